@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use client::Dialect;
+use client::WireProtocol;
 use protocol::batch::compress::{Compression, DECOMPRESSED_BYTES_MAX, decompress};
 use protocol::batch::records::Records;
 use protocol::batch::{Attributes, BatchHeader, HEADER_BYTES};
@@ -13,9 +13,9 @@ use runtime::sync::Notify;
 use runtime::{Nanos, TaskClass, World};
 
 use crate::recorder::Shared as Stream;
-use crate::round::Round;
+use crate::round::RunState;
 use crate::template::due_of;
-use crate::wire::{self, Line};
+use crate::wire::{self, Connection};
 use crate::{BenchError, ConsumePlan};
 
 /// Offset of the end of the length field in a batch header.
@@ -33,8 +33,8 @@ pub(crate) struct Position {
 /// State shared by all consumers.
 pub(crate) struct Consumers {
     pub(crate) plan: Rc<ConsumePlan>,
-    pub(crate) dialect: Dialect,
-    pub(crate) round: Rc<Round>,
+    pub(crate) wire_protocol: WireProtocol,
+    pub(crate) round: Rc<RunState>,
     pub(crate) stream: Stream,
     pub(crate) world: World,
     /// The ID that marks this run's records, if they carry their scheduled send time.
@@ -50,13 +50,13 @@ pub(crate) struct Consumers {
 /// Spawns a task that consumes `positions` over one connection.
 pub(crate) fn start(
     consumers: &Rc<Consumers>,
-    (addr, line): (SocketAddr, Line),
+    (addr, connection): (SocketAddr, Connection),
     positions: Vec<Position>,
 ) {
     consumers.round.consuming.begin();
     let shared = Rc::clone(consumers);
     consumers.world.spawn(TaskClass::Serve, async move {
-        if let Err(error) = read_all(&shared, line, positions).await {
+        if let Err(error) = read_all(&shared, connection, positions).await {
             shared.round.fail(match error {
                 BenchError::Machine(error) => BenchError::Connection { addr, error },
                 other => other,
@@ -69,7 +69,7 @@ pub(crate) fn start(
 
 async fn read_all(
     shared: &Consumers,
-    mut line: Line,
+    mut connection: Connection,
     mut positions: Vec<Position>,
 ) -> Result<(), BenchError> {
     let follows = shared.run.is_some();
@@ -80,34 +80,34 @@ async fn read_all(
             break;
         }
         let wanted: Vec<(u32, i64)> = positions.iter().map(|it| (it.partition, it.next)).collect();
-        let request = line.writer.fetch(&shared.plan, &wanted)?;
-        let asked = shared.world.now();
-        line.sender.send_all(&request).await?;
-        let answer = line.frames.next().await?;
-        take(shared, &answer.bytes, asked, &mut positions)?;
+        let request = connection.writer.fetch(&shared.plan, &wanted)?;
+        let sent_at = shared.world.now();
+        connection.sender.send_all(&request).await?;
+        let response = connection.frames.next().await?;
+        handle_response(shared, &response.bytes, sent_at, &mut positions)?;
         // Rotate the partitions so that each gets a fair share of size-limited responses.
         positions.rotate_left(1);
     }
     Ok(())
 }
 
-fn take(
+fn handle_response(
     shared: &Consumers,
-    answer: &Bytes,
-    asked: Nanos,
+    response: &Bytes,
+    sent_at: Nanos,
     positions: &mut [Position],
 ) -> Result<(), BenchError> {
     let now = shared.world.now();
     let mut stream = shared.stream.borrow_mut();
     let (mut records, mut bytes, mut seen) = (0, 0, 0);
-    let mut place = 0;
-    wire::read_fetched(shared.dialect, answer, |partition, mut data| {
+    let mut cursor = 0;
+    wire::read_fetched(shared.wire_protocol, response, |partition, mut data| {
         // Responses usually list partitions in request order.
-        let mine = (place..positions.len()).chain(0..place);
+        let mine = (cursor..positions.len()).chain(0..cursor);
         let Some(found) = mine.into_iter().find(|at| positions[*at].partition == partition) else {
             return Ok(());
         };
-        place = found + 1;
+        cursor = found + 1;
         bytes += data.len() as u64;
         while let Some((batch, rest)) = split_batch(data) {
             data = rest;
@@ -116,8 +116,8 @@ fn take(
             position.next = header.base_offset() + i64::from(header.last_offset_delta()) + 1;
             records += u64::try_from(header.record_count()).unwrap_or(0);
             if let Some(run) = shared.run {
-                for due in dues(header, &batch[HEADER_BYTES..], run)? {
-                    stream.waited(due, now, 1);
+                for due in scheduled_times(header, &batch[HEADER_BYTES..], run)? {
+                    stream.record_latency(due, now, 1);
                     seen += 1;
                 }
             }
@@ -125,10 +125,10 @@ fn take(
         Ok(())
     })?;
     if shared.run.is_none() && records > 0 {
-        stream.waited(asked, now, 1);
+        stream.record_latency(sent_at, now, 1);
     }
     if records > 0 {
-        stream.answered(now, records, bytes);
+        stream.record_response(now, records, bytes);
     }
     drop(stream);
     shared.seen.set(shared.seen.get() + seen);
@@ -144,8 +144,12 @@ fn split_batch(data: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// The scheduled send times of the batch's records that belong to `run`.
-fn dues(header: &BatchHeader, packed: &[u8], run: u64) -> Result<Vec<Nanos>, BenchError> {
-    let unreadable = |error: String| BenchError::Answer(error);
+fn scheduled_times(
+    header: &BatchHeader,
+    packed: &[u8],
+    run: u64,
+) -> Result<Vec<Nanos>, BenchError> {
+    let unreadable = |error: String| BenchError::InvalidResponse(error);
     let codec = Compression::from_id(header.attributes().0 & Attributes::COMPRESSION)
         .ok_or_else(|| unreadable("unknown compression codec".to_owned()))?;
     let unpacked;

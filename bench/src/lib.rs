@@ -31,7 +31,7 @@ mod template;
 mod transactions;
 mod wire;
 
-pub use client::{Dialect, block_on};
+pub use client::{WireProtocol, block_on};
 pub use hdr_log::HdrLog;
 pub use plan::{ConsumePlan, KeyDistribution, Payload, Plan, ProducePlan};
 pub use protocol::batch::Compression;
@@ -47,13 +47,13 @@ pub enum BenchError {
     Connection { addr: std::net::SocketAddr, error: std::io::Error },
     /// The broker's response is malformed or does not match the request.
     #[error("invalid response from the broker: {0}")]
-    Answer(String),
+    InvalidResponse(String),
     /// The benchmark parameters are invalid.
     #[error("{0}")]
     Plan(String),
     /// The broker returned an error code.
     #[error("the broker returned {code} for {what}")]
-    Refused { what: &'static str, code: protocol::ErrorCode },
+    Rejected { what: &'static str, code: protocol::ErrorCode },
     /// The cluster is unreachable or rejected a request.
     #[error(transparent)]
     Cluster(#[from] client::ClientError),

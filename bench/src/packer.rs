@@ -13,7 +13,7 @@ use std::time::Duration;
 use runtime::Nanos;
 
 use crate::payload::Keys;
-use crate::template::{Draft, Wait};
+use crate::template::{Draft, DueRecords};
 
 /// The schedule on which records are due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,15 +30,15 @@ impl Pace {
     /// at full speed.
     pub(crate) fn due(self, start: Nanos, count: u64) -> Option<Nanos> {
         let Self::Fixed { rate, number, of } = self else { return None };
-        let place = u128::from(count) * u128::from(of) + u128::from(number);
-        let after = place * 1_000_000_000 / u128::from(rate);
+        let index = u128::from(count) * u128::from(of) + u128::from(number);
+        let after = index * 1_000_000_000 / u128::from(rate);
         Some(start + Duration::from_nanos(u64::try_from(after).unwrap_or(u64::MAX)))
     }
 }
 
 /// One producer's share of the load.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Share {
+pub(crate) struct ProducerShare {
     pub(crate) pace: Pace,
     pub(crate) start: Nanos,
     pub(crate) end: Nanos,
@@ -52,11 +52,11 @@ pub(crate) struct Share {
 
 /// Schedules one producer's records and groups them into batches.
 pub(crate) struct Packer {
-    share: Share,
+    share: ProducerShare,
     keys: Option<Rc<Keys>>,
     drafts: Vec<Draft>,
     /// A generation counter per partition's draft, used to detect stale linger deadlines.
-    rounds: Vec<u32>,
+    generations: Vec<u32>,
     /// Linger deadlines in expiry order: time, partition and generation.
     deadlines: VecDeque<(Nanos, u32, u32)>,
     /// The partition for records without keys, until its current batch is closed.
@@ -66,11 +66,11 @@ pub(crate) struct Packer {
 }
 
 impl Packer {
-    pub(crate) fn new(share: Share, keys: Option<Rc<Keys>>) -> Self {
+    pub(crate) fn new(share: ProducerShare, keys: Option<Rc<Keys>>) -> Self {
         let count = share.partitions as usize;
         Self {
             drafts: (0..count).map(|_| Draft::default()).collect(),
-            rounds: vec![0; count],
+            generations: vec![0; count],
             deadlines: VecDeque::new(),
             sticky: share.first_partition % share.partitions,
             taken: 0,
@@ -84,10 +84,10 @@ impl Packer {
     pub(crate) fn fill(
         &mut self,
         now: Nanos,
-        room: usize,
+        capacity: usize,
         closed: &mut Vec<(u32, Draft)>,
     ) -> Option<Nanos> {
-        let full_at = closed.len() + room;
+        let full_at = closed.len() + capacity;
         while closed.len() < full_at {
             let due = self.next_due(now);
             if due > now || due >= self.share.end {
@@ -98,9 +98,9 @@ impl Packer {
         let waits = self.share.linger > Duration::ZERO || self.share.pace != Pace::Full;
         while waits && closed.len() < full_at {
             match self.deadlines.front() {
-                Some(&(at, partition, round)) if at <= now => {
+                Some(&(at, partition, generation)) if at <= now => {
                     self.deadlines.pop_front();
-                    if self.rounds[partition as usize] == round {
+                    if self.generations[partition as usize] == generation {
                         self.close(partition, closed);
                     }
                 }
@@ -159,12 +159,12 @@ impl Packer {
         };
         let draft = &mut self.drafts[partition as usize];
         if draft.records == 0 {
-            let round = self.rounds[partition as usize];
-            self.deadlines.push_back((due + self.share.linger, partition, round));
+            let generation = self.generations[partition as usize];
+            self.deadlines.push_back((due + self.share.linger, partition, generation));
         }
-        match draft.waits.last_mut() {
+        match draft.due_times.last_mut() {
             Some(wait) if wait.due == due => wait.records += records,
-            Some(_) | None => draft.waits.push(Wait { due, records }),
+            Some(_) | None => draft.due_times.push(DueRecords { due, records }),
         }
         draft.keys.extend(key);
         draft.records += records;
@@ -175,15 +175,15 @@ impl Packer {
     }
 
     fn close(&mut self, partition: u32, closed: &mut Vec<(u32, Draft)>) {
-        let place = partition as usize;
-        closed.push((partition, std::mem::take(&mut self.drafts[place])));
-        self.rounds[place] = self.rounds[place].wrapping_add(1);
+        let index = partition as usize;
+        closed.push((partition, std::mem::take(&mut self.drafts[index])));
+        self.generations[index] = self.generations[index].wrapping_add(1);
         if partition == self.sticky {
             self.sticky = (self.sticky + 1) % self.share.partitions;
         }
         // Drop stale deadlines so that they do not accumulate.
-        while let Some(&(_, partition, round)) = self.deadlines.front()
-            && self.rounds[partition as usize] != round
+        while let Some(&(_, partition, generation)) = self.deadlines.front()
+            && self.generations[partition as usize] != generation
         {
             self.deadlines.pop_front();
         }
@@ -197,8 +197,8 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
-    fn share(pace: Pace, linger_ms: u64) -> Share {
-        Share {
+    fn share(pace: Pace, linger_ms: u64) -> ProducerShare {
+        ProducerShare {
             pace,
             start: Nanos::ZERO,
             end: Nanos::new(1_000 * MS),
@@ -215,14 +215,14 @@ mod tests {
 
     fn dues(closed: &[(u32, Draft)]) -> Vec<(u32, Vec<u64>)> {
         let of = |draft: &Draft| {
-            let waits = draft.waits.iter();
+            let waits = draft.due_times.iter();
             waits.flat_map(|it| vec![it.due.get() / MS; it.records as usize]).collect()
         };
         closed.iter().map(|(partition, draft)| (*partition, of(draft))).collect()
     }
 
     #[test]
-    fn records_keep_their_times_however_late_the_client_comes() {
+    fn records_keep_their_due_times_when_the_client_is_late() {
         // One record per millisecond; `fill` is not called for seven milliseconds.
         let mut packer = Packer::new(share(Pace::Fixed { rate: 1_000, number: 0, of: 1 }, 0), None);
         let mut closed = Vec::new();
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn without_room_nothing_is_taken_up_and_nothing_is_forgotten() {
+    fn records_are_deferred_not_dropped_without_capacity() {
         let mut packer = Packer::new(share(Pace::Fixed { rate: 1_000, number: 0, of: 1 }, 0), None);
         let mut closed = Vec::new();
         assert_eq!(packer.fill(at(5), 0, &mut closed), None);
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_waits_for_its_linger_or_until_it_is_full() {
+    fn batch_closes_on_linger_expiry_or_when_full() {
         let mut packer = Packer::new(share(Pace::Fixed { rate: 1_000, number: 0, of: 1 }, 2), None);
         let mut closed = Vec::new();
         assert_eq!(packer.fill(at(0), 9, &mut closed), Some(at(1)));
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn at_full_speed_batches_are_full_and_partitions_take_turns() {
+    fn full_speed_batches_are_full_and_round_robin() {
         let mut packer = Packer::new(share(Pace::Full, 0), None);
         let mut closed = Vec::new();
         assert_eq!(packer.fill(at(3), 4, &mut closed), None);

@@ -27,7 +27,7 @@ impl Random {
     }
 
     /// A uniform random number in `0..1`.
-    fn share(&mut self) -> f64 {
+    fn fraction(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1u64 << 53) as f64
     }
 }
@@ -74,7 +74,7 @@ fn text(random: &mut Random) -> Vec<u8> {
     let mut pool = Vec::with_capacity(POOL_BYTES + 16);
     while pool.len() < POOL_BYTES {
         // The product of two uniform numbers skews word frequencies, as in natural text.
-        let word = (random.share() * random.share() * WORDS as f64) as usize;
+        let word = (random.fraction() * random.fraction() * WORDS as f64) as usize;
         pool.extend_from_slice(&words[word]);
         pool.push(b' ');
     }
@@ -126,7 +126,7 @@ fn zipf(keys: u32, random: &mut Random) -> Vec<u32> {
         sums.push(sum);
     }
     let draw = |_| {
-        let wanted = random.share() * sum;
+        let wanted = random.fraction() * sum;
         sums.partition_point(|reached| *reached < wanted).min(sums.len() - 1) as u32
     };
     (0..DRAWS).map(draw).collect()
@@ -136,8 +136,8 @@ fn zipf(keys: u32, random: &mut Random) -> Vec<u32> {
 pub(crate) fn key(number: u32) -> [u8; KEY_BYTES] {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut key = [0; KEY_BYTES];
-    for (place, digit) in key.iter_mut().enumerate() {
-        *digit = DIGITS[((number >> (28 - 4 * place)) & 15) as usize];
+    for (index, digit) in key.iter_mut().enumerate() {
+        *digit = DIGITS[((number >> (28 - 4 * index)) & 15) as usize];
     }
     key
 }
@@ -149,7 +149,7 @@ mod tests {
 
     use super::*;
 
-    fn squeezed(payload: Payload, codec: Compression) -> f64 {
+    fn compression_ratio(payload: Payload, codec: Compression) -> f64 {
         let mut value = vec![0; 64 * 1024];
         Values::new(payload, 1).fill(&mut value);
         let mut out = Vec::new();
@@ -158,16 +158,16 @@ mod tests {
     }
 
     #[test]
-    fn text_compresses_as_text_does_and_random_bytes_do_not() {
-        let lz4 = squeezed(Payload::Text, Compression::Lz4);
-        let zstd = squeezed(Payload::Text, Compression::Zstd);
+    fn text_payload_compresses_and_random_payload_does_not() {
+        let lz4 = compression_ratio(Payload::Text, Compression::Lz4);
+        let zstd = compression_ratio(Payload::Text, Compression::Zstd);
         assert!((0.3..0.8).contains(&lz4), "{lz4}");
         assert!((0.25..0.6).contains(&zstd), "{zstd}");
-        assert!(squeezed(Payload::Random, Compression::Zstd) > 0.99);
+        assert!(compression_ratio(Payload::Random, Compression::Zstd) > 0.99);
     }
 
     #[test]
-    fn the_seed_alone_decides() {
+    fn payload_is_determined_by_the_seed() {
         let value = |seed| {
             let mut value = [0; 100];
             Values::new(Payload::Text, seed).fill(&mut value);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_come_as_often_as_their_distribution_says() {
+    fn key_frequencies_match_the_distribution() {
         let counts = |distribution| {
             let keys = Keys::new((10, distribution), 4, 1);
             let mut counts = [0u32; 10];
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_goes_where_kafka_clients_send_it() {
+    fn keys_are_partitioned_like_kafka_clients() {
         let keys = Keys::new((1_000, KeyDistribution::RoundRobin), 7, 1);
         for number in 0..1_000 {
             let (key_number, partition) = keys.draw(u64::from(number));

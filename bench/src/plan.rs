@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::Dialect;
+use client::WireProtocol;
 use protocol::batch::Compression;
 use serde::{Serialize, Serializer};
 
@@ -22,7 +22,7 @@ pub struct Plan {
     pub bootstrap: Vec<String>,
     /// The wire protocol to use.
     #[serde(serialize_with = "protocol_name")]
-    pub protocol: Dialect,
+    pub protocol: WireProtocol,
     /// The topic name. A run that produces creates the topic if it does not exist.
     pub topic: String,
     /// Number of partitions to use, starting at partition 0.
@@ -192,8 +192,10 @@ impl Plan {
                 return wrong("consumers must be at least 1 and at most as many as partitions");
             }
             let share = self.partitions.div_ceil(consume.consumers) as usize;
-            if self.protocol == Dialect::Native && share > protocol::native::ENTRIES_MAX {
-                return wrong("a native fetch supports at most 4,096 partitions: use more consumers");
+            if self.protocol == WireProtocol::Native && share > protocol::native::ENTRIES_MAX {
+                return wrong(
+                    "a native fetch supports at most 4,096 partitions: use more consumers",
+                );
             }
         }
         Ok(())
@@ -201,13 +203,15 @@ impl Plan {
 }
 
 impl ProducePlan {
-    fn check(&self, dialect: Dialect) -> Result<(), BenchError> {
+    fn check(&self, wire_protocol: WireProtocol) -> Result<(), BenchError> {
         let wrong = |text: &str| Err(BenchError::Plan(text.to_owned()));
         if self.producers == 0 || self.in_flight == 0 || self.request_batches == 0 {
             return wrong("producers, in-flight and request-batches must be at least 1");
         }
         if self.producers > 10_000 || self.in_flight > 1 << 20 || self.request_batches > 4_096 {
-            return wrong("at most 10,000 producers, 1,048,576 in flight, 4,096 batches per request");
+            return wrong(
+                "at most 10,000 producers, 1,048,576 in flight, 4,096 batches per request",
+            );
         }
         if !matches!(self.acks, -1..=1) {
             return wrong("acks must be 0, 1 or -1 (all)");
@@ -224,9 +228,9 @@ impl ProducePlan {
         if self.keys > 100_000_000 {
             return wrong("at most 100,000,000 keys");
         }
-        let limit = match dialect {
-            Dialect::Kafka => REQUEST_BYTES_MAX,
-            Dialect::Native => NATIVE_REQUEST_BYTES_MAX,
+        let limit = match wire_protocol {
+            WireProtocol::Kafka => REQUEST_BYTES_MAX,
+            WireProtocol::Native => NATIVE_REQUEST_BYTES_MAX,
         };
         let batch = u64::from(self.batch_bytes.max(self.record_bytes.saturating_add(128)));
         if batch * u64::from(self.request_batches) > limit {
@@ -239,10 +243,10 @@ impl ProducePlan {
     }
 }
 
-fn dialect_name<S: Serializer>(dialect: &Dialect, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_str(match dialect {
-        Dialect::Kafka => "kafka",
-        Dialect::Native => "native",
+fn protocol_name<S: Serializer>(wire_protocol: &WireProtocol, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(match wire_protocol {
+        WireProtocol::Kafka => "kafka",
+        WireProtocol::Native => "native",
     })
 }
 
@@ -262,10 +266,10 @@ fn milliseconds<S: Serializer>(span: &Duration, to: S) -> Result<S::Ok, S::Error
 mod tests {
     use super::*;
 
-    fn refusal(change: impl FnOnce(&mut Plan)) -> Option<String> {
+    fn validation_error(change: impl FnOnce(&mut Plan)) -> Option<String> {
         let mut plan = Plan {
             bootstrap: vec!["127.0.0.1:9092".to_owned()],
-            protocol: Dialect::Kafka,
+            protocol: WireProtocol::Kafka,
             topic: "t".to_owned(),
             partitions: 6,
             produce: Some(ProducePlan::default()),
@@ -279,16 +283,19 @@ mod tests {
     }
 
     fn produce(change: impl FnOnce(&mut ProducePlan)) -> Option<String> {
-        refusal(|plan| plan.produce.iter_mut().next().map(change).unwrap_or_default())
+        validation_error(|plan| plan.produce.iter_mut().next().map(change).unwrap_or_default())
     }
 
     #[test]
-    fn what_cannot_be_done_is_refused_and_named() {
-        assert_eq!(refusal(|_| {}), None);
+    fn invalid_plans_are_rejected_with_the_parameter_name() {
+        assert_eq!(validation_error(|_| {}), None);
         let cases = [
-            (refusal(|plan| plan.partitions = 0), "partitions"),
-            (refusal(|plan| plan.duration = Duration::ZERO), "duration"),
-            (refusal(|plan| plan.consume.iter_mut().for_each(|it| it.consumers = 7)), "consumers"),
+            (validation_error(|plan| plan.partitions = 0), "partitions"),
+            (validation_error(|plan| plan.duration = Duration::ZERO), "duration"),
+            (
+                validation_error(|plan| plan.consume.iter_mut().for_each(|it| it.consumers = 7)),
+                "consumers",
+            ),
             (produce(|it| it.record_bytes = 15), "16 bytes"),
             (produce(|it| it.producers = 0), "producers"),
             (produce(|it| it.acks = 2), "acks"),
@@ -299,11 +306,11 @@ mod tests {
             (produce(|it| it.record_bytes = u32::MAX), "100 MiB"),
             (produce(|it| (it.batch_bytes, it.request_batches) = (1 << 20, 200)), "100 MiB"),
         ];
-        for (refused, word) in cases {
-            assert!(refused.as_ref().is_some_and(|it| it.contains(word)), "{word}: {refused:?}");
+        for (error, word) in cases {
+            assert!(error.as_ref().is_some_and(|it| it.contains(word)), "{word}: {error:?}");
         }
-        let native = refusal(|plan| {
-            plan.protocol = Dialect::Native;
+        let native = validation_error(|plan| {
+            plan.protocol = WireProtocol::Native;
             plan.produce.iter_mut().for_each(|it| it.batch_bytes = 12 << 20);
         });
         assert!(native.is_some_and(|it| it.contains("11 MiB")));

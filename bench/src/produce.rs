@@ -6,16 +6,16 @@ use std::net::{Shutdown, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::Dialect;
+use client::WireProtocol;
 use runtime::sync::Notify;
 use runtime::{Nanos, Sender, TaskClass, World};
 
 use crate::packer::Packer;
 use crate::payload::KEY_BYTES;
 use crate::recorder::Shared as Stream;
-use crate::round::Round;
-use crate::template::{Batch, Label, Mint, Wait};
-use crate::wire::{self, Frames, Line, Outgoing, Writer};
+use crate::round::RunState;
+use crate::template::{Batch, BatchFactory, DueRecords, HeaderFields};
+use crate::wire::{self, Connection, Frames, Outgoing, Writer};
 use crate::{BenchError, ProducePlan};
 
 /// Maximum number of requests per vectored send.
@@ -27,11 +27,11 @@ const GRACE: Duration = Duration::from_secs(1);
 /// A producer: batches records as they become due and passes the batches to its lanes.
 pub(crate) struct Producer {
     pub(crate) plan: Rc<ProducePlan>,
-    pub(crate) dialect: Dialect,
-    pub(crate) round: Rc<Round>,
+    pub(crate) wire_protocol: WireProtocol,
+    pub(crate) round: Rc<RunState>,
     pub(crate) stream: Stream,
     pub(crate) packer: Packer,
-    pub(crate) mint: Mint,
+    pub(crate) factory: BatchFactory,
     /// Producer id and epoch; -1 without idempotence.
     pub(crate) identity: (i64, i16),
     /// For each partition, the index of the lane connected to its leader.
@@ -42,51 +42,51 @@ pub(crate) struct Producer {
 struct Lane {
     addr: SocketAddr,
     ready: RefCell<VecDeque<Batch>>,
-    unanswered: RefCell<VecDeque<Sent>>,
+    in_flight: RefCell<VecDeque<InFlightRequest>>,
     /// Notified when a batch is ready, a response arrives or the lane is closed.
     wake: Notify,
     is_closed: Cell<bool>,
 }
 
 /// A request that is waiting for its response.
-struct Sent {
+struct InFlightRequest {
     correlation: u64,
-    waits: Vec<Wait>,
+    waits: Vec<DueRecords>,
     records: u64,
 }
 
 /// State shared by a producer and its lanes.
 struct Shared {
     plan: Rc<ProducePlan>,
-    dialect: Dialect,
-    round: Rc<Round>,
+    wire_protocol: WireProtocol,
+    round: Rc<RunState>,
     stream: Stream,
     world: World,
     /// Notified when a lane has capacity for more batches.
-    room: Notify,
+    capacity: Notify,
 }
 
 impl Producer {
     /// Spawns the producer's tasks. The run ends when all of them have finished.
-    pub(crate) fn start(self, world: &World, lines: Vec<(SocketAddr, Line)>) {
+    pub(crate) fn start(self, world: &World, connections: Vec<(SocketAddr, Connection)>) {
         let shared = Rc::new(Shared {
             plan: Rc::clone(&self.plan),
-            dialect: self.dialect,
+            wire_protocol: self.wire_protocol,
             round: Rc::clone(&self.round),
             stream: Rc::clone(&self.stream),
             world: world.clone(),
-            room: Notify::new(),
+            capacity: Notify::new(),
         });
-        let mut lanes = Vec::with_capacity(lines.len());
-        for (addr, line) in lines {
+        let mut lanes = Vec::with_capacity(connections.len());
+        for (addr, connection) in connections {
             let lane = Rc::new(Lane {
                 addr,
                 ready: RefCell::default(),
-                unanswered: RefCell::default(),
+                in_flight: RefCell::default(),
                 wake: Notify::new(),
                 is_closed: Cell::new(false),
             });
-            let Line { sender, frames, writer } = line;
+            let Connection { sender, frames, writer } = connection;
             shared.round.producing.begin();
             let send = send_all(Rc::clone(&shared), Rc::clone(&lane), (sender, writer));
             world.spawn(TaskClass::Serve, send);
@@ -118,10 +118,10 @@ impl Producer {
         let mut closed = Vec::new();
         let mut sequences = vec![0u32; self.lane_of.len()];
         while !self.round.is_stopped() {
-            let room_made = shared.room.notified();
+            let capacity_freed = shared.capacity.notified();
             let now = world.now();
-            let room = lanes.iter().map(|lane| self.room(lane)).sum();
-            let next = self.packer.fill(now, room, &mut closed);
+            let capacity = lanes.iter().map(|lane| self.capacity(lane)).sum();
+            let next = self.packer.fill(now, capacity, &mut closed);
             let is_last = now >= end && (!self.packer.is_behind() || now >= end + GRACE);
             if is_last {
                 self.packer.flush(&mut closed);
@@ -129,9 +129,9 @@ impl Producer {
             let now_ms = if closed.is_empty() { 0 } else { world.wall_ms() };
             for (partition, draft) in closed.drain(..) {
                 let sequence = &mut sequences[partition as usize];
-                let label = Label { now_ms, producer: self.label(*sequence) };
+                let label = HeaderFields { now_ms, producer: self.label(*sequence) };
                 *sequence = sequence.wrapping_add(draft.records) & 0x7fff_ffff;
-                let batch = self.mint.batch(partition, draft, label)?;
+                let batch = self.factory.batch(partition, draft, label)?;
                 let lane = &lanes[self.lane_of[partition as usize]];
                 lane.ready.borrow_mut().push_back(batch);
                 lane.wake.notify_one();
@@ -142,12 +142,12 @@ impl Producer {
             let last = if now < end { end } else { end + GRACE };
             let wait = next.unwrap_or(last).min(last).since(now);
             // A timeout is handled like a notification.
-            let _elapsed = world.timeout(wait, room_made).await.is_err();
+            let _elapsed = world.timeout(wait, capacity_freed).await.is_err();
         }
         let now = world.now();
         let mut stream = self.stream.borrow_mut();
         for due in self.packer.missed() {
-            stream.waited(due, now, 1);
+            stream.record_latency(due, now, 1);
             self.round.unsent.add(1);
         }
         Ok(())
@@ -156,10 +156,10 @@ impl Producer {
     /// How many more batches a lane can accept. At a fixed rate, only as many as can be sent
     /// immediately, so that the others keep filling as in any client. At full speed, a few extra
     /// are kept ready.
-    fn room(&self, lane: &Lane) -> usize {
+    fn capacity(&self, lane: &Lane) -> usize {
         let requests = match self.plan.rate {
             0 => 2,
-            _ => (self.plan.in_flight as usize).saturating_sub(lane.unanswered.borrow().len()),
+            _ => (self.plan.in_flight as usize).saturating_sub(lane.in_flight.borrow().len()),
         };
         let batches = requests * self.plan.request_batches as usize;
         batches.saturating_sub(lane.ready.borrow().len())
@@ -173,10 +173,11 @@ impl Producer {
 
 async fn send_all(shared: Rc<Shared>, lane: Rc<Lane>, (mut sender, mut writer): (Sender, Writer)) {
     let mut out = Outgoing::default();
-    let mut unheard = Vec::new();
+    let mut without_acks = Vec::new();
     while !shared.round.is_stopped() {
-        let room = (shared.plan.in_flight as usize).saturating_sub(lane.unanswered.borrow().len());
-        for _ in 0..room.min(GATHER_MAX) {
+        let capacity =
+            (shared.plan.in_flight as usize).saturating_sub(lane.in_flight.borrow().len());
+        for _ in 0..capacity.min(GATHER_MAX) {
             let batches = lane.next_request(shared.plan.request_batches as usize);
             if batches.is_empty() {
                 break;
@@ -187,16 +188,16 @@ async fn send_all(shared: Rc<Shared>, lane: Rc<Lane>, (mut sender, mut writer): 
                     let waits = if shared.plan.rate == 0 {
                         // At full speed, a batch becomes due only when it can be sent.
                         let due = shared.world.now();
-                        let of_batch = |batch: &Batch| Wait { due, records: batch.records };
+                        let of_batch = |batch: &Batch| DueRecords { due, records: batch.records };
                         batches.iter().map(of_batch).collect()
                     } else {
-                        batches.into_iter().flat_map(|batch| batch.waits).collect()
+                        batches.into_iter().flat_map(|batch| batch.due_times).collect()
                     };
-                    let sent = Sent { correlation, waits, records };
+                    let sent = InFlightRequest { correlation, waits, records };
                     if shared.plan.acks == 0 {
-                        unheard.push(sent);
+                        without_acks.push(sent);
                     } else {
-                        lane.unanswered.borrow_mut().push_back(sent);
+                        lane.in_flight.borrow_mut().push_back(sent);
                     }
                 }
                 Err(error) => shared.round.fail(error),
@@ -210,13 +211,13 @@ async fn send_all(shared: Rc<Shared>, lane: Rc<Lane>, (mut sender, mut writer): 
             lane.wake.notified().await;
             continue;
         }
-        shared.room.notify_one();
+        shared.capacity.notify_one();
         if let Err(error) = sender.send(&mut slices).await {
             shared.round.fail(BenchError::Connection { addr: lane.addr, error });
         }
         out.clear();
-        for sent in unheard.drain(..) {
-            shared.settle(&sent, shared.world.now());
+        for sent in without_acks.drain(..) {
+            shared.record_ack(&sent, shared.world.now());
         }
     }
     sender.shutdown(Shutdown::Both);
@@ -225,8 +226,8 @@ async fn send_all(shared: Rc<Shared>, lane: Rc<Lane>, (mut sender, mut writer): 
 
 async fn receive_all(shared: Rc<Shared>, lane: Rc<Lane>, mut frames: Frames) {
     loop {
-        let answer = match frames.next().await {
-            Ok(answer) => answer,
+        let response = match frames.next().await {
+            Ok(response) => response,
             Err(error) => {
                 // The send task shuts the connection down when it has finished.
                 if !lane.is_done() {
@@ -236,44 +237,44 @@ async fn receive_all(shared: Rc<Shared>, lane: Rc<Lane>, mut frames: Frames) {
             }
         };
         let now = shared.world.now();
-        let Some(sent) = lane.answered(answer.correlation) else {
-            shared.round.fail(BenchError::Answer("unknown correlation ID".to_owned()));
+        let Some(sent) = lane.take_in_flight(response.correlation) else {
+            shared.round.fail(BenchError::InvalidResponse("unknown correlation ID".to_owned()));
             break;
         };
-        if let Err(error) = wire::check_produced(shared.dialect, &answer.bytes) {
+        if let Err(error) = wire::check_produced(shared.wire_protocol, &response.bytes) {
             shared.round.fail(error);
             break;
         }
-        shared.settle(&sent, now);
+        shared.record_ack(&sent, now);
         lane.wake.notify_one();
-        shared.room.notify_one();
+        shared.capacity.notify_one();
     }
     lane.wake.notify_one();
-    shared.room.notify_one();
+    shared.capacity.notify_one();
     // Requests without a response are recorded with their latency so far.
     let now = shared.world.now();
-    for sent in lane.unanswered.borrow_mut().drain(..) {
+    for sent in lane.in_flight.borrow_mut().drain(..) {
         shared.round.unanswered.add(sent.records);
-        shared.wait_ended(&sent, now);
+        shared.record_latencies(&sent, now);
     }
     shared.round.producing.finish();
 }
 
 impl Shared {
-    fn settle(&self, sent: &Sent, now: Nanos) {
+    fn record_ack(&self, sent: &InFlightRequest, now: Nanos) {
         let key_bytes = if self.plan.keys > 0 { KEY_BYTES } else { 0 };
         let record_bytes = u64::from(self.plan.record_bytes) + key_bytes as u64;
         let mut stream = self.stream.borrow_mut();
-        stream.answered(now, sent.records, sent.records * record_bytes);
+        stream.record_response(now, sent.records, sent.records * record_bytes);
         drop(stream);
         self.round.acknowledged.add(sent.records);
-        self.wait_ended(sent, now);
+        self.record_latencies(sent, now);
     }
 
-    fn wait_ended(&self, sent: &Sent, now: Nanos) {
+    fn record_latencies(&self, sent: &InFlightRequest, now: Nanos) {
         let mut stream = self.stream.borrow_mut();
         for wait in &sent.waits {
-            stream.waited(wait.due, now, wait.records);
+            stream.record_latency(wait.due, now, wait.records);
         }
     }
 }
@@ -292,15 +293,13 @@ impl Lane {
         batches
     }
 
-    fn answered(&self, correlation: u64) -> Option<Sent> {
-        let mut unanswered = self.unanswered.borrow_mut();
-        let place = unanswered.iter().position(|sent| sent.correlation == correlation)?;
-        unanswered.remove(place)
+    fn take_in_flight(&self, correlation: u64) -> Option<InFlightRequest> {
+        let mut in_flight = self.in_flight.borrow_mut();
+        let index = in_flight.iter().position(|sent| sent.correlation == correlation)?;
+        in_flight.remove(index)
     }
 
     fn is_done(&self) -> bool {
-        self.is_closed.get()
-            && self.ready.borrow().is_empty()
-            && self.unanswered.borrow().is_empty()
+        self.is_closed.get() && self.ready.borrow().is_empty() && self.in_flight.borrow().is_empty()
     }
 }

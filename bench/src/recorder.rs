@@ -83,7 +83,7 @@ impl Stream {
     }
 
     /// Records the latency of `records` records that were due at `due` and completed at `now`.
-    pub(crate) fn waited(&mut self, due: Nanos, now: Nanos, records: u32) {
+    pub(crate) fn record_latency(&mut self, due: Nanos, now: Nanos, records: u32) {
         if self.window.holds(due) {
             let nanos = u64::try_from(now.since(due).as_nanos()).unwrap_or(u64::MAX);
             self.interval.saturating_record_n(nanos, u64::from(records));
@@ -91,7 +91,7 @@ impl Stream {
     }
 
     /// Counts a request that completed at `now`.
-    pub(crate) fn answered(&mut self, now: Nanos, records: u64, bytes: u64) {
+    pub(crate) fn record_response(&mut self, now: Nanos, records: u64, bytes: u64) {
         if self.window.holds(now) {
             self.records += records;
             self.bytes += bytes;
@@ -115,11 +115,11 @@ impl Stream {
             p99: self.interval.value_at_quantile(0.99),
             max: self.interval.max(),
         });
-        self.settle();
+        self.merge_interval();
     }
 
     /// Merges the current interval into the totals without adding a point.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn merge_interval(&mut self) {
         self.counted = (self.records, self.bytes);
         self.latency.add(&self.interval).expect("both have the same bounds");
         self.interval.reset();
@@ -139,13 +139,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn latencies_count_by_when_they_were_due_and_records_by_when_they_came() {
+    fn latencies_are_windowed_by_due_time_and_counts_by_completion_time() {
         let at = |ms: u64| Nanos::new(ms * 1_000_000);
         let mut stream = Stream::new("test", Window { from: at(100), end: at(200) });
         let cases = [(90, 110), (110, 120), (190, 250), (200, 201)];
         for (due, now) in cases {
-            stream.waited(at(due), at(now), 2);
-            stream.answered(at(now), 2, 20);
+            stream.record_latency(at(due), at(now), 2);
+            stream.record_response(at(now), 2, 20);
         }
         stream.roll(0.1, Duration::from_millis(100));
         assert_eq!((stream.records, stream.bytes, stream.requests), (4, 40, 2));

@@ -277,9 +277,9 @@ impl Row {
                 "throughput",
                 format!(
                     "{} records/s, {:.1} MB/s, {} requests/s",
-                    whole(self.records_per_second),
+                    format_count(self.records_per_second),
                     self.megabytes_per_second,
-                    whole(self.requests_per_second)
+                    format_count(self.requests_per_second)
                 ),
             ),
         ];
@@ -291,7 +291,7 @@ impl Row {
         };
         lines.push((about, times(&self.latency)));
         if let Some(transactions) = &self.transactions {
-            let a_second = whole(transactions.transactions_per_second);
+            let a_second = format_count(transactions.transactions_per_second);
             lines.push(("transactions", format!("{a_second} per second")));
             lines.push(("latency of a commit", times(&transactions.commit)));
         }
@@ -363,17 +363,17 @@ impl Row {
 fn times(latency: &Latency) -> String {
     format!(
         "p50 {}, p90 {}, p99 {}, p99.9 {}, p99.99 {}, max {}",
-        time(latency.p50_us),
-        time(latency.p90_us),
-        time(latency.p99_us),
-        time(latency.p999_us),
-        time(latency.p9999_us),
-        time(latency.max_us)
+        format_micros(latency.p50_us),
+        format_micros(latency.p90_us),
+        format_micros(latency.p99_us),
+        format_micros(latency.p999_us),
+        format_micros(latency.p9999_us),
+        format_micros(latency.max_us)
     )
 }
 
 /// Formats a duration, given in microseconds, with a suitable unit.
-pub(crate) fn time(us: f64) -> String {
+pub(crate) fn format_micros(us: f64) -> String {
     match us {
         us if us < 1_000.0 => format!("{us:.0} us"),
         us if us < 10_000.0 => format!("{:.2} ms", us / 1e3),
@@ -383,11 +383,11 @@ pub(crate) fn time(us: f64) -> String {
 }
 
 /// Formats a number as an integer with thousands separators.
-pub(crate) fn whole(number: f64) -> String {
+pub(crate) fn format_count(number: f64) -> String {
     let digits = format!("{number:.0}");
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) && digit.is_ascii_digit() {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) && digit.is_ascii_digit() {
             text.push(',');
         }
         text.push(digit);
@@ -412,13 +412,13 @@ mod tests {
         let mut stream = Stream::new("produce", Window { from: at(0), end: at(10_000) });
         for request in 0..20_000 {
             let due = request / 2;
-            stream.waited(at(due), at(due + 1), 100);
-            stream.answered(at(due), 100, 100_000);
+            stream.record_latency(at(due), at(due + 1), 100);
+            stream.record_response(at(due), 100, 100_000);
         }
-        stream.settle();
+        stream.merge_interval();
         let plan = Plan {
             bootstrap: Vec::new(),
-            protocol: client::Dialect::Kafka,
+            protocol: client::WireProtocol::Kafka,
             topic: "t".to_owned(),
             partitions: 1,
             produce: Some(ProducePlan { rate, ..ProducePlan::default() }),
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn costs_are_divided_by_what_was_done() {
+    fn costs_are_divided_by_work_done() {
         let row = outcome(0).row();
         assert_eq!((row.records, row.bytes, row.requests), (2_000_000, 2_000_000_000, 20_000));
         let rates = (row.records_per_second, row.megabytes_per_second, row.requests_per_second);
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn what_speaks_against_the_figures_is_said() {
+    fn unreliable_results_produce_warnings() {
         type Change = fn(&mut Outcome);
         let doubts = |rate, change: Change| {
             let mut outcome = outcome(rate);
@@ -496,10 +496,10 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_written_for_people() {
+    fn numbers_and_durations_are_formatted() {
         let cases = [(0.0, "0"), (999.4, "999"), (1_000.0, "1,000"), (1_234_567.0, "1,234,567")];
         for (number, text) in cases {
-            assert_eq!(whole(number), text);
+            assert_eq!(format_count(number), text);
         }
         let cases = [
             (0.4, "0 us"),
@@ -509,7 +509,7 @@ mod tests {
             (2.5e6, "2.50 s"),
         ];
         for (us, text) in cases {
-            assert_eq!(time(us), text);
+            assert_eq!(format_micros(us), text);
         }
     }
 }

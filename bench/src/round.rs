@@ -11,7 +11,7 @@ use crate::BenchError;
 use crate::recorder::Window;
 
 /// State shared by all tasks of a run.
-pub(crate) struct Round {
+pub(crate) struct RunState {
     pub(crate) window: Window,
     pub(crate) producing: Tasks,
     pub(crate) consuming: Tasks,
@@ -73,7 +73,7 @@ impl Tasks {
     }
 }
 
-impl Round {
+impl RunState {
     pub(crate) fn new(window: Window) -> Self {
         Self {
             window,

@@ -12,15 +12,15 @@ use usage::process::Usage;
 
 use crate::consume::{self, Consumers};
 use crate::hdr_log::HdrLog;
-use crate::packer::{Pace, Packer, Share};
+use crate::packer::{Pace, Packer, ProducerShare};
 use crate::payload::Keys;
 use crate::produce::Producer;
 use crate::recorder::{self, Stream, Window, histogram};
 use crate::report::Outcome;
-use crate::round::{Round, Tasks};
-use crate::stage::{Reader, Seat, Stage};
-use crate::template::Mint;
-use crate::transactions::Writing;
+use crate::round::{RunState, Tasks};
+use crate::stage::{ProducerSetup, Reader, Stage};
+use crate::template::BatchFactory;
+use crate::transactions::TransactionalProducer;
 use crate::{BenchError, Plan, ProducePlan};
 
 /// How long to wait for outstanding responses after the end of the run.
@@ -42,9 +42,9 @@ pub struct Watch {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Progress {
     /// Time since the first record was due.
-    pub gone: Duration,
+    pub elapsed: Duration,
     /// Total length of the run, including the warm-up.
-    pub whole: Duration,
+    pub total: Duration,
     /// Whether the warm-up is over.
     pub is_warm: bool,
     /// Records in the last second.
@@ -66,31 +66,34 @@ pub async fn run(
     progress: impl FnMut(Progress),
 ) -> Result<Outcome, BenchError> {
     plan.check()?;
-    let stage = Stage::set(world, plan).await?;
+    let stage = Stage::set_up(world, plan).await?;
     let broker_pid = match watch.broker_pid {
         Some(pid) => Some(pid),
         None if stage.bootstrap.ip().is_loopback() => machine::listener(stage.bootstrap),
         None => None,
     };
     let run = plan.is_stamped().then(|| world.random());
-    let mint =
-        plan.produce.as_ref().map(|produce| Mint::new(produce, plan.seed, run)).transpose()?;
+    let factory = plan
+        .produce
+        .as_ref()
+        .map(|produce| BatchFactory::new(produce, plan.seed, run))
+        .transpose()?;
     // The schedule starts here.
-    let mut play = Play::new(world, plan, broker_pid, log);
-    play.begin(stage, mint, run);
-    let measured = play.measure(progress).await?;
-    play.end(measured).await
+    let mut runner = Runner::new(world, plan, broker_pid, log);
+    runner.begin(stage, factory, run);
+    let measured = runner.measure(progress).await?;
+    runner.end(measured).await
 }
 
 /// A run in progress.
-struct Play<'a> {
+struct Runner<'a> {
     world: World,
     plan: &'a Plan,
     broker_pid: Option<u32>,
     log: Option<&'a mut HdrLog>,
     /// When the first record is due.
     start: Nanos,
-    round: Rc<Round>,
+    round: Rc<RunState>,
     produced: recorder::Shared,
     /// Statistics of transaction commits.
     committed: recorder::Shared,
@@ -101,11 +104,11 @@ struct Play<'a> {
     /// The client's own scheduling delays.
     gaps: Rc<RefCell<Histogram<u64>>>,
     /// The end of the last interval that was reported and logged.
-    told: Nanos,
+    reported_until: Nanos,
 }
 
 /// A snapshot of resource usage.
-struct Spent {
+struct UsageSnapshot {
     broker: Option<Usage>,
     client: Usage,
     load: Load,
@@ -115,11 +118,11 @@ struct Spent {
 struct Measured {
     started_ms: i64,
     seconds: f64,
-    before: Spent,
-    after: Spent,
+    before: UsageSnapshot,
+    after: UsageSnapshot,
 }
 
-impl<'a> Play<'a> {
+impl<'a> Runner<'a> {
     fn new(
         world: &World,
         plan: &'a Plan,
@@ -136,24 +139,24 @@ impl<'a> Play<'a> {
             broker_pid,
             log,
             start,
-            round: Rc::new(Round::new(window)),
+            round: Rc::new(RunState::new(window)),
             produced: recorder::shared("produce", window),
             committed: recorder::shared("commit", window),
             consumed: recorder::shared(read, window),
             consumers: None,
             readers: Vec::new(),
             gaps: Rc::new(RefCell::new(histogram())),
-            told: from,
+            reported_until: from,
         }
     }
 
     /// Starts the producers, the consumers and the heartbeat task.
-    fn begin(&mut self, stage: Stage, mint: Option<Mint>, run: Option<u64>) {
+    fn begin(&mut self, stage: Stage, factory: Option<BatchFactory>, run: Option<u64>) {
         self.round.close_at_end(stage.closers);
         self.consumers = self.plan.consume.as_ref().map(|consume| {
             Rc::new(Consumers {
                 plan: Rc::new(consume.clone()),
-                dialect: self.plan.protocol,
+                wire_protocol: self.plan.protocol,
                 round: Rc::clone(&self.round),
                 stream: Rc::clone(&self.consumed),
                 world: self.world.clone(),
@@ -168,9 +171,9 @@ impl<'a> Play<'a> {
         if self.plan.is_stamped() {
             self.start_readers();
         }
-        if let (Some(produce), Some(mint)) = (&self.plan.produce, mint) {
+        if let (Some(produce), Some(factory)) = (&self.plan.produce, factory) {
             self.start_writers(produce, stage.writers);
-            self.start_producers(produce, stage.producers, (&stage.lane_of, mint));
+            self.start_producers(produce, stage.producers, (&stage.lane_of, factory));
         }
         let (world, round) = (self.world.clone(), Rc::clone(&self.round));
         self.world.spawn(TaskClass::Serve, heartbeat(world, round, Rc::clone(&self.gaps)));
@@ -179,7 +182,7 @@ impl<'a> Play<'a> {
     fn start_readers(&mut self) {
         let Some(consumers) = &self.consumers else { return };
         for reader in self.readers.drain(..) {
-            consume::start(consumers, (reader.addr, reader.line), reader.positions);
+            consume::start(consumers, (reader.addr, reader.connection), reader.positions);
         }
     }
 
@@ -187,7 +190,7 @@ impl<'a> Play<'a> {
     fn start_writers(&self, produce: &ProducePlan, writers: Vec<client::Producer>) {
         let (plan, keys) = (Rc::new(produce.clone()), self.keys(produce));
         for (producer, number) in writers.into_iter().zip(0u32..) {
-            let writing = Writing {
+            let writing = TransactionalProducer {
                 producer,
                 topic: self.plan.topic.clone(),
                 plan: Rc::clone(&plan),
@@ -210,33 +213,33 @@ impl<'a> Play<'a> {
     fn start_producers(
         &self,
         produce: &ProducePlan,
-        seats: Vec<Seat>,
-        (lane_of, mint): (&[usize], Mint),
+        producers: Vec<ProducerSetup>,
+        (lane_of, factory): (&[usize], BatchFactory),
     ) {
         let (plan, partitions) = (Rc::new(produce.clone()), self.plan.partitions);
         let keys = self.keys(produce);
-        for (Seat { lines, identity }, number) in seats.into_iter().zip(0u32..) {
+        for (ProducerSetup { connections, identity }, number) in producers.into_iter().zip(0u32..) {
             let first = u64::from(number) * u64::from(partitions) / u64::from(produce.producers);
-            let share = Share {
+            let share = ProducerShare {
                 pace: pace(produce, number),
                 start: self.start,
                 end: self.round.window.end,
                 partitions,
                 first_partition: u32::try_from(first).unwrap_or(0),
-                batch_records: mint.batch_records(),
+                batch_records: factory.batch_records(),
                 linger: produce.linger,
             };
             let producer = Producer {
                 plan: Rc::clone(&plan),
-                dialect: self.plan.protocol,
+                wire_protocol: self.plan.protocol,
                 round: Rc::clone(&self.round),
                 stream: Rc::clone(&self.produced),
                 packer: Packer::new(share, keys.clone()),
-                mint: mint.clone(),
+                factory: factory.clone(),
                 identity,
                 lane_of: lane_of.to_vec(),
             };
-            producer.start(&self.world, lines);
+            producer.start(&self.world, connections);
         }
     }
 
@@ -246,38 +249,38 @@ impl<'a> Play<'a> {
         mut progress: impl FnMut(Progress),
     ) -> Result<Measured, BenchError> {
         let window = self.round.window;
-        let (started_ms, whole) = (self.world.wall_ms(), self.plan.warm_up + self.plan.duration);
-        let idle = Progress { gone: Duration::ZERO, whole, ..Progress::default() };
+        let (started_ms, total) = (self.world.wall_ms(), self.plan.warm_up + self.plan.duration);
+        let idle = Progress { elapsed: Duration::ZERO, total, ..Progress::default() };
         progress(idle);
         self.world.sleep_until(window.from).await;
         if let Some(log) = &mut self.log {
             log.begin(self.world.wall_ms())?;
         }
-        let before = self.spent()?;
+        let before = self.usage_snapshot()?;
         // Backlog consumers start at the beginning of the measurement.
         self.start_readers();
         loop {
             let is_over = self.is_over();
             let now = self.world.now();
-            if is_over || now > self.told {
-                self.tell(now)?;
+            if is_over || now > self.reported_until {
+                self.report_interval(now)?;
                 let main = if self.consumers.is_some() { &self.consumed } else { &self.produced };
-                let gone = now.since(self.start);
+                let elapsed = now.since(self.start);
                 progress(match main.borrow().points.last() {
                     Some(point) => Progress {
-                        gone,
-                        whole,
+                        elapsed,
+                        total,
                         is_warm: true,
                         records_per_second: point.records,
                         p99: point.p99,
                     },
-                    None => Progress { gone, ..idle },
+                    None => Progress { elapsed, ..idle },
                 });
             }
             if is_over || now >= window.end {
                 break;
             }
-            let second = (self.told + Duration::from_secs(1)).min(window.end);
+            let second = (self.reported_until + Duration::from_secs(1)).min(window.end);
             let ended = self.main_tasks().ended();
             // A timeout is the normal case: the next second has elapsed.
             let _elapsed = self.world.timeout(second.since(now), ended).await.is_err();
@@ -287,27 +290,27 @@ impl<'a> Play<'a> {
             return Err(error);
         }
         let seconds = self.world.now().since(window.from).min(self.plan.duration).as_secs_f64();
-        Ok(Measured { started_ms, seconds, before, after: self.spent()? })
+        Ok(Measured { started_ms, seconds, before, after: self.usage_snapshot()? })
     }
 
     /// Closes the interval that ends at `now` and writes it to the log.
-    fn tell(&mut self, now: Nanos) -> Result<(), BenchError> {
+    fn report_interval(&mut self, now: Nanos) -> Result<(), BenchError> {
         let from = self.round.window.from;
-        let span = now.since(self.told);
+        let span = now.since(self.reported_until);
         for stream in [&self.produced, &self.committed, &self.consumed] {
             let mut stream = stream.borrow_mut();
             if let Some(log) = &mut self.log {
-                log.write(stream.name, stream.interval(), (self.told.since(from), span))?;
+                log.write(stream.name, stream.interval(), (self.reported_until.since(from), span))?;
             }
             // Add no point for a short final interval or for time after the end: their rates are
             // meaningless.
-            if span >= Duration::from_millis(500) && self.told < self.round.window.end {
+            if span >= Duration::from_millis(500) && self.reported_until < self.round.window.end {
                 stream.roll(now.since(from).as_secs_f64(), span);
             } else {
-                stream.settle();
+                stream.merge_interval();
             }
         }
-        self.told = now;
+        self.reported_until = now;
         Ok(())
     }
 
@@ -318,7 +321,7 @@ impl<'a> Play<'a> {
         if let Some(error) = self.round.take_failure() {
             return Err(error);
         }
-        self.tell(self.world.now())?;
+        self.report_interval(self.world.now())?;
         let Measured { started_ms, seconds, before, after } = measured;
         let stream = |stream: &recorder::Shared| -> Stream { stream.borrow().clone() };
         let unread = self.consumers.as_ref().filter(|consumers| consumers.run.is_some());
@@ -354,9 +357,9 @@ impl<'a> Play<'a> {
         self.round.is_stopped() || self.main_tasks().have_ended()
     }
 
-    fn spent(&self) -> Result<Spent, BenchError> {
+    fn usage_snapshot(&self) -> Result<UsageSnapshot, BenchError> {
         let of_broker = |pid| Usage::of(pid).map_err(|error| BenchError::Process { pid, error });
-        Ok(Spent {
+        Ok(UsageSnapshot {
             broker: self.broker_pid.map(of_broker).transpose()?,
             client: Usage::of(std::process::id())?,
             load: Load::now(),
@@ -373,7 +376,7 @@ fn pace(produce: &ProducePlan, number: u32) -> Pace {
 }
 
 /// Waits for outstanding responses, and for the consumers to read all acknowledged records.
-async fn drain(world: &World, round: &Round, consumers: Option<&Consumers>) {
+async fn drain(world: &World, round: &RunState, consumers: Option<&Consumers>) {
     let deadline = world.now() + DRAIN_MAX;
     let all = async {
         round.producing.ended().await;
@@ -395,7 +398,7 @@ async fn drain(world: &World, round: &Round, consumers: Option<&Consumers>) {
 }
 
 /// Samples the client's own scheduling delay, independently of the broker.
-async fn heartbeat(world: World, round: Rc<Round>, gaps: Rc<RefCell<Histogram<u64>>>) {
+async fn heartbeat(world: World, round: Rc<RunState>, gaps: Rc<RefCell<Histogram<u64>>>) {
     loop {
         let due = world.now() + HEARTBEAT;
         world.sleep_until(due).await;

@@ -13,26 +13,26 @@ use protocol::ErrorCode;
 use runtime::{Closer, World};
 
 use crate::consume::Position;
-use crate::wire::{self, Line, Topic};
+use crate::wire::{self, Connection, Topic};
 use crate::{BenchError, Plan, transactions};
 
 /// Timeout for a new topic's partitions to get leaders, and for a broker to be able to allocate
 /// producer IDs.
-const LEADERS_MAX: Duration = Duration::from_secs(30);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Delay between retries.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// A producer's connection to each broker, and its producer ID and epoch.
-pub(crate) struct Seat {
-    pub(crate) lines: Vec<(SocketAddr, Line)>,
+pub(crate) struct ProducerSetup {
+    pub(crate) connections: Vec<(SocketAddr, Connection)>,
     pub(crate) identity: (i64, i16),
 }
 
 /// A consumer's connection to one broker, and its fetch positions.
 pub(crate) struct Reader {
     pub(crate) addr: SocketAddr,
-    pub(crate) line: Line,
+    pub(crate) connection: Connection,
     pub(crate) positions: Vec<Position>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Stage {
     /// Keeps the topic metadata and the metadata connection alive.
     _cluster: Cluster,
     pub(crate) bootstrap: SocketAddr,
-    pub(crate) producers: Vec<Seat>,
+    pub(crate) producers: Vec<ProducerSetup>,
     /// Transactional producers, used instead of `producers`.
     pub(crate) writers: Vec<Producer>,
     pub(crate) readers: Vec<Reader>,
@@ -53,10 +53,10 @@ pub(crate) struct Stage {
 
 impl Stage {
     /// Opens all connections. Creates the topic first if the run produces.
-    pub(crate) async fn set(world: &World, plan: &Plan) -> Result<Self, BenchError> {
+    pub(crate) async fn set_up(world: &World, plan: &Plan) -> Result<Self, BenchError> {
         let config = ClusterConfig {
             bootstrap: plan.bootstrap.clone(),
-            dialect: plan.protocol,
+            wire_protocol: plan.protocol,
             client_id: "corelog-bench".to_owned(),
             ..ClusterConfig::default()
         };
@@ -75,7 +75,7 @@ impl Stage {
             lane_of,
             closers: Vec::new(),
         };
-        let spoken = (plan.protocol, &topic);
+        let target = (plan.protocol, &topic);
         if let Some(produce) = &plan.produce {
             for _ in 0..produce.producers {
                 if produce.transaction_records > 0 {
@@ -84,12 +84,14 @@ impl Stage {
                         .push(transactions::connect(world, config.clone(), produce).await?);
                     continue;
                 }
-                let mut lines = stage.connect(&addrs, spoken).await?;
-                let identity = match lines.first_mut() {
-                    Some((_, line)) if produce.idempotent => identity(world, line).await?,
+                let mut connections = stage.connect(&addrs, target).await?;
+                let identity = match connections.first_mut() {
+                    Some((_, connection)) if produce.idempotent => {
+                        identity(world, connection).await?
+                    }
                     Some(_) | None => (-1, -1),
                 };
-                stage.producers.push(Seat { lines, identity });
+                stage.producers.push(ProducerSetup { connections, identity });
             }
         }
         if let Some(consume) = &plan.consume {
@@ -102,9 +104,13 @@ impl Stage {
                     shares.entry(stage.lane_of[partition as usize]).or_default().push(position);
                 }
                 for (lane, positions) in shares {
-                    let lines = stage.connect(&addrs[lane..=lane], spoken).await?;
-                    let with = |(addr, line)| Reader { addr, line, positions: positions.clone() };
-                    stage.readers.extend(lines.into_iter().map(with));
+                    let connections = stage.connect(&addrs[lane..=lane], target).await?;
+                    let with = |(addr, connection)| Reader {
+                        addr,
+                        connection,
+                        positions: positions.clone(),
+                    };
+                    stage.readers.extend(connections.into_iter().map(with));
                 }
             }
         }
@@ -114,15 +120,15 @@ impl Stage {
     async fn connect(
         &mut self,
         addrs: &[SocketAddr],
-        spoken: (client::Dialect, &Topic),
-    ) -> Result<Vec<(SocketAddr, Line)>, BenchError> {
-        let mut lines = Vec::with_capacity(addrs.len());
+        target: (client::WireProtocol, &Topic),
+    ) -> Result<Vec<(SocketAddr, Connection)>, BenchError> {
+        let mut connections = Vec::with_capacity(addrs.len());
         for addr in addrs {
-            let (line, closer) = wire::connect(&self.world, *addr, spoken).await?;
+            let (connection, closer) = wire::connect(&self.world, *addr, target).await?;
             self.closers.push(closer);
-            lines.push((*addr, line));
+            connections.push((*addr, connection));
         }
-        Ok(lines)
+        Ok(connections)
     }
 }
 
@@ -134,11 +140,11 @@ async fn topic(world: &World, cluster: &Cluster, plan: &Plan) -> Result<Rc<Topic
         let partitions = i32::try_from(plan.partitions).unwrap_or(i32::MAX);
         let new = NewTopic::named(&plan.topic).partitions(partitions);
         match admin.create_topic(&new).await {
-            Ok(()) | Err(ClientError::Refused { code: ErrorCode::TopicAlreadyExists, .. }) => {}
+            Ok(()) | Err(ClientError::Rejected { code: ErrorCode::TopicAlreadyExists, .. }) => {}
             Err(error) => return Err(error.into()),
         }
     }
-    let deadline = world.now() + LEADERS_MAX;
+    let deadline = world.now() + SETUP_TIMEOUT;
     loop {
         let view = admin.describe_topic(&plan.topic).await;
         match view {
@@ -159,7 +165,7 @@ async fn topic(world: &World, cluster: &Cluster, plan: &Plan) -> Result<Rc<Topic
                 if plan.produce.is_some() && world.now() < deadline => {}
             Err(error) => return Err(error.into()),
         }
-        world.sleep(PAUSE).await;
+        world.sleep(RETRY_BACKOFF).await;
     }
 }
 
@@ -170,30 +176,33 @@ async fn leaders(
     view: &TopicView,
     plan: &Plan,
 ) -> Result<(Vec<usize>, Vec<SocketAddr>), BenchError> {
-    let mut places: BTreeMap<i32, usize> = BTreeMap::new();
+    let mut lanes: BTreeMap<i32, usize> = BTreeMap::new();
     let mut lane_of = Vec::with_capacity(plan.partitions as usize);
     for partition in view.partitions.iter().take(plan.partitions as usize) {
-        let next = places.len();
-        lane_of.push(*places.entry(partition.leader.unwrap_or(-1)).or_insert(next));
+        let next = lanes.len();
+        lane_of.push(*lanes.entry(partition.leader.unwrap_or(-1)).or_insert(next));
     }
     let brokers = cluster.view().brokers;
-    let mut addrs = vec![SocketAddr::from(([0, 0, 0, 0], 0)); places.len()];
-    for (leader, place) in places {
+    let mut addrs = vec![SocketAddr::from(([0, 0, 0, 0], 0)); lanes.len()];
+    for (leader, lane) in lanes {
         let broker = brokers.iter().find(|broker| broker.id == leader);
-        let missing = || BenchError::Plan(format!("leader {leader} is missing from the broker list"));
+        let missing =
+            || BenchError::Plan(format!("leader {leader} is missing from the broker list"));
         let address = broker.ok_or_else(missing)?.address();
-        addrs[place] = resolve(world, &address, plan.protocol.default_port()).await?;
+        addrs[lane] = resolve(world, &address, plan.protocol.default_port()).await?;
     }
     Ok((lane_of, addrs))
 }
 
 /// Obtains a producer ID and epoch, retrying because a newly started broker may not be ready.
-async fn identity(world: &World, line: &mut Line) -> Result<(i64, i16), BenchError> {
-    let deadline = world.now() + LEADERS_MAX;
+async fn identity(world: &World, connection: &mut Connection) -> Result<(i64, i16), BenchError> {
+    let deadline = world.now() + SETUP_TIMEOUT;
     loop {
-        match line.init_producer().await {
-            Err(BenchError::Refused { code, .. }) if code.retriable() && world.now() < deadline => {
-                world.sleep(PAUSE).await;
+        match connection.init_producer().await {
+            Err(BenchError::Rejected { code, .. })
+                if code.retriable() && world.now() < deadline =>
+            {
+                world.sleep(RETRY_BACKOFF).await;
             }
             outcome => return outcome,
         }

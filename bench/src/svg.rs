@@ -4,7 +4,7 @@
 use hdrhistogram::Histogram;
 
 use crate::recorder::{Point, Stream};
-use crate::report::{Outcome, time, whole};
+use crate::report::{Outcome, format_count, format_micros};
 
 const WIDTH: f64 = 960.0;
 const HEIGHT: f64 = 980.0;
@@ -64,8 +64,8 @@ impl Panel {
 
     fn line(&self, out: &mut String, color: &str, points: impl Iterator<Item = (f64, f64)>) {
         let mut path = String::new();
-        for (place, (x, y)) in points.enumerate() {
-            let verb = if place == 0 { 'M' } else { 'L' };
+        for (index, (x, y)) in points.enumerate() {
+            let verb = if index == 0 { 'M' } else { 'L' };
             put(&mut path, &format!("{verb}{:.1} {:.1}", self.x(x), self.y(y)));
         }
         put(out, &format!(r##"<path d="{path}" fill="none" stroke="{color}" stroke-width="2"/>"##));
@@ -89,15 +89,15 @@ pub(crate) fn draw(outcome: &Outcome) -> String {
         &format!(
             r##"<tspan font-size="18" font-weight="bold">corelog bench {}: {} records/s, {:.1} MB/s</tspan>"##,
             row.kind,
-            whole(row.records_per_second),
+            format_count(row.records_per_second),
             row.megabytes_per_second
         ),
     );
-    for (place, line) in conditions(outcome).iter().enumerate() {
-        text(&mut out, (LEFT, 52.0 + 16.0 * place as f64), "start", &escape(line));
+    for (index, line) in conditions(outcome).iter().enumerate() {
+        text(&mut out, (LEFT, 52.0 + 16.0 * index as f64), "start", &escape(line));
     }
-    for (place, line) in row.doubts.iter().take(2).enumerate() {
-        let at = (LEFT, 84.0 + 16.0 * place as f64);
+    for (index, line) in row.doubts.iter().take(2).enumerate() {
+        let at = (LEFT, 84.0 + 16.0 * index as f64);
         text(
             &mut out,
             at,
@@ -116,15 +116,15 @@ pub(crate) fn draw(outcome: &Outcome) -> String {
 fn conditions(outcome: &Outcome) -> Vec<String> {
     let plan = &outcome.plan;
     let protocol = match plan.protocol {
-        client::Dialect::Kafka => "Kafka protocol",
-        client::Dialect::Native => "native protocol",
+        client::WireProtocol::Kafka => "Kafka protocol",
+        client::WireProtocol::Native => "native protocol",
     };
     let mut line = format!("{protocol}; partitions: {}", plan.partitions);
     let mut second = String::new();
     if let Some(produce) = &plan.produce {
         let rate = match produce.rate {
             0 => "full speed".to_owned(),
-            rate => format!("{} records/s intended", whole(rate as f64)),
+            rate => format!("{} records/s intended", format_count(rate as f64)),
         };
         line += &format!("; producers: {}; {rate}", produce.producers);
         let acks = if produce.acks < 0 { "all".to_owned() } else { produce.acks.to_string() };
@@ -161,17 +161,17 @@ fn percentiles(out: &mut String, streams: &[&Stream]) {
     panel.vertical(out, 2f64.log10(), "50 %");
     let mut decade = decades.0;
     while decade <= decades.1 {
-        panel.horizontal(out, decade, &time(10f64.powf(decade) / 1e3));
+        panel.horizontal(out, decade, &format_micros(10f64.powf(decade) / 1e3));
         decade += 1.0;
     }
-    for (place, stream) in with_values().enumerate() {
-        let color = COLORS[place % COLORS.len()];
+    for (index, stream) in with_values().enumerate() {
+        let color = COLORS[index % COLORS.len()];
         let steps = (0..=200).map(|step| f64::from(step) / 200.0 * nines);
         let at = |nine: f64| (nine, logarithm(&stream.latency, 1.0 - 10f64.powf(-nine)));
         panel.line(out, color, steps.map(at));
         legend(
             out,
-            panel.top + 20.0 + 18.0 * place as f64,
+            panel.top + 20.0 + 18.0 * index as f64,
             color,
             &format!(
                 "{}: p50 {}, p99 {}, p99.9 {}, max {}",
@@ -179,7 +179,7 @@ fn percentiles(out: &mut String, streams: &[&Stream]) {
                 quantile(&stream.latency, 0.5),
                 quantile(&stream.latency, 0.99),
                 quantile(&stream.latency, 0.999),
-                time(stream.latency.max() as f64 / 1e3),
+                format_micros(stream.latency.max() as f64 / 1e3),
             ),
         );
     }
@@ -197,10 +197,10 @@ fn throughput(out: &mut String, streams: &[&Stream]) {
     };
     panel.frame(out, "Throughput in MB/s over seconds");
     grid(out, &panel, step, |value| format!("{}", (value * 1e3).round() / 1e3));
-    for (place, stream) in streams.iter().enumerate() {
-        let color = COLORS[place % COLORS.len()];
+    for (index, stream) in streams.iter().enumerate() {
+        let color = COLORS[index % COLORS.len()];
         panel.line(out, color, stream.points.iter().map(|point| (point.at, point.bytes / 1e6)));
-        legend(out, panel.top + panel.height - 24.0 + 18.0 * place as f64, color, stream.name);
+        legend(out, panel.top + panel.height - 24.0 + 18.0 * index as f64, color, stream.name);
     }
 }
 
@@ -216,11 +216,11 @@ fn over_time(out: &mut String, stream: &Stream) {
     let high = (values().max().unwrap_or(1_000_000) as f64).log10().ceil().max(low + 1.0);
     let panel = Panel { top: 740.0, height: 190.0, x: (0.0, seconds(&[stream])), y: (low, high) };
     panel.frame(out, &format!("Latency ({}) over seconds", stream.name));
-    grid(out, &panel, 1.0, |decade| time(10f64.powf(decade) / 1e3));
-    for (place, (color, name, pick)) in lines.into_iter().enumerate() {
+    grid(out, &panel, 1.0, |decade| format_micros(10f64.powf(decade) / 1e3));
+    for (index, (color, name, pick)) in lines.into_iter().enumerate() {
         let with_values = stream.points.iter().filter(|point| point.max > 0);
         panel.line(out, color, with_values.map(|it| (it.at, (pick(it).max(1) as f64).log10())));
-        legend(out, panel.top + 18.0 + 16.0 * place as f64, color, name);
+        legend(out, panel.top + 18.0 + 16.0 * index as f64, color, name);
     }
 }
 
@@ -255,7 +255,7 @@ fn logarithm(histogram: &Histogram<u64>, quantile: f64) -> f64 {
 }
 
 fn quantile(histogram: &Histogram<u64>, quantile: f64) -> String {
-    time(histogram.value_at_quantile(quantile) as f64 / 1e3)
+    format_micros(histogram.value_at_quantile(quantile) as f64 / 1e3)
 }
 
 fn legend(out: &mut String, y: f64, color: &str, label: &str) {

@@ -29,7 +29,7 @@ const LENGTH_COVERS_FROM: usize = 12;
 
 /// A run of records with the same due time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Wait {
+pub(crate) struct DueRecords {
     pub(crate) due: Nanos,
     pub(crate) records: u32,
 }
@@ -39,7 +39,7 @@ pub(crate) struct Wait {
 pub(crate) struct Draft {
     pub(crate) records: u32,
     /// Due times, in record order.
-    pub(crate) waits: Vec<Wait>,
+    pub(crate) due_times: Vec<DueRecords>,
     /// One key per record, or empty if records have no keys.
     pub(crate) keys: Vec<u32>,
 }
@@ -50,12 +50,12 @@ pub(crate) struct Batch {
     pub(crate) head: [u8; HEADER_BYTES],
     pub(crate) body: Bytes,
     pub(crate) records: u32,
-    pub(crate) waits: Vec<Wait>,
+    pub(crate) due_times: Vec<DueRecords>,
 }
 
 /// The header fields that vary between batches with identical records.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Label {
+pub(crate) struct HeaderFields {
     pub(crate) now_ms: i64,
     /// Producer ID, epoch and base sequence; all -1 without idempotence.
     pub(crate) producer: (i64, i16, i32),
@@ -63,7 +63,7 @@ pub(crate) struct Label {
 
 /// Builds batches from templates. Clones share the templates.
 #[derive(Clone)]
-pub(crate) struct Mint {
+pub(crate) struct BatchFactory {
     templates: Rc<[Template]>,
     next: usize,
     codec: Compression,
@@ -111,7 +111,7 @@ impl Tail {
     }
 }
 
-impl Mint {
+impl BatchFactory {
     /// Builds the templates. If `run` is given, records carry it together with their due time.
     pub(crate) fn new(plan: &ProducePlan, seed: u64, run: Option<u64>) -> Result<Self, BenchError> {
         let mut values = Values::new(plan.payload, seed);
@@ -132,7 +132,7 @@ impl Mint {
         &mut self,
         partition: u32,
         draft: Draft,
-        label: Label,
+        label: HeaderFields,
     ) -> Result<Batch, BenchError> {
         self.next = (self.next + 1) % self.templates.len();
         let template = &self.templates[self.next];
@@ -155,22 +155,22 @@ impl Mint {
             finish_head(&mut head, body.len(), |crc| crc32c_append(crc, &body));
             body
         };
-        Ok(Batch { partition, head, body, records: draft.records, waits: draft.waits })
+        Ok(Batch { partition, head, body, records: draft.records, due_times: draft.due_times })
     }
 
     /// Writes due times and keys into the records.
     fn patch(&self, records: &mut [u8], ends: &[usize], draft: &Draft) {
         let dues =
-            draft.waits.iter().flat_map(|wait| iter::repeat_n(wait.due, wait.records as usize));
+            draft.due_times.iter().flat_map(|wait| iter::repeat_n(wait.due, wait.records as usize));
         let length_bytes = len_i32(i32::try_from(self.value_bytes).unwrap_or(i32::MAX));
-        for (place, due) in dues.enumerate() {
+        for (index, due) in dues.enumerate() {
             // A record ends with its value and a one-byte header count.
-            let value_at = ends[place] - 1 - self.value_bytes;
+            let value_at = ends[index] - 1 - self.value_bytes;
             if let Some(run) = self.run {
                 records[value_at..value_at + 8].copy_from_slice(&due.get().to_le_bytes());
                 records[value_at + 8..value_at + 16].copy_from_slice(&run.to_le_bytes());
             }
-            if let Some(number) = draft.keys.get(place) {
+            if let Some(number) = draft.keys.get(index) {
                 let key_at = value_at - length_bytes - KEY_BYTES;
                 records[key_at..key_at + KEY_BYTES].copy_from_slice(&key(*number));
             }
@@ -223,7 +223,7 @@ fn pack(codec: Compression, records: Bytes) -> Result<Bytes, BenchError> {
 }
 
 /// Builds a batch header without length and CRC. See `protocol/src/batch/header.rs` for the layout.
-fn head(records: u32, codec: Compression, label: Label) -> [u8; HEADER_BYTES] {
+fn head(records: u32, codec: Compression, label: HeaderFields) -> [u8; HEADER_BYTES] {
     let mut head = [0; HEADER_BYTES];
     let mut put = |at: usize, bytes: &[u8]| head[at..at + bytes.len()].copy_from_slice(bytes);
     let (id, epoch, sequence) = label.producer;
@@ -255,7 +255,7 @@ mod tests {
 
     use super::*;
 
-    const LABEL: Label = Label { now_ms: 1_700_000_000_000, producer: (7, 3, 40) };
+    const LABEL: HeaderFields = HeaderFields { now_ms: 1_700_000_000_000, producer: (7, 3, 40) };
 
     /// Validates the batch as a broker would and returns its keys and values.
     fn check(batch: &Batch) -> Vec<(Option<Vec<u8>>, Vec<u8>)> {
@@ -281,20 +281,20 @@ mod tests {
 
     fn draft(records: u32, keys: &[u32]) -> Draft {
         let waits =
-            (0..records).map(|n| Wait { due: Nanos::new(1_000 + u64::from(n)), records: 1 });
-        Draft { records, waits: waits.collect(), keys: keys.to_vec() }
+            (0..records).map(|n| DueRecords { due: Nanos::new(1_000 + u64::from(n)), records: 1 });
+        Draft { records, due_times: waits.collect(), keys: keys.to_vec() }
     }
 
     #[test]
-    fn full_and_partial_batches_pass_a_brokers_check_with_every_codec() {
+    fn full_and_partial_batches_are_valid_with_every_codec() {
         for codec in Compression::ALL {
             let plan =
                 ProducePlan { record_bytes: 100, compression: codec, ..ProducePlan::default() };
-            let mut mint = Mint::new(&plan, 1, None).unwrap();
-            let full = mint.batch_records();
+            let mut factory = BatchFactory::new(&plan, 1, None).unwrap();
+            let full = factory.batch_records();
             assert!((130..160).contains(&full), "{full}");
             for records in [1, 2, 63, 64, 65, 100, full] {
-                let batch = mint.batch(5, draft(records, &[]), LABEL).unwrap();
+                let batch = factory.batch(5, draft(records, &[]), LABEL).unwrap();
                 let found = check(&batch);
                 assert_eq!(found.len(), records as usize);
                 assert!(found.iter().all(|(key, value)| key.is_none() && value.len() == 100));
@@ -307,22 +307,22 @@ mod tests {
     fn a_full_batch_fits_and_one_record_more_would_not() {
         for record_bytes in [16, 100, 1024, 10_000] {
             let plan = ProducePlan { record_bytes, ..ProducePlan::default() };
-            let mut mint = Mint::new(&plan, 1, None).unwrap();
-            let batch = mint.batch(0, draft(mint.batch_records(), &[]), LABEL).unwrap();
+            let mut factory = BatchFactory::new(&plan, 1, None).unwrap();
+            let batch = factory.batch(0, draft(factory.batch_records(), &[]), LABEL).unwrap();
             let bytes = HEADER_BYTES + batch.body.len();
             assert!(bytes <= 16_384 && bytes + record_bytes as usize + 40 > 16_384, "{bytes}");
         }
     }
 
     #[test]
-    fn records_carry_when_they_were_due_and_their_keys() {
+    fn records_carry_their_due_times_and_keys() {
         let plan = ProducePlan { record_bytes: 16, keys: 1_000, ..ProducePlan::default() };
-        let mut mint = Mint::new(&plan, 1, Some(99)).unwrap();
-        let keys: Vec<u32> = (0..mint.batch_records()).map(|n| n % 1_000).collect();
-        let batch = mint.batch(0, draft(mint.batch_records(), &keys), LABEL).unwrap();
-        for (place, (found, value)) in check(&batch).iter().enumerate() {
-            assert_eq!(found.as_deref(), Some(&key(keys[place])[..]));
-            assert_eq!(due_of(value, 99), Some(Nanos::new(1_000 + place as u64)));
+        let mut factory = BatchFactory::new(&plan, 1, Some(99)).unwrap();
+        let keys: Vec<u32> = (0..factory.batch_records()).map(|n| n % 1_000).collect();
+        let batch = factory.batch(0, draft(factory.batch_records(), &keys), LABEL).unwrap();
+        for (index, (found, value)) in check(&batch).iter().enumerate() {
+            assert_eq!(found.as_deref(), Some(&key(keys[index])[..]));
+            assert_eq!(due_of(value, 99), Some(Nanos::new(1_000 + index as u64)));
             assert_eq!(due_of(value, 98), None);
         }
     }

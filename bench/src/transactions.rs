@@ -13,14 +13,14 @@ use runtime::{Nanos, TaskClass, World};
 use crate::packer::Pace;
 use crate::payload::{KEY_BYTES, Keys, Values, key};
 use crate::recorder::Shared as Stream;
-use crate::round::Round;
+use crate::round::RunState;
 use crate::{BenchError, Plan, ProducePlan};
 
 /// Number of distinct values; more would only add setup time.
 const VALUES: usize = 64;
 
 /// How long an operation is retried before the run fails.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long after the end of the run overdue records may still be sent.
 const GRACE: Duration = Duration::from_secs(1);
@@ -39,8 +39,8 @@ pub(crate) async fn connect(
         batch_bytes: produce.batch_bytes as usize,
         record_bytes_max: (produce.record_bytes as usize + 1_024).max(1 << 20),
         in_flight_max: produce.in_flight.min(5) as usize,
-        max_block: PATIENCE,
-        delivery_timeout: PATIENCE,
+        max_block: TIMEOUT,
+        delivery_timeout: TIMEOUT,
         // The maximum that brokers allow, because a transaction fills slowly at a low rate.
         transaction_timeout: Duration::from_secs(900),
         // A random ID, so that concurrent runs do not fence each other.
@@ -53,21 +53,21 @@ pub(crate) async fn connect(
 }
 
 /// One transactional producer and its share of the load.
-pub(crate) struct Writing {
+pub(crate) struct TransactionalProducer {
     pub(crate) producer: Producer,
     pub(crate) topic: String,
     pub(crate) plan: Rc<ProducePlan>,
     pub(crate) pace: Pace,
     pub(crate) start: Nanos,
     pub(crate) keys: Option<Rc<Keys>>,
-    pub(crate) round: Rc<Round>,
+    pub(crate) round: Rc<RunState>,
     /// Record latencies, measured until the commit completes.
     pub(crate) produced: Stream,
     /// Commit latencies, measured from the commit call.
     pub(crate) committed: Stream,
 }
 
-impl Writing {
+impl TransactionalProducer {
     /// Spawns the producer's task.
     pub(crate) fn start(self, world: &World, plan: &Plan) {
         let mut values = Values::new(self.plan.payload, plan.seed);
@@ -103,7 +103,7 @@ impl Writing {
                 self.send(&pool[dues.len() % pool.len()], count).await?;
                 dues.push(due);
                 count += 1;
-                world.turn_if_needed().await;
+                world.yield_if_needed().await;
             }
             if dues.is_empty() {
                 break;
@@ -113,7 +113,7 @@ impl Writing {
         }
         let (now, mut produced) = (world.now(), self.produced.borrow_mut());
         while let Some(due) = self.pace.due(self.start, count).filter(|due| *due < end) {
-            produced.waited(due, now, 1);
+            produced.record_latency(due, now, 1);
             self.round.unsent.add(1);
             count += 1;
         }
@@ -136,22 +136,22 @@ impl Writing {
     }
 
     async fn commit(&self, world: &World, dues: &[Nanos]) -> Result<(), BenchError> {
-        let asked = world.now();
+        let started = world.now();
         self.producer.commit().await?;
         let now = world.now();
         let key_bytes = if self.plan.keys > 0 { KEY_BYTES as u64 } else { 0 };
         let records = dues.len() as u64;
         let bytes = records * (u64::from(self.plan.record_bytes) + key_bytes);
         let mut produced = self.produced.borrow_mut();
-        produced.answered(now, records, bytes);
+        produced.record_response(now, records, bytes);
         for due in dues {
-            produced.waited(*due, now, 1);
+            produced.record_latency(*due, now, 1);
         }
         drop(produced);
         self.round.acknowledged.add(records);
         let mut committed = self.committed.borrow_mut();
-        committed.answered(now, records, bytes);
-        committed.waited(asked, now, 1);
+        committed.record_response(now, records, bytes);
+        committed.record_latency(started, now, 1);
         Ok(())
     }
 }

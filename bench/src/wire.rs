@@ -5,12 +5,12 @@ use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 
 use bytes::{Buf, Bytes, BytesMut};
-use client::Dialect;
+use client::WireProtocol;
 use protocol::kafka::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use protocol::kafka::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use protocol::kafka::produce::ProduceResponse;
 use protocol::kafka::{Api, RequestHeader};
-use protocol::native::{self, Encoder, FRAME_BYTES_MAX, Frame, FrameError, refusal};
+use protocol::native::{self, Encoder, FRAME_BYTES_MAX, Frame, FrameError, error_response};
 use protocol::reader::Reader;
 use protocol::wire::{Version, Wire};
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
@@ -29,7 +29,7 @@ const TIMEOUT_MS: i32 = 30_000;
 /// Size of a socket read.
 const READ_BYTES: usize = 256 * 1024;
 /// Maximum accepted response size.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// A topic's name (Kafka protocol) and ID (native protocol).
 #[derive(Debug, Clone)]
@@ -46,7 +46,7 @@ impl Topic {
 }
 
 /// A connection that has completed its handshake.
-pub(crate) struct Line {
+pub(crate) struct Connection {
     pub(crate) sender: Sender,
     pub(crate) frames: Frames,
     pub(crate) writer: Writer,
@@ -56,22 +56,22 @@ pub(crate) struct Line {
 pub(crate) struct Frames {
     receiver: Receiver,
     buffer: BytesMut,
-    dialect: Dialect,
+    wire_protocol: WireProtocol,
 }
 
 /// A response's correlation ID and bytes: the body for Kafka, the whole frame for the native
 /// protocol.
-pub(crate) struct Answer {
+pub(crate) struct ResponseFrame {
     pub(crate) correlation: u64,
     pub(crate) bytes: Bytes,
 }
 
 impl Frames {
     /// Reads the next response.
-    pub(crate) async fn next(&mut self) -> io::Result<Answer> {
+    pub(crate) async fn next(&mut self) -> io::Result<ResponseFrame> {
         loop {
-            if let Some(answer) = self.take()? {
-                return Ok(answer);
+            if let Some(response) = self.take()? {
+                return Ok(response);
             }
             self.buffer.reserve(READ_BYTES);
             if self.receiver.read_buf(&mut self.buffer).await? == 0 {
@@ -80,15 +80,15 @@ impl Frames {
         }
     }
 
-    fn take(&mut self) -> io::Result<Option<Answer>> {
+    fn take(&mut self) -> io::Result<Option<ResponseFrame>> {
         let wrong = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
-        let frame_bytes = match self.dialect {
-            Dialect::Native => native::frame_size(&self.buffer, FRAME_BYTES_MAX)
+        let frame_bytes = match self.wire_protocol {
+            WireProtocol::Native => native::frame_size(&self.buffer, FRAME_BYTES_MAX)
                 .map_err(|error| wrong(error.to_string()))?,
-            Dialect::Kafka => match self.buffer.split_first_chunk::<4>() {
+            WireProtocol::Kafka => match self.buffer.split_first_chunk::<4>() {
                 Some((length, _)) => {
                     let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-                    if !(4..=ANSWER_BYTES_MAX).contains(&length) {
+                    if !(4..=RESPONSE_BYTES_MAX).contains(&length) {
                         return Err(wrong("invalid response length".to_owned()));
                     }
                     Some(4 + length)
@@ -102,17 +102,17 @@ impl Frames {
             return Ok(None);
         }
         let mut bytes = self.buffer.split_to(frame_bytes).freeze();
-        let correlation = match self.dialect {
-            Dialect::Native => {
+        let correlation = match self.wire_protocol {
+            WireProtocol::Native => {
                 let frame = Frame::parse(&bytes).map_err(|error| wrong(error.to_string()))?;
                 frame.correlation()
             }
-            Dialect::Kafka => {
+            WireProtocol::Kafka => {
                 bytes.advance(4);
                 u64::from(bytes.get_u32())
             }
         };
-        Ok(Some(Answer { correlation, bytes }))
+        Ok(Some(ResponseFrame { correlation, bytes }))
     }
 }
 
@@ -120,33 +120,36 @@ impl Frames {
 pub(crate) async fn connect(
     world: &World,
     addr: SocketAddr,
-    (dialect, topic): (Dialect, &Topic),
-) -> Result<(Line, Closer), BenchError> {
+    (wire_protocol, topic): (WireProtocol, &Topic),
+) -> Result<(Connection, Closer), BenchError> {
     let stream =
         world.connect(addr).await.map_err(|error| BenchError::Connection { addr, error })?;
     let closer = stream.closer();
     let (receiver, sender) = stream.split();
-    let frames = Frames { receiver, buffer: BytesMut::with_capacity(READ_BYTES), dialect };
-    let writer = Writer { dialect, topic: topic.clone(), encoder: Encoder::new(), correlation: 0 };
-    let mut line = Line { sender, frames, writer };
-    if dialect == Dialect::Native {
-        let hello = native::hello::Request {
+    let frames = Frames { receiver, buffer: BytesMut::with_capacity(READ_BYTES), wire_protocol };
+    let writer =
+        Writer { wire_protocol, topic: topic.clone(), encoder: Encoder::new(), correlation: 0 };
+    let mut connection = Connection { sender, frames, writer };
+    if wire_protocol == WireProtocol::Native {
+        let handshake = native::handshake::HandshakeRequest {
             version_min: native::VERSION,
             version_max: native::VERSION,
             client_id: CLIENT_ID,
             software_name: CLIENT_ID,
             software_version: env!("CARGO_PKG_VERSION"),
-            ..native::hello::Request::default()
+            ..native::handshake::HandshakeRequest::default()
         };
-        let answer =
-            line.ask(|writer| writer.native(|it, encoder| hello.encode(it, encoder))).await?;
-        native::hello::Answer::read(&native_frame(&answer)?).map_err(unreadable)?;
+        let response = connection
+            .round_trip(|writer| writer.native(|it, encoder| handshake.encode(it, encoder)))
+            .await?;
+        native::handshake::HandshakeResponse::read(&native_frame(&response)?)
+            .map_err(unreadable)?;
     }
-    Ok((line, closer))
+    Ok((connection, closer))
 }
 
-impl Line {
-    async fn ask(
+impl Connection {
+    async fn round_trip(
         &mut self,
         encode: impl FnOnce(&mut Writer) -> Result<Vec<u8>, BenchError>,
     ) -> Result<Bytes, BenchError> {
@@ -157,35 +160,36 @@ impl Line {
 
     /// Requests a producer ID and epoch.
     pub(crate) async fn init_producer(&mut self) -> Result<(i64, i16), BenchError> {
-        let refused = |code| BenchError::Refused { what: "init producer", code };
-        match self.writer.dialect {
-            Dialect::Kafka => {
+        let rejected = |code| BenchError::Rejected { what: "init producer", code };
+        match self.writer.wire_protocol {
+            WireProtocol::Kafka => {
                 let body = InitProducerIdRequest {
                     transaction_timeout_ms: TIMEOUT_MS,
                     ..InitProducerIdRequest::default()
                 };
-                let ask =
+                let encode =
                     |writer: &mut Writer| writer.kafka(Api::InitProducerId, INIT_PRODUCER, &body);
-                let answer = self.ask(ask).await?;
-                let told: InitProducerIdResponse = decode(&answer, INIT_PRODUCER)?;
-                match told.error_code {
-                    ErrorCode::None => Ok((told.producer_id, told.producer_epoch)),
-                    code => Err(refused(code)),
+                let response = self.round_trip(encode).await?;
+                let decoded: InitProducerIdResponse = decode(&response, INIT_PRODUCER)?;
+                match decoded.error_code {
+                    ErrorCode::None => Ok((decoded.producer_id, decoded.producer_epoch)),
+                    code => Err(rejected(code)),
                 }
             }
-            Dialect::Native => {
-                let body = native::producer::Request {
+            WireProtocol::Native => {
+                let body = native::producer::InitProducerRequest {
                     transactional_id: None,
                     transaction_timeout_ms: TIMEOUT_MS,
                     producer_id: -1,
                     producer_epoch: -1,
                 };
-                let answer = self
-                    .ask(|writer| writer.native(|it, encoder| body.encode(it, encoder)))
+                let response = self
+                    .round_trip(|writer| writer.native(|it, encoder| body.encode(it, encoder)))
                     .await?;
-                let told = native::producer::Answer::read(&native_frame(&answer)?);
-                let told = told.map_err(unreadable)?;
-                Ok((told.producer_id, told.producer_epoch))
+                let decoded =
+                    native::producer::InitProducerResponse::read(&native_frame(&response)?);
+                let decoded = decoded.map_err(unreadable)?;
+                Ok((decoded.producer_id, decoded.producer_epoch))
             }
         }
     }
@@ -193,7 +197,7 @@ impl Line {
 
 /// Encodes the requests of one connection.
 pub(crate) struct Writer {
-    dialect: Dialect,
+    wire_protocol: WireProtocol,
     topic: Topic,
     encoder: Encoder,
     correlation: u64,
@@ -224,7 +228,7 @@ impl Outgoing {
         self.cuts.clear();
     }
 
-    fn follow(&mut self, batch: &Batch) {
+    fn push_batch(&mut self, batch: &Batch) {
         self.heads.extend_from_slice(&batch.head);
         self.cuts.push((self.heads.len(), batch.body.clone()));
     }
@@ -240,8 +244,8 @@ impl Writer {
     ) -> Result<u64, BenchError> {
         self.correlation = (self.correlation + 1) & 0x7fff_ffff;
         let bytes = |batch: &Batch| batch.head.len() + batch.body.len();
-        match self.dialect {
-            Dialect::Kafka => {
+        match self.wire_protocol {
+            WireProtocol::Kafka => {
                 let at = out.heads.len();
                 let head = &mut out.heads;
                 put_i32(head, 0);
@@ -262,16 +266,16 @@ impl Writer {
                 for batch in batches {
                     put_i32(&mut out.heads, batch.partition as i32);
                     put_count(&mut out.heads, bytes(batch));
-                    out.follow(batch);
+                    out.push_batch(batch);
                 }
             }
-            Dialect::Native => {
-                let entry = |batch: &Batch| native::produce::Entry {
+            WireProtocol::Native => {
+                let entry = |batch: &Batch| native::produce::ProduceEntry {
                     partition: self.topic.partition(batch.partition),
                     batch_bytes: u32::try_from(bytes(batch)).unwrap_or(u32::MAX),
                 };
                 let entries: Vec<_> = batches.iter().map(entry).collect();
-                let request = native::produce::Request {
+                let request = native::produce::ProduceRequest {
                     acks,
                     timeout_ms: TIMEOUT_MS,
                     transactional_id: None,
@@ -281,7 +285,7 @@ impl Writer {
                     request.encode(self.correlation, &mut self.encoder).map_err(impossible)?;
                 out.heads.extend_from_slice(head);
                 for batch in batches {
-                    out.follow(batch);
+                    out.push_batch(batch);
                 }
             }
         }
@@ -296,8 +300,8 @@ impl Writer {
     ) -> Result<Vec<u8>, BenchError> {
         let wait_ms = i32::try_from(plan.fetch_wait.as_millis()).unwrap_or(i32::MAX);
         let wire = |bytes: u32| i32::try_from(bytes).unwrap_or(i32::MAX);
-        match self.dialect {
-            Dialect::Kafka => {
+        match self.wire_protocol {
+            WireProtocol::Kafka => {
                 let partitions = positions.iter().map(|&(partition, offset)| FetchPartition {
                     partition: partition as i32,
                     fetch_offset: offset,
@@ -316,15 +320,15 @@ impl Writer {
                 };
                 self.kafka(Api::Fetch, FETCH, &body)
             }
-            Dialect::Native => {
-                let entry = |&(partition, offset): &(u32, i64)| native::fetch::Entry {
+            WireProtocol::Native => {
+                let entry = |&(partition, offset): &(u32, i64)| native::fetch::FetchEntry {
                     partition: self.topic.partition(partition),
                     leader_epoch: -1,
                     offset,
                     bytes_max: plan.partition_bytes,
                 };
                 let entries: Vec<_> = positions.iter().map(entry).collect();
-                let request = native::fetch::Request {
+                let request = native::fetch::FetchRequest {
                     wait_ms_max: wait_ms,
                     bytes_min: plan.fetch_bytes_min,
                     bytes_max: plan.fetch_bytes.min(native::PAYLOAD_BYTES_MAX as u32),
@@ -363,47 +367,51 @@ impl Writer {
 }
 
 /// Checks a Produce response and fails if any batch was rejected.
-pub(crate) fn check_produced(dialect: Dialect, answer: &[u8]) -> Result<(), BenchError> {
+pub(crate) fn check_produced(
+    wire_protocol: WireProtocol,
+    response: &[u8],
+) -> Result<(), BenchError> {
     let check = |code| match code {
         ErrorCode::None => Ok(()),
-        code => Err(BenchError::Refused { what: "produce", code }),
+        code => Err(BenchError::Rejected { what: "produce", code }),
     };
-    match dialect {
-        Dialect::Kafka => {
-            let answer: ProduceResponse<'_> = decode(answer, PRODUCE)?;
-            let partitions = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+    match wire_protocol {
+        WireProtocol::Kafka => {
+            let response: ProduceResponse<'_> = decode(response, PRODUCE)?;
+            let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
             partitions.map(|partition| partition.error_code).try_for_each(check)
         }
-        Dialect::Native => {
-            let frame = native_frame(answer)?;
-            let answer = native::produce::AnswerView::read(&frame).map_err(unreadable)?;
-            answer.outcomes().map(|outcome| outcome.error).try_for_each(check)
+        WireProtocol::Native => {
+            let frame = native_frame(response)?;
+            let response =
+                native::produce::ProduceResponseView::read(&frame).map_err(unreadable)?;
+            response.outcomes().map(|outcome| outcome.error).try_for_each(check)
         }
     }
 }
 
 /// Calls `each` with the batches of every partition in a Fetch response.
 pub(crate) fn read_fetched(
-    dialect: Dialect,
-    answer: &[u8],
+    wire_protocol: WireProtocol,
+    response: &[u8],
     mut each: impl FnMut(u32, &[u8]) -> Result<(), BenchError>,
 ) -> Result<(), BenchError> {
     let mut one = |index: i32, code: ErrorCode, batches: &[u8]| match code {
         ErrorCode::None => each(u32::try_from(index).unwrap_or(u32::MAX), batches),
-        code => Err(BenchError::Refused { what: "fetch", code }),
+        code => Err(BenchError::Rejected { what: "fetch", code }),
     };
-    match dialect {
-        Dialect::Kafka => {
-            let answer: FetchResponse<'_> = decode(answer, FETCH)?;
-            for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+    match wire_protocol {
+        WireProtocol::Kafka => {
+            let response: FetchResponse<'_> = decode(response, FETCH)?;
+            for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
                 let batches = partition.records.unwrap_or_default();
                 one(partition.partition_index, partition.error_code, batches)?;
             }
         }
-        Dialect::Native => {
-            let frame = native_frame(answer)?;
-            let answer = native::fetch::AnswerView::read(&frame).map_err(unreadable)?;
-            for (outcome, batches) in answer.outcomes() {
+        WireProtocol::Native => {
+            let frame = native_frame(response)?;
+            let response = native::fetch::FetchResponseView::read(&frame).map_err(unreadable)?;
+            for (outcome, batches) in response.outcomes() {
                 one(outcome.partition.index.get(), outcome.error, batches)?;
             }
         }
@@ -414,19 +422,19 @@ pub(crate) fn read_fetched(
 /// Parses a native response frame and fails if it is an error response.
 fn native_frame(bytes: &[u8]) -> Result<Frame<'_>, BenchError> {
     let frame = Frame::parse(bytes).map_err(unreadable)?;
-    match refusal::Refusal::read(&frame).map_err(unreadable)? {
+    match error_response::ErrorResponse::read(&frame).map_err(unreadable)? {
         None => Ok(frame),
-        Some(refusal) => Err(BenchError::Refused { what: "a request", code: refusal.code }),
+        Some(error) => Err(BenchError::Rejected { what: "a request", code: error.code }),
     }
 }
 
 fn decode<'a, T: Wire<'a>>(bytes: &'a [u8], version: Version) -> Result<T, BenchError> {
     let mut reader = Reader::response(bytes);
-    T::decode(&mut reader, version).map_err(|error| BenchError::Answer(error.to_string()))
+    T::decode(&mut reader, version).map_err(|error| BenchError::InvalidResponse(error.to_string()))
 }
 
 fn unreadable(error: FrameError) -> BenchError {
-    BenchError::Answer(error.to_string())
+    BenchError::InvalidResponse(error.to_string())
 }
 
 fn impossible(error: FrameError) -> BenchError {

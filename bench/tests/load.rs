@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use bench::{BenchError, Dialect, HdrLog, Outcome, Plan, ProducePlan, Watch};
+use bench::{BenchError, HdrLog, Outcome, Plan, ProducePlan, Watch, WireProtocol};
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
@@ -29,7 +29,7 @@ const SECOND: Duration = Duration::from_secs(1);
 fn plan(produce: ProducePlan) -> Plan {
     Plan {
         bootstrap: Vec::new(),
-        protocol: Dialect::Kafka,
+        protocol: WireProtocol::Kafka,
         topic: "load".to_owned(),
         partitions: 3,
         produce: Some(produce),
@@ -71,7 +71,7 @@ fn near(us: f64, expected: Duration, tolerance: Duration) -> bool {
 }
 
 #[test]
-fn a_stall_is_seen_by_every_record_that_was_due_in_it() {
+fn stall_affects_every_record_due_during_it() {
     let fake = Fake::new(MS / 10, 4 * SECOND..5 * SECOND);
     let outcome = simulate(&fake, plan(one_record_each(1_000, 5)), None);
     let stalled =
@@ -91,7 +91,7 @@ fn a_stall_is_seen_by_every_record_that_was_due_in_it() {
 }
 
 #[test]
-fn measuring_from_when_it_was_sent_would_have_hidden_the_same_stall() {
+fn unscheduled_load_hides_the_same_stall() {
     // Control case: at full speed a record is due only when it can be sent, so just one request
     // sees the stall.
     let fake = Fake::new(MS, 4 * SECOND..5 * SECOND);
@@ -101,7 +101,7 @@ fn measuring_from_when_it_was_sent_would_have_hidden_the_same_stall() {
 }
 
 #[test]
-fn a_stall_at_the_end_is_not_cut_off() {
+fn stall_at_the_end_of_the_run_is_measured() {
     let fake = Fake::new(MS / 10, 9 * SECOND..12 * SECOND);
     let row = simulate(&fake, plan(one_record_each(1_000, 1)), None).row();
     // A tenth of the records were due in the last second; the first of them waited three seconds.
@@ -113,7 +113,7 @@ fn a_stall_at_the_end_is_not_cut_off() {
 }
 
 #[test]
-fn the_rate_is_the_one_that_was_asked_for() {
+fn achieved_rate_matches_the_requested_rate() {
     for (rate, producers, linger) in [(100, 1, 0), (1_000, 3, 5), (5_000, 7, 2)] {
         let fake = Fake::new(MS / 10, SECOND..SECOND);
         let produce = ProducePlan {
@@ -134,7 +134,7 @@ fn the_rate_is_the_one_that_was_asked_for() {
 }
 
 #[test]
-fn at_full_speed_the_rate_is_the_brokers() {
+fn full_speed_rate_is_limited_by_the_broker() {
     // One request at a time at 10 ms each: 100 per second on each connection.
     for producers in [1, 4] {
         let fake = Fake::new(10 * MS, SECOND..SECOND);
@@ -148,7 +148,7 @@ fn at_full_speed_the_rate_is_the_brokers() {
 }
 
 #[test]
-fn too_high_a_rate_is_reported_and_its_records_are_not_forgotten() {
+fn unsustainable_rate_is_reported_and_unsent_records_are_counted() {
     let fake = Fake::new(10 * MS, SECOND..SECOND);
     let row = simulate(&fake, plan(one_record_each(1_000, 1)), None).row();
     assert!((row.records_per_second - 100.0).abs() < 5.0, "{}", row.records_per_second);
@@ -158,32 +158,32 @@ fn too_high_a_rate_is_reported_and_its_records_are_not_forgotten() {
 }
 
 #[test]
-fn an_idempotent_producer_waits_for_its_id_and_numbers_its_batches() {
+fn idempotent_producer_retries_for_its_id_and_sets_sequences() {
     let fake = Fake::new(MS, SECOND..SECOND);
-    fake.not_yet.set(3);
+    fake.producer_id_failures.set(3);
     let produce = ProducePlan { idempotent: true, keys: 10, ..one_record_each(500, 5) };
     simulate(&fake, plan(produce), None);
     let sent: i32 = fake.sequences.borrow().values().sum();
-    assert_eq!((fake.not_yet.get(), sent), (0, 5_000));
+    assert_eq!((fake.producer_id_failures.get(), sent), (0, 5_000));
 }
 
 #[test]
-fn a_transaction_has_its_records_and_its_commit_takes_as_long_as_the_broker() {
+fn transaction_counts_and_commit_latency_are_reported() {
     let fake = Fake::new(10 * MS, SECOND..SECOND);
     let produce = ProducePlan { record_bytes: 100, rate: 100, ..ProducePlan::default() };
     let row = simulate(&fake, plan(ProducePlan { transaction_records: 5, ..produce }), None).row();
-    let told = row.transactions.unwrap();
+    let transactions = row.transactions.unwrap();
     assert_eq!((fake.committed.get(), row.unsent_records), (200, 0), "{row:?}");
     // The last transaction committed after the window ended.
-    assert_eq!((told.transactions, row.records), (199, 995), "{row:?}");
+    assert_eq!((transactions.transactions, row.records), (199, 995), "{row:?}");
     // 10 ms for the last record, 10 ms for EndTxn, plus network delay.
-    assert!(near(told.commit.p50_us, 25 * MS, 5 * MS), "{told:?}");
+    assert!(near(transactions.commit.p50_us, 25 * MS, 5 * MS), "{transactions:?}");
     // The first of the five records was due 40 ms before the last.
     assert!(near(row.latency.p50_us, 45 * MS, 5 * MS), "{:?}", row.latency);
 }
 
 #[test]
-fn a_broker_that_goes_away_ends_the_run_with_its_name() {
+fn closed_connection_fails_the_run_with_the_broker_address() {
     let fake = Fake::new(MS, SECOND..SECOND);
     fake.closes.set(Some(3 * SECOND));
     let error = try_simulate(&fake, plan(one_record_each(100, 5)), None).unwrap_err();
@@ -192,9 +192,9 @@ fn a_broker_that_goes_away_ends_the_run_with_its_name() {
 }
 
 /// A writer that forwards its output to the test.
-struct Kept(Sender<Vec<u8>>);
+struct ChannelWriter(Sender<Vec<u8>>);
 
-impl Write for Kept {
+impl Write for ChannelWriter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.0.send(bytes.to_vec()).map_err(std::io::Error::other)?;
         Ok(bytes.len())
@@ -206,10 +206,11 @@ impl Write for Kept {
 }
 
 #[test]
-fn the_log_of_histograms_adds_up_to_the_run() {
+fn histogram_log_intervals_sum_to_the_total() {
     let fake = Fake::new(MS, 4 * SECOND..5 * SECOND);
     let (sender, receiver) = channel();
-    let outcome = simulate(&fake, plan(one_record_each(500, 5)), Some(Box::new(Kept(sender))));
+    let outcome =
+        simulate(&fake, plan(one_record_each(500, 5)), Some(Box::new(ChannelWriter(sender))));
     let text: Vec<u8> = receiver.iter().flatten().collect();
     let mut sum = Histogram::<u64>::new_with_bounds(1_000, 600_000_000_000, 3).unwrap();
     let mut intervals = 0;
@@ -237,7 +238,7 @@ fn the_log_of_histograms_adds_up_to_the_run() {
 }
 
 #[test]
-fn a_picture_is_well_formed_and_tells_the_figures() {
+fn svg_is_well_formed_and_contains_the_results() {
     let fake = Fake::new(MS, 4 * SECOND..5 * SECOND);
     let outcome = simulate(&fake, plan(one_record_each(500, 5)), None);
     let svg = outcome.svg();
@@ -254,7 +255,7 @@ fn a_picture_is_well_formed_and_tells_the_figures() {
 }
 
 #[test]
-fn a_known_burn_of_another_process_is_accounted() {
+fn cpu_time_of_another_process_is_measured() {
     // The shell stops itself on SIGXCPU, after about one second of CPU time.
     let mut burner = Command::new("sh")
         .args(["-c", "trap 'kill -STOP $$' XCPU; ulimit -S -t 1; while :; do :; done"])

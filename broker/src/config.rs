@@ -11,17 +11,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use protocol::BrokerId;
-use runtime::Io;
+use runtime::IoBackend;
 use security::secret::Secret;
-use security::tls::{Members, Trust};
+use security::tls::{InterBrokerTls, Trust};
 use serde::Deserialize;
 pub use storage::Tuning;
 
 mod listeners;
 
 pub use listeners::{
-    Dialect, FileListener, JwksSource, ListenerConfig, ListenerError, Mechanism, OauthConfig,
-    Protocol,
+    FileListener, JwksSource, ListenerConfig, ListenerError, Mechanism, OauthConfig,
+    SecurityProtocol, WireProtocol,
 };
 
 const KIB: u64 = 1024;
@@ -84,7 +84,7 @@ pub struct BrokerConfig {
     /// Number of shards. Each uses one core and has its own executor, journal and cache.
     pub shards: usize,
     /// The I/O backend. Defaults to io_uring, or to epoll where io_uring is not permitted.
-    pub io: Option<Io>,
+    pub io: Option<IoBackend>,
     /// Cache memory across all shards, in bytes.
     pub memory_bytes: u64,
     /// The journal's configured size per shard, in bytes.
@@ -115,7 +115,7 @@ impl BrokerConfig {
     /// Returns the advertised host and port of an additional listener bound to `at`.
     pub(crate) fn advertised_at(&self, listener: &ListenerConfig, at: SocketAddr) -> (String, u16) {
         let by_name = || self.advertise.as_ref().map(|(host, _)| (host.clone(), at.port()));
-        listener.advertise.clone().or_else(by_name).unwrap_or_else(|| reachable(at))
+        listener.advertise.clone().or_else(by_name).unwrap_or_else(|| connectable_address(at))
     }
 
     /// Returns the advertised host and port of the Kafka listener and of the native listener, given
@@ -130,8 +130,11 @@ impl BrokerConfig {
     ) -> ((String, u16), (String, u16)) {
         let by_name = self.advertise.as_ref().map(|(host, _)| (host.clone(), native.port()));
         (
-            self.advertise.clone().unwrap_or_else(|| reachable(kafka)),
-            self.advertise_native.clone().or(by_name).unwrap_or_else(|| reachable(native)),
+            self.advertise.clone().unwrap_or_else(|| connectable_address(kafka)),
+            self.advertise_native
+                .clone()
+                .or(by_name)
+                .unwrap_or_else(|| connectable_address(native)),
         )
     }
 }
@@ -148,7 +151,7 @@ pub struct Authorization {
 }
 
 /// Returns `at` as host and port, replacing a wildcard address with `localhost`.
-fn reachable(at: SocketAddr) -> (String, u16) {
+fn connectable_address(at: SocketAddr) -> (String, u16) {
     match at.ip().is_unspecified() {
         true => ("localhost".to_owned(), at.port()),
         false => (at.ip().to_string(), at.port()),
@@ -161,16 +164,16 @@ pub struct Membership {
     /// The coordinators' addresses as `HOST:PORT`. One reachable coordinator is enough.
     pub coordinators: Vec<String>,
     /// Whether a coordinator runs in this process, with the same settings.
-    pub has_companion: bool,
+    pub has_embedded_coordinator: bool,
     /// Mutual TLS between nodes. If `None`, any peer that connects to the native listener or to a
     /// coordinator is trusted as a node.
-    pub members: Option<Members>,
+    pub cluster_tls: Option<InterBrokerTls>,
 }
 
 impl Membership {
     /// Returns this node's TLS identity and the CA used to verify other nodes.
     pub(crate) fn trust(&self) -> Option<Trust> {
-        self.members.as_ref().map(|members| members.trust.clone())
+        self.cluster_tls.as_ref().map(|members| members.trust.clone())
     }
 }
 
@@ -178,7 +181,7 @@ impl Membership {
 /// nodes.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct FileMembers {
+pub struct FileClusterTls {
     /// PEM file of the CA that signs the certificates of this cluster's nodes. It must not sign any
     /// others.
     pub ca: PathBuf,
@@ -216,7 +219,7 @@ pub struct Limits {
     pub frame_ms: u64,
     /// Time allowed for a client to authenticate, in milliseconds.
     #[serde(alias = "login-ms")]
-    pub login_ms: u64,
+    pub authentication_ms: u64,
     /// Maximum number of fetches waiting for records.
     pub waiting_fetches_max: usize,
     /// Maximum number of partitions that one shard owns.
@@ -254,7 +257,7 @@ impl Default for Limits {
             connections_per_second: 200,
             idle_ms: 600_000,
             frame_ms: 30_000,
-            login_ms: 10_000,
+            authentication_ms: 10_000,
             waiting_fetches_max: 10_000,
             partitions_max: 20_000,
             groups_max: 10_000,
@@ -276,8 +279,8 @@ impl Limits {
     }
 
     /// How long a client may take to authenticate.
-    pub fn login(&self) -> Duration {
-        Duration::from_millis(self.login_ms)
+    pub fn authentication_timeout(&self) -> Duration {
+        Duration::from_millis(self.authentication_ms)
     }
 
     /// How long a frame may take to arrive.
@@ -331,7 +334,7 @@ pub struct FileConfig {
     /// Users whose SCRAM credentials are created at startup if they have none, keyed by user name.
     pub users: BTreeMap<String, FileUser>,
     /// Mutual TLS between the nodes of the cluster.
-    pub members: Option<FileMembers>,
+    pub members: Option<FileClusterTls>,
     /// Number of shards, one per core.
     pub shards: Option<usize>,
     /// The I/O backend: `uring` or `epoll`.
@@ -391,19 +394,21 @@ impl FileConfig {
     /// Returns [`ConfigError::Authorization`] if `authorization` is not `acl`, a super user is not
     /// a valid principal, or a dependent key is set without `authorization`.
     pub fn authorization(&self) -> Result<Option<Authorization>, ConfigError> {
-        let wrong = |what: String| Err(ConfigError::Authorization(what));
+        let invalid = |what: String| Err(ConfigError::Authorization(what));
         match self.authorization.as_deref() {
             Some("acl") => {}
             Some(other) => {
-                return wrong(format!("authorization = {other:?} is unknown; the only supported value is \"acl\""));
+                return invalid(format!(
+                    "authorization = {other:?} is unknown; the only supported value is \"acl\""
+                ));
             }
             None if !self.super_users.is_empty() || self.allow_everyone_if_no_acl_found => {
                 let what = "without authorization = \"acl\" all operations are allowed, and super-users and \
                             allow-everyone-if-no-acl-found have no effect";
-                return wrong(what.to_owned());
+                return invalid(what.to_owned());
             }
             None if self.audit_topic => {
-                return wrong("audit-topic needs authorization = \"acl\"".to_owned());
+                return invalid("audit-topic needs authorization = \"acl\"".to_owned());
             }
             None => return Ok(None),
         }
@@ -411,7 +416,7 @@ impl FileConfig {
             name.split_once(':').is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty())
         };
         if let Some(name) = self.super_users.iter().find(|name| !is_principal(name)) {
-            return wrong(format!(
+            return invalid(format!(
                 "super-users: {name:?} is not a principal; write \"User:{name}\""
             ));
         }
@@ -443,20 +448,20 @@ impl FileConfig {
 /// # Errors
 /// Returns [`ConfigError::Size`] if the text is not a size or overflows 64 bits.
 pub fn parse_size(text: &str) -> Result<u64, ConfigError> {
-    let wrong = || ConfigError::Size(text.to_owned());
+    let invalid = || ConfigError::Size(text.to_owned());
     let trimmed = text.trim();
     let digits = trimmed.find(|c: char| !c.is_ascii_digit()).unwrap_or(trimmed.len());
-    let (number, unit) = trimmed.split_at_checked(digits).ok_or_else(wrong)?;
-    let number: u64 = number.parse().map_err(|_ignored: std::num::ParseIntError| wrong())?;
+    let (number, unit) = trimmed.split_at_checked(digits).ok_or_else(invalid)?;
+    let number: u64 = number.parse().map_err(|_ignored: std::num::ParseIntError| invalid())?;
     let factor = match unit.trim().to_ascii_lowercase().as_str() {
         "" | "b" => 1,
         "k" | "kib" | "kb" => KIB,
         "m" | "mib" | "mb" => MIB,
         "g" | "gib" | "gb" => 1024 * MIB,
         "t" | "tib" | "tb" => 1024 * 1024 * MIB,
-        _ => return Err(wrong()),
+        _ => return Err(invalid()),
     };
-    number.checked_mul(factor).ok_or_else(wrong)
+    number.checked_mul(factor).ok_or_else(invalid)
 }
 
 /// Splits an advertised `HOST:PORT` without resolving the host.
@@ -464,15 +469,15 @@ pub fn parse_size(text: &str) -> Result<u64, ConfigError> {
 /// # Errors
 /// Returns [`ConfigError::Address`] if the host or port is missing or invalid.
 pub fn parse_advertised(value: &str) -> Result<(String, u16), ConfigError> {
-    let wrong =
+    let invalid =
         |reason: &str| ConfigError::Address { value: value.to_owned(), reason: reason.into() };
-    let (host, port) = value.rsplit_once(':').ok_or_else(|| wrong("there is no ':'"))?;
+    let (host, port) = value.rsplit_once(':').ok_or_else(|| invalid("there is no ':'"))?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     if host.is_empty() {
-        return Err(wrong("the host is empty"));
+        return Err(invalid("the host is empty"));
     }
     let port = port.parse().map_err(|_ignored: std::num::ParseIntError| {
-        wrong("the port is not a number below 65536")
+        invalid("the port is not a number below 65536")
     })?;
     Ok((host.to_owned(), port))
 }
@@ -505,7 +510,7 @@ pub enum StartError {
 
 /// The bound addresses and identity of a running broker.
 #[derive(Debug, Clone)]
-pub struct Serving {
+pub struct ServingInfo {
     /// Address of the default Kafka listener.
     pub kafka: SocketAddr,
     /// Address of the native protocol listener.
@@ -519,7 +524,7 @@ pub struct Serving {
     /// Number of shards, one per core.
     pub shards: usize,
     /// The I/O backend of the first shard; `None` in a simulation.
-    pub io: Option<Io>,
+    pub io: Option<IoBackend>,
 }
 
 #[cfg(test)]

@@ -18,18 +18,18 @@ mod lifecycle {
 
 /// Connections, and the APIs that clients and other brokers call.
 mod server {
-    pub(crate) mod account;
     pub(crate) mod admin;
     pub(crate) mod audit;
+    pub(crate) mod authorizer;
     pub(crate) mod caller;
+    pub(crate) mod client_quotas;
     pub(crate) mod connection;
     pub(crate) mod endpoints;
     pub(crate) mod kafka;
     pub(crate) mod limits;
-    pub(crate) mod login;
     pub(crate) mod native;
     pub(crate) mod pending;
-    pub(crate) mod rights;
+    pub(crate) mod sasl_session;
 }
 
 /// Cluster membership: fetches metadata from the controller and applies it on this broker.
@@ -51,7 +51,7 @@ mod coordinators {
 }
 
 /// The controller's client: requests for topics, configs and producer ids.
-mod controller {
+mod controller_client {
     pub(crate) mod audit_topic;
     pub(crate) mod configs;
     pub(crate) mod decide;
@@ -61,7 +61,6 @@ mod controller {
 
 /// The partitions that this broker leads or follows: append, read, replicate.
 mod partitions {
-    pub(crate) mod answer;
     pub(crate) mod append;
     pub(crate) mod closest_replica;
     pub(crate) mod list_offsets;
@@ -69,6 +68,7 @@ mod partitions {
     pub(crate) mod read;
     pub(crate) mod recompress;
     pub(crate) mod replicate;
+    pub(crate) mod response;
     pub(crate) mod scatter;
     pub(crate) mod scrub;
 }
@@ -77,6 +77,6 @@ mod shard;
 
 pub mod config;
 
-pub use config::{Serving, StartError};
+pub use config::{ServingInfo, StartError};
 pub use lifecycle::broker::{run, serve};
-pub use lifecycle::upgrade::{OwnMetadata, own_metadata};
+pub use lifecycle::upgrade::{LegacyMetadata, read_legacy_metadata};

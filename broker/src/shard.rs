@@ -15,53 +15,53 @@ use std::time::Duration;
 
 use protocol::native::Encoder;
 use protocol::{ErrorCode, TopicPartition};
-use runtime::sync::{Notify, OneReceiver, OneSender, Semaphore, oneshot};
+use runtime::sync::{Notify, OneshotReceiver, OneshotSender, Semaphore, oneshot};
 use runtime::{Listener, Map, Mesh, MeshFull, ShardId, TaskClass, World};
 use state_machines::Now;
 use storage::{RecoveryReport, Store};
 
-use crate::cluster::link::Link;
+use crate::cluster::link::ControllerLink;
 use crate::config::BrokerConfig;
-use crate::controller::producer_ids::ProducerIds;
+use crate::controller_client::producer_ids::ProducerIds;
 use crate::coordinators::groups::Groups;
 use crate::coordinators::shares::Shares;
 use crate::coordinators::transactions::Transactions;
 use crate::partitions::partition::Partition;
-use crate::partitions::read::away::Waits;
+use crate::partitions::read::remote::RemoteWaits;
 use crate::partitions::replicate::{Followers, Replication};
 use crate::server::audit::Audit;
-use crate::server::connection::registry::Registry;
-use crate::shard::budgets::Budgets;
-use crate::shard::logins::Logins;
+use crate::server::connection::registry::ConnectionRegistry;
+use crate::shard::auth_throttle::AuthThrottle;
+use crate::shard::budgets::QuotaBudgets;
 use crate::shard::metrics::ShardMetrics;
 use crate::shard::peers::Peers;
-use crate::shard::view::{Node, View};
+use crate::shard::view::{NodeInfo, View};
 
+pub(crate) mod acl_subject;
+pub(crate) mod auth_throttle;
 pub(crate) mod budgets;
 pub(crate) mod limits;
 pub(crate) mod listener;
-pub(crate) mod logins;
 pub(crate) mod membership;
 pub(crate) mod metrics;
 pub(crate) mod peers;
 pub(crate) mod quota;
 pub(crate) mod settings;
 pub(crate) mod view;
-pub(crate) mod who;
 
 pub(crate) type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// How long a produce waits for store capacity before it is rejected, if the disk is full.
-const ROOM_PATIENCE: Duration = Duration::from_millis(500);
+const CAPACITY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Additional wait for store capacity if the disk is slow but not full.
-const ROOM_PATIENCE_BUSY: Duration = Duration::from_secs(10);
+const CAPACITY_TIMEOUT_SLOW_DISK: Duration = Duration::from_secs(10);
 
 /// A closure sent to another shard. Closures are called in the order sent; the futures they return
 /// run concurrently.
 type Work = Box<dyn FnOnce(Rc<Shard>) -> LocalFuture<Box<dyn Any + Send>> + Send>;
 
 /// A cross-shard message.
-pub(crate) enum Mail {
+pub(crate) enum ShardMessage {
     /// A request to run `work` and return its result.
     Call { token: u64, work: Work },
     /// The result of a call.
@@ -71,9 +71,9 @@ pub(crate) enum Mail {
 /// The target shard has stopped, or returned a value of an unexpected type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the shard that owns the partition has stopped")]
-pub(crate) struct Gone;
+pub(crate) struct ShardGone;
 
-impl Gone {
+impl ShardGone {
     /// The retriable error code to return to the client.
     pub(crate) const fn code(self) -> ErrorCode {
         ErrorCode::NotLeaderOrFollower
@@ -89,7 +89,7 @@ pub(crate) struct Shard {
     shutdown: Shutdown,
     pub(crate) store: Store,
     /// Data loss detected during recovery at startup.
-    pub(crate) loss: Loss,
+    pub(crate) loss: DataLoss,
     pub(crate) producer_ids: ProducerIds,
     /// The group coordinator for the groups that this shard owns.
     pub(crate) groups: Groups,
@@ -102,7 +102,7 @@ pub(crate) struct Shard {
     partitions: RefCell<Map<TopicPartition, Rc<Partition>>>,
     /// Leader-side and follower-side replication state.
     pub(crate) replication: Replication,
-    link: RefCell<Option<Rc<Link>>>,
+    link: RefCell<Option<Rc<ControllerLink>>>,
 }
 
 impl Deref for Shard {
@@ -119,7 +119,7 @@ pub(crate) struct ShardCore {
     pub(crate) id: ShardId,
     pub(crate) world: World,
     pub(crate) config: Rc<BrokerConfig>,
-    pub(crate) node: Rc<Node>,
+    pub(crate) node: Rc<NodeInfo>,
     pub(crate) view: View,
     pub(crate) metrics: ShardMetrics,
 }
@@ -133,18 +133,18 @@ impl ShardCore {
 
 /// A shard's listeners and connections, and the resources that its connections share.
 pub(crate) struct Network {
-    pub(crate) connections: Registry,
+    pub(crate) connections: ConnectionRegistry,
     /// Limits TLS handshake computation to one step at a time, interleaved with other work.
     pub(crate) handshakes: Semaphore,
     /// Tracks failed authentications and limits concurrent password hashing.
-    pub(crate) logins: Logins,
+    pub(crate) auth_throttle: AuthThrottle,
     /// The security settings of each open listener.
-    pub(crate) doors: RefCell<Vec<Rc<listener::Listener>>>,
+    pub(crate) listener_states: RefCell<Vec<Rc<listener::ListenerState>>>,
     pub(crate) listeners: RefCell<Vec<Rc<Listener>>>,
     /// Memory budget for large requests while they are being received, in bytes.
     pub(crate) request_memory: Semaphore,
     /// Client quota budgets, shared by all shards.
-    pub(crate) budgets: Arc<Budgets>,
+    pub(crate) budgets: Arc<QuotaBudgets>,
     /// Connections to other brokers for tunneled Kafka requests.
     pub(crate) peers: Peers,
     /// Reusable encoder for the heads of native responses.
@@ -158,14 +158,14 @@ pub(crate) struct Reads {
     /// Number of fetches currently waiting for records.
     pub(crate) waiting_fetches: Cell<usize>,
     /// Fetches from other shards that are waiting for this shard's records.
-    pub(crate) away_waits: Waits,
+    pub(crate) remote_waits: RemoteWaits,
 }
 
 /// The channels to the other shards, and the cross-shard calls that await a result.
 struct Mailbox {
     count: usize,
-    mesh: Mesh<Mail>,
-    calls: RefCell<Map<u64, OneSender<Box<dyn Any + Send>>>>,
+    mesh: Mesh<ShardMessage>,
+    calls: RefCell<Map<u64, OneshotSender<Box<dyn Any + Send>>>>,
     next_call: Cell<u64>,
 }
 
@@ -186,7 +186,7 @@ struct Shutdown {
 
 /// Loss of durable data, detected during recovery.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Loss {
+pub(crate) struct DataLoss {
     /// Whether anything was lost. If so, the store's contents are not used to decide what to clean
     /// up.
     pub(crate) is_any: bool,
@@ -195,7 +195,7 @@ pub(crate) struct Loss {
     pub(crate) doubtful: BTreeSet<TopicPartition>,
 }
 
-impl Loss {
+impl DataLoss {
     /// Adds a journal's recovery report. `logs` are the journal's logs, which all become suspect if
     /// it lost journal groups.
     pub(crate) fn add(
@@ -211,29 +211,29 @@ impl Loss {
 }
 
 /// The inputs of [`Shard::new`].
-pub(crate) struct Parts {
+pub(crate) struct ShardParts {
     pub(crate) id: ShardId,
     pub(crate) world: World,
     pub(crate) config: Rc<BrokerConfig>,
-    pub(crate) node: Rc<Node>,
+    pub(crate) node: Rc<NodeInfo>,
     pub(crate) store: Store,
     pub(crate) count: usize,
-    pub(crate) mesh: Mesh<Mail>,
-    pub(crate) loss: Loss,
-    pub(crate) connections: Registry,
+    pub(crate) mesh: Mesh<ShardMessage>,
+    pub(crate) loss: DataLoss,
+    pub(crate) connections: ConnectionRegistry,
     pub(crate) followers: Arc<Followers>,
-    pub(crate) budgets: Arc<Budgets>,
+    pub(crate) budgets: Arc<QuotaBudgets>,
 }
 
 impl Shard {
     /// Creates the shard without starting any task: see [`Shard::serve_messages`].
-    pub(crate) fn new(parts: Parts) -> Rc<Self> {
+    pub(crate) fn new(parts: ShardParts) -> Rc<Self> {
         Rc::new(Self {
             network: Network {
                 connections: parts.connections,
                 handshakes: Semaphore::new(1),
-                logins: Logins::new(),
-                doors: RefCell::default(),
+                auth_throttle: AuthThrottle::new(),
+                listener_states: RefCell::default(),
                 listeners: RefCell::default(),
                 request_memory: Semaphore::new(parts.config.limits.request_memory_bytes),
                 budgets: parts.budgets,
@@ -243,7 +243,7 @@ impl Shard {
             reads: Reads {
                 fetch_memory: Semaphore::new(parts.config.limits.fetch_memory_bytes),
                 waiting_fetches: Cell::new(0),
-                away_waits: Waits::default(),
+                remote_waits: RemoteWaits::default(),
             },
             mailbox: Mailbox {
                 count: parts.count,
@@ -306,8 +306,8 @@ impl Shard {
     }
 
     /// Reports a fatal error. The broker shuts down and other brokers take over its partitions.
-    pub(crate) fn fail(&self, why: &dyn std::fmt::Display) {
-        self.shutdown.failure.borrow_mut().get_or_insert(why.to_string());
+    pub(crate) fn fail(&self, reason: &dyn std::fmt::Display) {
+        self.shutdown.failure.borrow_mut().get_or_insert(reason.to_string());
         self.shutdown.failed.notify_all();
     }
 
@@ -315,30 +315,30 @@ impl Shard {
     pub(crate) async fn until_failed(&self) -> String {
         loop {
             let failed = self.shutdown.failed.notified();
-            if let Some(why) = &*self.shutdown.failure.borrow() {
-                return why.clone();
+            if let Some(reason) = &*self.shutdown.failure.borrow() {
+                return reason.clone();
             }
             failed.await;
         }
     }
 
     /// Sets the link to the controller. Called on shard 0.
-    pub(crate) fn install(&self, link: Rc<Link>) {
+    pub(crate) fn set_link(&self, link: Rc<ControllerLink>) {
         *self.link.borrow_mut() = Some(link);
     }
 
     /// The link to the controller; present on shard 0 once it has started.
-    pub(crate) fn link(&self) -> Option<Rc<Link>> {
+    pub(crate) fn link(&self) -> Option<Rc<ControllerLink>> {
         self.link.borrow().clone()
     }
 
     /// Lets the other shards stop serving. Called on shard 0 after controlled shutdown.
-    pub(crate) fn let_others_stop(self: &Rc<Self>) {
-        self.tell_others(|there| there.shutdown.may_stop.set(true));
+    pub(crate) fn release_other_shards(self: &Rc<Self>) {
+        self.broadcast(|shard| shard.shutdown.may_stop.set(true));
     }
 
     /// Waits for [`Self::release_other_shards`].
-    pub(crate) async fn until_let_go(&self) {
+    pub(crate) async fn until_released(&self) {
         while !self.shutdown.may_stop.get() {
             self.shutdown.others_changed.notified().await;
         }
@@ -346,8 +346,8 @@ impl Shard {
 
     /// Notifies the other shards that this shard has responded to all its clients and no longer
     /// needs them.
-    pub(crate) async fn say_drained(self: &Rc<Self>) {
-        self.tell_others(|there| there.shutdown.drained.set(there.shutdown.drained.get() + 1));
+    pub(crate) async fn announce_drained(self: &Rc<Self>) {
+        self.broadcast(|shard| shard.shutdown.drained.set(shard.shutdown.drained.get() + 1));
         self.mailbox.mesh.flushed().await;
     }
 
@@ -362,27 +362,27 @@ impl Shard {
 
     /// Sets on every shard whether this broker is isolated from the cluster, which redirects the
     /// clients of replicated partitions. Called on shard 0.
-    pub(crate) fn be_cut_off(self: &Rc<Self>, is_cut_off: bool) {
-        let tell: fn(&Self) = match is_cut_off {
-            true => |there| {
-                there.view.note_cut_off(true);
-                there.partitions().iter().for_each(|it| it.be_cut_off(true));
+    pub(crate) fn set_isolated(self: &Rc<Self>, is_isolated: bool) {
+        let action: fn(&Self) = match is_isolated {
+            true => |shard| {
+                shard.view.set_isolated(true);
+                shard.partitions().iter().for_each(|it| it.set_isolated(true));
             },
-            false => |there| {
-                there.view.note_cut_off(false);
-                there.partitions().iter().for_each(|it| it.be_cut_off(false));
+            false => |shard| {
+                shard.view.set_isolated(false);
+                shard.partitions().iter().for_each(|it| it.set_isolated(false));
             },
         };
-        tell(self);
-        self.tell_others(tell);
+        action(self);
+        self.broadcast(action);
     }
 
-    fn tell_others(self: &Rc<Self>, tell: fn(&Self)) {
+    fn broadcast(self: &Rc<Self>, action: fn(&Self)) {
         for id in ShardId::all(self.mailbox.count).filter(|id| *id != self.id) {
             // No reply is awaited: a stopped shard does not need the update.
-            drop(self.send(id, move |there: Rc<Self>| {
-                tell(&there);
-                there.shutdown.others_changed.notify_all();
+            drop(self.send(id, move |shard: Rc<Self>| {
+                action(&shard);
+                shard.shutdown.others_changed.notify_all();
                 async {}
             }));
         }
@@ -391,12 +391,15 @@ impl Shard {
     /// Waits until the store has capacity for an append, which applies backpressure to the
     /// producer's connection. The wait is short on a full disk and bounded on a slow one; the
     /// append then fails with a retriable error.
-    pub(crate) async fn room(&self) {
+    pub(crate) async fn wait_for_capacity(&self) {
         // A timeout is ignored here, because the append reports the error itself.
-        if self.world.timeout(ROOM_PATIENCE, self.store.room()).await.is_err()
+        if self.world.timeout(CAPACITY_TIMEOUT, self.store.wait_for_capacity()).await.is_err()
             && !self.store.is_disk_full()
         {
-            let _in_time = self.world.timeout(ROOM_PATIENCE_BUSY, self.store.room()).await;
+            let _in_time = self
+                .world
+                .timeout(CAPACITY_TIMEOUT_SLOW_DISK, self.store.wait_for_capacity())
+                .await;
         }
     }
 
@@ -416,13 +419,13 @@ impl Shard {
     }
 
     /// Adds a partition that this shard now leads.
-    pub(crate) fn adopt(&self, partition: Rc<Partition>) {
+    pub(crate) fn insert_partition(&self, partition: Rc<Partition>) {
         self.partitions.borrow_mut().insert(partition.id, partition);
     }
 
     /// Stops leading a partition. New requests for it fail, and waiting requests complete
     /// immediately.
-    pub(crate) fn disown(&self, id: TopicPartition) -> Option<Rc<Partition>> {
+    pub(crate) fn remove_partition(&self, id: TopicPartition) -> Option<Rc<Partition>> {
         let partition = self.partitions.borrow_mut().remove(&id)?;
         partition.resign();
         Some(partition)
@@ -432,26 +435,30 @@ impl Shard {
     ///
     /// Closures are called in the order sent to that shard, so appends keep their order; the
     /// returned future runs later. If `target` is this shard, `work` runs immediately.
-    pub(crate) async fn on<T, F, W>(self: &Rc<Self>, home: ShardId, work: W) -> Result<T, Gone>
+    pub(crate) async fn on<T, F, W>(
+        self: &Rc<Self>,
+        target: ShardId,
+        work: W,
+    ) -> Result<T, ShardGone>
     where
         T: Send + 'static,
         F: Future<Output = T> + 'static,
         W: FnOnce(Rc<Shard>) -> F + Send + 'static,
     {
-        if home == self.id {
+        if target == self.id {
             return Ok(work(Rc::clone(self)).await);
         }
-        let answer = self.send(home, work);
-        let value = answer.await.map_err(|_closed| Gone)?;
-        value.downcast::<T>().map(|value| *value).map_err(|_other| Gone)
+        let response = self.send(target, work);
+        let value = response.await.map_err(|_closed| ShardGone)?;
+        value.downcast::<T>().map(|value| *value).map_err(|_other| ShardGone)
     }
 
     /// Sends `work` to shard `target` immediately; the result can be awaited later.
     pub(crate) fn send<T, F, W>(
         self: &Rc<Self>,
-        home: ShardId,
+        target: ShardId,
         work: W,
-    ) -> OneReceiver<Box<dyn Any + Send>>
+    ) -> OneshotReceiver<Box<dyn Any + Send>>
     where
         T: Send + 'static,
         F: Future<Output = T> + 'static,
@@ -465,7 +472,7 @@ impl Shard {
             let running = work(shard);
             Box::pin(async move { Box::new(running.await) as Box<dyn Any + Send> })
         });
-        if self.mailbox.mesh.send(home, Mail::Call { token, work }).is_err() {
+        if self.mailbox.mesh.send(target, ShardMessage::Call { token, work }).is_err() {
             // Dropping the sender makes the receiver fail.
             self.mailbox.calls.borrow_mut().remove(&token);
         }
@@ -473,23 +480,23 @@ impl Shard {
     }
 
     /// Processes cross-shard messages until the shard stops.
-    pub(crate) async fn serve_mail(self: Rc<Self>) {
-        let mut mail = Vec::new();
+    pub(crate) async fn serve_messages(self: Rc<Self>) {
+        let mut messages = Vec::new();
         loop {
-            self.mailbox.mesh.recv(&mut mail).await;
-            for (from, mail) in mail.drain(..) {
-                match mail {
-                    Mail::Call { token, work } => {
+            self.mailbox.mesh.recv(&mut messages).await;
+            for (from, message) in messages.drain(..) {
+                match message {
+                    ShardMessage::Call { token, work } => {
                         // Call the closure here, in message order; only its future runs as a
                         // separate task.
                         let running = work(Rc::clone(&self));
                         let shard = Rc::clone(&self);
                         self.world.spawn(TaskClass::Serve, async move {
                             let value = running.await;
-                            shard.give_back(from, Mail::Return { token, value }).await;
+                            shard.send_result(from, ShardMessage::Return { token, value }).await;
                         });
                     }
-                    Mail::Return { token, value } => {
+                    ShardMessage::Return { token, value } => {
                         let waiting = self.mailbox.calls.borrow_mut().remove(&token);
                         // The caller may have stopped waiting; the result is then dropped.
                         drop(waiting.map(|waiting| waiting.send(value)));
@@ -500,10 +507,10 @@ impl Shard {
     }
 
     /// Sends a call's result, waiting as long as the channel to that shard is full.
-    async fn give_back(&self, to: ShardId, mut mail: Mail) {
-        while let Err(MeshFull(back)) = self.mailbox.mesh.send(to, mail) {
-            mail = back;
-            self.world.turn().await;
+    async fn send_result(&self, to: ShardId, mut message: ShardMessage) {
+        while let Err(MeshFull(back)) = self.mailbox.mesh.send(to, message) {
+            message = back;
+            self.world.yield_now().await;
         }
     }
 }

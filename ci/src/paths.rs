@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_path_leads_somewhere() {
+    fn all_mentioned_paths_exist() {
         assert_eq!(check(), Vec::<String>::new());
     }
 

@@ -24,6 +24,7 @@ mod commands {
 mod support {
     pub(crate) mod args;
     pub(crate) mod configs;
+    pub(crate) mod connect;
     pub(crate) mod error;
     pub(crate) mod input;
     pub(crate) mod instant;
@@ -35,7 +36,6 @@ mod support {
     pub(crate) mod password;
     pub(crate) mod print;
     pub(crate) mod progress;
-    pub(crate) mod reach;
     pub(crate) mod serve;
     pub(crate) mod settings;
     pub(crate) mod size;
@@ -171,7 +171,7 @@ mod tests {
     use super::Cli;
 
     #[test]
-    fn no_command_has_two_flags_of_one_name() {
+    fn clap_definition_is_consistent() {
         Cli::command().debug_assert();
     }
 }

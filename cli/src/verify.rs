@@ -29,7 +29,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use self::manifest::Manifest;
-use self::tree::Explained;
+use self::tree::ExpectedFiles;
 use crate::support::progress::Progress;
 
 /// A violation of the on-disk format.
@@ -42,7 +42,7 @@ pub(crate) struct Finding {
     /// The affected offsets: the first one, and the one after the last.
     pub(crate) offsets: Option<(i64, i64)>,
     /// Description of the violation.
-    pub(crate) what: String,
+    pub(crate) message: String,
 }
 
 impl fmt::Display for Finding {
@@ -54,7 +54,7 @@ impl fmt::Display for Finding {
         if let Some((first, next)) = self.offsets {
             write!(f, " offsets {first}..{next}")?;
         }
-        write!(f, ": {}", self.what)
+        write!(f, ": {}", self.message)
     }
 }
 
@@ -81,29 +81,34 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    fn find(&mut self, file: &Path, position: impl Into<Option<u64>>, what: impl Into<String>) {
-        let (file, position, what) = (file.to_owned(), position.into(), what.into());
-        self.findings.push(Finding { file, position, offsets: None, what });
+    fn add_finding(
+        &mut self,
+        file: &Path,
+        position: impl Into<Option<u64>>,
+        message: impl Into<String>,
+    ) {
+        let (file, position, message) = (file.to_owned(), position.into(), message.into());
+        self.findings.push(Finding { file, position, offsets: None, message });
     }
 
-    fn find_offsets(
+    fn add_offsets_finding(
         &mut self,
         (file, position): (&Path, u64),
         offsets: (i64, i64),
-        what: impl Into<String>,
+        message: impl Into<String>,
     ) {
-        let (file, position, what) = (file.to_owned(), Some(position), what.into());
-        self.findings.push(Finding { file, position, offsets: Some(offsets), what });
+        let (file, position, message) = (file.to_owned(), Some(position), message.into());
+        self.findings.push(Finding { file, position, offsets: Some(offsets), message });
     }
 
-    fn note(&mut self, what: impl Into<String>) {
-        self.notes.push(what.into());
+    fn note(&mut self, message: impl Into<String>) {
+        self.notes.push(message.into());
     }
 }
 
 /// Why a directory could not be checked at all.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CannotCheck {
+pub(crate) enum VerifyError {
     /// A file or directory could not be read.
     #[error("{}: {error}", path.display())]
     Read { path: PathBuf, error: io::Error },
@@ -111,8 +116,8 @@ pub(crate) enum CannotCheck {
     #[error("{}: a broker is using it; stop it first", .0.display())]
     InUse(PathBuf),
     /// The path is not a data directory, or uses an unsupported format version.
-    #[error("{}: {what}", path.display())]
-    Foreign { path: PathBuf, what: String },
+    #[error("{}: {message}", path.display())]
+    Unsupported { path: PathBuf, message: String },
 }
 
 /// The data directory being checked. Paths in reports are relative to it.
@@ -122,12 +127,12 @@ struct Directory {
 }
 
 impl Directory {
-    fn read(&self, path: &Path) -> Result<Vec<u8>, CannotCheck> {
+    fn read(&self, path: &Path) -> Result<Vec<u8>, VerifyError> {
         std::fs::read(self.root.join(path)).map_err(|error| self.unreadable(path, error))
     }
 
     /// Reads a file, or returns `None` if it does not exist.
-    fn read_if_there(&self, path: &Path) -> Result<Option<Vec<u8>>, CannotCheck> {
+    fn read_if_exists(&self, path: &Path) -> Result<Option<Vec<u8>>, VerifyError> {
         match std::fs::read(self.root.join(path)) {
             Ok(bytes) => Ok(Some(bytes)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -135,7 +140,7 @@ impl Directory {
         }
     }
 
-    fn open_if_there(&self, path: &Path) -> Result<Option<File>, CannotCheck> {
+    fn open_if_exists(&self, path: &Path) -> Result<Option<File>, VerifyError> {
         match File::open(self.root.join(path)) {
             Ok(file) => Ok(Some(file)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -143,8 +148,8 @@ impl Directory {
         }
     }
 
-    fn unreadable(&self, path: &Path, error: io::Error) -> CannotCheck {
-        CannotCheck::Read { path: self.root.join(path), error }
+    fn unreadable(&self, path: &Path, error: io::Error) -> VerifyError {
+        VerifyError::Read { path: self.root.join(path), error }
     }
 }
 
@@ -152,32 +157,32 @@ impl Directory {
 ///
 /// # Errors
 /// Fails if `dir` is not a data directory, is in use, or cannot be read.
-pub(crate) fn check(dir: &Path) -> Result<Report, CannotCheck> {
+pub(crate) fn check(dir: &Path) -> Result<Report, VerifyError> {
     let directory = Directory { root: dir.to_owned() };
     let mut report = Report::default();
     let manifest = manifest::read(&directory, &mut report)?;
     let _lock = lock(&directory)?;
-    let mut explained = Explained::default();
-    explained.file("manifest");
-    explained.file("manifest.tmp");
-    explained.file("lock");
-    pass_over_other_sets(&directory, &manifest, &mut explained, &mut report)?;
+    let mut expected_files = ExpectedFiles::default();
+    expected_files.file("manifest");
+    expected_files.file("manifest.tmp");
+    expected_files.file("lock");
+    skip_inactive_journal_sets(&directory, &manifest, &mut expected_files, &mut report)?;
     let mut partitions = Vec::new();
     for shard in 0..manifest.shards {
-        let state = shard::read(&directory, (&manifest, shard), &mut explained, &mut report)?;
+        let state = shard::read(&directory, (&manifest, shard), &mut expected_files, &mut report)?;
         partitions.extend(state);
     }
     report.counts.shards = u64::from(manifest.shards);
-    shard::find_doubles(&partitions, &mut report);
+    shard::find_duplicates(&partitions, &mut report);
     let total_bytes = partitions.iter().map(segment::file_bytes).sum();
     let progress = Progress::bytes("verifying", total_bytes);
     for partition in &mut partitions {
-        segment::check(&directory, partition, (&mut explained, &progress), &mut report)?;
+        segment::check(&directory, partition, (&mut expected_files, &progress), &mut report)?;
     }
     progress.clear();
     report.counts.partitions = partitions.len() as u64;
-    check_coordinator(&directory, &mut explained, &mut report)?;
-    tree::find_unexplained(&directory, &explained, &mut report)?;
+    check_coordinator(&directory, &mut expected_files, &mut report)?;
+    tree::find_unexpected(&directory, &expected_files, &mut report)?;
     Ok(report)
 }
 
@@ -185,11 +190,11 @@ pub(crate) fn check(dir: &Path) -> Result<Report, CannotCheck> {
 /// It has the same format.
 fn check_coordinator(
     directory: &Directory,
-    explained: &mut Explained,
+    expected_files: &mut ExpectedFiles,
     report: &mut Report,
-) -> Result<(), CannotCheck> {
+) -> Result<(), VerifyError> {
     let coordinator = Path::new("coordinator");
-    explained.directory(coordinator);
+    expected_files.directory(coordinator);
     let log = coordinator.join("log");
     if !directory.root.join(&log).join("manifest").exists() {
         return Ok(());
@@ -203,12 +208,12 @@ fn check_coordinator(
 
 /// Skips journal sets that the manifest does not reference; they remain after an interrupted change
 /// of the shard count.
-fn pass_over_other_sets(
+fn skip_inactive_journal_sets(
     directory: &Directory,
     manifest: &Manifest,
-    explained: &mut Explained,
+    expected_files: &mut ExpectedFiles,
     report: &mut Report,
-) -> Result<(), CannotCheck> {
+) -> Result<(), VerifyError> {
     let names = tree::entries_of(directory, Path::new(""))?;
     let sets = names.into_iter().filter(|name| manifest::is_journal_set(name));
     for other in sets.map(PathBuf::from).filter(|set| *set != manifest.journals()) {
@@ -216,17 +221,17 @@ fn pass_over_other_sets(
             "{} is left over from a change of the shard count and will be removed at the next start",
             other.display()
         ));
-        explained.directory(&other);
+        expected_files.directory(&other);
     }
     Ok(())
 }
 
 /// Takes a shared lock on the directory, so that no broker can start during the check.
-fn lock(directory: &Directory) -> Result<Option<File>, CannotCheck> {
-    let Some(file) = directory.open_if_there(Path::new("lock"))? else { return Ok(None) };
+fn lock(directory: &Directory) -> Result<Option<File>, VerifyError> {
+    let Some(file) = directory.open_if_exists(Path::new("lock"))? else { return Ok(None) };
     match file.try_lock_shared() {
         Ok(()) => Ok(Some(file)),
-        Err(TryLockError::WouldBlock) => Err(CannotCheck::InUse(directory.root.clone())),
+        Err(TryLockError::WouldBlock) => Err(VerifyError::InUse(directory.root.clone())),
         Err(TryLockError::Error(error)) => Err(directory.unreadable(Path::new("lock"), error)),
     }
 }

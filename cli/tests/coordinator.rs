@@ -12,7 +12,7 @@ use client::{ClientError, Peer, PeerConfig};
 use metadata::control::{Command as Wanted, Reply};
 use protocol::ErrorCode;
 use protocol::native::Frame;
-use protocol::native::cluster::{Decide, DecideAnswer};
+use protocol::native::cluster::{DecideRequest, DecideResponse};
 use runtime::World;
 
 /// A coordinator process, killed on drop.
@@ -48,20 +48,22 @@ fn start(id: u32, dir: &Path, listen: &str, quorum: &str) -> Coordinator {
 
 /// Returns addresses whose ports were free a moment ago.
 fn addresses(count: usize) -> Vec<String> {
-    let held: Vec<TcpListener> =
+    let listeners: Vec<TcpListener> =
         (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a port is free")).collect();
-    held.iter().map(|it| it.local_addr().expect("it is bound").to_string()).collect()
+    listeners.iter().map(|it| it.local_addr().expect("it is bound").to_string()).collect()
 }
 
 /// Commits a metadata change within ten seconds and returns the resulting metadata version.
-fn decide(addresses: &[String], level: i16) -> i64 {
+fn commit_change(addresses: &[String], level: i16) -> i64 {
     let decided = client::block_on(|world| async move {
-        world.timeout(Duration::from_secs(10), ask_until_decided(&world, addresses, level)).await
+        world
+            .timeout(Duration::from_secs(10), retry_until_committed(&world, addresses, level))
+            .await
     });
     decided.expect("the runtime starts").expect("the change commits in time")
 }
 
-async fn ask_until_decided(world: &World, addresses: &[String], level: i16) -> i64 {
+async fn retry_until_committed(world: &World, addresses: &[String], level: i16) -> i64 {
     let mut request = Vec::new();
     Wanted::SetFeature("test".to_owned(), level).encode(&mut request);
     for address in addresses.iter().cycle() {
@@ -72,16 +74,17 @@ async fn ask_until_decided(world: &World, addresses: &[String], level: i16) -> i
             trust: None,
         };
         let Ok(peer) = Peer::connect(world, address, config).await else { continue };
-        let (ask, length) = (Decide { timeout_ms: 2_000 }, request.len());
+        let (decide, length) = (DecideRequest { timeout_ms: 2_000 }, request.len());
         let payload = vec![request.clone().into()];
-        let asked = peer.call(Duration::from_secs(3), payload, |id, to| ask.encode(length, id, to));
-        match asked.await {
-            Ok(answer) => {
-                let frame = Frame::parse(&answer).expect("a coordinator's frame");
+        let call =
+            peer.call(Duration::from_secs(3), payload, |id, to| decide.encode(length, id, to));
+        match call.await {
+            Ok(response) => {
+                let frame = Frame::parse(&response).expect("a coordinator's frame");
                 assert_eq!(Reply::decode(frame.payload()), Ok(Reply::Noted));
-                return DecideAnswer::read(&frame).expect("a valid response").version;
+                return DecideResponse::read(&frame).expect("a valid response").version;
             }
-            Err(ClientError::Refused { code: ErrorCode::NotController, .. }) => {}
+            Err(ClientError::Rejected { code: ErrorCode::NotController, .. }) => {}
             Err(error) => panic!("{error}"),
         }
         world.sleep(Duration::from_millis(20)).await;
@@ -90,21 +93,21 @@ async fn ask_until_decided(world: &World, addresses: &[String], level: i16) -> i
 }
 
 #[test]
-fn three_processes_decide_and_go_on_when_one_is_killed() {
+fn quorum_keeps_committing_when_one_coordinator_is_killed() {
     let dir = tempfile::tempdir().expect("a directory");
     let addresses = addresses(3);
     let quorum: Vec<String> = (1..).zip(&addresses).map(|(id, it)| format!("{id}@{it}")).collect();
     let quorum = quorum.join(",");
-    let place = |id: u32| dir.path().join(id.to_string());
-    let run = |id: u32| start(id, &place(id), &addresses[id as usize - 1], &quorum);
+    let dir_of = |id: u32| dir.path().join(id.to_string());
+    let run = |id: u32| start(id, &dir_of(id), &addresses[id as usize - 1], &quorum);
     let mut running: Vec<Coordinator> = (1..=3).map(run).collect();
     // Version 1 is the cluster's initial format level.
-    let first = decide(&addresses, 1);
+    let first = commit_change(&addresses, 1);
     assert_eq!(first, 2);
 
     for round in 0..3_i16 {
         drop(running.remove(0));
-        assert_eq!(decide(&addresses, round + 2), first + i64::from(round) + 1);
+        assert_eq!(commit_change(&addresses, round + 2), first + i64::from(round) + 1);
         running.push(run(u32::try_from(round).expect("it is small") + 1));
     }
 
@@ -116,11 +119,11 @@ fn three_processes_decide_and_go_on_when_one_is_killed() {
     }
     // The metadata survives a restart of all coordinators.
     let _running: Vec<Coordinator> = (1..=3).map(run).collect();
-    assert_eq!(decide(&addresses, 9), first + 4);
+    assert_eq!(commit_change(&addresses, 9), first + 4);
 }
 
 #[test]
-fn what_keeps_it_from_starting_is_one_line() {
+fn startup_errors_are_one_line() {
     let dir = tempfile::tempdir().expect("a directory");
     let free = addresses(2);
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port is free");

@@ -124,12 +124,12 @@ fn flip(path: &Path, at: usize) {
     fs::write(path, bytes).expect("it can be written");
 }
 
-const IN_A_LARGE_ONE: usize = 2_200_000;
+const POSITION_IN_LARGE_BATCH: usize = 2_200_000;
 
 #[test]
-fn records_survive_and_every_damage_to_a_real_directory_is_found() {
-    let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
-    let dir = place.path().join("data");
+fn records_survive_restart_and_verify_detects_corruption() {
+    let temp = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
+    let dir = temp.path().join("data");
     let dev = Dev::start(&dir);
     let lines: String = (0..20_000).map(|n| format!("key-{n}\tvalue number {n}\n")).collect();
     for (topic, native) in [("by-kafka", false), ("by-native", true)] {
@@ -163,9 +163,9 @@ fn records_survive_and_every_damage_to_a_real_directory_is_found() {
     let (code, _) = verify(&dir);
     assert_eq!(code, 2, "a directory in use must not be verified");
     dev.stop();
-    let (code, said) = verify(&dir);
-    assert_eq!(code, 0, "{said}");
-    assert!(said.contains("clean"), "{said}");
+    let (code, printed) = verify(&dir);
+    assert_eq!(code, 0, "{printed}");
+    assert!(printed.contains("clean"), "{printed}");
 
     let kinds = ["manifest", "superblock", "checkpoint-", "ring-", ".log", ".index"];
     let all = files(&dir);
@@ -174,24 +174,24 @@ fn records_survive_and_every_damage_to_a_real_directory_is_found() {
             path.file_name().is_some_and(|name| name.to_string_lossy().contains(kind))
         };
         let damage = |path: &Path, at: usize| {
-            let long_enough = fs::metadata(path).is_ok_and(|facts| facts.len() > at as u64);
+            let long_enough = fs::metadata(path).is_ok_and(|metadata| metadata.len() > at as u64);
             if !long_enough {
                 return None;
             }
             flip(path, at);
-            let (code, said) = verify(&dir);
+            let (code, printed) = verify(&dir);
             flip(path, at);
-            (code == 1).then_some(said)
+            (code == 1).then_some(printed)
         };
         let found = all.iter().filter(named).find_map(|path| {
-            let said = [40, IN_A_LARGE_ONE].into_iter().find_map(|at| damage(path, at));
-            said.map(|said| (path, said))
+            let printed = [40, POSITION_IN_LARGE_BATCH].into_iter().find_map(|at| damage(path, at));
+            printed.map(|printed| (path, printed))
         });
         let exists = all.iter().any(|path| named(&path));
         match found {
-            Some((path, said)) => {
+            Some((path, printed)) => {
                 let name = path.file_name().expect("a file").to_string_lossy().into_owned();
-                assert!(said.contains(&name), "{name}: {said}");
+                assert!(printed.contains(&name), "{name}: {printed}");
             }
             // There may be no checkpoint until the journal wraps around, and no index pages while
             // the journal still has their data.
@@ -210,16 +210,16 @@ fn records_survive_and_every_damage_to_a_real_directory_is_found() {
 }
 
 #[test]
-fn the_load_generator_reads_every_record_that_it_wrote_by_both_protocols() {
-    let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
-    let dev = Dev::start(&place.path().join("data"));
+fn bench_reads_every_record_it_wrote_over_both_protocols() {
+    let temp = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
+    let dev = Dev::start(&temp.path().join("data"));
     for (topic, native) in [("by-kafka", false), ("by-native", true)] {
         let load = ["--topic", topic, "--partitions", "3", "--json", "-"];
         let run = |more: &[&str]| {
             let line = dev.run(native, &[&["bench"], more, &load[..]].concat(), "");
             serde_json::from_str::<serde_json::Value>(&line).expect("one row of JSON")
         };
-        let (svg, log) = (place.path().join("run.svg"), place.path().join("run.hlog"));
+        let (svg, log) = (temp.path().join("run.svg"), temp.path().join("run.hlog"));
         let files =
             ["--svg", svg.to_str().expect("text"), "--hdr-log", log.to_str().expect("text")];
         let paced =
@@ -251,11 +251,11 @@ fn the_load_generator_reads_every_record_that_it_wrote_by_both_protocols() {
 }
 
 #[test]
-fn a_command_waits_for_a_broker_that_was_started_with_it() {
+fn command_waits_for_broker_that_is_still_starting() {
     let dir = tempfile::tempdir().expect("a directory");
-    let held = TcpListener::bind(ANY).expect("a port is free");
-    let kafka = held.local_addr().expect("it is bound").to_string();
-    drop(held);
+    let listener = TcpListener::bind(ANY).expect("a port is free");
+    let kafka = listener.local_addr().expect("it is bound").to_string();
+    drop(listener);
     let mut command = corelog();
     let command = command.args(["topic", "create", "early", "--bootstrap", &kafka]);
     let command = command.stdout(Stdio::piped()).spawn().expect("the binary was built");
@@ -265,9 +265,9 @@ fn a_command_waits_for_a_broker_that_was_started_with_it() {
 }
 
 #[test]
-fn what_goes_wrong_is_one_line_and_a_code() {
-    let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
-    let config = place.path().join("wrong.toml");
+fn errors_print_one_line_and_set_exit_code() {
+    let temp = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
+    let config = temp.path().join("wrong.toml");
     fs::write(&config, "botstrap = 'x'\n").expect("it can be written");
     let config = config.to_string_lossy().into_owned();
     let cases: [(&[&str], i32); 9] = [
@@ -306,36 +306,45 @@ fn groups_are_listed_described_reset_and_deleted() {
         dev.run(false, &arguments, "")
     };
     let lag = || {
-        let told = dev.run(false, &["group", "describe", "billing", "--json"], "");
-        let told: serde_json::Value = serde_json::from_str(&told).expect("JSON");
-        (told["state"].as_str().map(str::to_owned), told["lag"].as_i64())
+        let description = dev.run(false, &["group", "describe", "billing", "--json"], "");
+        let description: serde_json::Value = serde_json::from_str(&description).expect("JSON");
+        (description["state"].as_str().map(str::to_owned), description["lag"].as_i64())
     };
     let empty = Some("Empty".to_owned());
     reset(&["--to", "earliest"]);
     assert_eq!(lag(), (empty.clone(), Some(3)));
     // Check the age and expiry time of the oldest unread record.
-    let told = dev.run(false, &["group", "describe", "billing", "--json"], "");
-    let told: serde_json::Value = serde_json::from_str(&told).expect("JSON");
-    let unread = &told["partitions"][1];
-    assert!((0..60).contains(&unread["lag_seconds"].as_i64().expect("it has records")), "{told}");
+    let description = dev.run(false, &["group", "describe", "billing", "--json"], "");
+    let description: serde_json::Value = serde_json::from_str(&description).expect("JSON");
+    let unread = &description["partitions"][1];
+    assert!(
+        (0..60).contains(&unread["lag_seconds"].as_i64().expect("it has records")),
+        "{description}"
+    );
     let week_ms = 7 * 24 * 60 * 60 * 1000;
     #[expect(clippy::disallowed_methods, reason = "compared with a timestamp from another process")]
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now_ms = now.expect("after 1970").as_millis() as i64;
     let left = unread["kept_until_ms"].as_i64().expect("retention.ms is set") - now_ms;
-    assert!((week_ms - 60_000..=week_ms).contains(&left), "{told}");
-    assert_eq!(told["partitions"][0]["lag_seconds"], 0, "an empty partition has no lag: {told}");
-    assert!(told["partitions"][0]["kept_until_ms"].is_null(), "{told}");
+    assert!((week_ms - 60_000..=week_ms).contains(&left), "{description}");
+    assert_eq!(
+        description["partitions"][0]["lag_seconds"], 0,
+        "an empty partition has no lag: {description}"
+    );
+    assert!(description["partitions"][0]["kept_until_ms"].is_null(), "{description}");
     dev.run(false, &["topic", "alter", "orders", "--set", "retention.ms=-1"], "");
-    let told = dev.run(false, &["group", "describe", "billing"], "");
-    assert!(told.contains("3 records behind, ") && told.contains("EXPIRES IN"), "{told}");
-    let told = dev.run(false, &["group", "describe", "billing", "--json"], "");
-    assert!(told.contains("\"kept_until_ms\":null"), "{told}");
+    let description = dev.run(false, &["group", "describe", "billing"], "");
+    assert!(
+        description.contains("3 records behind, ") && description.contains("EXPIRES IN"),
+        "{description}"
+    );
+    let description = dev.run(false, &["group", "describe", "billing", "--json"], "");
+    assert!(description.contains("\"kept_until_ms\":null"), "{description}");
 
     reset(&["--to", "-1"]);
     assert_eq!(lag(), (empty.clone(), Some(1)));
-    let told = reset(&["--to", "latest", "--dry-run"]);
-    assert!(told.contains("proposed offsets of group"), "{told}");
+    let description = reset(&["--to", "latest", "--dry-run"]);
+    assert!(description.contains("proposed offsets of group"), "{description}");
     assert_eq!(lag(), (empty.clone(), Some(1)));
     reset(&["--partition", "1", "--to", "2"]);
     reset(&["--partition", "0", "--to", "99"]);
@@ -347,13 +356,13 @@ fn groups_are_listed_described_reset_and_deleted() {
     assert_eq!(dev.run(false, &["group", "list", "--json"], ""), "");
 
     // A missing group is an error, and so is using the native protocol, which has no group APIs.
-    for (arguments, words) in [
+    for (arguments, expected) in [
         (vec!["group", "describe", "billing"], "GROUP_ID_NOT_FOUND"),
         (vec!["group", "delete", "billing"], "GROUP_ID_NOT_FOUND"),
     ] {
         let output = corelog().args(&arguments).args(["-b", &dev.kafka]).output().expect("it runs");
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(!output.status.success() && errors.contains(words), "{arguments:?}: {errors}");
+        assert!(!output.status.success() && errors.contains(expected), "{arguments:?}: {errors}");
     }
     let native = ["group", "list", "--protocol", "native", "-b", &dev.native];
     let output = corelog().args(native).output().expect("it runs");
@@ -363,7 +372,7 @@ fn groups_are_listed_described_reset_and_deleted() {
 }
 
 #[test]
-fn lines_written_in_a_transaction_are_read_all_or_not_at_all_by_both_protocols() {
+fn transactional_produce_is_atomic_over_both_protocols() {
     let dir = tempfile::tempdir().expect("a directory");
     let dev = Dev::start(dir.path());
     let rows = [(false, "w1", "c1", "s1"), (true, "w2", "c2", "s2")];
@@ -397,12 +406,16 @@ fn lines_written_in_a_transaction_are_read_all_or_not_at_all_by_both_protocols()
         for topic in [whole, contended] {
             dev.run(native, &["topic", "create", topic], "");
         }
-        let (written, said) = write(whole, &[], "a\nb\nc\n");
-        assert!(written, "{said}");
+        let (written, printed) = write(whole, &[], "a\nb\nc\n");
+        assert!(written, "{printed}");
         let json = "{\"value\":\"d\"}\n{\"value\":\"e\"}\n{\"value\":\"f\"}\nno JSON\n";
-        let (written, said) = write(whole, &["--format=json", "--transaction-records=2"], json);
-        assert!(!written && said.contains("the first 2 records are committed"), "{said}");
-        assert_eq!(at_least("5", whole), "a\nb\nc\nd\ne\n", "the aborted record must not be visible");
+        let (written, printed) = write(whole, &["--format=json", "--transaction-records=2"], json);
+        assert!(!written && printed.contains("the first 2 records are committed"), "{printed}");
+        assert_eq!(
+            at_least("5", whole),
+            "a\nb\nc\nd\ne\n",
+            "the aborted record must not be visible"
+        );
 
         // Open a transaction, confirm it with a `read_uncommitted` consumer, then fence it with a
         // second producer.
@@ -414,15 +427,15 @@ fn lines_written_in_a_transaction_are_read_all_or_not_at_all_by_both_protocols()
         let seen = dev.run(native, &["consume", contended, "-q", "--count", "1"], "");
         assert_eq!(seen, "first\n");
         assert_eq!(committed(contended), "", "an open transaction is not shown");
-        let (written, said) = write(contended, &[], "second\n");
-        assert!(written, "{said}");
+        let (written, printed) = write(contended, &[], "second\n");
+        assert!(written, "{printed}");
         // The fenced process may already have exited.
         drop(input.write_all(b"late\n"));
         drop(input);
         let output = first.wait_with_output().expect("it ends");
-        let said = String::from_utf8_lossy(&output.stderr);
+        let printed = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "it was fenced");
-        assert!(said.contains("another producer uses the same transactional id"), "{said}");
+        assert!(printed.contains("another producer uses the same transactional id"), "{printed}");
         assert_eq!(at_least("1", contended), "second\n");
         assert!(read(contended, &["read_uncommitted"]).starts_with("first\n"));
         if !native {
@@ -441,8 +454,8 @@ fn lines_written_in_a_transaction_are_read_all_or_not_at_all_by_both_protocols()
         assert!(interrupt.expect("kill exists").success());
         let output = writing.wait_with_output().expect("it ends");
         drop(input);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && said.contains("interrupted"), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && printed.contains("interrupted"), "{printed}");
         dev.run(native, &["produce", stopped], "after it\n");
         assert_eq!(at_least("1", stopped), "after it\n");
     }
@@ -490,7 +503,7 @@ async fn copy(world: &World, bootstrap: &str, count: usize) -> Result<(), Box<dy
 }
 
 #[test]
-fn a_program_copies_each_record_exactly_once_though_half_its_transactions_are_aborted() {
+fn consume_transform_produce_is_exactly_once_despite_aborts() {
     let dir = tempfile::tempdir().expect("a directory");
     let dev = Dev::start(dir.path());
     for topic in ["from", "to"] {
@@ -510,8 +523,11 @@ fn a_program_copies_each_record_exactly_once_though_half_its_transactions_are_ab
     let mut read: Vec<&str> = read.lines().collect();
     read.sort_unstable();
     assert_eq!(read, lines);
-    let told = dev.run(false, &["group", "describe", "copiers", "--json"], "");
-    let told: serde_json::Value = serde_json::from_str(&told).expect("JSON");
-    assert_eq!(told["lag"], 0, "the committed offsets must match the copied records: {told}");
+    let description = dev.run(false, &["group", "describe", "copiers", "--json"], "");
+    let description: serde_json::Value = serde_json::from_str(&description).expect("JSON");
+    assert_eq!(
+        description["lag"], 0,
+        "the committed offsets must match the copied records: {description}"
+    );
     dev.stop();
 }

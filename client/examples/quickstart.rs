@@ -55,7 +55,7 @@ async fn run(world: World, config: ClusterConfig) -> Result<(), Box<dyn Error>> 
     let admin = Admin::new(&cluster);
     match admin.create_topic(&NewTopic::named(TOPIC).partitions(3)).await {
         Ok(()) => println!("created topic {TOPIC}"),
-        Err(ClientError::Refused { code: ErrorCode::TopicAlreadyExists, .. }) => {
+        Err(ClientError::Rejected { code: ErrorCode::TopicAlreadyExists, .. }) => {
             println!("topic {TOPIC} already exists");
         }
         Err(error) => return Err(error.into()),

@@ -21,7 +21,7 @@
 //! - Memory is charged when a record is accepted and released when its batch completes. `append`
 //!   fails at the limit.
 
-mod answer;
+mod response;
 mod slot;
 #[cfg(test)]
 mod tests;
@@ -32,9 +32,9 @@ use bytes::Bytes;
 use protocol::epoch::ProducerEpoch;
 use protocol::ids::ProducerId;
 
-pub(crate) use self::answer::{Answer, Delivered};
-use self::slot::{Slot, Turn};
-use crate::draft::{Draft, DraftLimits};
+pub(crate) use self::response::{BatchResponse, Delivered};
+use self::slot::{DrainContext, Slot};
+use crate::batch::{BatchConfig, OpenBatch};
 use crate::error::SendError;
 use crate::record::Record;
 
@@ -58,16 +58,16 @@ pub(crate) struct BatchId(u64);
 
 /// The producer id and epoch of an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Identity {
+pub(crate) struct ProducerIdAndEpoch {
     pub(crate) id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
 }
 
 /// The accumulator's settings. Times are in nanoseconds.
 #[derive(Debug, Clone)]
-pub(crate) struct Policy {
+pub(crate) struct AccumulatorConfig {
     /// Size limits and compression of batches.
-    pub(crate) draft: DraftLimits,
+    pub(crate) draft: BatchConfig,
     /// Maximum total size of records that are accepted but not yet completed.
     pub(crate) memory_bytes: usize,
     /// How long a partial batch waits for more records.
@@ -100,7 +100,7 @@ pub(crate) enum Action<C> {
 
 /// Why a record was not accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum AppendError {
     /// The memory limit is reached; memory is released as batches complete.
     Full,
     /// The record alone exceeds the maximum record size.
@@ -109,7 +109,7 @@ pub(crate) enum Refused {
 
 /// Identifies an accepted record's result.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Placed<C> {
+pub(crate) struct AcceptedRecord<C> {
     /// Shared by all records of the batch.
     pub(crate) completion: C,
     /// The record's index within the batch.
@@ -132,8 +132,8 @@ pub(crate) struct Accumulator<C> {
 /// State shared by all slots.
 #[derive(Debug)]
 struct Shared {
-    policy: Policy,
-    identity: Option<Identity>,
+    policy: AccumulatorConfig,
+    identity: Option<ProducerIdAndEpoch>,
     used_bytes: usize,
     next_batch: u64,
     /// Incomplete batches by their original id, with the number of incomplete pieces after splits.
@@ -141,11 +141,11 @@ struct Shared {
     jitter: u64,
     /// Whether the open transaction must be aborted, so that none of its remaining batches are
     /// sent.
-    is_doomed: bool,
+    is_aborting: bool,
 }
 
 impl<C: Clone + Default> Accumulator<C> {
-    pub(crate) fn new(policy: Policy) -> Self {
+    pub(crate) fn new(policy: AccumulatorConfig) -> Self {
         let jitter = policy.seed | 1;
         let shared = Shared {
             policy,
@@ -154,7 +154,7 @@ impl<C: Clone + Default> Accumulator<C> {
             next_batch: 0,
             incomplete: BTreeMap::new(),
             jitter,
-            is_doomed: false,
+            is_aborting: false,
         };
         let (ready, timers) = (VecDeque::new(), BTreeSet::new());
         Self { shared, slots: Vec::new(), ready, timers, closing: false }
@@ -175,25 +175,25 @@ impl<C: Clone + Default> Accumulator<C> {
         slot_id: SlotId,
         record: &Record<'_>,
         timestamp_ms: i64,
-    ) -> Result<Placed<C>, Refused> {
+    ) -> Result<AcceptedRecord<C>, AppendError> {
         let shared = &mut self.shared;
-        let record_bytes = Draft::record_bytes_max(record);
+        let record_bytes = OpenBatch::record_bytes_max(record);
         let bytes_max = shared.policy.draft.record_bytes_max;
         if record_bytes > bytes_max {
-            return Err(Refused::TooLarge { bytes: record_bytes, bytes_max });
+            return Err(AppendError::TooLarge { bytes: record_bytes, bytes_max });
         }
         // Always accept a record when the buffer is empty, so that one larger than the limit does
         // not block forever.
         let is_first = shared.used_bytes == 0;
         if shared.used_bytes + record_bytes > shared.policy.memory_bytes && !is_first {
-            return Err(Refused::Full);
+            return Err(AppendError::Full);
         }
         let slot = &mut self.slots[slot_id.index()];
-        let (placed, look) = slot.append(now, record, record_bytes, timestamp_ms, shared);
-        if look {
+        let (accepted, needs_poll) = slot.append(now, record, record_bytes, timestamp_ms, shared);
+        if needs_poll {
             self.mark_ready(slot_id);
         }
-        Ok(placed)
+        Ok(accepted)
     }
 
     /// Emits the actions that are due at `now`. Call it after every change and at
@@ -208,7 +208,8 @@ impl<C: Clone + Default> Accumulator<C> {
         while let Some(slot_id) = self.ready.pop_front() {
             let slot = &mut self.slots[slot_id.index()];
             slot.is_ready = false;
-            let wake = slot.drain(Turn { now, closing: self.closing }, &mut self.shared, actions);
+            let wake =
+                slot.drain(DrainContext { now, closing: self.closing }, &mut self.shared, actions);
             let before = std::mem::replace(&mut slot.wake, wake);
             if before != wake {
                 if let Some(at) = before {
@@ -222,14 +223,14 @@ impl<C: Clone + Default> Accumulator<C> {
     }
 
     /// Handles the result of a batch that was emitted in an [`Action::Send`].
-    pub(crate) fn answered(
+    pub(crate) fn on_response(
         &mut self,
         now: Nanos,
         slot: SlotId,
-        (batch, answer): (BatchId, Answer),
+        (batch, response): (BatchId, BatchResponse),
         actions: &mut Vec<Action<C>>,
     ) {
-        self.slots[slot.index()].answered(now, batch, answer, &mut self.shared, actions);
+        self.slots[slot.index()].on_response(now, batch, response, &mut self.shared, actions);
         self.mark_ready(slot);
     }
 
@@ -258,8 +259,8 @@ impl<C: Clone + Default> Accumulator<C> {
 
     /// Fails all batches that are not in flight, and in-flight batches that turn out not to be
     /// delivered.
-    pub(crate) fn doom(&mut self) {
-        self.shared.is_doomed = true;
+    pub(crate) fn abort_pending(&mut self) {
+        self.shared.is_aborting = true;
         for index in 0..self.slots.len() {
             self.mark_ready(self.slots[index].id);
         }
@@ -267,13 +268,13 @@ impl<C: Clone + Default> Accumulator<C> {
 
     /// Starts a transaction; all earlier batches must be complete. Sequence numbers restart at 0 if
     /// `identity` changed.
-    pub(crate) fn begin(&mut self, identity: Identity) {
+    pub(crate) fn begin(&mut self, identity: ProducerIdAndEpoch) {
         debug_assert!(self.oldest().is_none(), "transactions of a producer follow one another");
         if self.shared.identity != Some(identity) {
             self.slots.iter_mut().for_each(Slot::begin);
         }
         self.shared.identity = Some(identity);
-        self.shared.is_doomed = false;
+        self.shared.is_aborting = false;
     }
 
     /// Whether a producer id is needed before anything can be sent.
@@ -282,7 +283,7 @@ impl<C: Clone + Default> Accumulator<C> {
     }
 
     /// Sets the producer id and epoch; see [`Self::needs_identity`].
-    pub(crate) fn set_identity(&mut self, identity: Identity) {
+    pub(crate) fn set_identity(&mut self, identity: ProducerIdAndEpoch) {
         self.shared.identity = Some(identity);
         for index in 0..self.slots.len() {
             self.mark_ready(self.slots[index].id);
@@ -290,7 +291,7 @@ impl<C: Clone + Default> Accumulator<C> {
     }
 
     /// Returns whether `poll` has work to do now.
-    pub(crate) fn wants_a_look(&self) -> bool {
+    pub(crate) fn needs_poll(&self) -> bool {
         !self.ready.is_empty()
     }
 
@@ -355,15 +356,16 @@ impl Shared {
         self.jitter ^= self.jitter >> 7;
         self.jitter ^= self.jitter << 17;
         let doubled = self.policy.backoff.saturating_mul(1 << attempts.saturating_sub(1).min(20));
-        let pause = doubled.min(self.policy.backoff_max);
-        pause - pause / 5 + self.jitter % (pause / 5 * 2 + 1)
+        let backoff = doubled.min(self.policy.backoff_max);
+        backoff - backoff / 5 + self.jitter % (backoff / 5 * 2 + 1)
     }
 
     /// Bumps the producer epoch after a sequence gap under `used`, unless another slot has already
     /// done so.
-    fn abandon(&mut self, used: Identity) {
+    fn bump_epoch(&mut self, used: ProducerIdAndEpoch) {
         if self.identity == Some(used) {
-            self.identity = used.epoch.next().map(|epoch| Identity { id: used.id, epoch });
+            self.identity =
+                used.epoch.next().map(|epoch| ProducerIdAndEpoch { id: used.id, epoch });
         }
     }
 }

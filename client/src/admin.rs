@@ -1,11 +1,11 @@
 //! The admin client, with its topic, configuration and offset operations. Submodules add the other
 //! operations.
 
+mod acls;
 pub(crate) mod formats;
 pub(crate) mod groups;
 pub(crate) mod model;
 pub(crate) mod placement;
-mod rights;
 pub(crate) mod shares;
 pub(crate) mod transactions;
 pub(crate) mod users;
@@ -15,20 +15,20 @@ use std::rc::Rc;
 use protocol::error_code::ErrorCode;
 use protocol::native::configs::Resource;
 
-pub use self::formats::Formats;
+pub use self::formats::FormatLevels;
 pub use self::groups::{GroupKind, GroupListing, GroupMember, GroupOffset, GroupView};
 pub use self::model::{
     ConfigChange, ConfigEntry, ConfigSource, ListedOffset, NewTopic, OffsetQuery, TopicListing,
 };
-pub use self::placement::{Moving, Place, QuorumMember};
+pub use self::placement::{NamedPartition, PartitionReassignment, QuorumMember};
 pub use self::shares::ShareOffset;
 pub use self::transactions::{OpenTransaction, TransactionListing, TransactionView};
-use crate::call::{EARLIEST, LATEST, MAX_TIMESTAMP, OffsetPart, Verdict};
+use crate::call::{ApiStatus, EARLIEST, LATEST, MAX_TIMESTAMP, OffsetPart};
 use crate::cluster::Cluster;
 use crate::config::Isolation;
-use crate::dialect::Peer;
 use crate::error::ClientError;
 use crate::view::{ClusterView, TopicView};
+use crate::wire::Peer;
 
 /// An admin client for topics, settings, groups, transactions, ACLs, users and replica placement.
 /// Cheap to clone.
@@ -64,9 +64,9 @@ impl Admin {
     /// [`ClientError::Rejected`] with [`ErrorCode::TopicAlreadyExists`] if the name is taken,
     /// [`ErrorCode::InvalidConfig`] if a setting is invalid, or another code from the broker.
     pub async fn create_topic(&self, topic: &NewTopic) -> Result<(), ClientError> {
-        let verdict = self.peer().await?.create_topic(topic).await?;
-        self.cluster.doubt_topic(&topic.name);
-        accept(verdict)
+        let status = self.peer().await?.create_topic(topic).await?;
+        self.cluster.invalidate_topic(&topic.name);
+        check_status(status)
     }
 
     /// Deletes a topic and all its records (DeleteTopics).
@@ -75,9 +75,9 @@ impl Admin {
     /// [`ClientError::NoSuchTopic`] if the topic does not exist; [`ClientError::Rejected`] for any
     /// other broker error.
     pub async fn delete_topic(&self, name: &str) -> Result<(), ClientError> {
-        let verdict = self.peer().await?.delete_topic(name).await?;
-        self.cluster.doubt_topic(name);
-        accept_for(name, verdict)
+        let status = self.peer().await?.delete_topic(name).await?;
+        self.cluster.invalidate_topic(name);
+        check_topic_status(name, status)
     }
 
     /// Increases a topic's partition count to `count` (CreatePartitions). This changes which
@@ -87,9 +87,9 @@ impl Admin {
     /// [`ClientError::NoSuchTopic`] if the topic does not exist; [`ClientError::Rejected`] with
     /// [`ErrorCode::InvalidPartitions`] if `count` is not above the current count.
     pub async fn create_partitions(&self, name: &str, count: i32) -> Result<(), ClientError> {
-        let verdict = self.peer().await?.create_partitions(name, count).await?;
-        self.cluster.doubt_topic(name);
-        accept_for(name, verdict)
+        let status = self.peer().await?.create_partitions(name, count).await?;
+        self.cluster.invalidate_topic(name);
+        check_topic_status(name, status)
     }
 
     /// Lists all topics, including internal ones, sorted by name (Metadata).
@@ -119,7 +119,7 @@ impl Admin {
     /// [`ClientError::NoSuchTopic`] if the topic does not exist; [`ClientError::Rejected`] for any
     /// other broker error.
     pub async fn describe_topic(&self, name: &str) -> Result<Rc<TopicView>, ClientError> {
-        self.cluster.doubt_topic(name);
+        self.cluster.invalidate_topic(name);
         self.cluster.topic(name).await
     }
 
@@ -134,7 +134,7 @@ impl Admin {
                 entries.sort_by(|one, other| one.name.cmp(&other.name));
                 Ok(entries)
             }
-            Err(verdict) => Err(refusal(topic, verdict)),
+            Err(status) => Err(topic_error(topic, status)),
         }
     }
 
@@ -149,8 +149,8 @@ impl Admin {
         topic: &str,
         changes: &[ConfigChange],
     ) -> Result<(), ClientError> {
-        let verdict = self.peer().await?.alter_configs(Resource::Topic(topic), changes).await?;
-        accept_for(topic, verdict)
+        let status = self.peer().await?.alter_configs(Resource::Topic(topic), changes).await?;
+        check_topic_status(topic, status)
     }
 
     /// Sets or resets the given settings of the broker with id `broker` and leaves the others
@@ -165,8 +165,8 @@ impl Admin {
         changes: &[ConfigChange],
     ) -> Result<(), ClientError> {
         let id = broker.to_string();
-        let verdict = self.peer().await?.alter_configs(Resource::Broker(&id), changes).await?;
-        accept(verdict)
+        let status = self.peer().await?.alter_configs(Resource::Broker(&id), changes).await?;
+        check_status(status)
     }
 
     /// Deletes a partition's records below the offset `before`, or all of them if it is `None`
@@ -181,11 +181,11 @@ impl Admin {
         partition: i32,
         before: Option<i64>,
     ) -> Result<i64, ClientError> {
-        let part = self.part(topic, partition, LATEST).await?;
-        self.patiently(topic, async || {
-            let peer = self.leader(&part).await?;
-            let answer = peer.delete_records(&part, before.unwrap_or(-1)).await?;
-            answer.map_err(|verdict| refusal(topic, verdict))
+        let request_part = self.offset_part(topic, partition, LATEST).await?;
+        self.retry_on_leader_errors(topic, async || {
+            let peer = self.leader(&request_part).await?;
+            let response = peer.delete_records(&request_part, before.unwrap_or(-1)).await?;
+            response.map_err(|status| topic_error(topic, status))
         })
         .await
     }
@@ -213,14 +213,14 @@ impl Admin {
             OffsetQuery::LatestCommitted => Isolation::Committed,
             _ => Isolation::Uncommitted,
         };
-        let part = self.part(topic, partition, timestamp).await?;
-        self.patiently(topic, async || {
-            let peer = self.leader(&part).await?;
-            let found = peer.list_offsets(isolation, std::slice::from_ref(&part)).await?;
+        let request_part = self.offset_part(topic, partition, timestamp).await?;
+        self.retry_on_leader_errors(topic, async || {
+            let peer = self.leader(&request_part).await?;
+            let found = peer.list_offsets(isolation, std::slice::from_ref(&request_part)).await?;
             let Some(Some(found)) = found.first() else {
                 return Err(ClientError::NoLeader { topic: topic.to_owned(), partition });
             };
-            accept(Verdict { error: found.error, message: None })?;
+            check_status(ApiStatus { error: found.error, message: None })?;
             let known = |number: i64| Some(number).filter(|number| *number >= 0);
             Ok(ListedOffset { offset: known(found.offset), timestamp_ms: known(found.timestamp) })
         })
@@ -239,7 +239,7 @@ impl Admin {
         self.cluster.any_peer().await
     }
 
-    async fn part(
+    async fn offset_part(
         &self,
         topic: &str,
         partition: i32,
@@ -249,10 +249,10 @@ impl Admin {
         Ok(OffsetPart { topic: Rc::clone(&view.topic), partition, timestamp })
     }
 
-    async fn leader(&self, part: &OffsetPart) -> Result<Peer, ClientError> {
-        let topic = &part.topic.name;
+    async fn leader(&self, request_part: &OffsetPart) -> Result<Peer, ClientError> {
+        let topic = &request_part.topic.name;
         let view = self.cluster.topic(topic).await?;
-        let (topic, partition) = (topic.to_string(), part.partition);
+        let (topic, partition) = (topic.to_string(), request_part.partition);
         let Some(known) = view.partition(partition) else {
             return Err(ClientError::NoSuchPartition { topic, partition });
         };
@@ -264,43 +264,43 @@ impl Admin {
 
     /// Runs `attempt`, refreshing the topic's metadata and retrying after retriable errors until
     /// `metadata_timeout`.
-    async fn patiently<T>(
+    async fn retry_on_leader_errors<T>(
         &self,
         topic: &str,
-        ask: impl AsyncFn() -> Result<T, ClientError>,
+        attempt: impl AsyncFn() -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let (world, config) = (self.cluster.world(), self.cluster.config());
         let deadline = world.now() + config.metadata_timeout;
         loop {
-            let outcome = ask().await;
-            let passes = match &outcome {
-                Err(ClientError::Refused { code, .. }) => code.retriable(),
+            let outcome = attempt().await;
+            let is_retriable = match &outcome {
+                Err(ClientError::Rejected { code, .. }) => code.retriable(),
                 Err(ClientError::NoLeader { .. }) => true,
                 Ok(_) | Err(_) => false,
             };
-            if !passes || world.now() >= deadline {
+            if !is_retriable || world.now() >= deadline {
                 return outcome;
             }
-            self.cluster.doubt_topic(topic);
-            world.sleep(config.retry_pause).await;
+            self.cluster.invalidate_topic(topic);
+            world.sleep(config.retry_backoff).await;
         }
     }
 }
 
-fn accept(verdict: Verdict) -> Result<(), ClientError> {
-    let Verdict { error: code, message } = verdict;
-    if code.is_error() { Err(ClientError::Refused { code, message }) } else { Ok(()) }
+fn check_status(status: ApiStatus) -> Result<(), ClientError> {
+    let ApiStatus { error: code, message } = status;
+    if code.is_error() { Err(ClientError::Rejected { code, message }) } else { Ok(()) }
 }
 
-fn accept_for(topic: &str, verdict: Verdict) -> Result<(), ClientError> {
-    if verdict.error.is_error() { Err(refusal(topic, verdict)) } else { Ok(()) }
+fn check_topic_status(topic: &str, status: ApiStatus) -> Result<(), ClientError> {
+    if status.error.is_error() { Err(topic_error(topic, status)) } else { Ok(()) }
 }
 
-fn refusal(topic: &str, verdict: Verdict) -> ClientError {
-    match verdict {
-        Verdict { error: ErrorCode::UnknownTopicOrPartition, .. } => {
+fn topic_error(topic: &str, status: ApiStatus) -> ClientError {
+    match status {
+        ApiStatus { error: ErrorCode::UnknownTopicOrPartition, .. } => {
             ClientError::NoSuchTopic(topic.to_owned())
         }
-        Verdict { error: code, message } => ClientError::Refused { code, message },
+        ApiStatus { error: code, message } => ClientError::Rejected { code, message },
     }
 }

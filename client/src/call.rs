@@ -10,7 +10,7 @@ use crate::view::TopicRef;
 
 /// Which topics to describe.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Which<'a> {
+pub(crate) enum TopicSelection<'a> {
     All,
     Named { names: &'a [&'a str], auto_create: bool },
 }
@@ -25,7 +25,7 @@ pub(crate) struct ProducePart {
 
 /// The Produce result for one batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Produced {
+pub(crate) struct ProduceResult {
     pub(crate) error: ErrorCode,
     pub(crate) message: Option<String>,
     /// -1 if the broker did not return an offset.
@@ -58,16 +58,16 @@ pub(crate) struct FetchPart {
 pub(crate) struct FetchedPart {
     pub(crate) error: ErrorCode,
     /// The high watermark or, with `read_committed`, the last stable offset.
-    pub(crate) readable: i64,
+    pub(crate) readable_end: i64,
     /// Aborted transactions whose records must be skipped.
-    pub(crate) aborted: Vec<Aborted>,
+    pub(crate) aborted: Vec<AbortedTransaction>,
     /// Record batches; the last one may be truncated.
     pub(crate) records: Bytes,
 }
 
 /// An aborted transaction listed in a Fetch response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Aborted {
+pub(crate) struct AbortedTransaction {
     pub(crate) producer_id: i64,
     /// The offset of the transaction's first record.
     pub(crate) first_offset: i64,
@@ -91,7 +91,7 @@ pub(crate) const MAX_TIMESTAMP: i64 = -3;
 
 /// The ListOffsets result for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct OffsetFound {
+pub(crate) struct OffsetResult {
     pub(crate) error: ErrorCode,
     /// -1 if no record is at or after the requested timestamp.
     pub(crate) offset: i64,
@@ -101,24 +101,24 @@ pub(crate) struct OffsetFound {
 
 /// The error code and optional message that a broker returned for one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Verdict {
+pub(crate) struct ApiStatus {
     pub(crate) error: ErrorCode,
     pub(crate) message: Option<String>,
 }
 
 /// The transaction protocol that a cluster uses, from its `transaction.version` feature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rules {
+pub(crate) enum TransactionVersion {
     /// The producer adds partitions to a transaction explicitly and keeps its epoch (KIP-98).
-    Announced,
+    V1,
     /// Partitions are added implicitly, and the epoch is bumped after every transaction (KIP-890).
-    EpochEach,
+    V2,
 }
 
 /// The transactional id and transaction version of a producer.
 #[derive(Debug, Clone)]
-pub(crate) struct Writer {
+pub(crate) struct TransactionalWriter {
     /// The transactional id.
     pub(crate) id: Rc<str>,
-    pub(crate) rules: Rules,
+    pub(crate) version: TransactionVersion,
 }

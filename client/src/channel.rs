@@ -2,7 +2,7 @@
 //! by correlation id.
 
 mod framing;
-mod intake;
+mod receive_buffer;
 #[cfg(test)]
 mod tests;
 
@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future::or;
-use runtime::sync::{Notify, OneReceiver, OneSender, Permit, Semaphore, oneshot};
+use runtime::sync::{Notify, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
 use runtime::{Stream, TaskClass, World};
 use security::stream::{Receiver, Sender};
 use security::tls;
 
 pub(crate) use self::framing::Framing;
-use self::intake::Intake;
+use self::receive_buffer::ReceiveBuffer;
 use crate::config::ClusterConfig;
 use crate::error::ChannelError;
 
@@ -46,7 +46,7 @@ struct Shared {
     address: String,
     framing: Framing,
     next_correlation: Cell<i32>,
-    lines: RefCell<Lines>,
+    queues: RefCell<Queues>,
     in_flight: Semaphore,
     /// Wakes the send task when a request is queued or the connection closes.
     wake: Notify,
@@ -54,11 +54,11 @@ struct Shared {
 }
 
 #[derive(Default)]
-struct Lines {
+struct Queues {
     outgoing: VecDeque<Outgoing>,
     waiting: VecDeque<Waiting>,
     /// Why the connection was closed, if it was.
-    end: Option<String>,
+    close_reason: Option<String>,
 }
 
 struct Outgoing {
@@ -69,7 +69,7 @@ struct Outgoing {
 
 struct Waiting {
     correlation: i32,
-    reply: OneSender<Bytes>,
+    reply: OneshotSender<Bytes>,
     _permit: Permit,
 }
 
@@ -78,13 +78,13 @@ pub(crate) struct Admission(Permit);
 
 /// A response that has not arrived yet.
 pub(crate) struct Pending {
-    reply: OneReceiver<Bytes>,
+    reply: OneshotReceiver<Bytes>,
 }
 
 /// Whether a request has a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Expect {
-    Answer,
+    Response,
     /// The request has no response (acks=0) and completes once it is written to the socket.
     Nothing,
 }
@@ -98,9 +98,10 @@ impl Channel {
         config: &ClusterConfig,
     ) -> Result<Self, ChannelError> {
         let failed = |reason: String| ChannelError::Connect { address: address.to_owned(), reason };
-        let found = resolve(world, address, config.dialect.default_port()).await.map_err(failed)?;
+        let addresses =
+            resolve(world, address, config.wire_protocol.default_port()).await.map_err(failed)?;
         let mut reason = "the host name did not resolve".to_owned();
-        for candidate in found {
+        for candidate in addresses {
             let opened = async {
                 let stream = world.connect(candidate).await.map_err(|error| error.to_string())?;
                 open(world, stream, address, config).await
@@ -111,7 +112,8 @@ impl Channel {
                 }
                 Ok(Err(error)) => reason = error,
                 Err(_elapsed) => {
-                    reason = format!("no response within {} ms", config.connect_timeout.as_millis());
+                    reason =
+                        format!("no response within {} ms", config.connect_timeout.as_millis());
                 }
             }
         }
@@ -128,7 +130,7 @@ impl Channel {
             address: address.to_owned(),
             framing,
             next_correlation: Cell::new(1),
-            lines: RefCell::default(),
+            queues: RefCell::default(),
             in_flight: Semaphore::new(config.in_flight_max.max(1) as u64),
             wake: Notify::new(),
             ended: Notify::new(),
@@ -162,26 +164,26 @@ impl Channel {
         let segments = encode(correlation)?;
         let (sender, reply) = oneshot();
         let waiting = Waiting { correlation, reply: sender, _permit: admission.0 };
-        let mut lines = shared.lines.borrow_mut();
-        if let Some(reason) = &lines.end {
+        let mut queues = shared.queues.borrow_mut();
+        if let Some(reason) = &queues.close_reason {
             return Err(shared.lost(reason));
         }
         let sent = match expect {
-            Expect::Answer => {
-                lines.waiting.push_back(waiting);
+            Expect::Response => {
+                queues.waiting.push_back(waiting);
                 None
             }
             Expect::Nothing => Some(waiting),
         };
-        lines.outgoing.push_back(Outgoing { segments, sent });
-        drop(lines);
+        queues.outgoing.push_back(Outgoing { segments, sent });
+        drop(queues);
         shared.wake.notify_one();
         Ok(Pending { reply })
     }
 
     /// Waits up to `timeout` for a response. A timeout closes the connection, because responses
     /// arrive in order and all later ones would be late too.
-    pub(crate) async fn answer(
+    pub(crate) async fn response(
         &self,
         world: &World,
         pending: Pending,
@@ -189,7 +191,7 @@ impl Channel {
     ) -> Result<Bytes, ChannelError> {
         let shared = &self.0.shared;
         match world.timeout(timeout, pending.reply).await {
-            Ok(Ok(answer)) => Ok(answer),
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(_dropped)) => Err(shared.lost_now()),
             Err(_elapsed) => {
                 let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
@@ -208,7 +210,7 @@ impl Channel {
 
     /// Returns whether the connection is still open.
     pub(crate) fn is_alive(&self) -> bool {
-        self.0.shared.lines.borrow().end.is_none()
+        self.0.shared.queues.borrow().close_reason.is_none()
     }
 
     /// Waits until the connection is closed.
@@ -231,20 +233,20 @@ impl Channel {
 impl Shared {
     /// Closes the connection and fails all pending requests.
     fn end(&self, reason: &str) {
-        let mut lines = self.lines.borrow_mut();
-        if lines.end.is_none() {
-            lines.end = Some(reason.to_owned());
+        let mut queues = self.queues.borrow_mut();
+        if queues.close_reason.is_none() {
+            queues.close_reason = Some(reason.to_owned());
         }
         // Drop these outside the borrow: dropping a reply or a permit wakes another task.
-        let dropped = (std::mem::take(&mut lines.waiting), std::mem::take(&mut lines.outgoing));
-        drop(lines);
+        let dropped = (std::mem::take(&mut queues.waiting), std::mem::take(&mut queues.outgoing));
+        drop(queues);
         drop(dropped);
         self.wake.notify_one();
         self.ended.notify_all();
     }
 
     fn has_ended(&self) -> bool {
-        self.lines.borrow().end.is_some()
+        self.queues.borrow().close_reason.is_some()
     }
 
     fn lost(&self, reason: &str) -> ChannelError {
@@ -252,8 +254,8 @@ impl Shared {
     }
 
     fn lost_now(&self) -> ChannelError {
-        let lines = self.lines.borrow();
-        self.lost(lines.end.as_deref().unwrap_or("the request was dropped"))
+        let queues = self.queues.borrow();
+        self.lost(queues.close_reason.as_deref().unwrap_or("the request was dropped"))
     }
 
     /// Waits until the connection is closed.
@@ -270,18 +272,20 @@ impl Shared {
     /// Delivers a complete response frame to the request with the same correlation id.
     fn accept(&self, frame: Bytes) -> Result<(), String> {
         let correlation = self.framing.correlation(&frame)?;
-        let mut lines = self.lines.borrow_mut();
+        let mut queues = self.queues.borrow_mut();
         // Kafka responses must arrive in request order; native responses may arrive in any order.
-        let place = lines.waiting.iter().position(|waiting| waiting.correlation == correlation);
-        match place {
-            Some(place) if place == 0 || self.framing.is_unordered() => {
-                let waiting = lines.waiting.remove(place).expect("the index was just found");
-                drop(lines);
+        let index = queues.waiting.iter().position(|waiting| waiting.correlation == correlation);
+        match index {
+            Some(index) if index == 0 || self.framing.is_unordered() => {
+                let waiting = queues.waiting.remove(index).expect("the index was just found");
+                drop(queues);
                 // The caller may have timed out, in which case the response is discarded.
                 let _unwanted = waiting.reply.send(frame).err();
                 Ok(())
             }
-            Some(_) => Err(format!("a response arrived out of order (correlation id {correlation})")),
+            Some(_) => {
+                Err(format!("a response arrived out of order (correlation id {correlation})"))
+            }
             None => Err(format!("a response matches no request (correlation id {correlation})")),
         }
     }
@@ -309,14 +313,14 @@ async fn send_all(shared: Rc<Shared>, mut sender: Sender) {
     let mut batch: Vec<Outgoing> = Vec::new();
     loop {
         {
-            let mut lines = shared.lines.borrow_mut();
+            let mut queues = shared.queues.borrow_mut();
             let mut slices = 0;
-            while let Some(next) = lines.outgoing.front() {
+            while let Some(next) = queues.outgoing.front() {
                 slices += next.segments.len();
                 if slices > SLICES_MAX && !batch.is_empty() {
                     break;
                 }
-                batch.extend(lines.outgoing.pop_front());
+                batch.extend(queues.outgoing.pop_front());
             }
         }
         if shared.has_ended() {
@@ -348,9 +352,9 @@ async fn send_all(shared: Rc<Shared>, mut sender: Sender) {
 }
 
 async fn receive_all(shared: Rc<Shared>, world: World, mut receiver: Receiver) {
-    let mut intake = Intake::new();
+    let mut receive_buffer = ReceiveBuffer::new();
     let reason = loop {
-        match intake.take(&world, shared.framing) {
+        match receive_buffer.take(&world, shared.framing) {
             Ok(None) => {}
             Ok(Some(frame)) => match shared.accept(frame) {
                 Ok(()) => continue,
@@ -362,8 +366,8 @@ async fn receive_all(shared: Rc<Shared>, world: World, mut receiver: Receiver) {
             shared.until_end().await;
             Ok(0)
         };
-        match or(intake.read(&mut receiver), interrupted).await {
-            Ok(0) if intake.is_empty() => break "the peer closed it".to_owned(),
+        match or(receive_buffer.read(&mut receiver), interrupted).await {
+            Ok(0) if receive_buffer.is_empty() => break "the peer closed it".to_owned(),
             Ok(0) => break "the peer closed it in the middle of a response".to_owned(),
             Ok(_) => {}
             Err(error) => break format!("receiving failed: {error}"),
@@ -389,9 +393,9 @@ async fn resolve(
         Some(_) | None => (address.to_owned(), default_port),
     };
     // The system's resolver blocks.
-    let found = world
+    let addresses = world
         .blocking(move || (host.as_str(), port).to_socket_addrs().map(Iterator::collect))
         .await
         .map_err(|panic| panic.to_string())?;
-    found.map_err(|error: std::io::Error| error.to_string())
+    addresses.map_err(|error: std::io::Error| error.to_string())
 }

@@ -8,11 +8,11 @@ use protocol::error_code::ErrorCode;
 use runtime::sync::Notify;
 use runtime::{Nanos, World};
 
-use crate::call::Which;
+use crate::call::TopicSelection;
 use crate::config::ClusterConfig;
-use crate::dialect::Peer;
 use crate::error::{ChannelError, ClientError};
 use crate::view::{ClusterView, Metadata, TopicView};
+use crate::wire::Peer;
 
 /// A connection pool and metadata cache for one cluster. Clones are cheap and share both.
 ///
@@ -24,29 +24,29 @@ struct Shared {
     world: World,
     config: ClusterConfig,
     /// Connections by `host:port`.
-    peers: RefCell<BTreeMap<String, Place>>,
+    peers: RefCell<BTreeMap<String, ConnectionState>>,
     view: RefCell<ClusterView>,
-    topics: RefCell<BTreeMap<Rc<str>, Known>>,
+    topics: RefCell<BTreeMap<Rc<str>, CachedTopic>>,
     /// Round-robin counter that selects the first broker to try.
     turn: Cell<usize>,
 }
 
 #[derive(Clone)]
-enum Place {
+enum ConnectionState {
     /// Another task is connecting and signals when it has finished.
     Connecting(Rc<Notify>),
     Connected(Peer),
 }
 
-struct Known {
+struct CachedTopic {
     view: Rc<TopicView>,
-    at: Nanos,
+    fetched_at: Nanos,
     is_stale: bool,
 }
 
 /// Whether a Metadata request may auto-create a missing topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Missing {
+pub(crate) enum MissingTopic {
     Create,
     Fail,
 }
@@ -69,8 +69,8 @@ impl Cluster {
             topics: RefCell::default(),
             turn: Cell::new(0),
         }));
-        let none = Which::Named { names: &[], auto_create: false };
-        cluster.ask_metadata(none).await?;
+        let none = TopicSelection::Named { names: &[], auto_create: false };
+        cluster.fetch_metadata(none).await?;
         Ok(cluster)
     }
 
@@ -96,13 +96,13 @@ impl Cluster {
     /// other broker errors; [`ClientError::Channel`] if no broker responds within
     /// `metadata_timeout`.
     pub async fn topic(&self, name: &str) -> Result<Rc<TopicView>, ClientError> {
-        self.find_topic(name, Missing::Fail).await
+        self.find_topic(name, MissingTopic::Fail).await
     }
 
     pub(crate) async fn find_topic(
         &self,
         name: &str,
-        missing: Missing,
+        missing: MissingTopic,
     ) -> Result<Rc<TopicView>, ClientError> {
         if let Some(view) = self.fresh_topic(name) {
             return Ok(view);
@@ -112,20 +112,23 @@ impl Cluster {
         let mut denials = 0;
         loop {
             let names = [name];
-            let which = Which::Named { names: &names, auto_create: missing == Missing::Create };
-            let answer = match self.ask_metadata(which).await {
-                Ok(answer) => answer,
+            let selection = TopicSelection::Named {
+                names: &names,
+                auto_create: missing == MissingTopic::Create,
+            };
+            let response = match self.fetch_metadata(selection).await {
+                Ok(response) => response,
                 // The cluster was reachable before, so its brokers may just be restarting.
                 Err(ClientError::Channel(error)) if shared.world.now() < deadline => {
                     tracing::debug!(topic = name, %error, "topic metadata request failed on all brokers; retrying");
-                    shared.world.sleep(shared.config.retry_pause).await;
+                    shared.world.sleep(shared.config.retry_backoff).await;
                     continue;
                 }
                 Err(error) => return Err(error),
             };
-            let described = answer.topics.iter().find(|described| &*described.name == name);
+            let described = response.topics.iter().find(|described| &*described.name == name);
             let code = match described.map(|described| &described.outcome) {
-                Some(Ok(_)) => match self.known_topic(name) {
+                Some(Ok(_)) => match self.cached_topic(name) {
                     Some(view) => return Ok(view),
                     None => ErrorCode::UnknownTopicOrPartition,
                 },
@@ -135,7 +138,7 @@ impl Cluster {
             // A topic that is being created may briefly have no leader or be unknown to some
             // brokers.
             let is_missing = code == ErrorCode::UnknownTopicOrPartition;
-            if is_missing && missing == Missing::Fail {
+            if is_missing && missing == MissingTopic::Fail {
                 denials += 1;
                 // A lagging broker may not have a new topic yet, so try the next broker.
                 if denials >= shared.view.borrow().brokers.len() {
@@ -147,10 +150,10 @@ impl Cluster {
                 return Err(if is_missing {
                     ClientError::NoSuchTopic(name.to_owned())
                 } else {
-                    ClientError::Refused { code, message: None }
+                    ClientError::Rejected { code, message: None }
                 });
             }
-            shared.world.sleep(shared.config.retry_pause).await;
+            shared.world.sleep(shared.config.retry_backoff).await;
         }
     }
 
@@ -158,17 +161,17 @@ impl Cluster {
     pub(crate) fn fresh_topic(&self, name: &str) -> Option<Rc<TopicView>> {
         let topics = self.0.topics.borrow();
         let known = topics.get(name)?;
-        let age = self.0.world.now().since(known.at);
+        let age = self.0.world.now().since(known.fetched_at);
         (!known.is_stale && age < self.0.config.metadata_age_max).then(|| Rc::clone(&known.view))
     }
 
     /// Returns a topic's cached metadata, regardless of age.
-    pub(crate) fn known_topic(&self, name: &str) -> Option<Rc<TopicView>> {
+    pub(crate) fn cached_topic(&self, name: &str) -> Option<Rc<TopicView>> {
         self.0.topics.borrow().get(name).map(|known| Rc::clone(&known.view))
     }
 
     /// Marks a topic's cached metadata as stale.
-    pub(crate) fn doubt_topic(&self, name: &str) {
+    pub(crate) fn invalidate_topic(&self, name: &str) {
         if let Some(known) = self.0.topics.borrow_mut().get_mut(name) {
             known.is_stale = true;
         }
@@ -176,29 +179,29 @@ impl Cluster {
 
     /// Fetches the current list of brokers.
     pub(crate) async fn refresh_view(&self) -> Result<ClusterView, ClientError> {
-        let none = Which::Named { names: &[], auto_create: false };
-        Ok(self.ask_metadata(none).await?.cluster)
+        let none = TopicSelection::Named { names: &[], auto_create: false };
+        Ok(self.fetch_metadata(none).await?.cluster)
     }
 
     /// Fetches the metadata of all topics.
     pub(crate) async fn all_topics(&self) -> Result<Metadata, ClientError> {
-        self.ask_metadata(Which::All).await
+        self.fetch_metadata(TopicSelection::All).await
     }
 
     /// Sends a Metadata request to each broker in turn until one responds, and caches the response.
-    async fn ask_metadata(&self, which: Which<'_>) -> Result<Metadata, ClientError> {
+    async fn fetch_metadata(&self, selection: TopicSelection<'_>) -> Result<Metadata, ClientError> {
         let mut last = None;
         for address in self.addresses() {
-            let answer = match self.peer_at(&address).await {
-                Ok(peer) => peer.metadata(which).await,
+            let response = match self.peer_at(&address).await {
+                Ok(peer) => peer.metadata(selection).await,
                 Err(error) => Err(error.into()),
             };
-            match answer {
+            match response {
                 Ok(metadata) => {
-                    self.remember(&metadata);
+                    self.update_cache(&metadata);
                     return Ok(metadata);
                 }
-                Err(error @ ClientError::Refused { .. }) => return Err(error),
+                Err(error @ ClientError::Rejected { .. }) => return Err(error),
                 Err(error) => {
                     tracing::debug!(address, %error, "metadata request failed");
                     last = Some(error);
@@ -209,7 +212,7 @@ impl Cluster {
         Err(last.unwrap_or(ClientError::Closed))
     }
 
-    fn remember(&self, metadata: &Metadata) {
+    fn update_cache(&self, metadata: &Metadata) {
         if !metadata.cluster.brokers.is_empty() {
             *self.0.view.borrow_mut() = metadata.cluster.clone();
         }
@@ -221,8 +224,11 @@ impl Cluster {
                     if let Some(known) = topics.get(&described.name) {
                         view.keep_newer(&known.view);
                     }
-                    let known =
-                        Known { view: Rc::new(view), at: self.0.world.now(), is_stale: false };
+                    let known = CachedTopic {
+                        view: Rc::new(view),
+                        fetched_at: self.0.world.now(),
+                        is_stale: false,
+                    };
                     topics.insert(Rc::clone(&described.name), known);
                 }
                 Err(ErrorCode::UnknownTopicOrPartition) => {
@@ -273,7 +279,7 @@ impl Cluster {
             found.map(crate::view::Broker::address)
         };
         let Some(address) = address else {
-            return Err(ClientError::Refused {
+            return Err(ClientError::Rejected {
                 code: ErrorCode::BrokerNotAvailable,
                 message: Some(format!("broker {broker} is not part of the cluster at the moment")),
             });
@@ -286,11 +292,11 @@ impl Cluster {
     async fn peer_at(&self, address: &str) -> Result<Peer, ChannelError> {
         let shared = &self.0;
         loop {
-            let place = shared.peers.borrow().get(address).cloned();
-            match place {
-                Some(Place::Connected(peer)) if peer.is_alive() => return Ok(peer),
-                Some(Place::Connecting(done)) => done.notified().await,
-                Some(Place::Connected(_)) => {
+            let state = shared.peers.borrow().get(address).cloned();
+            match state {
+                Some(ConnectionState::Connected(peer)) if peer.is_alive() => return Ok(peer),
+                Some(ConnectionState::Connecting(done)) => done.notified().await,
+                Some(ConnectionState::Connected(_)) => {
                     // Closing the connection is how a broker reports a failed produce with acks=0,
                     // for example because it is no longer the leader.
                     shared.topics.borrow_mut().values_mut().for_each(|it| it.is_stale = true);
@@ -300,13 +306,13 @@ impl Cluster {
             }
         }
         let done = Rc::new(Notify::new());
-        let connecting = Place::Connecting(Rc::clone(&done));
+        let connecting = ConnectionState::Connecting(Rc::clone(&done));
         shared.peers.borrow_mut().insert(address.to_owned(), connecting);
         // The guard wakes the waiting tasks even if this future fails or is dropped.
-        let claim = Claim { cluster: self, address, done };
+        let claim = ConnectGuard { cluster: self, address, done };
         let peer = Peer::connect(&shared.world, address, &shared.config).await;
         if let Ok(peer) = &peer {
-            let connected = Place::Connected(peer.clone());
+            let connected = ConnectionState::Connected(peer.clone());
             shared.peers.borrow_mut().insert(address.to_owned(), connected);
         }
         drop(claim);
@@ -315,16 +321,16 @@ impl Cluster {
 }
 
 /// Marks a connection attempt in progress. On drop, clears the mark and wakes the waiting tasks.
-struct Claim<'a> {
+struct ConnectGuard<'a> {
     cluster: &'a Cluster,
     address: &'a str,
     done: Rc<Notify>,
 }
 
-impl Drop for Claim<'_> {
+impl Drop for ConnectGuard<'_> {
     fn drop(&mut self) {
         let mut peers = self.cluster.0.peers.borrow_mut();
-        if let Some(Place::Connecting(_)) = peers.get(self.address) {
+        if let Some(ConnectionState::Connecting(_)) = peers.get(self.address) {
             peers.remove(self.address);
         }
         drop(peers);

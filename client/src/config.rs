@@ -11,7 +11,7 @@ use crate::error::ClientError;
 
 /// The wire protocol that the client uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Dialect {
+pub enum WireProtocol {
     /// The Kafka protocol, which works with any Kafka-compatible broker.
     #[default]
     Kafka,
@@ -19,7 +19,7 @@ pub enum Dialect {
     Native,
 }
 
-impl Dialect {
+impl WireProtocol {
     /// Returns the port on which a broker serves this protocol by default.
     pub const fn default_port(self) -> u16 {
         match self {
@@ -35,7 +35,7 @@ pub struct ClusterConfig {
     /// Bootstrap brokers as `host:port`. The port defaults to [`WireProtocol::default_port`].
     pub bootstrap: Vec<String>,
     /// The wire protocol. Default: Kafka.
-    pub dialect: Dialect,
+    pub wire_protocol: WireProtocol,
     /// The `client.id` sent to brokers, which appears in their logs.
     pub client_id: String,
     /// Timeout for the TCP connection and TLS handshake. Default: 10 s.
@@ -49,7 +49,7 @@ pub struct ClusterConfig {
     /// minutes.
     pub metadata_age_max: Duration,
     /// Delay before retrying a failed request. Default: 100 ms.
-    pub retry_pause: Duration,
+    pub retry_backoff: Duration,
     /// Maximum response size in bytes. Default: 256 MiB.
     pub response_bytes_max: usize,
     /// Maximum number of in-flight requests per connection. Default: 256.
@@ -57,12 +57,12 @@ pub struct ClusterConfig {
     /// If set, connect with TLS using these CA certificates and optional client certificate.
     pub trust: Option<Trust>,
     /// If set, authenticate with SASL/SCRAM-SHA-512 using these credentials.
-    pub login: Option<Login>,
+    pub credentials: Option<Credentials>,
 }
 
 /// A user name and password for SASL/SCRAM authentication (RFC 5802).
 #[derive(Debug, Clone)]
-pub struct Login {
+pub struct Credentials {
     /// The user's name.
     pub user: String,
     /// The user's password.
@@ -73,17 +73,17 @@ impl Default for ClusterConfig {
     fn default() -> Self {
         Self {
             bootstrap: vec!["127.0.0.1:9092".to_owned()],
-            dialect: Dialect::Kafka,
+            wire_protocol: WireProtocol::Kafka,
             client_id: "corelog-client".to_owned(),
             connect_timeout: Duration::from_secs(10),
             request_timeout: Duration::from_secs(30),
             metadata_timeout: Duration::from_secs(15),
             metadata_age_max: Duration::from_secs(300),
-            retry_pause: Duration::from_millis(100),
+            retry_backoff: Duration::from_millis(100),
             response_bytes_max: 256 << 20,
             in_flight_max: 256,
             trust: None,
-            login: None,
+            credentials: None,
         }
     }
 }
@@ -103,7 +103,11 @@ impl ClusterConfig {
     /// Returns the default settings for the native protocol, with `bootstrap` as a comma-separated
     /// list of `host:port`.
     pub fn native(bootstrap: &str) -> Self {
-        Self { bootstrap: addresses(bootstrap), dialect: Dialect::Native, ..Self::default() }
+        Self {
+            bootstrap: addresses(bootstrap),
+            wire_protocol: WireProtocol::Native,
+            ..Self::default()
+        }
     }
 }
 
@@ -167,9 +171,9 @@ pub struct ProducerConfig {
     /// Default: 120 s.
     pub delivery_timeout: Duration,
     /// Initial retry backoff; doubles up to `retry_backoff_max`. Default: 50 ms.
-    pub retry_pause: Duration,
+    pub retry_backoff: Duration,
     /// Maximum retry backoff. Default: 1 s.
-    pub retry_pause_max: Duration,
+    pub retry_backoff_max: Duration,
     /// Whether the broker may create a missing topic, if it has `auto.create.topics.enable` set.
     /// Default: `true`.
     pub auto_create_topics: bool,
@@ -196,8 +200,8 @@ impl Default for ProducerConfig {
             max_block: Duration::from_secs(60),
             in_flight_max: 5,
             delivery_timeout: Duration::from_secs(120),
-            retry_pause: Duration::from_millis(50),
-            retry_pause_max: Duration::from_secs(1),
+            retry_backoff: Duration::from_millis(50),
+            retry_backoff_max: Duration::from_secs(1),
             auto_create_topics: true,
             transactional_id: None,
             transaction_timeout: Duration::from_secs(60),
@@ -208,7 +212,7 @@ impl Default for ProducerConfig {
 impl ProducerConfig {
     /// Validates the settings.
     pub(crate) fn check(&self) -> Result<(), ClientError> {
-        let complaint = if !(1..=5).contains(&self.in_flight_max) {
+        let problem = if !(1..=5).contains(&self.in_flight_max) {
             "in_flight_max must be 1 to 5: a broker deduplicates only the last 5 batches of a producer"
         } else if self
             .compression_level
@@ -226,7 +230,7 @@ impl ProducerConfig {
         } else {
             return Ok(());
         };
-        Err(ClientError::Config(complaint.to_owned()))
+        Err(ClientError::Config(problem.to_owned()))
     }
 
     /// Returns whether idempotence is in effect; acks=0 disables it.

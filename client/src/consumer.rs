@@ -55,7 +55,7 @@ impl Drop for Consumer {
 struct Shared {
     cluster: Cluster,
     config: ConsumerConfig,
-    parts: RefCell<Vec<Part>>,
+    parts: RefCell<Vec<AssignedPartition>>,
     positions: RefCell<Positions<Fetched>>,
     /// Ids of the brokers with a request in flight.
     busy: RefCell<BTreeSet<i32>>,
@@ -71,7 +71,7 @@ struct Shared {
 }
 
 #[derive(Clone)]
-struct Part {
+struct AssignedPartition {
     topic: Rc<str>,
     partition: i32,
     /// The partition's fetch size, which grows if a single batch does not fit.
@@ -84,11 +84,11 @@ const ERRORS_MAX: usize = 16;
 impl Consumer {
     /// Creates a consumer with no assigned partitions and starts its fetch task.
     pub fn new(cluster: &Cluster, config: ConsumerConfig) -> Self {
-        let retry_pause = (Nanos::ZERO + cluster.config().retry_pause).get();
+        let retry_backoff = (Nanos::ZERO + cluster.config().retry_backoff).get();
         let positions = Positions::new(
             config.buffered_bytes_max,
             config.partition_bytes_max,
-            retry_pause,
+            retry_backoff,
             config.out_of_range,
         );
         let shared = Rc::new(Shared {
@@ -129,7 +129,7 @@ impl Consumer {
         } else {
             let topic = Rc::clone(&view.topic.name);
             let bytes_max = wire_bytes(self.shared.config.partition_bytes_max);
-            self.shared.parts.borrow_mut().push(Part { topic, partition, bytes_max });
+            self.shared.parts.borrow_mut().push(AssignedPartition { topic, partition, bytes_max });
             self.shared.positions.borrow_mut().assign(seek);
         }
         self.shared.wake.notify_one();
@@ -149,9 +149,9 @@ impl Consumer {
     }
 
     /// Stops fetching a partition and discards its buffered records.
-    pub(crate) fn withdraw(&self, topic: &str, partition: i32) {
+    pub(crate) fn unassign(&self, topic: &str, partition: i32) {
         if let Some(id) = self.shared.find(topic, partition) {
-            self.shared.positions.borrow_mut().withdraw(id);
+            self.shared.positions.borrow_mut().unassign(id);
         }
     }
 
@@ -244,11 +244,11 @@ impl Shared {
 
     fn find(&self, topic: &str, partition: i32) -> Option<PartId> {
         let parts = self.parts.borrow();
-        let same = |part: &Part| part.partition == partition && &*part.topic == topic;
+        let same = |part: &AssignedPartition| part.partition == partition && &*part.topic == topic;
         parts.iter().position(same).map(PartId)
     }
 
-    fn tell(&self, error: ConsumeError) {
+    fn report_error(&self, error: ConsumeError) {
         let mut errors = self.errors.borrow_mut();
         if errors.len() < ERRORS_MAX {
             errors.push_back(error);

@@ -15,7 +15,7 @@ pub enum ChannelError {
     },
     /// SASL authentication failed.
     #[error("authentication to {address} failed: {reason}")]
-    Login {
+    Authentication {
         /// The broker's `host:port`.
         address: String,
         /// The broker's error message, or the problem with its response.
@@ -63,8 +63,8 @@ pub enum ClientError {
     #[error(transparent)]
     Channel(#[from] ChannelError),
     /// The broker returned an error code.
-    #[error("{}", refusal(*code, message.as_deref()))]
-    Refused {
+    #[error("{}", format_broker_error(*code, message.as_deref()))]
+    Rejected {
         /// The Kafka error code.
         code: ErrorCode,
         /// The broker's error message, if any.
@@ -101,15 +101,15 @@ pub enum ClientError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     /// The broker rejected the record; it is not in the log.
-    #[error("{}", refusal(*code, message.as_deref()))]
-    Refused {
+    #[error("{}", format_broker_error(*code, message.as_deref()))]
+    Rejected {
         /// The Kafka error code.
         code: ErrorCode,
         /// The broker's error message, if any.
         message: Option<String>,
     },
     /// The delivery timeout elapsed; the record is not in the log.
-    #[error("not delivered in time{}", last_refusal(*last, message.as_deref()))]
+    #[error("not delivered in time{}", format_last_error(*last, message.as_deref()))]
     Expired {
         /// The last error code that a broker returned, if any.
         last: Option<ErrorCode>,
@@ -161,7 +161,7 @@ pub enum TransactionError {
     Uncertain(ClientError),
     /// The call is not allowed in the producer's current transaction state.
     #[error("{0}")]
-    Misplaced(&'static str),
+    InvalidState(&'static str),
     /// A request to the cluster failed or was rejected.
     #[error(transparent)]
     Cluster(ClientError),
@@ -170,7 +170,7 @@ pub enum TransactionError {
 impl From<ClientError> for TransactionError {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::Refused {
+            ClientError::Rejected {
                 code: ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch,
                 ..
             } => Self::Fenced,
@@ -212,15 +212,15 @@ pub enum ConsumeError {
     Cluster(#[from] ClientError),
 }
 
-fn refusal(code: ErrorCode, message: Option<&str>) -> String {
+fn format_broker_error(code: ErrorCode, message: Option<&str>) -> String {
     match message {
         Some(message) if !message.is_empty() => format!("{message} [{}]", code.name()),
         Some(_) | None => format!("{} [{}]", code.about(), code.name()),
     }
 }
 
-fn last_refusal(last: Option<ErrorCode>, message: Option<&str>) -> String {
+fn format_last_error(last: Option<ErrorCode>, message: Option<&str>) -> String {
     last.map_or_else(String::new, |code| {
-        format!("; last error: {}", refusal(code, message))
+        format!("; last error: {}", format_broker_error(code, message))
     })
 }

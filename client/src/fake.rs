@@ -24,9 +24,9 @@ pub(crate) enum Fault {
     /// Serve the request normally.
     None,
     /// Return this error without executing the request.
-    Refuse(ErrorCode),
+    Reject(ErrorCode),
     /// Execute the request, but return this error.
-    ServeAndRefuse(ErrorCode),
+    ServeAndReject(ErrorCode),
     /// Execute the request, then close the connection without responding.
     ServeAndClose,
     /// Close the connection.
@@ -41,7 +41,7 @@ pub(crate) enum Fault {
 
 /// A stored batch and its offset range.
 #[derive(Debug, Clone)]
-pub(crate) struct Written {
+pub(crate) struct StoredBatch {
     pub(crate) base: i64,
     pub(crate) next: i64,
     pub(crate) bytes: Vec<u8>,
@@ -50,7 +50,7 @@ pub(crate) struct Written {
 #[derive(Debug, Default)]
 pub(crate) struct FakePartition {
     pub(crate) leader: Cell<i32>,
-    pub(crate) batches: RefCell<Vec<Written>>,
+    pub(crate) batches: RefCell<Vec<StoredBatch>>,
     pub(crate) log_start: Cell<i64>,
     producers: RefCell<BTreeMap<i64, ProducerState>>,
     /// The first offset of each open transaction, by producer id.
@@ -91,9 +91,9 @@ pub(crate) struct State {
 
 /// A cluster of fake brokers that share their topics.
 #[derive(Clone)]
-pub(crate) struct Fake(pub(crate) Rc<State>);
+pub(crate) struct FakeCluster(pub(crate) Rc<State>);
 
-impl Fake {
+impl FakeCluster {
     pub(crate) fn new() -> Self {
         Self(Rc::new(State {
             topics: RefCell::default(),
@@ -184,7 +184,8 @@ impl Fake {
 
 fn unpacked(checked: &CheckedBatch<'_>, map: impl Fn(String) -> String) -> Vec<String> {
     use protocol::batch::compress::decompress;
-    let plain = decompress(checked.compression(), checked.record_bytes(), 64 << 20).expect("the batch was validated on append");
+    let plain = decompress(checked.compression(), checked.record_bytes(), 64 << 20)
+        .expect("the batch was validated on append");
     Records::new(checked.header(), &plain)
         .map(|record| record.expect("the batch was validated on append"))
         .map(|record| map(String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned()))
@@ -240,7 +241,7 @@ impl FakePartition {
             let producer = checked.producer().expect("it has one").id.get();
             self.open.borrow_mut().entry(producer).or_insert(base);
         }
-        self.batches.borrow_mut().push(Written { base, next, bytes: stored });
+        self.batches.borrow_mut().push(StoredBatch { base, next, bytes: stored });
         Ok(base)
     }
 }

@@ -13,18 +13,18 @@ use protocol::ids::TopicId;
 use runtime::TaskClass;
 use runtime::sync::Notify;
 
-use self::member::{Beat, Held, LEAVE, Member};
+use self::member::{HeartbeatRequest, LEAVE, Member, PartitionSet};
 use crate::admin::Admin;
-use crate::admin::groups::{GroupOffset, has_no_home};
+use crate::admin::groups::{GroupOffset, is_retriable_coordinator_error};
 use crate::cluster::Cluster;
 use crate::config::ConsumerConfig;
 use crate::consumer::{Consumer, Fetched};
 use crate::error::{ChannelError, ClientError, ConsumeError};
-use crate::transaction::Membership;
+use crate::transaction::GroupMetadata;
 use crate::{OutOfRange, Seek};
 
 /// How often `poll` checks for assignment changes while it waits for records.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Settings of a [`GroupConsumer`].
 #[derive(Debug, Clone)]
@@ -88,7 +88,7 @@ struct Shared {
     /// Triggers an immediate heartbeat.
     wake: Notify,
     /// Signalled after each heartbeat.
-    news: Notify,
+    heartbeat_done: Notify,
     failure: RefCell<Option<ClientError>>,
     is_closed: Cell<bool>,
 }
@@ -125,14 +125,14 @@ impl GroupConsumer {
             member: RefCell::new(Member::new(id)),
             names: RefCell::default(),
             wake: Notify::new(),
-            news: Notify::new(),
+            heartbeat_done: Notify::new(),
             failure: RefCell::default(),
             is_closed: Cell::new(false),
         });
         shared.find_names().await?;
         let admin = Admin::new(cluster);
-        admin.while_loading(async || shared.beat().await.map(drop)).await?;
-        world.spawn(TaskClass::Serve, Rc::clone(&shared).keep_in_touch());
+        admin.retry_on_coordinator_errors(async || shared.heartbeat().await.map(drop)).await?;
+        world.spawn(TaskClass::Serve, Rc::clone(&shared).heartbeat_loop());
         let out_of_range = match config.start {
             Seek::Latest => OutOfRange::Latest,
             Seek::Earliest | Seek::Offset(_) | Seek::Timestamp(_) => OutOfRange::Earliest,
@@ -154,16 +154,16 @@ impl GroupConsumer {
         let world = self.shared.cluster.world();
         let deadline = world.now() + timeout;
         loop {
-            let news = self.shared.news.notified();
+            let heartbeat_done = self.shared.heartbeat_done.notified();
             if let Some(failure) = self.shared.failure.borrow().clone() {
                 return Err(failure.into());
             }
-            self.follow().await?;
-            let left = deadline.since(world.now()).min(LOOK_EVERY);
-            let is_idle = self.shared.member.borrow().holds().is_empty();
+            self.reconcile().await?;
+            let left = deadline.since(world.now()).min(POLL_INTERVAL);
+            let is_idle = self.shared.member.borrow().owned().is_empty();
             let fetched = if is_idle {
                 // A timeout and a wake-up are handled the same way.
-                let _elapsed = world.timeout(left, news).await.is_err();
+                let _elapsed = world.timeout(left, heartbeat_done).await.is_err();
                 None
             } else {
                 self.consumer.poll(left).await?
@@ -176,17 +176,17 @@ impl GroupConsumer {
 
     /// Marks the partition of `fetched` as processed up to its current position, so that the next
     /// commit includes it. Call this before the next `poll`.
-    pub fn dealt_with(&self, fetched: &Fetched) {
+    pub fn mark_processed(&self, fetched: &Fetched) {
         let (topic, partition) = (fetched.topic(), fetched.partition());
         if let Some(next) = self.consumer.position(topic, partition) {
-            self.dealt_with_until(topic, partition, next);
+            self.mark_processed_until(topic, partition, next);
         }
     }
 
     /// Marks a partition's records below `offset` as processed, so that the next commit includes
     /// them.
-    pub fn dealt_with_until(&self, topic: &str, partition: i32, offset: i64) {
-        self.shared.member.borrow_mut().dealt_with(topic, partition, offset);
+    pub fn mark_processed_until(&self, topic: &str, partition: i32, offset: i64) {
+        self.shared.member.borrow_mut().mark_processed(topic, partition, offset);
     }
 
     /// Moves an assigned partition to a new position, for example back to the first record of an
@@ -197,10 +197,10 @@ impl GroupConsumer {
     pub fn seek(&self, topic: &str, partition: i32, seek: Seek) -> Result<(), ConsumeError> {
         let names = self.shared.names.borrow();
         let member = self.shared.member.borrow();
-        let is_it = |(id, index): &(TopicId, i32)| {
+        let is_partition = |(id, index): &(TopicId, i32)| {
             *index == partition && names.get(id).is_some_and(|name| name == topic)
         };
-        if !member.holds().iter().any(is_it) {
+        if !member.owned().iter().any(is_partition) {
             return Err(ConsumeError::Unassigned);
         }
         self.consumer.seek(topic, partition, seek)
@@ -210,14 +210,14 @@ impl GroupConsumer {
     /// `None` while it is being looked up.
     pub fn positions(&self) -> Vec<(String, i32, Option<i64>)> {
         let (member, names) = (self.shared.member.borrow(), self.shared.names.borrow());
-        let held = member.holds().iter().filter_map(|(id, part)| Some((names.get(id)?, *part)));
-        held.map(|(name, part)| (name.clone(), part, self.consumer.position(name, part))).collect()
+        let owned = member.owned().iter().filter_map(|(id, part)| Some((names.get(id)?, *part)));
+        owned.map(|(name, part)| (name.clone(), part, self.consumer.position(name, part))).collect()
     }
 
     /// Returns the group id, member id and epoch to pass to [`crate::Producer::send_offsets`].
-    pub fn membership(&self) -> Membership {
+    pub fn membership(&self) -> GroupMetadata {
         let member = self.shared.member.borrow();
-        Membership {
+        GroupMetadata {
             group: self.shared.group.clone(),
             member_id: member.id.clone(),
             epoch: member.epoch_to_commit(),
@@ -230,7 +230,7 @@ impl GroupConsumer {
     /// Fails if the group coordinator rejects the commit or stays unavailable for
     /// `metadata_timeout`.
     pub async fn commit(&self) -> Result<(), ClientError> {
-        self.shared.commit_patiently().await
+        self.shared.commit_with_retries().await
     }
 
     /// Commits the processed offsets and leaves the group, so that the partitions are reassigned
@@ -242,82 +242,83 @@ impl GroupConsumer {
     pub async fn leave(self) -> Result<(), ClientError> {
         let committed = self.commit().await;
         self.shared.is_closed.set(true);
-        let left = self.shared.say(LEAVE, Held::new()).await.map(drop);
-        committed.and(has_left(left))
+        let left = self.shared.send_heartbeat(LEAVE, PartitionSet::new()).await.map(drop);
+        committed.and(ignore_unknown_member(left))
     }
 
     /// Applies the latest assignment: releases lost and revoked partitions and starts new ones.
-    async fn follow(&self) -> Result<(), ClientError> {
+    async fn reconcile(&self) -> Result<(), ClientError> {
         let shared = &self.shared;
         let change = shared.member.borrow().change();
         if !change.lost.is_empty() {
             tracing::warn!(group = shared.group, "this member was fenced and lost its partitions");
-            self.give_up(&change.lost);
+            self.release(&change.lost);
         }
         if !change.revoked.is_empty() {
-            if let Err(error) = shared.commit_patiently().await {
+            if let Err(error) = shared.commit_with_retries().await {
                 tracing::warn!(%error, "commit before revocation failed; other members will consume the records again");
             }
-            self.give_up(&change.revoked);
+            self.release(&change.revoked);
         }
         if !change.added.is_empty() {
-            self.take(&change.added).await?;
+            self.assign(&change.added).await?;
         }
-        if change != member::Change::default() {
+        if change != member::AssignmentChange::default() {
             shared.wake.notify_one();
         }
         Ok(())
     }
 
-    fn give_up(&self, parts: &Held) {
+    fn release(&self, parts: &PartitionSet) {
         let names = self.shared.names.borrow();
         for (topic, partition) in parts {
             if let Some(name) = names.get(topic) {
-                self.consumer.withdraw(name, *partition);
+                self.consumer.unassign(name, *partition);
             }
         }
-        self.shared.member.borrow_mut().gave_up(parts, &names);
+        self.shared.member.borrow_mut().on_released(parts, &names);
     }
 
     /// Starts consuming `parts` at their committed offsets.
-    async fn take(&self, parts: &Held) -> Result<(), ClientError> {
+    async fn assign(&self, parts: &PartitionSet) -> Result<(), ClientError> {
         let shared = &self.shared;
         if parts.iter().any(|(topic, _)| !shared.names.borrow().contains_key(topic)) {
             // An unknown topic id means that the topic was recreated.
-            shared.topics.iter().for_each(|topic| shared.cluster.doubt_topic(topic));
+            shared.topics.iter().for_each(|topic| shared.cluster.invalidate_topic(topic));
             shared.find_names().await?;
         }
-        let places: BTreeSet<(String, i32)> = {
+        let named: BTreeSet<(String, i32)> = {
             let names = shared.names.borrow();
-            let place =
+            let with_name =
                 |(topic, partition): &(TopicId, i32)| Some((names.get(topic)?.clone(), *partition));
-            parts.iter().filter_map(place).collect()
+            parts.iter().filter_map(with_name).collect()
         };
         let admin = Admin::new(&shared.cluster);
-        let offsets = match admin.offsets_of(&shared.group, Some(&places)).await {
+        let offsets = match admin.offsets_of(&shared.group, Some(&named)).await {
             // An abandoned transaction holds the offsets until it times out; the next `poll`
             // retries.
-            Err(ClientError::Refused { code: ErrorCode::UnstableOffsetCommit, .. }) => {
+            Err(ClientError::Rejected { code: ErrorCode::UnstableOffsetCommit, .. }) => {
                 return Ok(());
             }
             offsets => offsets?,
         };
-        let mut taken = Held::new();
+        let mut assigned = PartitionSet::new();
         for (topic, partition) in parts {
             let Some(name) = shared.names.borrow().get(topic).cloned() else { continue };
-            let is_it = |it: &&GroupOffset| it.topic == name && it.partition == *partition;
-            let seek = offsets.iter().find(is_it).map_or(self.start, |it| Seek::Offset(it.offset));
+            let is_partition = |it: &&GroupOffset| it.topic == name && it.partition == *partition;
+            let seek =
+                offsets.iter().find(is_partition).map_or(self.start, |it| Seek::Offset(it.offset));
             match self.consumer.assign(&name, *partition, seek).await {
-                Ok(()) => drop(taken.insert((*topic, *partition))),
+                Ok(()) => drop(assigned.insert((*topic, *partition))),
                 // The assignment has a new partition that the cached metadata lacks.
                 Err(ConsumeError::Cluster(ClientError::NoSuchPartition { .. })) => {
-                    shared.cluster.doubt_topic(&name);
+                    shared.cluster.invalidate_topic(&name);
                 }
                 Err(ConsumeError::Cluster(error)) => return Err(error),
                 Err(_) => {}
             }
         }
-        shared.member.borrow_mut().took(&taken);
+        shared.member.borrow_mut().on_assigned(&assigned);
         Ok(())
     }
 }
@@ -332,57 +333,61 @@ impl Shared {
     }
 
     /// Sends periodic heartbeats and commits processed offsets after each one.
-    async fn keep_in_touch(self: Rc<Self>) {
-        let (world, pause) = (self.cluster.world(), self.cluster.config().retry_pause);
-        let mut interval = pause;
+    async fn heartbeat_loop(self: Rc<Self>) {
+        let (world, backoff) = (self.cluster.world(), self.cluster.config().retry_backoff);
+        let mut interval = backoff;
         while !self.is_closed.get() {
             // A timeout and a wake-up are handled the same way.
             let _elapsed = world.timeout(interval, self.wake.notified()).await.is_err();
             if self.is_closed.get() {
                 break;
             }
-            let beat = self.beat().await;
-            if beat.is_ok()
+            let heartbeat = self.heartbeat().await;
+            if heartbeat.is_ok()
                 && let Err(error) = self.commit().await
             {
                 // The commit is retried after the next heartbeat.
                 tracing::debug!(%error, "periodic offset commit failed");
             }
-            interval = match next_beat(beat, &self.member, pause) {
+            interval = match next_heartbeat_delay(heartbeat, &self.member, backoff) {
                 Ok(interval) => interval,
                 Err(error) => {
                     *self.failure.borrow_mut() = Some(error);
                     self.is_closed.set(true);
-                    pause
+                    backoff
                 }
             };
-            self.news.notify_all();
+            self.heartbeat_done.notify_all();
         }
     }
 
     /// Sends one heartbeat and returns the interval until the next.
-    async fn beat(&self) -> Result<Duration, ClientError> {
-        let (epoch, held) = {
+    async fn heartbeat(&self) -> Result<Duration, ClientError> {
+        let (epoch, owned) = {
             let member = self.member.borrow();
-            (member.epoch(), member.says_it_holds())
+            (member.epoch(), member.reported_partitions())
         };
-        let told = self.say(epoch, held).await?;
-        let interval = Duration::from_millis(told.interval_ms.max(1));
-        self.member.borrow_mut().told(told);
+        let response = self.send_heartbeat(epoch, owned).await?;
+        let interval = Duration::from_millis(response.interval_ms.max(1));
+        self.member.borrow_mut().on_heartbeat(response);
         Ok(interval)
     }
 
-    async fn say(&self, epoch: i32, held: Held) -> Result<member::Told, ClientError> {
+    async fn send_heartbeat(
+        &self,
+        epoch: i32,
+        owned: PartitionSet,
+    ) -> Result<member::HeartbeatResponse, ClientError> {
         let member_id = self.member.borrow().id.clone();
-        let beat = Beat {
+        let heartbeat = HeartbeatRequest {
             group: &self.group,
             member_id: &member_id,
             epoch,
             rebalance_timeout_ms: self.rebalance_timeout_ms,
             topics: &self.topics,
-            held,
+            owned,
         };
-        Admin::new(&self.cluster).home(&self.group).await?.heartbeat(&beat).await
+        Admin::new(&self.cluster).group_coordinator(&self.group).await?.heartbeat(&heartbeat).await
     }
 
     async fn commit(&self) -> Result<(), ClientError> {
@@ -393,30 +398,30 @@ impl Shared {
         if offsets.is_empty() {
             return Ok(());
         }
-        let home = Admin::new(&self.cluster).home(&self.group).await?;
-        home.commit((&self.group, &id, epoch), &offsets).await?;
+        let coordinator = Admin::new(&self.cluster).group_coordinator(&self.group).await?;
+        coordinator.commit((&self.group, &id, epoch), &offsets).await?;
         self.member.borrow_mut().committed(&offsets);
         Ok(())
     }
 
     /// Commits, retrying retriable errors until `metadata_timeout`.
-    async fn commit_patiently(&self) -> Result<(), ClientError> {
+    async fn commit_with_retries(&self) -> Result<(), ClientError> {
         let (world, config) = (self.cluster.world(), self.cluster.config());
         let deadline = world.now() + config.metadata_timeout;
         loop {
-            let news = self.news.notified();
+            let heartbeat_done = self.heartbeat_done.notified();
             let error = match self.commit().await {
                 Ok(()) => return Ok(()),
                 Err(error) => error,
             };
             // The next heartbeat refreshes a stale member epoch.
-            let is_behind =
-                matches!(error, ClientError::Refused { code: ErrorCode::StaleMemberEpoch, .. });
-            if !is_behind && !passes(&error) || world.now() >= deadline {
+            let is_stale_epoch =
+                matches!(error, ClientError::Rejected { code: ErrorCode::StaleMemberEpoch, .. });
+            if !is_stale_epoch && !is_transient(&error) || world.now() >= deadline {
                 return Err(error);
             }
             self.wake.notify_one();
-            let _elapsed = world.timeout(config.retry_pause, news).await.is_err();
+            let _elapsed = world.timeout(config.retry_backoff, heartbeat_done).await.is_err();
         }
     }
 }
@@ -425,37 +430,37 @@ impl Shared {
 ///
 /// # Errors
 /// Fails if the heartbeat failed with an error that retrying or rejoining cannot fix.
-pub(crate) fn next_beat(
-    beat: Result<Duration, ClientError>,
+pub(crate) fn next_heartbeat_delay(
+    heartbeat: Result<Duration, ClientError>,
     member: &RefCell<Member>,
-    pause: Duration,
+    backoff: Duration,
 ) -> Result<Duration, ClientError> {
-    match beat {
-        Err(error) if passes(&error) => {
+    match heartbeat {
+        Err(error) if is_transient(&error) => {
             tracing::debug!(%error, "heartbeat failed; retrying");
-            Ok(pause)
+            Ok(backoff)
         }
-        Err(ClientError::Refused { code, .. }) if member.borrow_mut().is_sent_away(code) => {
+        Err(ClientError::Rejected { code, .. }) if member.borrow_mut().reset_if_fenced(code) => {
             Ok(Duration::ZERO)
         }
-        beat => beat,
+        heartbeat => heartbeat,
     }
 }
 
 /// Returns whether `error` is transient, such as a lost connection or a coordinator change.
-pub(crate) fn passes(error: &ClientError) -> bool {
+pub(crate) fn is_transient(error: &ClientError) -> bool {
     match error {
         ClientError::Channel(ChannelError::Unsupported { .. }) => false,
         ClientError::Channel(_)
-        | ClientError::Refused { code: ErrorCode::BrokerNotAvailable, .. } => true,
-        error => has_no_home(error),
+        | ClientError::Rejected { code: ErrorCode::BrokerNotAvailable, .. } => true,
+        error => is_retriable_coordinator_error(error),
     }
 }
 
 /// Treats `UNKNOWN_MEMBER_ID` as success when leaving: the group has already removed the member.
-pub(crate) fn has_left(told: Result<(), ClientError>) -> Result<(), ClientError> {
-    match told {
-        Err(ClientError::Refused { code: ErrorCode::UnknownMemberId, .. }) => Ok(()),
-        told => told,
+pub(crate) fn ignore_unknown_member(result: Result<(), ClientError>) -> Result<(), ClientError> {
+    match result {
+        Err(ClientError::Rejected { code: ErrorCode::UnknownMemberId, .. }) => Ok(()),
+        response => response,
     }
 }

@@ -30,13 +30,12 @@
 
 mod accumulator;
 mod admin;
+mod batch;
 mod call;
 mod channel;
 mod cluster;
 mod config;
 mod consumer;
-mod dialect;
-mod draft;
 mod error;
 #[cfg(test)]
 mod fake;
@@ -48,15 +47,18 @@ mod record;
 mod share;
 mod transaction;
 mod view;
+mod wire;
 
 pub use admin::{
-    Admin, ConfigChange, ConfigEntry, ConfigSource, Formats, GroupKind, GroupListing, GroupMember,
-    GroupOffset, GroupView, ListedOffset, Moving, NewTopic, OffsetQuery, OpenTransaction, Place,
-    QuorumMember, ShareOffset, TopicListing, TransactionListing, TransactionView,
+    Admin, ConfigChange, ConfigEntry, ConfigSource, FormatLevels, GroupKind, GroupListing,
+    GroupMember, GroupOffset, GroupView, ListedOffset, NamedPartition, NewTopic, OffsetQuery,
+    OpenTransaction, PartitionReassignment, QuorumMember, ShareOffset, TopicListing,
+    TransactionListing, TransactionView,
 };
 pub use cluster::Cluster;
 pub use config::{
-    Acks, ClusterConfig, Compression, ConsumerConfig, Dialect, Isolation, Login, ProducerConfig,
+    Acks, ClusterConfig, Compression, ConsumerConfig, Credentials, Isolation, ProducerConfig,
+    WireProtocol,
 };
 pub use consumer::position::{OutOfRange, Seek};
 pub use consumer::{Consumer, Fetched, RecordView};
@@ -70,6 +72,6 @@ pub use record::{Header, Record};
 pub use runtime::block_on;
 pub use security::secret::Secret;
 pub use security::tls::Trust;
-pub use share::{Outcome, ShareConfig, ShareConsumer, Taken};
-pub use transaction::Membership;
+pub use share::{AcknowledgeType, AcquiredRecords, ShareConfig, ShareConsumer};
+pub use transaction::GroupMetadata;
 pub use view::{Broker, ClusterView, PartitionView, TopicView};

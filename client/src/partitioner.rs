@@ -25,8 +25,8 @@ pub fn murmur2(bytes: &[u8]) -> i32 {
         hash = hash.wrapping_mul(MIX) ^ mixed;
     }
     if !rest.is_empty() {
-        for (place, byte) in rest.iter().enumerate() {
-            hash ^= u32::from(*byte) << (8 * place);
+        for (index, byte) in rest.iter().enumerate() {
+            hash ^= u32::from(*byte) << (8 * index);
         }
         hash = hash.wrapping_mul(MIX);
     }
@@ -71,8 +71,8 @@ impl Sticky {
             *left = left.saturating_sub(record_bytes);
             return *partition;
         }
-        let place = (random() % usable.len().max(1) as u64) as usize;
-        let partition = usable.get(place).copied().unwrap_or(0);
+        let index = (random() % usable.len().max(1) as u64) as usize;
+        let partition = usable.get(index).copied().unwrap_or(0);
         self.current = Some((partition, stick_bytes.saturating_sub(record_bytes)));
         partition
     }

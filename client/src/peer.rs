@@ -11,8 +11,8 @@ use security::tls::Trust;
 
 use crate::channel::Expect;
 use crate::config::ClusterConfig;
-use crate::dialect::native::{Greeted, Speaker};
 use crate::error::ClientError;
+use crate::wire::native::{NativeConnection, PeerInfo};
 
 /// Maximum number of in-flight requests per connection.
 const IN_FLIGHT_MAX: usize = 4_096;
@@ -36,8 +36,8 @@ pub struct PeerConfig {
 /// is dropped.
 #[derive(Clone)]
 pub struct Peer {
-    speaker: Speaker,
-    greeted: Greeted,
+    connection: NativeConnection,
+    peer_info: PeerInfo,
 }
 
 impl Peer {
@@ -59,9 +59,10 @@ impl Peer {
             trust: config.trust,
             ..ClusterConfig::native(address)
         };
-        let speaker = Speaker::open(world, address, &cluster).await?;
-        let greeted = speaker.greet(&cluster, config.cluster_id.as_deref(), FORMATS_KNOWN).await?;
-        Ok(Self { speaker, greeted })
+        let connection = NativeConnection::open(world, address, &cluster).await?;
+        let peer_info =
+            connection.handshake(&cluster, config.cluster_id.as_deref(), FORMATS_KNOWN).await?;
+        Ok(Self { connection, peer_info })
     }
 
     /// Sends a request and returns its response frame. `encode` writes the frame header for the
@@ -78,21 +79,21 @@ impl Peer {
         payload: Vec<Bytes>,
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
     ) -> impl Future<Output = Result<Bytes, ClientError>> {
-        let speaker = self.speaker.clone();
+        let connection = self.connection.clone();
         // Queue the request now rather than on first poll, unless the in-flight limit is reached.
-        let begun = match speaker.channel().try_admit() {
-            Some(admission) => Ok(speaker.submit(admission, Expect::Answer, payload, encode)),
+        let begun = match connection.channel().try_admit() {
+            Some(admission) => Ok(connection.submit(admission, Expect::Response, payload, encode)),
             None => Err((payload, encode)),
         };
         async move {
             let pending = match begun {
                 Ok(pending) => pending?,
                 Err((payload, encode)) => {
-                    let admission = speaker.channel().admit().await;
-                    speaker.submit(admission, Expect::Answer, payload, encode)?
+                    let admission = connection.channel().admit().await;
+                    connection.submit(admission, Expect::Response, payload, encode)?
                 }
             };
-            speaker.answer(pending, timeout).await
+            connection.response(pending, timeout).await
         }
     }
 
@@ -101,44 +102,44 @@ impl Peer {
     ///
     /// # Errors
     /// Fails if the connection is closed or the frame is too large.
-    pub fn tell(
+    pub fn send_one_way(
         &self,
         payload: Vec<Bytes>,
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
     ) -> Result<bool, ClientError> {
-        let Some(admission) = self.speaker.channel().try_admit() else { return Ok(false) };
-        let _sent = self.speaker.submit(admission, Expect::Nothing, payload, encode)?;
+        let Some(admission) = self.connection.channel().try_admit() else { return Ok(false) };
+        let _sent = self.connection.submit(admission, Expect::Nothing, payload, encode)?;
         Ok(true)
     }
 
     /// Returns the peer's cluster id; empty if it has none yet.
     pub fn cluster_id(&self) -> &str {
-        &self.greeted.cluster_id
+        &self.peer_info.cluster_id
     }
 
     /// Returns the highest format level that the peer supports; see [`protocol::formats`].
     pub fn formats_known(&self) -> i16 {
-        self.greeted.formats_known
+        self.peer_info.formats_known
     }
 
     /// Returns the finalized format level of the peer's cluster, as of the handshake.
     pub fn formats(&self) -> i16 {
-        self.greeted.formats
+        self.peer_info.formats
     }
 
     /// Returns the peer's `host:port`.
     pub fn address(&self) -> &str {
-        self.speaker.channel().address()
+        self.connection.channel().address()
     }
 
     /// Whether the connection can still be used.
     pub fn is_alive(&self) -> bool {
-        self.speaker.channel().is_alive()
+        self.connection.channel().is_alive()
     }
 
     /// Waits until the connection is closed.
     pub async fn ended(&self) {
-        self.speaker.channel().ended().await;
+        self.connection.channel().ended().await;
     }
 }
 

@@ -2,8 +2,8 @@
 //! receipts.
 
 mod driver;
-mod lane;
 mod receipt;
+mod send_queue;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -15,14 +15,14 @@ use std::rc::Rc;
 use runtime::sync::Notify;
 use runtime::{Nanos, TaskClass, World};
 
-use self::lane::Lane;
 use self::receipt::Completion;
 pub use self::receipt::{Delivery, Receipt};
+use self::send_queue::SendQueue;
 use self::transaction::Transactions;
-use crate::accumulator::{Accumulator, Policy, Refused, SlotId};
-use crate::cluster::{Cluster, Missing};
+use crate::accumulator::{Accumulator, AccumulatorConfig, AppendError, SlotId};
+use crate::batch::BatchConfig;
+use crate::cluster::{Cluster, MissingTopic};
 use crate::config::ProducerConfig;
-use crate::draft::DraftLimits;
 use crate::error::{ClientError, SendError};
 use crate::partitioner::{Sticky, partition_for_key};
 use crate::record::Record;
@@ -64,23 +64,23 @@ struct Shared {
     /// The transaction state, if the producer has a transactional id.
     transactions: Option<Transactions>,
     config: ProducerConfig,
-    machine: RefCell<Accumulator<Rc<Completion>>>,
+    accumulator: RefCell<Accumulator<Rc<Completion>>>,
     topics: RefCell<BTreeMap<Rc<str>, Rc<TopicSlots>>>,
     /// The partition of each slot, by slot index.
     partitions: RefCell<Vec<Partition>>,
-    lanes: RefCell<BTreeMap<i32, Rc<Lane>>>,
+    send_queues: RefCell<BTreeMap<i32, Rc<SendQueue>>>,
     /// Wakes the producer's task when the accumulator has work.
     wake: Notify,
     /// Signalled when records complete, which frees memory and may finish a flush.
     progress: Notify,
     is_closing: Cell<bool>,
-    is_asking_identity: Cell<bool>,
+    is_requesting_producer_id: Cell<bool>,
     /// Topics with a metadata refresh in progress.
     refreshing: RefCell<BTreeSet<Rc<str>>>,
     ended: Notify,
     has_ended: Cell<bool>,
     /// The error with which InitProducerId failed permanently, if any.
-    refused: RefCell<Option<ClientError>>,
+    init_error: RefCell<Option<ClientError>>,
 }
 
 /// A topic's metadata and the accumulator slots of its partitions.
@@ -107,8 +107,8 @@ impl Producer {
         config.check()?;
         let nanos = |span: std::time::Duration| (Nanos::ZERO + span).get();
         let is_idempotent = config.is_idempotent();
-        let policy = Policy {
-            draft: DraftLimits {
+        let policy = AccumulatorConfig {
+            draft: BatchConfig {
                 batch_bytes: config.batch_bytes,
                 record_bytes_max: config.record_bytes_max,
                 compression: config.compression,
@@ -119,31 +119,31 @@ impl Producer {
             linger: nanos(config.linger),
             in_flight_max: if is_idempotent { config.in_flight_max } else { 1 },
             delivery_timeout: nanos(config.delivery_timeout),
-            backoff: nanos(config.retry_pause),
-            backoff_max: nanos(config.retry_pause_max),
+            backoff: nanos(config.retry_backoff),
+            backoff_max: nanos(config.retry_backoff_max),
             idempotent: is_idempotent,
             seed: cluster.world().random(),
         };
         let transactions = config.transactional_id.as_ref().map(|id| {
-            let (timeout, patience) = (config.transaction_timeout, config.max_block);
-            Transactions::new(TransactionalId::new(cluster, id, timeout, patience))
+            let (timeout, retry_timeout) = (config.transaction_timeout, config.max_block);
+            Transactions::new(TransactionalId::new(cluster, id, timeout, retry_timeout))
         });
         let shared = Rc::new(Shared {
             transactions,
             cluster: cluster.clone(),
             config,
-            machine: RefCell::new(Accumulator::new(policy)),
+            accumulator: RefCell::new(Accumulator::new(policy)),
             topics: RefCell::default(),
             partitions: RefCell::default(),
-            lanes: RefCell::default(),
+            send_queues: RefCell::default(),
             wake: Notify::new(),
             progress: Notify::new(),
             is_closing: Cell::new(false),
-            is_asking_identity: Cell::new(false),
+            is_requesting_producer_id: Cell::new(false),
             refreshing: RefCell::default(),
             ended: Notify::new(),
             has_ended: Cell::new(false),
-            refused: RefCell::new(None),
+            init_error: RefCell::new(None),
         });
         shared.world().spawn(TaskClass::Serve, Rc::clone(&shared).run());
         Ok(Self(Rc::new(Handle { shared })))
@@ -161,18 +161,18 @@ impl Producer {
     /// - [`SendError::Closed`] if the producer is closed.
     pub async fn send(&self, record: Record<'_>) -> Result<Receipt, SendError> {
         let shared = &self.0.shared;
-        let (slot, partition, topic) = shared.place(&record).await?;
+        let (slot, partition, topic) = shared.route(&record).await?;
         let timestamp_ms = record.timestamp_ms.unwrap_or_else(|| shared.world().wall_ms());
         let mut give_up_at = None;
         loop {
             let progress = shared.progress.notified();
-            shared.allow()?;
+            shared.check_can_send()?;
             match shared.accept(slot, &record, timestamp_ms, (&topic, partition)) {
                 Ok(receipt) => return Ok(receipt),
-                Err(Refused::TooLarge { bytes, bytes_max }) => {
+                Err(AppendError::TooLarge { bytes, bytes_max }) => {
                     return Err(SendError::TooLarge { bytes, bytes_max });
                 }
-                Err(Refused::Full) => {}
+                Err(AppendError::Full) => {}
             }
             shared.wake.notify_one();
             let now = shared.world().now();
@@ -196,14 +196,16 @@ impl Producer {
         }
         let topic = shared.topics.borrow().get(record.topic).cloned().ok_or(SendError::Full)?;
         let (slot, partition) = shared.slot_of(&topic, &record)?;
-        shared.allow()?;
+        shared.check_can_send()?;
         let timestamp_ms = record.timestamp_ms.unwrap_or_else(|| shared.world().wall_ms());
         let name = &topic.view.topic.name;
-        shared.accept(slot, &record, timestamp_ms, (name, partition)).map_err(|refused| {
+        shared.accept(slot, &record, timestamp_ms, (name, partition)).map_err(|error| {
             shared.wake.notify_one();
-            match refused {
-                Refused::Full => SendError::Full,
-                Refused::TooLarge { bytes, bytes_max } => SendError::TooLarge { bytes, bytes_max },
+            match error {
+                AppendError::Full => SendError::Full,
+                AppendError::TooLarge { bytes, bytes_max } => {
+                    SendError::TooLarge { bytes, bytes_max }
+                }
             }
         })
     }
@@ -243,13 +245,13 @@ impl Producer {
             }
             ended.await;
         }
-        let refused = shared.refused.borrow_mut().take();
-        refused.map_or(Ok(()), Err)
+        let error = shared.init_error.borrow_mut().take();
+        error.map_or(Ok(()), Err)
     }
 
     /// Returns the size in bytes of the records that are accepted but not yet delivered.
     pub fn pending_bytes(&self) -> usize {
-        self.0.shared.machine.borrow().used_bytes()
+        self.0.shared.accumulator.borrow().used_bytes()
     }
 }
 
@@ -260,27 +262,27 @@ impl Shared {
 
     fn begin_close(&self) {
         self.is_closing.set(true);
-        self.machine.borrow_mut().close();
+        self.accumulator.borrow_mut().close();
         self.wake.notify_one();
     }
 
     /// Checks that the transaction state, if any, allows sending records.
-    fn allow(&self) -> Result<(), SendError> {
-        self.transactions.as_ref().map_or(Ok(()), |it| it.allow().map_err(SendError::from))
+    fn check_can_send(&self) -> Result<(), SendError> {
+        self.transactions.as_ref().map_or(Ok(()), |it| it.check_can_send().map_err(SendError::from))
     }
 
     /// Flushes, then waits until all previously accepted records are complete.
     async fn drain(&self) {
         let last = {
-            let mut machine = self.machine.borrow_mut();
-            machine.flush();
-            machine.newest()
+            let mut accumulator = self.accumulator.borrow_mut();
+            accumulator.flush();
+            accumulator.newest()
         };
         self.wake.notify_one();
         let Some(last) = last else { return };
         loop {
             let progress = self.progress.notified();
-            if self.machine.borrow().oldest().is_none_or(|oldest| oldest > last) {
+            if self.accumulator.borrow().oldest().is_none_or(|oldest| oldest > last) {
                 return;
             }
             progress.await;
@@ -293,28 +295,28 @@ impl Shared {
         record: &Record<'_>,
         timestamp_ms: i64,
         (topic, partition): (&Rc<str>, i32),
-    ) -> Result<Receipt, Refused> {
-        let mut machine = self.machine.borrow_mut();
-        let placed = machine.append(self.world().now().get(), slot, record, timestamp_ms)?;
-        let must_look = machine.wants_a_look();
-        drop(machine);
-        if must_look {
+    ) -> Result<Receipt, AppendError> {
+        let mut accumulator = self.accumulator.borrow_mut();
+        let accepted = accumulator.append(self.world().now().get(), slot, record, timestamp_ms)?;
+        let needs_poll = accumulator.needs_poll();
+        drop(accumulator);
+        if needs_poll {
             self.wake.notify_one();
         }
-        placed.completion.name(topic, partition);
-        Ok(Receipt::new(placed.completion, placed.index, timestamp_ms))
+        accepted.completion.set_partition(topic, partition);
+        Ok(Receipt::new(accepted.completion, accepted.index, timestamp_ms))
     }
 
     /// Chooses a record's partition and slot, fetching the topic's metadata if needed.
-    async fn place(&self, record: &Record<'_>) -> Result<(SlotId, i32, Rc<str>), SendError> {
+    async fn route(&self, record: &Record<'_>) -> Result<(SlotId, i32, Rc<str>), SendError> {
         if self.is_closing.get() {
             return Err(SendError::Closed);
         }
         let mut topic = self.topic(record.topic).await?;
         if record.partition.is_some_and(|index| topic.view.partition(index).is_none()) {
             // The partition may have been added since the metadata was cached.
-            self.cluster.doubt_topic(record.topic);
-            topic = self.ask_topic(record.topic).await?;
+            self.cluster.invalidate_topic(record.topic);
+            topic = self.load_topic(record.topic).await?;
         }
         let (slot, partition) = self.slot_of(&topic, record)?;
         if self.is_closing.get() {
@@ -329,44 +331,45 @@ impl Shared {
             (Some(partition), _) => partition,
             (None, Some(key)) => partition_for_key(key, count),
             (None, None) => {
-                let bytes = crate::draft::Draft::record_bytes_max(record);
+                let bytes = crate::batch::OpenBatch::record_bytes_max(record);
                 let stick_bytes = self.config.batch_bytes;
                 let random = || self.world().random();
                 topic.sticky.borrow_mut().choose(&topic.usable, bytes, stick_bytes, random)
             }
         };
-        let slot = usize::try_from(partition).ok().and_then(|place| topic.slots.get(place));
+        let slot = usize::try_from(partition).ok().and_then(|index| topic.slots.get(index));
         let missing = || ClientError::NoSuchPartition { topic: record.topic.to_owned(), partition };
         Ok((*slot.ok_or_else(missing)?, partition))
     }
 
     async fn topic(&self, name: &str) -> Result<Rc<TopicSlots>, SendError> {
         // Leaders are looked up when batches are sent; here only the number of partitions matters.
-        let entered = self.topics.borrow().get(name).cloned();
-        match entered {
+        let known = self.topics.borrow().get(name).cloned();
+        match known {
             Some(topic) => Ok(topic),
-            None => self.ask_topic(name).await,
+            None => self.load_topic(name).await,
         }
     }
 
-    async fn ask_topic(&self, name: &str) -> Result<Rc<TopicSlots>, SendError> {
-        let missing = if self.config.auto_create_topics { Missing::Create } else { Missing::Fail };
+    async fn load_topic(&self, name: &str) -> Result<Rc<TopicSlots>, SendError> {
+        let missing =
+            if self.config.auto_create_topics { MissingTopic::Create } else { MissingTopic::Fail };
         let view = self.cluster.find_topic(name, missing).await?;
-        Ok(self.enter(view))
+        Ok(self.register_topic(view))
     }
 
     /// Stores a topic's metadata and allocates slots for new partitions. A partition's slot never
     /// changes.
-    fn enter(&self, view: Rc<TopicView>) -> Rc<TopicSlots> {
+    fn register_topic(&self, view: Rc<TopicView>) -> Rc<TopicSlots> {
         let mut topics = self.topics.borrow_mut();
         let name = Rc::clone(&view.topic.name);
         let before = topics.get(&name);
         let mut slots = before.map_or_else(Vec::new, |before| before.slots.clone());
-        let mut machine = self.machine.borrow_mut();
+        let mut accumulator = self.accumulator.borrow_mut();
         let mut partitions = self.partitions.borrow_mut();
         while slots.len() < view.partitions.len() {
             let index = i32::try_from(slots.len()).expect("partitions are numbered by an i32");
-            slots.push(machine.slot());
+            slots.push(accumulator.slot());
             partitions.push(Partition { topic: Rc::clone(&name), index });
         }
         slots.truncate(view.partitions.len());

@@ -8,8 +8,8 @@
 //! Records are not prefetched, because their acquisition lock starts to expire as soon as they are
 //! fetched.
 
+mod acquired;
 pub(crate) mod session;
-mod taken;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -21,17 +21,19 @@ use protocol::ids::TopicId;
 use runtime::sync::{Notify, Semaphore};
 use runtime::{Nanos, TaskClass};
 
-use self::session::{LAST, Session, ShareAsk, ShareLimits, SharePart, ShareSaid, ShareWho};
-pub use self::taken::Taken;
+pub use self::acquired::AcquiredRecords;
+use self::session::{
+    LAST, Session, ShareAcknowledgement, ShareFetchParams, ShareLimits, SharePart, ShareSessionRef,
+};
 use crate::admin::Admin;
 use crate::cluster::Cluster;
 use crate::consumer::fetched;
 use crate::error::{ClientError, ConsumeError};
-use crate::group::member::{Beat, Held, LEAVE, Member};
-use crate::group::{has_left, next_beat};
+use crate::group::member::{HeartbeatRequest, LEAVE, Member, PartitionSet};
+use crate::group::{ignore_unknown_member, next_heartbeat_delay};
 
 /// A partition, as (topic id, partition index).
-pub(crate) type Place = (TopicId, i32);
+pub(crate) type TopicIdPartition = (TopicId, i32);
 
 /// Settings of a [`ShareConsumer`].
 #[derive(Debug, Clone)]
@@ -57,7 +59,7 @@ impl Default for ShareConfig {
 
 /// How a share group member acknowledges records (KIP-932).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum AcknowledgeType {
     /// The record was processed and is not delivered again.
     Accept,
     /// The record is made available for redelivery.
@@ -71,7 +73,7 @@ pub enum Outcome {
 const GAP: i8 = 0;
 const RENEW: i8 = 4;
 
-impl Outcome {
+impl AcknowledgeType {
     const fn wire(self) -> i8 {
         match self {
             Self::Accept => 1,
@@ -112,15 +114,15 @@ struct Shared {
     member: RefCell<Member>,
     /// Per-leader state, by broker id.
     leaders: RefCell<BTreeMap<i32, Rc<Leader>>>,
-    ready: RefCell<VecDeque<Taken>>,
+    ready: RefCell<VecDeque<AcquiredRecords>>,
     /// Round-robin counter that selects the next leader when `records_max` is set.
     turn: Cell<usize>,
     /// The acquisition lock duration, as last reported by a broker.
-    lock: Cell<Duration>,
+    lock_duration: Cell<Duration>,
     /// Wakes the heartbeat task early.
     wake: Notify,
     /// Signalled after each heartbeat or fetch.
-    news: Notify,
+    updated: Notify,
     failure: RefCell<Option<ConsumeError>>,
     is_closed: Cell<bool>,
 }
@@ -131,7 +133,7 @@ struct Leader {
     /// Serializes the session's requests.
     turn: Semaphore,
     /// Whether a ShareFetch is in flight.
-    is_asked: Cell<bool>,
+    is_fetching: Cell<bool>,
 }
 
 impl Drop for ShareConsumer {
@@ -168,15 +170,15 @@ impl ShareConsumer {
             leaders: RefCell::default(),
             ready: RefCell::default(),
             turn: Cell::new(0),
-            lock: Cell::new(Duration::from_secs(30)),
+            lock_duration: Cell::new(Duration::from_secs(30)),
             wake: Notify::new(),
-            news: Notify::new(),
+            updated: Notify::new(),
             failure: RefCell::default(),
             is_closed: Cell::new(false),
         });
         let admin = Admin::new(cluster);
-        admin.while_loading(async || shared.beat().await.map(drop)).await?;
-        world.spawn(TaskClass::Serve, Rc::clone(&shared).keep_in_touch());
+        admin.retry_on_coordinator_errors(async || shared.heartbeat().await.map(drop)).await?;
+        world.spawn(TaskClass::Serve, Rc::clone(&shared).heartbeat_loop());
         Ok(Self { shared })
     }
 
@@ -186,12 +188,12 @@ impl ShareConsumer {
     /// # Errors
     /// [`ConsumeError::Damaged`] if a batch is corrupt; [`ConsumeError::Cluster`] if a broker
     /// returns a non-retriable error.
-    pub async fn poll(&self, timeout: Duration) -> Result<Option<Taken>, ConsumeError> {
+    pub async fn poll(&self, timeout: Duration) -> Result<Option<AcquiredRecords>, ConsumeError> {
         let shared = &self.shared;
         let world = shared.cluster.world();
         let deadline = world.now() + timeout;
         loop {
-            let news = shared.news.notified();
+            let updated = shared.updated.notified();
             // An error that ended the membership is returned by every later call too.
             let failure = match shared.is_closed.get() {
                 true => shared.failure.borrow().clone(),
@@ -200,17 +202,17 @@ impl ShareConsumer {
             if let Some(failure) = failure {
                 return Err(failure);
             }
-            let taken = shared.ready.borrow_mut().pop_front();
-            if taken.is_some() {
-                return Ok(taken);
+            let batch = shared.ready.borrow_mut().pop_front();
+            if batch.is_some() {
+                return Ok(batch);
             }
-            shared.ask().await?;
+            shared.start_fetches().await?;
             let left = deadline.since(world.now());
             if left.is_zero() {
                 return Ok(None);
             }
             // A timeout and a wake-up are handled the same way.
-            let _elapsed = world.timeout(left, news).await.is_err();
+            let _elapsed = world.timeout(left, updated).await.is_err();
         }
     }
 
@@ -220,8 +222,12 @@ impl ShareConsumer {
     /// # Errors
     /// [`ClientError::Rejected`] with [`ErrorCode::InvalidRecordState`] if this member no longer
     /// holds the records' locks, so that they may be redelivered.
-    pub async fn acknowledge(&self, taken: &Taken, outcome: Outcome) -> Result<(), ClientError> {
-        self.acknowledge_until(taken, i64::MAX, outcome).await
+    pub async fn acknowledge(
+        &self,
+        batch: &AcquiredRecords,
+        outcome: AcknowledgeType,
+    ) -> Result<(), ClientError> {
+        self.acknowledge_until(batch, i64::MAX, outcome).await
     }
 
     /// Acknowledges the records in `batch` below the offset `before`. The rest remain acquired.
@@ -230,25 +236,30 @@ impl ShareConsumer {
     /// As [`Self::acknowledge`].
     pub async fn acknowledge_until(
         &self,
-        taken: &Taken,
+        batch: &AcquiredRecords,
         before: i64,
-        outcome: Outcome,
+        outcome: AcknowledgeType,
     ) -> Result<(), ClientError> {
-        self.shared.say(taken.broker, &said(taken, before, outcome.wire())).await
+        self.shared
+            .acknowledge(batch.broker, &build_acknowledgement(batch, before, outcome.wire()))
+            .await
     }
 
     /// Keeps renewing the locks of `batch`, and of records waiting for [`Self::poll`], while this
     /// future is polled (KIP-1222). It completes only when the membership ends.
-    pub async fn keep(&self, taken: &Taken) {
+    pub async fn renew_locks(&self, batch: &AcquiredRecords) {
         let shared = &self.shared;
         let world = shared.cluster.world();
         while !shared.is_closed.get() {
-            let due = taken.locked_at.get() + shared.lock.get() / 2;
+            let due = batch.locked_at.get() + shared.lock_duration.get() / 2;
             world.sleep(due.since(world.now())).await;
-            let waiting: Vec<Taken> = shared.ready.borrow().iter().cloned().collect();
-            for one in std::iter::once(taken).chain(&waiting) {
+            let waiting: Vec<AcquiredRecords> = shared.ready.borrow().iter().cloned().collect();
+            for one in std::iter::once(batch).chain(&waiting) {
                 one.locked_at.set(world.now());
-                if let Err(error) = shared.say(one.broker, &said(one, i64::MAX, RENEW)).await {
+                if let Err(error) = shared
+                    .acknowledge(one.broker, &build_acknowledgement(one, i64::MAX, RENEW))
+                    .await
+                {
                     tracing::debug!(%error, "lock renewal failed");
                 }
             }
@@ -266,72 +277,73 @@ impl ShareConsumer {
         shared.is_closed.set(true);
         let leaders: Vec<i32> = shared.leaders.borrow().keys().copied().collect();
         for broker in leaders {
-            if let Err(error) = shared.part_from(broker).await {
+            if let Err(error) = shared.close_session(broker).await {
                 // The broker also closes the session when the connection closes.
                 tracing::debug!(broker, %error, "failed to close share session");
             }
         }
-        has_left(shared.tell(LEAVE).await.map(drop))
+        ignore_unknown_member(shared.send_heartbeat(LEAVE).await.map(drop))
     }
 }
 
-fn said(taken: &Taken, before: i64, kind: i8) -> ShareSaid {
-    ShareSaid { place: taken.place, ranges: taken.ranges(before), kind }
+fn build_acknowledgement(batch: &AcquiredRecords, before: i64, kind: i8) -> ShareAcknowledgement {
+    ShareAcknowledgement { partition_id: batch.partition_id, ranges: batch.ranges(before), kind }
 }
 
 impl Shared {
     /// Sends periodic heartbeats until the consumer is closed.
-    async fn keep_in_touch(self: Rc<Self>) {
-        let (world, pause) = (self.cluster.world(), self.cluster.config().retry_pause);
-        let mut interval = pause;
+    async fn heartbeat_loop(self: Rc<Self>) {
+        let (world, backoff) = (self.cluster.world(), self.cluster.config().retry_backoff);
+        let mut interval = backoff;
         while !self.is_closed.get() {
             // A timeout and a wake-up are handled the same way.
             let _elapsed = world.timeout(interval, self.wake.notified()).await.is_err();
             if self.is_closed.get() {
                 break;
             }
-            interval = match next_beat(self.beat().await, &self.member, pause) {
+            interval = match next_heartbeat_delay(self.heartbeat().await, &self.member, backoff) {
                 Ok(interval) => interval,
                 Err(error) => {
                     *self.failure.borrow_mut() = Some(error.into());
                     self.is_closed.set(true);
-                    pause
+                    backoff
                 }
             };
-            self.news.notify_all();
+            self.updated.notify_all();
         }
     }
 
     /// Sends one heartbeat and returns the interval until the next.
-    async fn beat(&self) -> Result<Duration, ClientError> {
+    async fn heartbeat(&self) -> Result<Duration, ClientError> {
         let epoch = self.member.borrow().epoch();
-        self.tell(epoch).await
+        self.send_heartbeat(epoch).await
     }
 
-    async fn tell(&self, epoch: i32) -> Result<Duration, ClientError> {
+    async fn send_heartbeat(&self, epoch: i32) -> Result<Duration, ClientError> {
         let member_id = self.member.borrow().id.clone();
-        let beat = Beat {
+        let heartbeat = HeartbeatRequest {
             group: &self.group,
             member_id: &member_id,
             epoch,
             rebalance_timeout_ms: 0,
             topics: &self.topics,
-            held: Held::new(),
+            owned: PartitionSet::new(),
         };
-        let home = Admin::new(&self.cluster).home(&self.group).await?;
-        let told = home.share_heartbeat(&beat).await?;
-        let interval = Duration::from_millis(told.interval_ms.max(1));
-        self.member.borrow_mut().told(told);
+        let coordinator = Admin::new(&self.cluster).group_coordinator(&self.group).await?;
+        let response = coordinator.share_heartbeat(&heartbeat).await?;
+        let interval = Duration::from_millis(response.interval_ms.max(1));
+        self.member.borrow_mut().on_heartbeat(response);
         Ok(interval)
     }
 
     /// Starts a fetch from every leader that has none in flight. With `records_max`, fetches from
     /// one leader at a time, because surplus records would be released with an increased delivery
     /// count.
-    async fn ask(self: &Rc<Self>) -> Result<(), ClientError> {
-        let mut leaders: Vec<(i32, Held)> = self.find_leaders().await?.into_iter().collect();
+    async fn start_fetches(self: &Rc<Self>) -> Result<(), ClientError> {
+        let mut leaders: Vec<(i32, PartitionSet)> =
+            self.find_leaders().await?.into_iter().collect();
         if self.config.records_max.is_some() && !leaders.is_empty() {
-            if self.leaders.borrow().values().any(|it| it.is_asked.get()) {
+            if self.leaders.borrow().values().any(|it| it.is_fetching.get()) {
                 return Ok(());
             }
             let at = self.turn.get() % leaders.len();
@@ -340,16 +352,16 @@ impl Shared {
         }
         for (broker, wanted) in leaders {
             let leader = self.leader(broker);
-            if leader.is_asked.replace(true) {
+            if leader.is_fetching.replace(true) {
                 continue;
             }
             let shared = Rc::clone(self);
             self.cluster.world().spawn(TaskClass::Serve, async move {
-                if !shared.take(broker, &leader, &wanted).await && !shared.is_closed.get() {
-                    shared.cluster.world().sleep(shared.cluster.config().retry_pause).await;
+                if !shared.acquire(broker, &leader, &wanted).await && !shared.is_closed.get() {
+                    shared.cluster.world().sleep(shared.cluster.config().retry_backoff).await;
                 }
-                leader.is_asked.set(false);
-                shared.news.notify_all();
+                leader.is_fetching.set(false);
+                shared.updated.notify_all();
             });
         }
         Ok(())
@@ -361,16 +373,16 @@ impl Shared {
             Rc::new(Leader {
                 session: RefCell::default(),
                 turn: Semaphore::new(1),
-                is_asked: Cell::new(false),
+                is_fetching: Cell::new(false),
             })
         };
         Rc::clone(leaders.entry(broker).or_insert_with(fresh))
     }
 
     /// Groups the assigned partitions by leader.
-    async fn find_leaders(&self) -> Result<BTreeMap<i32, Held>, ClientError> {
+    async fn find_leaders(&self) -> Result<BTreeMap<i32, PartitionSet>, ClientError> {
         let mut missing = self.member.borrow().assigned().clone();
-        let mut leaders: BTreeMap<i32, Held> = BTreeMap::new();
+        let mut leaders: BTreeMap<i32, PartitionSet> = BTreeMap::new();
         for topic in &self.topics {
             let view = match self.cluster.topic(topic).await {
                 Ok(view) => view,
@@ -379,79 +391,79 @@ impl Shared {
                 Err(error) => return Err(error),
             };
             for partition in &view.partitions {
-                let place = (view.id(), partition.index);
+                let partition_id = (view.id(), partition.index);
                 if let Some(leader) = partition.leader
-                    && missing.remove(&place)
+                    && missing.remove(&partition_id)
                 {
-                    leaders.entry(leader).or_default().insert(place);
+                    leaders.entry(leader).or_default().insert(partition_id);
                 }
             }
         }
         if !missing.is_empty() {
             // Some assigned partitions have no leader or are missing from the cached metadata.
-            self.doubt_topics();
+            self.invalidate_topics();
         }
         Ok(leaders)
     }
 
-    fn doubt_topics(&self) {
-        self.topics.iter().for_each(|topic| self.cluster.doubt_topic(topic));
+    fn invalidate_topics(&self) {
+        self.topics.iter().for_each(|topic| self.cluster.invalidate_topic(topic));
     }
 
     /// Acquires records from one leader. Returns `false` after an error, so that the caller backs
     /// off.
-    async fn take(&self, broker: i32, leader: &Leader, wanted: &Held) -> bool {
+    async fn acquire(&self, broker: i32, leader: &Leader, wanted: &PartitionSet) -> bool {
         let _turn = leader.turn.acquire(1).await;
         if self.is_closed.get() {
             return true;
         }
-        let asked_at = self.cluster.world().now();
+        let requested_at = self.cluster.world().now();
         let parts = match self.fetch(broker, leader, wanted).await {
             Ok(parts) => parts,
             Err(error) => {
                 tracing::debug!(broker, %error, "share fetch failed");
-                leader.session.borrow_mut().lose();
-                self.doubt_topics();
+                leader.session.borrow_mut().reset();
+                self.invalidate_topics();
                 return false;
             }
         };
-        let mut went_well = true;
+        let mut succeeded = true;
         for part in parts {
             match part.error {
                 ErrorCode::None => {}
                 code if code.retriable() => {
-                    self.doubt_topics();
-                    went_well = false;
+                    self.invalidate_topics();
+                    succeeded = false;
                     continue;
                 }
                 code => {
-                    let refused = ClientError::Refused { code, message: None };
-                    *self.failure.borrow_mut() = Some(refused.into());
-                    went_well = false;
+                    let rejected = ClientError::Rejected { code, message: None };
+                    *self.failure.borrow_mut() = Some(rejected.into());
+                    succeeded = false;
                     continue;
                 }
             }
-            if let Some(gap) = self.keep_ready((broker, asked_at), part)
-                && let Err(error) = self.say_in_turn(broker, leader, &gap).await
+            if let Some(gap) = self.enqueue((broker, requested_at), part)
+                && let Err(error) = self.acknowledge_locked(broker, leader, &gap).await
             {
                 tracing::debug!(broker, %error, "failed to acknowledge an offset gap");
             }
         }
-        went_well
+        succeeded
     }
 
     async fn fetch(
         &self,
         broker: i32,
         leader: &Leader,
-        wanted: &Held,
+        wanted: &PartitionSet,
     ) -> Result<Vec<SharePart>, ClientError> {
         let peer = self.cluster.peer(broker).await?;
         let member_id = self.member.borrow().id.clone();
-        let (epoch, added, forgotten) = leader.session.borrow_mut().read(wanted);
+        let (epoch, added, forgotten) = leader.session.borrow_mut().next_fetch(wanted);
         let count = |count: u32| i32::try_from(count).unwrap_or(i32::MAX);
-        let ask = ShareAsk {
-            who: ShareWho { group: &self.group, member_id: &member_id, epoch },
+        let request = ShareFetchParams {
+            session: ShareSessionRef { group: &self.group, member_id: &member_id, epoch },
             limits: ShareLimits {
                 wait: self.config.fetch_wait_max,
                 bytes_max: i32::try_from(self.config.fetch_bytes_max).unwrap_or(i32::MAX),
@@ -460,68 +472,76 @@ impl Shared {
             added,
             forgotten,
         };
-        let (lock, parts) = peer.share_fetch(&ask).await?;
-        if !lock.is_zero() {
-            self.lock.set(lock);
+        let (lock_duration, parts) = peer.share_fetch(&request).await?;
+        if !lock_duration.is_zero() {
+            self.lock_duration.set(lock_duration);
         }
         Ok(parts)
     }
 
     /// Queues fetched records for `poll`. If the acquired offsets contain no records, returns a gap
     /// acknowledgement to send.
-    fn keep_ready(&self, (broker, asked_at): (i32, Nanos), part: SharePart) -> Option<ShareSaid> {
-        let SharePart { place, records, acquired, .. } = part;
+    fn enqueue(
+        &self,
+        (broker, requested_at): (i32, Nanos),
+        part: SharePart,
+    ) -> Option<ShareAcknowledgement> {
+        let SharePart { partition_id, records, acquired, .. } = part;
         let first = acquired.first()?.first;
-        let is_it = |view: &Rc<crate::TopicView>| view.id() == place.0;
-        let mut known = self.topics.iter().filter_map(|it| self.cluster.known_topic(it));
-        let topic = Rc::clone(&known.find(is_it)?.topic.name);
-        let parsed = match fetched::parse((&topic, place.1), (&records, &[]), first) {
+        let is_topic = |view: &Rc<crate::TopicView>| view.id() == partition_id.0;
+        let mut known = self.topics.iter().filter_map(|it| self.cluster.cached_topic(it));
+        let topic = Rc::clone(&known.find(is_topic)?.topic.name);
+        let parsed = match fetched::parse((&topic, partition_id.1), (&records, &[]), first) {
             Ok(parsed) => parsed,
             Err(what) => {
                 let topic = topic.to_string();
                 let damaged =
-                    ConsumeError::Damaged { topic, partition: place.1, offset: first, what };
+                    ConsumeError::Damaged { topic, partition: partition_id.1, offset: first, what };
                 *self.failure.borrow_mut() = Some(damaged);
                 return None;
             }
         };
         match parsed.fetched {
             Some(fetched) => {
-                let locked_at = Rc::new(Cell::new(asked_at));
-                let taken = Taken { fetched, broker, place, acquired, locked_at };
-                self.ready.borrow_mut().push_back(taken);
+                let locked_at = Rc::new(Cell::new(requested_at));
+                let batch = AcquiredRecords { fetched, broker, partition_id, acquired, locked_at };
+                self.ready.borrow_mut().push_back(batch);
                 None
             }
             None => {
                 let ranges = acquired.iter().map(|it| (it.first, it.last)).collect();
-                Some(ShareSaid { place, ranges, kind: GAP })
+                Some(ShareAcknowledgement { partition_id, ranges, kind: GAP })
             }
         }
     }
 
-    async fn say(&self, broker: i32, said: &ShareSaid) -> Result<(), ClientError> {
-        if said.ranges.is_empty() {
+    async fn acknowledge(
+        &self,
+        broker: i32,
+        acknowledgement: &ShareAcknowledgement,
+    ) -> Result<(), ClientError> {
+        if acknowledgement.ranges.is_empty() {
             return Ok(());
         }
         let leader = self.leader(broker);
         let _turn = leader.turn.acquire(1).await;
-        self.say_in_turn(broker, &leader, said).await
+        self.acknowledge_locked(broker, &leader, acknowledgement).await
     }
 
-    async fn say_in_turn(
+    async fn acknowledge_locked(
         &self,
         broker: i32,
         leader: &Leader,
-        said: &ShareSaid,
+        acknowledgement: &ShareAcknowledgement,
     ) -> Result<(), ClientError> {
         let lost = ErrorCode::InvalidRecordState;
-        let Some(epoch) = leader.session.borrow_mut().speak() else {
-            return Err(ClientError::Refused { code: lost, message: None });
+        let Some(epoch) = leader.session.borrow_mut().next_acknowledge() else {
+            return Err(ClientError::Rejected { code: lost, message: None });
         };
-        let said = self.speak(broker, epoch, Some(said)).await;
-        let is_session_lost = match &said {
+        let result = self.send_acknowledge(broker, epoch, Some(acknowledgement)).await;
+        let is_session_lost = match &result {
             Ok(()) => false,
-            Err(ClientError::Refused { code, .. }) => {
+            Err(ClientError::Rejected { code, .. }) => {
                 matches!(
                     code,
                     ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch
@@ -530,30 +550,30 @@ impl Shared {
             Err(_) => true,
         };
         if is_session_lost {
-            leader.session.borrow_mut().lose();
+            leader.session.borrow_mut().reset();
         }
-        said
+        result
     }
 
     /// Closes the share session with a leader, if one is open, which releases the acquired records.
-    async fn part_from(&self, broker: i32) -> Result<(), ClientError> {
+    async fn close_session(&self, broker: i32) -> Result<(), ClientError> {
         let leader = self.leader(broker);
         let _turn = leader.turn.acquire(1).await;
         if !leader.session.borrow().is_open() {
             return Ok(());
         }
-        leader.session.borrow_mut().lose();
-        self.speak(broker, LAST, None).await
+        leader.session.borrow_mut().reset();
+        self.send_acknowledge(broker, LAST, None).await
     }
 
-    async fn speak(
+    async fn send_acknowledge(
         &self,
         broker: i32,
         epoch: i32,
-        said: Option<&ShareSaid>,
+        acknowledgement: Option<&ShareAcknowledgement>,
     ) -> Result<(), ClientError> {
         let member_id = self.member.borrow().id.clone();
-        let who = ShareWho { group: &self.group, member_id: &member_id, epoch };
-        self.cluster.peer(broker).await?.share_acknowledge(&who, said).await
+        let session = ShareSessionRef { group: &self.group, member_id: &member_id, epoch };
+        self.cluster.peer(broker).await?.share_acknowledge(&session, acknowledgement).await
     }
 }

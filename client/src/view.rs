@@ -86,8 +86,8 @@ impl TopicView {
 
     /// Returns the partition with this index, if it exists.
     pub fn partition(&self, index: i32) -> Option<&PartitionView> {
-        let place = self.partitions.binary_search_by_key(&index, |partition| partition.index);
-        place.ok().map(|place| &self.partitions[place])
+        let position = self.partitions.binary_search_by_key(&index, |partition| partition.index);
+        position.ok().map(|position| &self.partitions[position])
     }
 }
 
@@ -110,7 +110,7 @@ pub struct PartitionView {
 
 /// One topic of a Metadata response: its metadata or its error code.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Described {
+pub(crate) struct TopicMetadata {
     pub(crate) name: Rc<str>,
     pub(crate) outcome: Result<TopicView, ErrorCode>,
 }
@@ -119,5 +119,5 @@ pub(crate) struct Described {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Metadata {
     pub(crate) cluster: ClusterView,
-    pub(crate) topics: Vec<Described>,
+    pub(crate) topics: Vec<TopicMetadata>,
 }

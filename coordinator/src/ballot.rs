@@ -41,11 +41,11 @@ pub(crate) struct Ballot {
 
 /// The result of reading the ballot file.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum StoredBallot {
     /// The file does not exist: the disk is new.
-    Nothing,
+    Missing,
     /// The latest ballot that may have been exposed to other nodes.
-    Whole(Ballot),
+    Intact(Ballot),
     /// The file is damaged, and the latest ballot may be lost.
     Doubtful,
 }
@@ -60,12 +60,13 @@ pub(crate) struct BallotFile {
 
 impl BallotFile {
     /// Reads and validates the ballot file without modifying it.
-    pub(crate) async fn read(world: &World, path: &Path) -> io::Result<Found> {
+    pub(crate) async fn read(world: &World, path: &Path) -> io::Result<StoredBallot> {
         if !world.disk().exists(path).await? {
-            return Ok(Found::Nothing);
+            return Ok(StoredBallot::Missing);
         }
         let bytes = world.disk().read_to_end(path, FILE_BYTES).await?;
-        Ok(judge(&copies(&bytes)).map_or(Found::Doubtful, |(_, ballot)| Found::Whole(ballot)))
+        Ok(latest_ballot(&copies(&bytes))
+            .map_or(StoredBallot::Doubtful, |(_, ballot)| StoredBallot::Intact(ballot)))
     }
 
     /// Atomically and durably replaces the file with one that has `ballot` in every copy.
@@ -82,9 +83,9 @@ impl BallotFile {
     /// Opens a file that [`read`](Self::read) found intact.
     pub(crate) async fn open(world: &World, path: PathBuf) -> io::Result<(Self, Ballot)> {
         let bytes = world.disk().read_to_end(&path, FILE_BYTES).await?;
-        let judged = judge(&copies(&bytes));
+        let latest = latest_ballot(&copies(&bytes));
         let (sequence, ballot) =
-            judged.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no intact copy"))?;
+            latest.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no intact copy"))?;
         let options = OpenOptions { write: true, synchronous: true, ..OpenOptions::default() };
         let file = world.disk().open(path, options).await?;
         let mut ballots = Self { world: world.clone(), file, sequence };
@@ -160,7 +161,7 @@ fn copies(bytes: &[u8]) -> Vec<Option<(u64, Ballot)>> {
 }
 
 /// The latest ballot that may have been exposed to other nodes, or `None` if it may be lost.
-fn judge(copies: &[Option<(u64, Ballot)>]) -> Option<(u64, Ballot)> {
+fn latest_ballot(copies: &[Option<(u64, Ballot)>]) -> Option<(u64, Ballot)> {
     // Each pair needs an intact copy: a fully damaged pair may have held the latest ballot.
     if copies.chunks(2).any(|pair| pair.iter().all(Option::is_none)) {
         return None;

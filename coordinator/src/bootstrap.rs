@@ -11,14 +11,14 @@ use std::time::Duration;
 use protocol::{TopicId, formats};
 use runtime::World;
 
-use crate::config::{Beginning, Quorum};
-use crate::links::{Greeted, Links, Me};
+use crate::config::{InitialState, Quorum};
+use crate::links::{Links, LocalIdentity, PeerInfo};
 use crate::members::{Member, Members};
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The cluster to join and, if this coordinator creates it, its initial voters.
-pub(crate) struct Found {
+pub(crate) struct DiscoveredCluster {
     pub(crate) cluster_id: String,
     pub(crate) founders: Option<Members>,
     /// The cluster's format level. For a new cluster, the highest level that all initial voters
@@ -29,42 +29,49 @@ pub(crate) struct Found {
 /// Waits until an existing cluster is found or this coordinator may create one.
 pub(crate) async fn find(
     world: &World,
-    me: &Me,
-    (quorum, beginning): (&Quorum, &Beginning),
+    me: &LocalIdentity,
+    (quorum, initial_state): (&Quorum, &InitialState),
     links: &Links,
-) -> Found {
-    let mut said = None;
+) -> DiscoveredCluster {
+    let mut last_logged = None;
     loop {
         let others = quorum.0.iter().filter(|(id, _)| **id != me.id);
         let others: Vec<_> =
-            others.map(|(id, address)| (*id, address, links.greeted(address))).collect();
-        let told = others.iter().filter_map(|(_, _, greeted)| greeted.as_ref());
+            others.map(|(id, address)| (*id, address, links.peer_info(address))).collect();
+        let greetings = others.iter().filter_map(|(_, _, greeted)| greeted.as_ref());
         if let Some((cluster_id, formats)) =
-            told.clone().find_map(|it| it.cluster_id.clone().zip(Some(it.formats)))
+            greetings.clone().find_map(|it| it.cluster_id.clone().zip(Some(it.formats)))
         {
-            return Found { cluster_id, founders: None, formats };
+            return DiscoveredCluster { cluster_id, founders: None, formats };
         }
-        match found(me, &others) {
+        match initial_voters(me, &others) {
             Ok(founders) => {
                 let bits = (u128::from(world.random()) << 64) | u128::from(world.random());
-                let drawn = TopicId::new(bits.to_be_bytes()).to_string();
-                let cluster_id = beginning.cluster_id.clone().unwrap_or(drawn);
-                tracing::info!(cluster_id, members = founders.voters.len(), "creating a new cluster");
-                let formats = told.map(|it| it.formats_known).fold(formats::NEWEST, i16::min);
-                return Found { cluster_id, founders: Some(founders), formats };
+                let random_id = TopicId::new(bits.to_be_bytes()).to_string();
+                let cluster_id = initial_state.cluster_id.clone().unwrap_or(random_id);
+                tracing::info!(
+                    cluster_id,
+                    members = founders.voters.len(),
+                    "creating a new cluster"
+                );
+                let formats = greetings.map(|it| it.formats_known).fold(formats::NEWEST, i16::min);
+                return DiscoveredCluster { cluster_id, founders: Some(founders), formats };
             }
-            Err(why) if said.as_ref() != Some(&why) => {
+            Err(why) if last_logged.as_ref() != Some(&why) => {
                 tracing::info!("no cluster yet: {why}");
-                said = Some(why);
+                last_logged = Some(why);
             }
             Err(_) => {}
         }
-        world.sleep(LOOK_EVERY).await;
+        world.sleep(POLL_INTERVAL).await;
     }
 }
 
 /// The initial voters of a new cluster, or the reason why this coordinator cannot create it now.
-fn found(me: &Me, others: &[(u32, &String, Option<Greeted>)]) -> Result<Members, String> {
+fn initial_voters(
+    me: &LocalIdentity,
+    others: &[(u32, &String, Option<PeerInfo>)],
+) -> Result<Members, String> {
     let mut members = Members::default();
     let mut add = |disk, id, address: &str| {
         members.voters.push(disk);

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use metadata::Record;
 use protocol::Offset;
-use runtime::Io;
-use security::tls::Members;
+use runtime::IoBackend;
+use security::tls::InterBrokerTls;
 use storage::Tuning;
 
 use crate::members::ADDRESS_BYTES_MAX;
@@ -31,7 +31,7 @@ pub struct CoordinatorConfig {
     /// overrides them.
     pub settings: BTreeMap<String, String>,
     /// The I/O backend. Defaults to io_uring, or epoll where io_uring is not allowed.
-    pub io: Option<Io>,
+    pub io: Option<IoBackend>,
     /// A broker that sends no heartbeat for this long is fenced.
     pub session_timeout: Duration,
     /// A broker whose connection has closed is fenced unless it reconnects within this time.
@@ -52,14 +52,14 @@ pub struct CoordinatorConfig {
     pub any_file_system: bool,
     /// Mutual TLS configuration for cluster nodes. If `None`, every connection is trusted as a
     /// cluster node.
-    pub members: Option<Members>,
+    pub members: Option<InterBrokerTls>,
     /// The initial state of the cluster, if this coordinator creates it as a single-node quorum.
-    pub beginning: Beginning,
+    pub initial_state: InitialState,
 }
 
 /// The initial state of a new cluster.
 #[derive(Debug, Clone, Default)]
-pub struct Beginning {
+pub struct InitialState {
     /// The cluster ID. A random ID is generated if this is `None`.
     pub cluster_id: Option<String>,
     /// The metadata version after applying `records`.
@@ -95,7 +95,7 @@ impl CoordinatorConfig {
             },
             any_file_system: false,
             members: None,
-            beginning: Beginning::default(),
+            initial_state: InitialState::default(),
         }
     }
 }
@@ -162,8 +162,8 @@ const MEMBERS_MAX: usize = 9;
 
 impl std::fmt::Display for Quorum {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for (place, (id, address)) in self.0.iter().enumerate() {
-            let comma = if place > 0 { "," } else { "" };
+        for (index, (id, address)) in self.0.iter().enumerate() {
+            let comma = if index > 0 { "," } else { "" };
             write!(f, "{comma}{id}@{address}")?;
         }
         Ok(())

@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 use raft::eraftpb::{ConfChange, ConfChangeType, HardState};
 use raft::{Config, ProgressState, RawNode, Ready, SnapshotStatus, StateRole};
 
-pub(crate) use self::message::{Message, Offer};
+pub(crate) use self::message::{Message, SnapshotOffer};
 use self::raft_storage::RaftStorage;
-use crate::members::Change;
+use crate::members::MembershipChange;
 use crate::raft_log::{Entry, Recovered};
 
 /// Minimum election timeout in ticks. The actual timeout is randomized up to twice this value.
@@ -35,10 +35,10 @@ pub(crate) struct Consensus {
     node: RawNode<RaftStorage>,
     storage: RaftStorage,
     /// Random state for election timeouts, so that a seed reproduces them.
-    dice: u64,
+    rng_state: u64,
     /// A `Ready` whose snapshot is not durable yet. Until it is, the `raft` crate must not be
     /// driven: it would read entries that the snapshot has replaced.
-    held: Option<Ready>,
+    pending_snapshot: Option<Ready>,
     /// For each follower that is being sent a snapshot, the ticks spent waiting so far.
     snapshots: BTreeMap<u64, u32>,
 }
@@ -98,18 +98,24 @@ impl Consensus {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, storage.clone(), &logger)?;
-        let mut consensus =
-            Self { node, storage, dice: seed, held: None, snapshots: BTreeMap::new() };
-        consensus.draw_timeout();
+        let mut consensus = Self {
+            node,
+            storage,
+            rng_state: seed,
+            pending_snapshot: None,
+            snapshots: BTreeMap::new(),
+        };
+        consensus.randomize_timeout();
         Ok(consensus)
     }
 
     /// Overrides each new election timeout with a seeded one, because the `raft` crate uses its own
     /// random source.
-    fn draw_timeout(&mut self) {
+    fn randomize_timeout(&mut self) {
         if self.node.raft.election_elapsed == 0 {
-            self.dice = self.dice.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            let mixed = (self.dice ^ (self.dice >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+            let mixed =
+                (self.rng_state ^ (self.rng_state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
             let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
             let ticks = ELECTION_TICKS + ((mixed ^ (mixed >> 31)) % ELECTION_TICKS as u64) as usize;
             self.node.raft.set_randomized_election_timeout(ticks);
@@ -119,8 +125,11 @@ impl Consensus {
     /// Processes a message from another node. Returns false if the message shows that this disk has
     /// lost entries that it had acknowledged; the node must then stop.
     pub(crate) fn step(&mut self, message: Message) -> bool {
-        if message.to() != self.disk() || self.held.is_some() {
-            tracing::debug!(?message, "dropped a Raft message: wrong disk ID or snapshot install pending");
+        if message.to() != self.disk() || self.pending_snapshot.is_some() {
+            tracing::debug!(
+                ?message,
+                "dropped a Raft message: wrong disk ID or snapshot install pending"
+            );
             return true;
         }
         if message.is_beyond(self.node.raft.raft_log.last_index()) {
@@ -130,17 +139,17 @@ impl Consensus {
         if let Err(error) = self.node.step(message.into_inner()) {
             tracing::debug!(%error, "ignored a Raft message");
         }
-        self.draw_timeout();
+        self.randomize_timeout();
         true
     }
 
     /// Advances the Raft clock by one tick.
     pub(crate) fn tick(&mut self) {
-        if self.held.is_some() {
+        if self.pending_snapshot.is_some() {
             return;
         }
         self.node.tick();
-        self.draw_timeout();
+        self.randomize_timeout();
         self.repeat_snapshots();
     }
 
@@ -173,34 +182,37 @@ impl Consensus {
         if let Err(error) = self.node.campaign() {
             tracing::debug!(%error, "cannot start an election yet");
         }
-        self.draw_timeout();
+        self.randomize_timeout();
     }
 
     /// Proposes an entry. Returns its index and term, or `None` if this node is not the leader.
     pub(crate) fn propose(&mut self, data: Vec<u8>) -> Option<(u64, u64)> {
         // The `raft` crate would forward the proposal to the leader.
-        if !self.leads() {
+        if !self.is_leader() {
             return None;
         }
         self.node.propose(Vec::new(), data).ok()?;
-        self.draw_timeout();
+        self.randomize_timeout();
         let raft = &self.node.raft;
         Some((raft.raft_log.last_index(), raft.term))
     }
 
     /// Proposes a membership change. Returns false if this node is not the leader or another change
     /// is pending.
-    pub(crate) fn propose_change(&mut self, change: &Change) -> bool {
-        if !self.leads() || self.node.raft.has_pending_conf() {
+    pub(crate) fn propose_change(&mut self, change: &MembershipChange) -> bool {
+        if !self.is_leader() || self.node.raft.has_pending_conf() {
             return false;
         }
         self.node.propose_conf_change(change.encode(), library_change(change)).is_ok()
     }
 
     /// Applies a committed membership change and returns the new voters and learners.
-    pub(crate) fn apply_change(&mut self, change: &Change) -> Option<(Vec<u64>, Vec<u64>)> {
+    pub(crate) fn apply_change(
+        &mut self,
+        change: &MembershipChange,
+    ) -> Option<(Vec<u64>, Vec<u64>)> {
         let state = self.node.apply_conf_change(&library_change(change)).ok()?;
-        self.draw_timeout();
+        self.randomize_timeout();
         Some((state.voters, state.learners))
     }
 
@@ -208,12 +220,12 @@ impl Consensus {
     /// up.
     pub(crate) fn transfer(&mut self, disk: u64) {
         self.node.transfer_leader(disk);
-        self.draw_timeout();
+        self.randomize_timeout();
     }
 
     /// Returns the next effects, if any. Call repeatedly until it returns `None`.
     pub(crate) fn effects(&mut self) -> Option<Effects> {
-        if self.held.is_some() || !self.node.has_ready() {
+        if self.pending_snapshot.is_some() || !self.node.has_ready() {
             return None;
         }
         let mut ready = self.node.ready();
@@ -235,7 +247,7 @@ impl Consensus {
             committed: ready.take_committed_entries().into_iter().map(from_library).collect(),
         };
         if installed.is_some() {
-            self.held = Some(ready);
+            self.pending_snapshot = Some(ready);
         } else {
             self.node.advance_append_async(ready);
         }
@@ -244,20 +256,20 @@ impl Consensus {
 
     /// Reports that the effects with this number, and all earlier ones, are durable.
     pub(crate) fn persisted(&mut self, number: u64) {
-        let Some(ready) = self.held.take() else {
+        let Some(ready) = self.pending_snapshot.take() else {
             self.node.on_persist_ready(number);
-            return self.draw_timeout();
+            return self.randomize_timeout();
         };
         if ready.number() != number {
             // This is an earlier `Ready`; persisting the snapshot's `Ready` will cover it.
-            self.held = Some(ready);
+            self.pending_snapshot = Some(ready);
             return;
         }
         let index = ready.snapshot().get_metadata().index;
         self.node.advance_append_async(ready);
         self.node.on_persist_ready(number);
         self.node.advance_apply_to(index);
-        self.draw_timeout();
+        self.randomize_timeout();
     }
 
     /// Reports that all entries up to `index` have been applied.
@@ -271,10 +283,10 @@ impl Consensus {
         &mut self,
         (index, term): (u64, u64),
         (voters, learners): (&[u64], &[u64]),
-        forget: u64,
+        compact_to: u64,
     ) {
         self.storage.offer((index, term), voters, learners);
-        self.storage.forget(forget);
+        self.storage.compact(compact_to);
     }
 
     /// Whether a follower needs a newer snapshot than the current one. Clears the flag.
@@ -288,7 +300,7 @@ impl Consensus {
     }
 
     /// Whether this node is the leader.
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
@@ -326,13 +338,15 @@ impl Consensus {
     }
 }
 
-fn library_change(change: &Change) -> ConfChange {
+fn library_change(change: &MembershipChange) -> ConfChange {
     let (kind, disk) = match change {
-        Change::Listen { disk, .. } => (ConfChangeType::AddLearnerNode, disk),
+        MembershipChange::AddLearner { disk, .. } => (ConfChangeType::AddLearnerNode, disk),
         // `AddNode` is a no-op for an existing voter; the new address travels in the entry's
         // context.
-        Change::Vote { disk } | Change::Move { disk, .. } => (ConfChangeType::AddNode, disk),
-        Change::Remove { disk } => (ConfChangeType::RemoveNode, disk),
+        MembershipChange::Promote { disk } | MembershipChange::Move { disk, .. } => {
+            (ConfChangeType::AddNode, disk)
+        }
+        MembershipChange::Remove { disk } => (ConfChangeType::RemoveNode, disk),
     };
     let mut library = ConfChange::default();
     library.set_change_type(kind);

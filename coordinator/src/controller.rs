@@ -19,12 +19,12 @@ use runtime::sync::{Notify, Semaphore};
 
 use crate::config::CoordinatorConfig;
 use crate::formats::raised_formats;
-use crate::node::{Awaited, Node};
+use crate::node::{Node, PendingProposal};
 use crate::rules::{Controller as Rules, Decision};
-use crate::state::decision;
+use crate::state::encode_records;
 
 /// Maximum interval between checks of the broker sessions.
-const WATCH_EVERY: Duration = Duration::from_millis(100);
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum bytes of records per Raft entry. Only changes to all partitions of a broker exceed this,
 /// and any prefix of those is valid on its own.
 const ENTRY_BYTES: usize = 8 << 20;
@@ -34,7 +34,7 @@ pub(crate) struct Controller {
     pub(crate) node: Rc<Node>,
     rules: Rules,
     /// Serializes commands, so that each one sees the image left by the previous one.
-    turn: Semaphore,
+    command_lock: Semaphore,
     /// The term that the sessions belong to, and when this node became controller in it.
     leadership: Cell<(u64, Nanos)>,
     pub(crate) sessions: RefCell<BTreeMap<BrokerId, Session>>,
@@ -49,18 +49,18 @@ pub(crate) struct Controller {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Session {
     /// When the session expires without another heartbeat.
-    pub(crate) until: Nanos,
+    pub(crate) expires_at: Nanos,
     /// The connection on which the last heartbeat arrived.
     connection: u64,
     /// A pending state transition: the broker epoch and the target state.
-    wants: Option<(i64, BrokerState)>,
+    pending_state: Option<(i64, BrokerState)>,
     /// The highest format level that the broker supports.
     pub(crate) formats_known: i16,
 }
 
 /// A broker heartbeat.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Beat {
+pub(crate) struct BrokerHeartbeat {
     pub(crate) broker: BrokerId,
     pub(crate) epoch: i64,
     pub(crate) version: i64,
@@ -73,7 +73,7 @@ pub(crate) struct Beat {
 
 /// The reason that the controller could not process a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NoAnswer {
+pub(crate) enum ControllerError {
     /// This coordinator is not the controller, or lost leadership, in which case the command's
     /// outcome is unknown.
     NotController,
@@ -93,7 +93,7 @@ impl Controller {
         Self {
             node: Rc::clone(node),
             rules,
-            turn: Semaphore::new(1),
+            command_lock: Semaphore::new(1),
             leadership: Cell::new((0, node.world.now())),
             sessions: RefCell::default(),
             wake: Notify::new(),
@@ -105,17 +105,20 @@ impl Controller {
 
     /// Executes a command. Returns the reply and the metadata version at which its effects are
     /// visible.
-    pub(crate) async fn decide(&self, command: Command) -> Result<(Reply, Offset), NoAnswer> {
-        let _turn = self.turn.acquire(1).await;
+    pub(crate) async fn decide(
+        &self,
+        command: Command,
+    ) -> Result<(Reply, Offset), ControllerError> {
+        let _guard = self.command_lock.acquire(1).await;
         let node = &self.node;
-        self.settle().await?;
+        self.wait_until_applied().await?;
         let image = node.state.borrow().image.clone();
         if let Command::RegisterBroker(request) = &command
-            && let Err(refusal) = self.check_newcomer(&image, &request.broker)
+            && let Err(error) = self.check_duplicate_registration(&image, &request.broker)
         {
-            return Ok((Reply::Registered(Err(refusal)), image.version()));
+            return Ok((Reply::Registered(Err(error)), image.version()));
         }
-        let image = match self.silent_namesake(&image, &command) {
+        let image = match self.fence_expired_duplicate(&image, &command) {
             Some(fence) => {
                 self.commit(&self.rules.step(fence, &image, node.world.random()).records).await?;
                 node.state.borrow().image.clone()
@@ -126,15 +129,15 @@ impl Controller {
         let raised = raised_formats(&command, &image);
         let Decision { records, reply } = self.rules.step(command, &image, seed);
         if matches!(reply, Reply::UpdatedFeatures(Ok(())))
-            && let Some(refusal) = raised.and_then(|level| self.refuse_formats(level, &image))
+            && let Some(error) = raised.and_then(|level| self.check_format_upgrade(level, &image))
         {
-            return Ok((Reply::UpdatedFeatures(Err(refusal)), image.version()));
+            return Ok((Reply::UpdatedFeatures(Err(error)), image.version()));
         }
         // Nodes that support only the current level could not read these records and would stop
         // permanently.
         let needed = records.iter().map(Record::formats).max();
         if needed.is_some_and(|level| level > image.formats()) {
-            return Err(NoAnswer::NeedsFormats(needed.unwrap_or_default()));
+            return Err(ControllerError::NeedsFormats(needed.unwrap_or_default()));
         }
         for records in entries(&records) {
             self.commit(records).await?;
@@ -146,11 +149,15 @@ impl Controller {
     /// Rejects a registration from a different directory while a broker with the same ID has a live
     /// session. `Rules` covers only serving brokers; one that is registered but still fenced is
     /// visible only through its heartbeats.
-    fn check_newcomer(&self, image: &Image, request: &BrokerRecord) -> Result<(), Refusal> {
+    fn check_duplicate_registration(
+        &self,
+        image: &Image,
+        request: &BrokerRecord,
+    ) -> Result<(), Refusal> {
         let known = image.broker(request.broker).filter(|it| it.directory != request.directory);
         let sessions = self.sessions.borrow();
         let session = known.and_then(|known| sessions.get(&known.broker));
-        if session.is_some_and(|it| it.until > self.node.world.now()) {
+        if session.is_some_and(|it| it.expires_at > self.node.world.now()) {
             let message = format!("Another broker with id {} is alive.", request.broker);
             return Err(Refusal { code: ErrorCode::DuplicateBrokerRegistration, message });
         }
@@ -159,65 +166,67 @@ impl Controller {
 
     /// The command that fences an expired broker whose ID is being registered from a different
     /// directory. A sole broker is otherwise never fenced, because no other broker could take over.
-    fn silent_namesake(&self, image: &Image, command: &Command) -> Option<Command> {
-        let Command::RegisterBroker(Registration { broker: newcomer, .. }) = command else {
+    fn fence_expired_duplicate(&self, image: &Image, command: &Command) -> Option<Command> {
+        let Command::RegisterBroker(Registration { broker: registration, .. }) = command else {
             return None;
         };
-        let known = image.broker(newcomer.broker)?;
-        let heard = self.sessions.borrow().get(&known.broker).map(|it| it.until);
-        let until = heard.unwrap_or(self.led_since()? + self.session_timeout);
-        let is_silent = until <= self.node.world.now() && known.state != BrokerState::Fenced;
-        (is_silent && known.directory != newcomer.directory).then_some(Command::SetBrokerState {
-            broker: known.broker,
-            epoch: known.epoch,
-            state: BrokerState::Fenced,
-        })
+        let known = image.broker(registration.broker)?;
+        let expiry = self.sessions.borrow().get(&known.broker).map(|it| it.expires_at);
+        let until = expiry.unwrap_or(self.controller_since()? + self.session_timeout);
+        let is_expired = until <= self.node.world.now() && known.state != BrokerState::Fenced;
+        (is_expired && known.directory != registration.directory).then_some(
+            Command::SetBrokerState {
+                broker: known.broker,
+                epoch: known.epoch,
+                state: BrokerState::Fenced,
+            },
+        )
     }
 
     /// Waits until the whole log has been applied. The previous command may have timed out after
     /// being proposed, and the next one must see its effects.
-    async fn settle(&self) -> Result<(), NoAnswer> {
+    async fn wait_until_applied(&self) -> Result<(), ControllerError> {
         let node = &self.node;
         loop {
-            let news = node.news.notified();
-            node.term_led().ok_or(NoAnswer::NotController)?;
-            if node.state.borrow().at.0 == node.consensus.borrow().last_index() {
+            let changed = node.state_changed.notified();
+            node.controller_term().ok_or(ControllerError::NotController)?;
+            if node.state.borrow().last_applied.0 == node.consensus.borrow().last_index() {
                 return Ok(());
             }
-            news.await;
+            changed.await;
         }
     }
 
     /// Proposes `records` as one entry and waits until it is applied.
-    async fn commit(&self, records: &[Record]) -> Result<(), NoAnswer> {
+    async fn commit(&self, records: &[Record]) -> Result<(), ControllerError> {
         let node = &self.node;
-        let bytes = decision(records, node.world.wall_ms());
+        let bytes = encode_records(records, node.world.wall_ms());
         let bytes = bytes.expect("the records are non-empty and fit in one batch");
         let (index, term) = {
             let mut consensus = node.consensus.borrow_mut();
-            consensus.propose(bytes).ok_or(NoAnswer::NotController)?
+            consensus.propose(bytes).ok_or(ControllerError::NotController)?
         };
-        node.awaited.set(Some(Awaited { index, term, outcome: None }));
-        node.turn();
+        node.awaited.set(Some(PendingProposal { index, term, outcome: None }));
+        node.process_effects();
         loop {
-            let news = node.news.notified();
+            let changed = node.state_changed.notified();
             match node.awaited.get().and_then(|awaited| awaited.outcome) {
                 Some(true) => return Ok(()),
-                Some(false) => return Err(NoAnswer::NotController),
+                Some(false) => return Err(ControllerError::NotController),
                 // A new leader may still commit the entry; do not wait for that.
-                None if node.term_led() != Some(term) => {
+                None if node.controller_term() != Some(term) => {
                     node.awaited.set(None);
-                    return Err(NoAnswer::NotController);
+                    return Err(ControllerError::NotController);
                 }
-                None => news.await,
+                None => changed.await,
             }
         }
     }
 
     /// The time at which this coordinator became the controller, or `None` if it is not. Clears the
     /// sessions when the term changes.
-    fn led_since(&self) -> Option<Nanos> {
-        let term = self.node.term_led()?;
+    fn controller_since(&self) -> Option<Nanos> {
+        let term = self.node.controller_term()?;
         if self.leadership.get().0 != term {
             self.leadership.set((term, self.node.world.now()));
             self.sessions.borrow_mut().clear();
@@ -228,26 +237,32 @@ impl Controller {
 
     /// Handles a heartbeat. Returns the broker's state, the current term and the committed metadata
     /// version.
-    pub(crate) fn beat(&self, beat: Beat) -> Result<(BrokerState, u64, Offset), NoAnswer> {
-        self.led_since().ok_or(NoAnswer::NotController)?;
+    pub(crate) fn handle_heartbeat(
+        &self,
+        handle_heartbeat: BrokerHeartbeat,
+    ) -> Result<(BrokerState, u64, Offset), ControllerError> {
+        self.controller_since().ok_or(ControllerError::NotController)?;
         let state = self.node.state.borrow();
-        let known = state.image.broker(beat.broker).filter(|it| it.epoch == beat.epoch);
-        let known = known.ok_or(NoAnswer::StaleEpoch)?;
+        let known = state
+            .image
+            .broker(handle_heartbeat.broker)
+            .filter(|it| it.epoch == handle_heartbeat.epoch);
+        let known = known.ok_or(ControllerError::StaleEpoch)?;
         // Unfence the broker once it has caught up to its own registration and to the current
         // format level.
-        let ready = beat.version >= known.epoch.max(state.formats_since.get());
+        let ready = handle_heartbeat.version >= known.epoch.max(state.formats_since.get());
         let wants = match known.state {
-            BrokerState::Fenced if ready && !beat.leaving => Some(BrokerState::Serving),
-            BrokerState::Serving if beat.leaving => Some(BrokerState::Leaving),
+            BrokerState::Fenced if ready && !handle_heartbeat.leaving => Some(BrokerState::Serving),
+            BrokerState::Serving if handle_heartbeat.leaving => Some(BrokerState::Leaving),
             BrokerState::Fenced | BrokerState::Serving | BrokerState::Leaving => None,
         };
         let session = Session {
-            until: self.node.world.now() + self.session_timeout,
-            connection: beat.connection,
-            wants: wants.map(|state| (beat.epoch, state)),
-            formats_known: beat.formats_known,
+            expires_at: self.node.world.now() + self.session_timeout,
+            connection: handle_heartbeat.connection,
+            pending_state: wants.map(|state| (handle_heartbeat.epoch, state)),
+            formats_known: handle_heartbeat.formats_known,
         };
-        self.sessions.borrow_mut().insert(beat.broker, session);
+        self.sessions.borrow_mut().insert(handle_heartbeat.broker, session);
         if wants.is_some() {
             self.wake.notify_one();
         }
@@ -259,7 +274,7 @@ impl Controller {
         let soon = self.node.world.now() + self.reconnect_timeout;
         for session in self.sessions.borrow_mut().values_mut() {
             if session.connection == connection {
-                session.until = session.until.min(soon);
+                session.expires_at = session.expires_at.min(soon);
             }
         }
     }
@@ -269,21 +284,21 @@ impl Controller {
     pub(crate) async fn watch(self: Rc<Self>) {
         let Ok(_pass) = self.node.gate.enter() else { return };
         // Cancel even during a command, which could never commit without the other nodes.
-        or(self.node.gate.closing(), self.rule()).await;
+        or(self.node.gate.closing(), self.run_periodic_tasks()).await;
     }
 
-    async fn rule(&self) {
+    async fn run_periodic_tasks(&self) {
         let world = &self.node.world;
         let mut balanced = world.now();
         loop {
-            or(world.sleep(WATCH_EVERY), self.wake.notified()).await;
-            let Some(since) = self.led_since() else {
+            or(world.sleep(SESSION_CHECK_INTERVAL), self.wake.notified()).await;
+            let Some(since) = self.controller_since() else {
                 balanced = world.now();
                 continue;
             };
-            for (broker, epoch, state) in self.due(since) {
-                let told = self.decide(Command::SetBrokerState { broker, epoch, state }).await;
-                if told.is_ok() {
+            for (broker, epoch, state) in self.due_state_changes(since) {
+                let result = self.decide(Command::SetBrokerState { broker, epoch, state }).await;
+                if result.is_ok() {
                     tracing::info!(%broker, epoch, ?state, "broker state changed");
                 }
             }
@@ -295,7 +310,7 @@ impl Controller {
     }
 
     /// The brokers whose state must change now, with their epochs and new states.
-    fn due(&self, since: Nanos) -> Vec<(BrokerId, i64, BrokerState)> {
+    fn due_state_changes(&self, since: Nanos) -> Vec<(BrokerId, i64, BrokerState)> {
         let now = self.node.world.now();
         let mut sessions = self.sessions.borrow_mut();
         let state = self.node.state.borrow();
@@ -303,12 +318,12 @@ impl Controller {
         let is_alone = state.image.brokers().nth(1).is_none();
         let due = state.image.brokers().filter_map(|broker| {
             let session = sessions.get_mut(&broker.broker);
-            let until = session.as_ref().map_or(since + self.session_timeout, |it| it.until);
+            let until = session.as_ref().map_or(since + self.session_timeout, |it| it.expires_at);
             if until <= now {
                 let alive = broker.state != BrokerState::Fenced && !is_alone;
                 return alive.then_some((broker.broker, broker.epoch, BrokerState::Fenced));
             }
-            let (epoch, state) = session?.wants.take()?;
+            let (epoch, state) = session?.pending_state.take()?;
             Some((broker.broker, epoch, state))
         });
         due.collect()
@@ -331,11 +346,11 @@ impl Controller {
 /// Splits records into chunks that each fit one Raft entry.
 fn entries(records: &[Record]) -> Vec<&[Record]> {
     let (mut entries, mut start, mut bytes) = (Vec::new(), 0, 0);
-    for (place, record) in records.iter().enumerate() {
+    for (index, record) in records.iter().enumerate() {
         let more = record.to_bytes().len();
-        if bytes + more > ENTRY_BYTES && place > start {
-            entries.push(&records[start..place]);
-            (start, bytes) = (place, 0);
+        if bytes + more > ENTRY_BYTES && index > start {
+            entries.push(&records[start..index]);
+            (start, bytes) = (index, 0);
         }
         bytes += more;
     }

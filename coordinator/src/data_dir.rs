@@ -19,13 +19,13 @@ use metadata::{Image, Record};
 use protocol::BrokerId;
 use protocol::formats::FORMATS;
 use runtime::{DirectoryLock, FileSystem, ShardId, World};
-use storage::{DataDir, Identity, Manifest, OpenError, Store, StoreConfig, make_durable_dir};
+use storage::{DataDir, DirectoryOwner, Manifest, OpenError, Store, StoreConfig, make_durable_dir};
 
-use crate::ballot::{Ballot, BallotFile, Found};
-use crate::config::{Beginning, CoordinatorConfig, Quorum, StartError};
+use crate::ballot::{Ballot, BallotFile, StoredBallot};
+use crate::config::{CoordinatorConfig, InitialState, Quorum, StartError};
 use crate::known_quorum::KnownQuorum;
 use crate::members::Members;
-use crate::raft_log::{Line, RaftLog, RaftLogError, Recovered};
+use crate::raft_log::{LogRecord, RaftLog, RaftLogError, Recovered};
 use crate::snapshot::{self, Snapshots};
 
 /// Size of the storage cache for the log tail, which Raft also keeps in memory.
@@ -42,7 +42,7 @@ pub(crate) struct Directory {
 }
 
 /// The open files and recovered state of a data directory.
-pub(crate) struct Opened {
+pub(crate) struct OpenedDirectory {
     pub(crate) ballots: BallotFile,
     pub(crate) ballot: Ballot,
     pub(crate) store: Store,
@@ -55,14 +55,14 @@ pub(crate) struct Opened {
 }
 
 /// The reason that the log could not be opened.
-enum NotOpened {
+enum OpenLogError {
     /// State that was acknowledged to other nodes may be lost.
     Damaged(String),
     /// An error that starting over with a new disk ID would not fix.
     Start(StartError),
 }
 
-impl From<StartError> for NotOpened {
+impl From<StartError> for OpenLogError {
     fn from(error: StartError) -> Self {
         Self::Start(error)
     }
@@ -70,7 +70,7 @@ impl From<StartError> for NotOpened {
 
 impl Directory {
     /// Locks the directory, creating it if necessary, and reads its ballot.
-    pub(crate) async fn take(
+    pub(crate) async fn lock(
         world: &World,
         config: &CoordinatorConfig,
     ) -> Result<Self, StartError> {
@@ -99,26 +99,26 @@ impl Directory {
         }
         let mut directory = Self { world, config, ballot: Ballot::default(), _lock: lock };
         match found {
-            Found::Whole(ballot) if ballot.id != directory.config.id => {
+            StoredBallot::Intact(ballot) if ballot.id != directory.config.id => {
                 Err(StartError::WrongOwner {
                     dir: directory.config.dir.clone(),
                     found: ballot.id,
                     id: directory.config.id,
                 })
             }
-            Found::Whole(ballot) => {
+            StoredBallot::Intact(ballot) => {
                 directory.ballot = ballot;
                 Ok(directory)
             }
-            Found::Nothing if directory.exists("log").await? => {
+            StoredBallot::Missing if directory.exists("log").await? => {
                 directory.set_aside("its ballot is missing").await?;
                 Ok(directory)
             }
-            Found::Nothing => {
-                directory.draw_disk().await?;
+            StoredBallot::Missing => {
+                directory.assign_disk_id().await?;
                 Ok(directory)
             }
-            Found::Doubtful => {
+            StoredBallot::Doubtful => {
                 directory.set_aside("both newest copies of its ballot are damaged").await?;
                 Ok(directory)
             }
@@ -143,7 +143,7 @@ impl Directory {
     }
 
     /// Assigns a new random disk ID. The cluster ID is kept in memory.
-    async fn draw_disk(&mut self) -> Result<(), StartError> {
+    async fn assign_disk_id(&mut self) -> Result<(), StartError> {
         let cluster_id = std::mem::take(&mut self.ballot.cluster_id);
         let disk = self.world.random().max(1);
         self.ballot = Ballot { disk, id: self.config.id, cluster_id, term: 0, vote: 0 };
@@ -180,12 +180,12 @@ impl Directory {
             let synced = self.world.disk().sync_dir(dir).await;
             synced.map_err(|error| self.failed(error))?;
         }
-        self.draw_disk().await
+        self.assign_disk_id().await
     }
 
     /// Removes the ballot so that the next start sets everything aside. Used when the disk has
     /// silently lost data.
-    pub(crate) async fn distrust(self) -> Result<(), StartError> {
+    pub(crate) async fn mark_damaged(self) -> Result<(), StartError> {
         let removed = self.world.disk().remove_file(self.path("ballot")).await;
         removed.map_err(|error| self.failed(error))?;
         let synced = self.world.disk().sync_dir(&self.config.dir).await;
@@ -198,7 +198,7 @@ impl Directory {
         &mut self,
         cluster_id: &str,
         founders: Option<(Members, i16)>,
-    ) -> Result<Opened, StartError> {
+    ) -> Result<OpenedDirectory, StartError> {
         // Remove leftovers of an earlier attempt, which were never exposed to other nodes.
         for name in ["log", "snapshots"] {
             if self.exists(name).await? {
@@ -210,11 +210,11 @@ impl Directory {
         self.ballot.term = u64::from(founders.is_some());
         let mut opened = match self.open_log(true).await {
             Ok(opened) => opened,
-            Err(NotOpened::Start(error)) => return Err(error),
-            Err(NotOpened::Damaged(what)) => return Err(self.damaged(what)),
+            Err(OpenLogError::Start(error)) => return Err(error),
+            Err(OpenLogError::Damaged(what)) => return Err(self.damaged(what)),
         };
         if let Some((members, formats)) = founders {
-            let Beginning { version, records, .. } = &self.config.beginning;
+            let InitialState { version, records, .. } = &self.config.initial_state;
             let begun = Image::restore(*version, records);
             let mut image = begun.map_err(|error| self.damaged(error))?;
             // Only an empty cluster starts at the new level. An existing one keeps its level so
@@ -227,7 +227,7 @@ impl Directory {
             let bytes = bytes.map_err(|error| self.failed(error))?;
             let snapshot = snapshot::decode(&bytes).map_err(|error| self.damaged(error))?;
             opened.snapshots.write(1, bytes).await.map_err(|error| self.failed(error))?;
-            let base = Line::Base { index: 1, term: 1, fresh: true };
+            let base = LogRecord::Base { index: 1, term: 1, fresh: true };
             opened.raft_log.append(&[base]).await.map_err(|error| self.damaged(error))?;
             opened.recovered = Some(Recovered { snapshot, entries: Vec::new(), commit: 1 });
         }
@@ -247,11 +247,11 @@ impl Directory {
 
     /// Opens a directory that belongs to a cluster. If it has lost data, it is set aside and gets a
     /// new disk ID.
-    pub(crate) async fn open(&mut self) -> Result<Opened, StartError> {
-        match self.open_begun().await {
+    pub(crate) async fn open(&mut self) -> Result<OpenedDirectory, StartError> {
+        match self.open_existing().await {
             Ok(opened) => Ok(opened),
-            Err(NotOpened::Start(error)) => Err(error),
-            Err(NotOpened::Damaged(what)) => {
+            Err(OpenLogError::Start(error)) => Err(error),
+            Err(OpenLogError::Damaged(what)) => {
                 self.set_aside(&what).await?;
                 let cluster_id = std::mem::take(&mut self.ballot.cluster_id);
                 self.join(&cluster_id, None).await
@@ -259,27 +259,29 @@ impl Directory {
         }
     }
 
-    async fn open_begun(&self) -> Result<Opened, NotOpened> {
+    async fn open_existing(&self) -> Result<OpenedDirectory, OpenLogError> {
         match Manifest::read(&self.world, &self.path("log")).await {
             Ok(_) => self.open_log(false).await,
-            Err(OpenError::Manifest(_)) => Err(NotOpened::Damaged("its log is missing".to_owned())),
+            Err(OpenError::Manifest(_)) => {
+                Err(OpenLogError::Damaged("its log is missing".to_owned()))
+            }
             Err(OpenError::Io { error, .. }) if error.kind() == io::ErrorKind::NotFound => {
-                Err(NotOpened::Damaged("its log is missing".to_owned()))
+                Err(OpenLogError::Damaged("its log is missing".to_owned()))
             }
             Err(error) => Err(unusable(error).into()),
         }
     }
 
     /// Opens the log, creating it if `new` is set.
-    async fn open_log(&self, new: bool) -> Result<Opened, NotOpened> {
+    async fn open_log(&self, new: bool) -> Result<OpenedDirectory, OpenLogError> {
         let (world, dir) = (&self.world, self.path("log"));
-        let failed = |error| NotOpened::Start(self.failed(error));
+        let failed = |error| OpenLogError::Start(self.failed(error));
         let number = i32::try_from(self.config.id).ok().and_then(BrokerId::new);
-        let identity = Identity {
+        let identity = DirectoryOwner {
             cluster: self.ballot.cluster_id.clone(),
             broker: number.expect("coordinator IDs are below 2^30"),
         };
-        let data_dir = DataDir::open(world, &dir, &identity, 1).await.map_err(judge)?;
+        let data_dir = DataDir::open(world, &dir, &identity, 1).await.map_err(classify_error)?;
         let config = StoreConfig {
             journal_bytes: self.config.journal_bytes,
             cache_bytes: CACHE_BYTES,
@@ -288,28 +290,28 @@ impl Directory {
             tuning: self.config.tuning,
             ..StoreConfig::new(dir, ShardId(0))
         };
-        let (store, report) = Store::open(world.clone(), config).await.map_err(judge)?;
+        let (store, report) = Store::open(world.clone(), config).await.map_err(classify_error)?;
         if report.lost_groups.is_some() {
             // The contents of the lost journal groups are unknown.
-            return Err(NotOpened::Damaged("the journal of its log has lost groups".to_owned()));
+            return Err(OpenLogError::Damaged("the journal of its log has lost groups".to_owned()));
         }
         let snapshots = Snapshots::open(world, &self.config.dir).await.map_err(unusable)?;
-        let judged = |error| match error {
-            RaftLogError::Damaged(what) => NotOpened::Damaged(what),
-            RaftLogError::Storage(what) => NotOpened::Start(self.damaged(what)),
+        let classify = |error| match error {
+            RaftLogError::Damaged(what) => OpenLogError::Damaged(what),
+            RaftLogError::Storage(what) => OpenLogError::Start(self.damaged(what)),
         };
-        let raft_log = RaftLog::open(world, &store, new).await.map_err(judged)?;
+        let raft_log = RaftLog::open(world, &store, new).await.map_err(classify)?;
         // Tolerate partial loss only in a single-node quorum. Otherwise recover everything from the
         // other nodes.
         let alone = self.config.quorum.0.len() == 1;
-        let recovered = raft_log.recover(&snapshots, alone).await.map_err(judged)?;
+        let recovered = raft_log.recover(&snapshots, alone).await.map_err(classify)?;
         let opened = match self.exists("ballot").await? {
             true => BallotFile::open(world, self.path("ballot")).await.map_err(failed)?,
-            false => return Err(NotOpened::Damaged("its ballot is missing".to_owned())),
+            false => return Err(OpenLogError::Damaged("its ballot is missing".to_owned())),
         };
         let (ballots, ballot) = opened;
         let known_quorum = KnownQuorum::new(world, &self.config.dir);
-        Ok(Opened {
+        Ok(OpenedDirectory {
             ballots,
             ballot,
             store,
@@ -328,12 +330,12 @@ fn unusable(error: OpenError) -> StartError {
 }
 
 /// Classifies a storage error by whether starting over with a new disk ID would fix it.
-fn judge(error: OpenError) -> NotOpened {
+fn classify_error(error: OpenError) -> OpenLogError {
     match error {
         OpenError::Mixed(_)
         | OpenError::Manifest(_)
         | OpenError::Journal(_)
-        | OpenError::Ring { .. } => NotOpened::Damaged(error.to_string()),
+        | OpenError::Ring { .. } => OpenLogError::Damaged(error.to_string()),
         OpenError::Io { .. }
         | OpenError::Locked(_)
         | OpenError::WrongOwner { .. }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::Peer;
 use protocol::native::Frame;
-use protocol::native::quorum::{SnapshotPiece, SnapshotPieceAnswer};
+use protocol::native::quorum::{SnapshotPiece, SnapshotPieceResponse};
 use runtime::TaskClass;
 
-use crate::consensus::{Message, Offer};
+use crate::consensus::{Message, SnapshotOffer};
 use crate::node::Node;
 use crate::snapshot::{self, FILE_BYTES_MAX, Snapshot};
 
@@ -18,7 +18,7 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A fetched snapshot, both decoded and as raw bytes.
 #[derive(Debug, Clone)]
-pub(crate) struct Fetched {
+pub(crate) struct FetchedSnapshot {
     pub(crate) snapshot: Snapshot,
     pub(crate) bytes: Bytes,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Fetched {
 impl Node {
     /// Fetches the offered snapshot and then processes `message`, which carried the offer. Offers
     /// are ignored while a fetch is running; the leader repeats them.
-    pub(crate) fn fetch(self: &Rc<Self>, offer: Offer, message: Message) {
+    pub(crate) fn fetch(self: &Rc<Self>, offer: SnapshotOffer, message: Message) {
         let Some(peer) = self.links.peer(offer.from) else { return };
         if self.fetching.replace(true) {
             return;
@@ -45,23 +45,23 @@ impl Node {
     }
 }
 
-async fn fetch_all(peer: &Peer, offer: Offer) -> Result<Fetched, String> {
+async fn fetch_all(peer: &Peer, offer: SnapshotOffer) -> Result<FetchedSnapshot, String> {
     let mut bytes = Vec::new();
     loop {
         let position = bytes.len() as u64;
-        let ask = SnapshotPiece { index: offer.index, position, bytes_max: PIECE_BYTES };
-        let asked = peer.call(PIECE_TIMEOUT, Vec::new(), |id, encoder| ask.encode(id, encoder));
-        let answer = asked.await.map_err(|error| error.to_string())?;
-        let frame = Frame::parse(&answer).map_err(|error| error.to_string())?;
-        let told = SnapshotPieceAnswer::read(&frame).map_err(|error| error.to_string())?;
-        if told.file_bytes > FILE_BYTES_MAX as u64 {
-            return Err(format!("snapshot size of {} bytes exceeds the limit", told.file_bytes));
+        let request = SnapshotPiece { index: offer.index, position, bytes_max: PIECE_BYTES };
+        let call = peer.call(PIECE_TIMEOUT, Vec::new(), |id, encoder| request.encode(id, encoder));
+        let response = call.await.map_err(|error| error.to_string())?;
+        let frame = Frame::parse(&response).map_err(|error| error.to_string())?;
+        let piece = SnapshotPieceResponse::read(&frame).map_err(|error| error.to_string())?;
+        if piece.file_bytes > FILE_BYTES_MAX as u64 {
+            return Err(format!("snapshot size of {} bytes exceeds the limit", piece.file_bytes));
         }
         bytes.extend_from_slice(frame.payload());
-        if bytes.len() as u64 == told.file_bytes && !bytes.is_empty() {
+        if bytes.len() as u64 == piece.file_bytes && !bytes.is_empty() {
             break;
         }
-        if frame.payload().is_empty() || bytes.len() as u64 > told.file_bytes {
+        if frame.payload().is_empty() || bytes.len() as u64 > piece.file_bytes {
             return Err("the leader has deleted or replaced the snapshot".to_owned());
         }
     }
@@ -69,5 +69,5 @@ async fn fetch_all(peer: &Peer, offer: Offer) -> Result<Fetched, String> {
     if (snapshot.index, snapshot.term) != (offer.index, offer.term) {
         return Err("the snapshot's index or term does not match the offer".to_owned());
     }
-    Ok(Fetched { snapshot, bytes: Bytes::from(bytes) })
+    Ok(FetchedSnapshot { snapshot, bytes: Bytes::from(bytes) })
 }

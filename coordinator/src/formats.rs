@@ -18,12 +18,12 @@ pub(crate) fn raised_formats(command: &Command, image: &Image) -> Option<i16> {
 impl Controller {
     /// Returns an error if the format level cannot be raised to `level`, because a node does not
     /// support it or is unreachable.
-    pub(crate) fn refuse_formats(&self, level: i16, image: &Image) -> Option<Refusal> {
-        let (node, mut hindered) = (&self.node, Vec::new());
-        let mut look = |what: String, known: Option<i16>| match known {
-            None => hindered.push(format!("{what} does not respond")),
+    pub(crate) fn check_format_upgrade(&self, level: i16, image: &Image) -> Option<Refusal> {
+        let (node, mut blockers) = (&self.node, Vec::new());
+        let mut check = |what: String, known: Option<i16>| match known {
+            None => blockers.push(format!("{what} does not respond")),
             Some(known) if known < level => {
-                hindered.push(format!("{what} supports only level {known}"));
+                blockers.push(format!("{what} supports only level {known}"));
             }
             Some(_) => {}
         };
@@ -31,19 +31,19 @@ impl Controller {
         for (disk, member) in &node.state.borrow().members.known {
             if *disk != own {
                 let known = node.links.peer(*disk).map(|peer| peer.formats_known());
-                look(format!("coordinator {}", member.id), known);
+                check(format!("coordinator {}", member.id), known);
             }
         }
         let (now, sessions) = (node.world.now(), self.sessions.borrow());
         for broker in image.brokers() {
-            let session = sessions.get(&broker.broker).filter(|it| it.until > now);
-            look(format!("broker {}", broker.broker), session.map(|it| it.formats_known));
+            let session = sessions.get(&broker.broker).filter(|it| it.expires_at > now);
+            check(format!("broker {}", broker.broker), session.map(|it| it.formats_known));
         }
-        (!hindered.is_empty()).then(|| Refusal {
+        (!blockers.is_empty()).then(|| Refusal {
             code: ErrorCode::InvalidUpdateVersion,
             message: format!(
                 "{}: every node must first run a release that supports level {level}",
-                hindered.join(", ")
+                blockers.join(", ")
             ),
         })
     }

@@ -10,11 +10,11 @@
 
 mod ballot;
 mod bootstrap;
-mod companion;
 mod config;
 mod consensus;
 mod controller;
 mod data_dir;
+mod embedded;
 mod fetch;
 mod formats;
 mod known_quorum;
@@ -29,6 +29,6 @@ mod serve;
 mod snapshot;
 mod state;
 
-pub use companion::{Companion, has_cluster, known_quorum};
-pub use config::{Beginning, CoordinatorConfig, InvalidQuorum, Quorum, StartError};
+pub use config::{CoordinatorConfig, InitialState, InvalidQuorum, Quorum, StartError};
+pub use embedded::{EmbeddedCoordinator, has_cluster, known_quorum};
 pub use run::{Event, run, serve};

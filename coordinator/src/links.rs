@@ -12,31 +12,31 @@ use protocol::native::Frame;
 use protocol::native::quorum::Greeting;
 use runtime::sync::Gate;
 use runtime::{TaskClass, World};
-use security::tls::Members;
+use security::tls::InterBrokerTls;
 
 use crate::consensus::Message;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum reconnect backoff. Jitter makes it up to twice as long.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Interval at which greetings are exchanged on an open connection.
-const GREET_EVERY: Duration = Duration::from_millis(500);
+const GREETING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// This coordinator's identity, as sent to its peers.
 #[derive(Debug)]
-pub(crate) struct Me {
+pub(crate) struct LocalIdentity {
     pub(crate) id: u32,
     /// The current disk ID.
     pub(crate) disk: Cell<u64>,
     pub(crate) address: String,
     pub(crate) quorum: String,
     /// Mutual TLS configuration for cluster nodes.
-    pub(crate) members: Option<Members>,
+    pub(crate) members: Option<InterBrokerTls>,
     /// The cluster ID; empty until the coordinator has joined a cluster.
     pub(crate) cluster_id: RefCell<String>,
 }
 
-impl Me {
+impl LocalIdentity {
     /// Builds this coordinator's greeting. The caller passes the cluster ID, because it can change
     /// at any time.
     pub(crate) fn greeting<'a>(&'a self, cluster_id: &'a str) -> Greeting<'a> {
@@ -52,7 +52,7 @@ impl Me {
 
 /// The identity that a peer reported in its greeting.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Greeted {
+pub(crate) struct PeerInfo {
     pub(crate) id: u32,
     pub(crate) disk: u64,
     pub(crate) cluster_id: Option<String>,
@@ -66,25 +66,25 @@ pub(crate) struct Greeted {
 /// The connections to all peers, by address.
 pub(crate) struct Links {
     world: World,
-    pub(crate) me: Rc<Me>,
+    pub(crate) me: Rc<LocalIdentity>,
     gate: Gate,
     links: RefCell<BTreeMap<String, Rc<Link>>>,
 }
 
 #[derive(Default)]
 struct Link {
-    open: RefCell<Option<(Greeted, Peer)>>,
+    open: RefCell<Option<(PeerInfo, Peer)>>,
 }
 
 impl Links {
     /// Creates an empty set of connections. All connections end when `gate` closes.
-    pub(crate) fn new(world: &World, me: &Rc<Me>, gate: &Gate) -> Self {
+    pub(crate) fn new(world: &World, me: &Rc<LocalIdentity>, gate: &Gate) -> Self {
         let (world, me, gate) = (world.clone(), Rc::clone(me), gate.clone());
         Self { world, me, gate, links: RefCell::default() }
     }
 
     /// Starts maintaining a connection to `address`, unless one is already maintained.
-    pub(crate) fn keep(&self, address: &str) {
+    pub(crate) fn maintain(&self, address: &str) {
         if address == self.me.address || self.links.borrow().contains_key(address) {
             return;
         }
@@ -92,19 +92,19 @@ impl Links {
         self.links.borrow_mut().insert(address.to_owned(), Rc::clone(&link));
         let (world, me, gate) = (self.world.clone(), Rc::clone(&self.me), self.gate.clone());
         let address = address.to_owned();
-        let kept = async move {
+        let task = async move {
             let Ok(_pass) = gate.enter() else { return };
             or(gate.closing(), link.keep_open(&world, &me, &address)).await;
             link.open.take();
         };
-        self.world.spawn(TaskClass::Serve, kept);
+        self.world.spawn(TaskClass::Serve, task);
     }
 
     /// Sends a Raft message to its recipient. It is dropped if there is no connection, which Raft
     /// tolerates.
     pub(crate) fn send(&self, message: &Message) {
         if let Some(peer) = self.peer(message.to()) {
-            let sent = peer.tell(message.payload(), |_, encoder| message.encode(encoder));
+            let sent = peer.send_one_way(message.payload(), |_, encoder| message.encode(encoder));
             if let Err(error) = sent {
                 tracing::debug!(%error, ?message, "failed to send a Raft message");
             }
@@ -121,7 +121,7 @@ impl Links {
     }
 
     /// The identity of the peer at `address`, or `None` if it is not connected.
-    pub(crate) fn greeted(&self, address: &str) -> Option<Greeted> {
+    pub(crate) fn peer_info(&self, address: &str) -> Option<PeerInfo> {
         let links = self.links.borrow();
         let open = links.get(address)?.open.borrow();
         open.as_ref().map(|(greeted, _)| greeted.clone())
@@ -129,7 +129,7 @@ impl Links {
 }
 
 impl Link {
-    async fn keep_open(&self, world: &World, me: &Me, address: &str) {
+    async fn keep_open(&self, world: &World, me: &LocalIdentity, address: &str) {
         loop {
             let cluster_id = me.cluster_id.borrow().clone();
             let config = PeerConfig {
@@ -139,25 +139,25 @@ impl Link {
                 trust: me.members.as_ref().map(|members| members.trust.clone()),
             };
             match Peer::connect(world, address, config).await {
-                Ok(peer) => self.use_up(world, me, &peer).await,
+                Ok(peer) => self.exchange_greetings(world, me, &peer).await,
                 Err(error) => tracing::debug!(%error, "cannot connect to another coordinator"),
             }
             self.open.take();
-            let millis = RETRY.as_millis() as u64;
-            world.sleep(RETRY + Duration::from_millis(world.random() % millis)).await;
+            let millis = RETRY_BACKOFF.as_millis() as u64;
+            world.sleep(RETRY_BACKOFF + Duration::from_millis(world.random() % millis)).await;
         }
     }
 
     /// Exchanges greetings periodically until the connection closes.
-    async fn use_up(&self, world: &World, me: &Me, peer: &Peer) {
+    async fn exchange_greetings(&self, world: &World, me: &LocalIdentity, peer: &Peer) {
         while peer.is_alive() {
             let cluster_id = me.cluster_id.borrow().clone();
             let own = me.greeting(&cluster_id);
-            let asked = peer.call(CONNECT_TIMEOUT, Vec::new(), |id, to| own.encode(id, to));
-            let Ok(answer) = asked.await else { return };
-            let read = Frame::parse(&answer).and_then(|frame| {
-                let greeting = Greeting::read_answer(&frame)?;
-                Ok(Greeted {
+            let call = peer.call(CONNECT_TIMEOUT, Vec::new(), |id, to| own.encode(id, to));
+            let Ok(response) = call.await else { return };
+            let read = Frame::parse(&response).and_then(|frame| {
+                let greeting = Greeting::read_response(&frame)?;
+                Ok(PeerInfo {
                     id: greeting.id,
                     disk: greeting.disk,
                     cluster_id: greeting.cluster_id.map(str::to_owned),
@@ -168,7 +168,7 @@ impl Link {
             });
             let Ok(greeted) = read else { return };
             *self.open.borrow_mut() = Some((greeted, peer.clone()));
-            or(peer.ended(), world.sleep(GREET_EVERY)).await;
+            or(peer.ended(), world.sleep(GREETING_INTERVAL)).await;
         }
     }
 }

@@ -14,8 +14,8 @@ use crate::consensus::Progress;
 /// Maximum length of a `host:port` address.
 pub(crate) const ADDRESS_BYTES_MAX: usize = 512;
 
-const LISTEN: u8 = 1;
-const VOTE: u8 = 2;
+const ADD_LEARNER: u8 = 1;
+const PROMOTE: u8 = 2;
 const REMOVE: u8 = 3;
 const MOVE: u8 = 4;
 
@@ -38,15 +38,15 @@ pub(crate) struct Members {
 
 /// A membership change, stored as one Raft entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum MembershipChange {
     /// Adds a disk as a learner, which receives the log but does not vote.
-    Listen {
+    AddLearner {
         disk: u64,
         /// The coordinator that owns the disk.
         member: Member,
     },
     /// Promotes a learner to voter.
-    Vote { disk: u64 },
+    Promote { disk: u64 },
     /// Removes a disk from the quorum.
     Remove { disk: u64 },
     /// Changes a voter's address.
@@ -57,9 +57,9 @@ pub(crate) enum Change {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Propose this change.
-    Change(Change),
+    Change(MembershipChange),
     /// Transfer leadership to this disk, because the leader cannot remove itself.
-    HandOver(u64),
+    TransferLeadership(u64),
 }
 
 /// Pending requests for membership changes.
@@ -73,19 +73,19 @@ pub(crate) struct QuorumRequests {
     pub(crate) leaving: BTreeSet<u32>,
 }
 
-impl Change {
+impl MembershipChange {
     /// Encodes the change for a Raft entry's context.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         match self {
-            Self::Listen { disk, member } | Self::Move { disk, member } => {
-                out.put_u8(if matches!(self, Self::Move { .. }) { MOVE } else { LISTEN });
+            Self::AddLearner { disk, member } | Self::Move { disk, member } => {
+                out.put_u8(if matches!(self, Self::Move { .. }) { MOVE } else { ADD_LEARNER });
                 out.put_u64_le(*disk);
                 out.put_u32_le(member.id);
                 out.put_slice(member.address.as_bytes());
             }
-            Self::Vote { disk } => {
-                out.put_u8(VOTE);
+            Self::Promote { disk } => {
+                out.put_u8(PROMOTE);
                 out.put_u64_le(*disk);
             }
             Self::Remove { disk } => {
@@ -100,16 +100,16 @@ impl Change {
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let (kind, disk) = (bytes.try_get_u8().ok()?, bytes.try_get_u64_le().ok()?);
         match kind {
-            LISTEN | MOVE => {
+            ADD_LEARNER | MOVE => {
                 let id = bytes.try_get_u32_le().ok()?;
                 let address = String::from_utf8(bytes.to_vec()).ok()?;
                 let member = Member { id, address };
                 Some(match kind {
                     MOVE => Self::Move { disk, member },
-                    _ => Self::Listen { disk, member },
+                    _ => Self::AddLearner { disk, member },
                 })
             }
-            VOTE => Some(Self::Vote { disk }),
+            PROMOTE => Some(Self::Promote { disk }),
             REMOVE => Some(Self::Remove { disk }),
             _ => None,
         }
@@ -118,13 +118,18 @@ impl Change {
 
 impl Members {
     /// Applies a committed change, given the resulting voters and learners.
-    pub(crate) fn apply(&mut self, change: &Change, (voters, learners): (Vec<u64>, Vec<u64>)) {
+    pub(crate) fn apply(
+        &mut self,
+        change: &MembershipChange,
+        (voters, learners): (Vec<u64>, Vec<u64>),
+    ) {
         match change {
-            Change::Listen { disk, member } | Change::Move { disk, member } => {
+            MembershipChange::AddLearner { disk, member }
+            | MembershipChange::Move { disk, member } => {
                 self.known.insert(*disk, member.clone());
             }
-            Change::Vote { .. } => {}
-            Change::Remove { disk } => {
+            MembershipChange::Promote { .. } => {}
+            MembershipChange::Remove { disk } => {
                 self.known.remove(disk);
             }
         }
@@ -143,54 +148,56 @@ pub(crate) fn next_step(
     members: &Members,
     requests: &QuorumRequests,
     (leader, commit, progress): (u64, u64, &[Progress]),
-    lives: impl Fn(u64) -> bool,
+    is_alive: impl Fn(u64) -> bool,
 ) -> Option<Step> {
     let matched = |disk: u64| progress.iter().find(|it| it.disk == disk).map_or(0, |it| it.matched);
-    let goes = |disk: u64| {
+    let removal_step = |disk: u64| {
         let last = members.voters == [disk];
         if disk == leader {
-            let others = members.voters.iter().copied().filter(|it| *it != leader && lives(*it));
-            others.max_by_key(|it| matched(*it)).map(Step::HandOver)
+            let others = members.voters.iter().copied().filter(|it| *it != leader && is_alive(*it));
+            others.max_by_key(|it| matched(*it)).map(Step::TransferLeadership)
         } else {
-            (!last).then_some(Step::Change(Change::Remove { disk }))
+            (!last).then_some(Step::Change(MembershipChange::Remove { disk }))
         }
     };
-    if let Some(step) = requests.leaving.iter().flat_map(|id| members.disks_of(*id)).find_map(goes)
+    if let Some(step) =
+        requests.leaving.iter().flat_map(|id| members.disks_of(*id)).find_map(removal_step)
     {
         return Some(step);
     }
     for disk in members.learners.iter().copied() {
         let Some(member) = members.known.get(&disk) else { continue };
         let mut others = members.disks_of(member.id).filter(|it| *it != disk);
-        if matched(disk) < commit || !lives(disk) {
+        if matched(disk) < commit || !is_alive(disk) {
             continue;
         }
         // Each coordinator has one voting disk. Remove the old disk before promoting the new one,
         // and only if the old one is unresponsive.
         match others.next() {
-            Some(old) if lives(old) => {}
-            Some(old) => return Some(Step::Change(Change::Remove { disk: old })),
-            None => return Some(Step::Change(Change::Vote { disk })),
+            Some(old) if is_alive(old) => {}
+            Some(old) => return Some(Step::Change(MembershipChange::Remove { disk: old })),
+            None => return Some(Step::Change(MembershipChange::Promote { disk })),
         }
     }
     requests.applicants.iter().find_map(|(disk, member)| {
         if let Some(known) = members.known.get(disk) {
             let moved = known != member && members.voters.contains(disk);
             let (disk, member) = (*disk, member.clone());
-            return moved.then_some(Step::Change(Change::Move { disk, member }));
+            return moved.then_some(Step::Change(MembershipChange::Move { disk, member }));
         }
         if requests.leaving.contains(&member.id) {
             return None;
         }
         let held: Vec<u64> = members.disks_of(member.id).collect();
-        let free = !held.is_empty() && held.iter().all(|it| !lives(*it));
+        let free = !held.is_empty() && held.iter().all(|it| !is_alive(*it));
         // A learner that disappeared before it was promoted.
         if let Some(stale) = held.iter().find(|it| free && members.learners.contains(it)) {
-            return Some(Step::Change(Change::Remove { disk: *stale }));
+            return Some(Step::Change(MembershipChange::Remove { disk: *stale }));
         }
         let invited = held.is_empty() && requests.invited.contains(&member.id);
-        (free || invited)
-            .then(|| Step::Change(Change::Listen { disk: *disk, member: member.clone() }))
+        (free || invited).then(|| {
+            Step::Change(MembershipChange::AddLearner { disk: *disk, member: member.clone() })
+        })
     })
 }
 

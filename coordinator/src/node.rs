@@ -22,19 +22,19 @@ use storage::Store;
 
 use crate::config::Quorum;
 use crate::consensus::{Consensus, Effects, Message};
-use crate::data_dir::Opened;
-use crate::fetch::Fetched;
+use crate::data_dir::OpenedDirectory;
+use crate::fetch::FetchedSnapshot;
 use crate::known_quorum::KnownQuorum;
 use crate::links::Links;
-use crate::members::{Change, Member, QuorumRequests, Step, next_step};
+use crate::members::{Member, MembershipChange, QuorumRequests, Step, next_step};
 use crate::persist::Job;
-use crate::raft_log::{Entry, Line, RaftLog};
+use crate::raft_log::{Entry, LogRecord, RaftLog};
 use crate::snapshot::{self, Snapshots};
 use crate::state::State;
 
 /// Ticks without contact after which a node counts as dead, and another disk may take over its
 /// coordinator ID.
-const SILENT_TICKS: u32 = 30;
+const LIVENESS_TICKS: u32 = 30;
 
 /// A running Raft node.
 pub(crate) struct Node {
@@ -46,10 +46,10 @@ pub(crate) struct Node {
     pub(crate) state: RefCell<State>,
     pub(crate) consensus: RefCell<Consensus>,
     /// Notified when entries are applied or the leader changes.
-    pub(crate) news: Notify,
+    pub(crate) state_changed: Notify,
     pub(crate) requests: RefCell<QuorumRequests>,
     /// The most recently fetched snapshot.
-    pub(crate) fetched: RefCell<Option<Fetched>>,
+    pub(crate) fetched: RefCell<Option<FetchedSnapshot>>,
     /// Whether a snapshot fetch is in progress.
     pub(crate) fetching: Cell<bool>,
     pub(crate) raft_log: RaftLog,
@@ -63,11 +63,11 @@ pub(crate) struct Node {
     pub(crate) log_dir: PathBuf,
     formats: Cell<i16>,
     /// The time of the last message from each disk.
-    heard: RefCell<BTreeMap<u64, Nanos>>,
+    last_contact: RefCell<BTreeMap<u64, Nanos>>,
     /// Set when a membership change has been applied but no later entry records its commit yet.
-    changed: Cell<bool>,
+    membership_changed: Cell<bool>,
     /// The proposal that the controller is waiting for.
-    pub(crate) awaited: Cell<Option<Awaited>>,
+    pub(crate) awaited: Cell<Option<PendingProposal>>,
     tick: Duration,
     snapshot_entries: u64,
     /// The last index of the most recently started snapshot.
@@ -82,7 +82,7 @@ pub(crate) enum Failure {
     /// The disk lost its last entries in a way that recovery cannot distinguish from a power cut
     /// before they were written.
     #[error("this disk has lost entries that it had acknowledged")]
-    Forgotten,
+    LostEntries,
     /// Any error that starting over with a new disk ID would not fix.
     #[error("{0}")]
     Other(String),
@@ -90,7 +90,7 @@ pub(crate) enum Failure {
 
 /// A proposed entry that the controller is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Awaited {
+pub(crate) struct PendingProposal {
     pub(crate) index: u64,
     pub(crate) term: u64,
     /// `Some(true)` once the entry is applied, or `Some(false)` if another entry replaced it.
@@ -102,10 +102,10 @@ impl Node {
     pub(crate) fn start(
         world: &World,
         (gate, links): (&Gate, &Rc<Links>),
-        opened: Opened,
+        opened: OpenedDirectory,
         (tick, snapshot_entries): (Duration, u64),
     ) -> Result<Rc<Self>, String> {
-        let Opened {
+        let OpenedDirectory {
             ballots,
             ballot,
             store,
@@ -128,10 +128,10 @@ impl Node {
             gate: gate.clone(),
             links: Rc::clone(links),
             snapshots,
-            snapshot_at: Cell::new(state.at.0),
+            snapshot_at: Cell::new(state.last_applied.0),
             state: RefCell::new(state),
             consensus: RefCell::new(consensus),
-            news: Notify::new(),
+            state_changed: Notify::new(),
             requests: RefCell::default(),
             fetched: RefCell::default(),
             fetching: Cell::new(false),
@@ -142,16 +142,16 @@ impl Node {
             new_job: Notify::new(),
             log_dir: data_dir.path().to_owned(),
             formats: Cell::new(data_dir.manifest.formats),
-            heard: RefCell::default(),
-            changed: Cell::new(false),
+            last_contact: RefCell::default(),
+            membership_changed: Cell::new(false),
             awaited: Cell::new(None),
             tick,
             snapshot_entries,
             failure: RefCell::default(),
             failed: Notify::new(),
         });
-        node.note_formats();
-        node.keep_links();
+        node.record_format_level();
+        node.update_links();
         let writer = Rc::clone(&node);
         world.spawn(TaskClass::Serve, async move {
             let Ok(_pass) = writer.gate.enter() else { return };
@@ -162,10 +162,10 @@ impl Node {
         world.spawn(TaskClass::Serve, Rc::clone(&node).run_clock(store));
         // Apply committed entries first: Raft does not campaign while a membership change is
         // unapplied.
-        node.turn();
+        node.process_effects();
         if node.state.borrow().members.voters == [node.consensus.borrow().disk()] {
             node.consensus.borrow_mut().campaign();
-            node.turn();
+            node.process_effects();
         }
         Ok(node)
     }
@@ -198,10 +198,10 @@ impl Node {
         while !self.gate.is_closing() && self.failure.borrow().is_none() {
             or(self.world.sleep(self.tick), self.gate.closing()).await;
             self.consensus.borrow_mut().tick();
-            self.turn();
-            self.take_step();
+            self.process_effects();
+            self.advance_membership();
             ticks = ticks.wrapping_add(1);
-            if ticks.is_multiple_of(SILENT_TICKS)
+            if ticks.is_multiple_of(LIVENESS_TICKS)
                 && let Err(error) = store.tick(self.world.wall_ms()).await
             {
                 self.fail(error);
@@ -210,20 +210,20 @@ impl Node {
     }
 
     /// Records contact from a disk.
-    pub(crate) fn hear(&self, disk: u64) {
-        self.heard.borrow_mut().insert(disk, self.world.now());
+    pub(crate) fn record_contact(&self, disk: u64) {
+        self.last_contact.borrow_mut().insert(disk, self.world.now());
     }
 
-    fn lives(&self, disk: u64) -> bool {
-        let heard = self.heard.borrow();
-        let patience = self.tick * SILENT_TICKS;
+    fn is_alive(&self, disk: u64) -> bool {
+        let last_contact = self.last_contact.borrow();
+        let timeout = self.tick * LIVENESS_TICKS;
         disk == self.consensus.borrow().disk()
-            || heard.get(&disk).is_some_and(|heard| self.world.now().since(*heard) < patience)
+            || last_contact.get(&disk).is_some_and(|at| self.world.now().since(*at) < timeout)
     }
 
     /// Handles a Raft message from another node.
     pub(crate) fn receive(self: &Rc<Self>, message: Message) {
-        self.hear(message.from());
+        self.record_contact(message.from());
         match message.offer() {
             // Fetch the snapshot's data before passing the message to Raft.
             Some(offer) if offer.index > self.consensus.borrow().commit() => {
@@ -236,32 +236,35 @@ impl Node {
     /// Passes a message to Raft and executes the resulting effects.
     pub(crate) fn step(&self, message: Message) {
         if self.consensus.borrow_mut().step(message) {
-            self.turn();
+            self.process_effects();
         } else {
-            self.end(Failure::Forgotten);
+            self.end(Failure::LostEntries);
         }
     }
 
     /// Executes all pending Raft effects.
-    pub(crate) fn turn(&self) {
+    pub(crate) fn process_effects(&self) {
         loop {
             let Some(effects) = self.consensus.borrow_mut().effects() else { break };
-            self.carry_out(effects);
-            if self.changed.take() {
+            self.execute(effects);
+            if self.membership_changed.take() {
                 // Each entry persists the commit index that precedes it. Without one more entry, a
                 // power cut could make all nodes lose the commit of the membership change and wait
                 // for a removed voter.
                 let confirmed = self.consensus.borrow_mut().propose(Vec::new());
-                tracing::debug!(?confirmed, "proposed an entry to persist the membership change's commit");
+                tracing::debug!(
+                    ?confirmed,
+                    "proposed an entry to persist the membership change's commit"
+                );
             }
         }
         if self.consensus.borrow_mut().take_snapshot_wanted() || self.is_snapshot_due() {
             self.begin_snapshot();
         }
-        self.news.notify_all();
+        self.state_changed.notify_all();
     }
 
-    fn carry_out(&self, effects: Effects) {
+    fn execute(&self, effects: Effects) {
         tracing::trace!(member = self.consensus.borrow().disk(), ?effects);
         for message in &effects.to_send {
             self.links.send(message);
@@ -277,9 +280,9 @@ impl Node {
             self.consensus.borrow_mut().applied(last);
         }
         // Raise the manifest's format level before writing anything that requires it.
-        self.note_formats();
+        self.record_format_level();
         let commit = effects.commit;
-        let lines = effects.entries.into_iter().map(|entry| Line::Entry { entry, commit });
+        let lines = effects.entries.into_iter().map(|entry| LogRecord::Entry { entry, commit });
         self.jobs.borrow_mut().push_back(Job::Effects {
             number: effects.number,
             ballot: effects.ballot,
@@ -291,10 +294,13 @@ impl Node {
     }
 
     /// Replaces the state with the snapshot that Raft has accepted.
-    fn install(&self, at: (u64, u64)) -> Option<Fetched> {
+    fn install(&self, at: (u64, u64)) -> Option<FetchedSnapshot> {
         let fetched = self.fetched.take().filter(|it| (it.snapshot.index, it.snapshot.term) == at);
         let Some(fetched) = fetched else {
-            self.fail(format!("the snapshot of entry {} was accepted before its data was fetched", at.0));
+            self.fail(format!(
+                "the snapshot of entry {} was accepted before its data was fetched",
+                at.0
+            ));
             return None;
         };
         match State::restore(fetched.snapshot.clone()) {
@@ -302,7 +308,7 @@ impl Node {
                 tracing::info!(index = at.0, version = %state.image.version(), "installed a snapshot");
                 *self.state.borrow_mut() = state;
                 self.snapshot_at.set(at.0);
-                self.keep_links();
+                self.update_links();
                 Some(fetched)
             }
             Err(error) => {
@@ -320,26 +326,28 @@ impl Node {
             self.awaited.set(Some(awaited));
         }
         if entry.kind == 0 {
-            return self.state.borrow_mut().decide(entry).map_err(|error| error.to_string());
+            return self.state.borrow_mut().apply(entry).map_err(|error| error.to_string());
         }
-        let change = Change::decode(&entry.context);
-        let change = change.ok_or_else(|| format!("entry {} is not a valid membership change", entry.index))?;
+        let change = MembershipChange::decode(&entry.context);
+        let change = change
+            .ok_or_else(|| format!("entry {} is not a valid membership change", entry.index))?;
         let members = self.consensus.borrow_mut().apply_change(&change);
-        let members = members.ok_or_else(|| format!("cannot apply membership change {change:?}"))?;
+        let members =
+            members.ok_or_else(|| format!("cannot apply membership change {change:?}"))?;
         tracing::info!(?change, voters = members.0.len(), "the quorum has changed");
         {
             let mut state = self.state.borrow_mut();
             state.members.apply(&change, members);
-            state.at = (entry.index, entry.term);
+            state.last_applied = (entry.index, entry.term);
         }
-        self.changed.set(true);
-        self.keep_links();
+        self.membership_changed.set(true);
+        self.update_links();
         Ok(())
     }
 
     /// Records a raised format level in the manifest, so that an older release does not open the
     /// directory.
-    fn note_formats(&self) {
+    fn record_format_level(&self) {
         let level = self.state.borrow().image.formats();
         if level > self.formats.get() {
             tracing::info!(level, "the cluster's format level was raised");
@@ -351,11 +359,11 @@ impl Node {
 
     /// Maintains connections to all quorum nodes and records the quorum for the next start. That
     /// record is durable before any later write.
-    fn keep_links(&self) {
+    fn update_links(&self) {
         let state = self.state.borrow();
         let mut known = Quorum::default();
         for member in state.members.known.values() {
-            self.links.keep(&member.address);
+            self.links.maintain(&member.address);
             known.0.insert(member.id, member.address.clone());
         }
         if !known.is_empty() && *self.known.borrow() != known {
@@ -367,10 +375,10 @@ impl Node {
 
     /// The current term if this node is the active controller: it is the leader and has applied all
     /// entries of earlier terms.
-    pub(crate) fn term_led(&self) -> Option<u64> {
+    pub(crate) fn controller_term(&self) -> Option<u64> {
         let consensus = self.consensus.borrow();
         let term = consensus.term();
-        (consensus.leads() && self.state.borrow().at.1 == term).then_some(term)
+        (consensus.is_leader() && self.state.borrow().last_applied.1 == term).then_some(term)
     }
 
     /// The controller's address, if known.
@@ -381,21 +389,21 @@ impl Node {
     }
 
     /// Starts the next membership change, if this node is the controller and one is due.
-    fn take_step(&self) {
-        if self.term_led().is_none() {
+    fn advance_membership(&self) {
+        if self.controller_term().is_none() {
             return;
         }
         let step = {
             let consensus = self.consensus.borrow();
             let (progress, state) = (consensus.progress(), self.state.borrow());
             let mut requests = self.requests.borrow_mut();
-            requests.applicants.retain(|disk, _| self.lives(*disk));
+            requests.applicants.retain(|disk, _| self.is_alive(*disk));
             // The leader does not greet itself, so report its own address here in case it has
             // changed.
             let (own, address) = (consensus.disk(), self.links.me.address.clone());
             requests.applicants.insert(own, Member { id: self.links.me.id, address });
             let leader = (consensus.disk(), consensus.commit(), &progress[..]);
-            next_step(&state.members, &requests, leader, |disk| self.lives(disk))
+            next_step(&state.members, &requests, leader, |disk| self.is_alive(disk))
         };
         match step {
             Some(Step::Change(change)) => {
@@ -403,32 +411,32 @@ impl Node {
                     tracing::info!(?change, "proposed a membership change");
                 }
             }
-            Some(Step::HandOver(disk)) => self.consensus.borrow_mut().transfer(disk),
+            Some(Step::TransferLeadership(disk)) => self.consensus.borrow_mut().transfer(disk),
             None => return,
         }
-        self.turn();
+        self.process_effects();
     }
 
     /// Transfers leadership before shutdown. Returns once another node is the leader, or
     /// immediately if no transfer is possible.
-    pub(crate) async fn hand_over(&self) {
+    pub(crate) async fn transfer_leadership(&self) {
         let next = {
             let consensus = self.consensus.borrow();
             let others = consensus.progress().into_iter();
             let others = others.filter(|it| it.voter && it.disk != consensus.disk());
-            let others = others.filter(|it| self.lives(it.disk));
-            consensus.leads().then(|| others.max_by_key(|it| it.matched)).flatten()
+            let others = others.filter(|it| self.is_alive(it.disk));
+            consensus.is_leader().then(|| others.max_by_key(|it| it.matched)).flatten()
         };
         if let Some(next) = next {
             self.consensus.borrow_mut().transfer(next.disk);
-            self.turn();
+            self.process_effects();
             loop {
-                let news = self.news.notified();
+                let changed = self.state_changed.notified();
                 let leader = self.consensus.borrow().leader();
                 if leader.is_some_and(|leader| leader != self.consensus.borrow().disk()) {
                     return;
                 }
-                news.await;
+                changed.await;
             }
         }
     }
@@ -438,11 +446,11 @@ impl Node {
         let mut requests = self.requests.borrow_mut();
         requests.leaving.remove(&id);
         requests.invited.insert(id);
-        self.links.keep(address);
+        self.links.maintain(address);
     }
 
     /// Requests the removal of a coordinator from the quorum.
-    pub(crate) fn dismiss(&self, id: u32) -> Result<(), String> {
+    pub(crate) fn request_removal(&self, id: u32) -> Result<(), String> {
         let state = self.state.borrow();
         let members = &state.members;
         if !members.known.values().any(|member| member.id == id) {
@@ -459,27 +467,29 @@ impl Node {
     }
 
     fn is_snapshot_due(&self) -> bool {
-        self.state.borrow().at.0 >= self.snapshot_at.get() + self.snapshot_entries
+        self.state.borrow().last_applied.0 >= self.snapshot_at.get() + self.snapshot_entries
     }
 
     /// Queues a snapshot of the current state, after which data needed only by older snapshots is
     /// deleted.
     fn begin_snapshot(&self) {
         let state = self.state.borrow();
-        if state.at.0 <= self.snapshot_at.get() && self.snapshot_at.get() > 1 {
+        if state.last_applied.0 <= self.snapshot_at.get() && self.snapshot_at.get() > 1 {
             return;
         }
         let now_ms = self.world.wall_ms();
-        match snapshot::encode(state.at, &state.members, &state.image, now_ms) {
+        match snapshot::encode(state.last_applied, &state.members, &state.image, now_ms) {
             Ok(bytes) => {
-                self.snapshot_at.set(state.at.0);
+                self.snapshot_at.set(state.last_applied.0);
                 let members = state.members.clone();
-                let job = Job::Snapshot { at: state.at, members, bytes };
+                let job = Job::Snapshot { at: state.last_applied, members, bytes };
                 self.jobs.borrow_mut().push_back(job);
                 self.new_job.notify_one();
             }
             // No data is lost, because the log is not truncated.
-            Err(error) => tracing::error!(%error, "failed to encode a snapshot; the log is retained"),
+            Err(error) => {
+                tracing::error!(%error, "failed to encode a snapshot; the log is retained")
+            }
         }
     }
 }

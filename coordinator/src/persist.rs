@@ -6,18 +6,18 @@ use storage::Manifest;
 use crate::ballot::{Ballot, BallotFile};
 use crate::config::Quorum;
 use crate::consensus::Message;
-use crate::fetch::Fetched;
+use crate::fetch::FetchedSnapshot;
 use crate::members::Members;
 use crate::node::Node;
-use crate::raft_log::Line;
+use crate::raft_log::LogRecord;
 
 /// A durable write. Jobs run in order.
 pub(crate) enum Job {
     Effects {
         number: u64,
         ballot: Option<(u64, u64)>,
-        installed: Option<Fetched>,
-        lines: Vec<Line>,
+        installed: Option<FetchedSnapshot>,
+        lines: Vec<LogRecord>,
         after: Vec<Message>,
     },
     Snapshot {
@@ -57,7 +57,7 @@ impl Node {
                 written.map_err(|error| error.to_string())?;
             }
             Job::Formats(level) => {
-                let noted = Manifest::note(&self.world, &self.log_dir, level, 0).await;
+                let noted = Manifest::update(&self.world, &self.log_dir, level, 0).await;
                 noted.map_err(|error| error.to_string())?;
             }
             Job::Effects { number, ballot: changed, installed, mut lines, after } => {
@@ -67,10 +67,10 @@ impl Node {
                     (ballot.term, ballot.vote) = (term, vote);
                     ballots.write(ballot).await.map_err(|error| error.to_string())?;
                 }
-                if let Some(Fetched { snapshot, bytes }) = installed {
+                if let Some(FetchedSnapshot { snapshot, bytes }) = installed {
                     let (index, term) = (snapshot.index, snapshot.term);
                     self.write_snapshot(index, &bytes).await?;
-                    lines.insert(0, Line::Base { index, term, fresh: true });
+                    lines.insert(0, LogRecord::Base { index, term, fresh: true });
                 }
                 if !lines.is_empty() {
                     self.raft_log.append(&lines).await.map_err(|error| error.to_string())?;
@@ -79,7 +79,7 @@ impl Node {
                 for message in &after {
                     self.links.send(message);
                 }
-                self.turn();
+                self.process_effects();
             }
             Job::Snapshot { at, members, bytes } => {
                 // A snapshot received from the leader in the meantime supersedes this one.
@@ -87,7 +87,7 @@ impl Node {
                     return Ok(());
                 }
                 self.write_snapshot(at.0, &Bytes::from(bytes)).await?;
-                let base = Line::Base { index: at.0, term: at.1, fresh: false };
+                let base = LogRecord::Base { index: at.0, term: at.1, fresh: false };
                 self.raft_log.append(&[base]).await.map_err(|error| error.to_string())?;
                 let kept = self.raft_log.trim().map_err(|error| error.to_string())?;
                 let kept_files = self.snapshots.keep(&kept).await;

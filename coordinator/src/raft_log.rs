@@ -17,7 +17,8 @@ use protocol::batch::{CheckedBatch, RawBatch};
 use protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use runtime::World;
 use storage::{
-    AppendContext, AppendError, Log, LogConfig, Origin, ReadError, ReadLimit, Store, StoreError,
+    AppendContext, AppendError, AppendOrigin, Log, LogConfig, ReadError, ReadLimit, Store,
+    StoreError,
 };
 
 use crate::snapshot::{self, Snapshot, Snapshots};
@@ -50,7 +51,7 @@ pub(crate) struct Entry {
 
 /// A record in the durable Raft log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Line {
+pub(crate) enum LogRecord {
     /// A Raft entry. It replaces any earlier entries at its index and above.
     Entry {
         entry: Entry,
@@ -97,25 +98,25 @@ pub(crate) struct RaftLog {
     world: World,
     store: Store,
     log: Log,
-    places: RefCell<Places>,
+    offsets: RefCell<RecordOffsets>,
 }
 
 /// The storage offsets of the records that may still be needed.
 #[derive(Debug, Default)]
-struct Places {
+struct RecordOffsets {
     entries: BTreeMap<u64, Offset>,
     /// The index and offset of up to two newest bases, oldest first.
     bases: VecDeque<(u64, Offset)>,
 }
 
-impl Places {
-    fn note(&mut self, line: &Line, offset: Offset) {
+impl RecordOffsets {
+    fn note(&mut self, line: &LogRecord, offset: Offset) {
         match line {
-            Line::Entry { entry, .. } => {
+            LogRecord::Entry { entry, .. } => {
                 drop(self.entries.split_off(&entry.index));
                 self.entries.insert(entry.index, offset);
             }
-            Line::Base { index, fresh, .. } => {
+            LogRecord::Base { index, fresh, .. } => {
                 if *fresh {
                     *self = Self::default();
                 }
@@ -158,7 +159,7 @@ impl RaftLog {
         };
         log.configure(config);
         let (world, store) = (world.clone(), store.clone());
-        Ok(Self { world, store, log, places: RefCell::default() })
+        Ok(Self { world, store, log, offsets: RefCell::default() })
     }
 
     /// Recovers the snapshot and entries, or returns `None` if nothing was ever written. Lost
@@ -169,11 +170,11 @@ impl RaftLog {
     pub(crate) async fn recover(
         &self,
         snapshots: &Snapshots,
-        forgive: bool,
+        tolerate_loss: bool,
     ) -> Result<Option<Recovered>, RaftLogError> {
         let mut replay = Replay::default();
         self.read(&mut replay).await?;
-        if replay.doubt || (replay.lost && !forgive) {
+        if replay.tail_unknown || (replay.lost && !tolerate_loss) {
             return Err(damaged("some of its records are lost"));
         }
         if replay.bases.is_empty() && replay.entries.is_empty() {
@@ -228,9 +229,10 @@ impl RaftLog {
                     let record = record.map_err(damaged)?;
                     let line = decode(record.value.unwrap_or_default());
                     let line = line.ok_or_else(|| damaged("an entry in an unknown format"))?;
-                    let offset = Offset::new(record.offset).ok_or_else(|| damaged("an invalid offset"))?;
-                    self.places.borrow_mut().note(&line, offset);
-                    replay.take(line);
+                    let offset =
+                        Offset::new(record.offset).ok_or_else(|| damaged("an invalid offset"))?;
+                    self.offsets.borrow_mut().note(&line, offset);
+                    replay.apply(line);
                 }
                 from = batch.base_offset().plus(batch.offset_count());
                 rest = after;
@@ -243,7 +245,7 @@ impl RaftLog {
     }
 
     /// Appends the records and waits until they are durable.
-    pub(crate) async fn append(&self, lines: &[Line]) -> Result<(), RaftLogError> {
+    pub(crate) async fn append(&self, lines: &[LogRecord]) -> Result<(), RaftLogError> {
         let failed = |error: &dyn std::fmt::Display| RaftLogError::Storage(error.to_string());
         for line in lines {
             let (mut value, mut bytes) = (Vec::new(), Vec::new());
@@ -254,7 +256,7 @@ impl RaftLog {
             batch.build(&mut bytes).map_err(|error| failed(&error))?;
             let batch = RawBatch(&bytes).check().map_err(|error| failed(&error))?;
             let offset = self.append_batch(&batch, now_ms).await?;
-            self.places.borrow_mut().note(line, offset);
+            self.offsets.borrow_mut().note(line, offset);
         }
         self.store.durable(self.log.last_ticket()).await.map_err(|error| failed(&error))
     }
@@ -267,15 +269,15 @@ impl RaftLog {
         let context = AppendContext {
             epoch: LeaderEpoch::ZERO,
             now_ms,
-            origin: Origin::Client,
+            origin: AppendOrigin::Client,
             max_timestamp: None,
         };
         loop {
             match self.log.append(batch, context) {
                 Ok(appended) => return Ok(appended.base_offset),
                 Err(AppendError::Full) => {
-                    let room = self.store.room().await;
-                    room.map_err(|error| RaftLogError::Storage(error.to_string()))?;
+                    let ready = self.store.wait_for_capacity().await;
+                    ready.map_err(|error| RaftLogError::Storage(error.to_string()))?;
                 }
                 Err(error) => return Err(RaftLogError::Storage(error.to_string())),
             }
@@ -284,15 +286,15 @@ impl RaftLog {
 
     /// The index of the newest snapshot recorded in the log.
     pub(crate) fn newest_base(&self) -> Option<u64> {
-        self.places.borrow().bases.back().map(|(index, _)| *index)
+        self.offsets.borrow().bases.back().map(|(index, _)| *index)
     }
 
     /// Deletes the records before the older base and returns the indexes of the snapshots that are
     /// still needed.
     pub(crate) fn trim(&self) -> Result<Vec<u64>, RaftLogError> {
         let (needed, kept) = {
-            let mut places = self.places.borrow_mut();
-            (places.needed(), places.bases.iter().map(|(index, _)| *index).collect())
+            let mut offsets = self.offsets.borrow_mut();
+            (offsets.needed(), offsets.bases.iter().map(|(index, _)| *index).collect())
         };
         if let Some(needed) = needed.filter(|needed| *needed > self.log.log_start_offset()) {
             self.log.trim(needed)?;
@@ -313,21 +315,21 @@ struct Replay {
     entries: BTreeMap<u64, Entry>,
     commit: u64,
     /// Whether records were lost and no later record shows how the log continued.
-    doubt: bool,
+    tail_unknown: bool,
     /// Whether any records were lost.
     lost: bool,
 }
 
 impl Replay {
-    fn take(&mut self, line: Line) {
+    fn apply(&mut self, line: LogRecord) {
         match line {
-            Line::Entry { entry, commit } => {
+            LogRecord::Entry { entry, commit } => {
                 drop(self.entries.split_off(&entry.index));
                 self.entries.insert(entry.index, entry);
                 self.commit = self.commit.max(commit);
-                self.doubt = false;
+                self.tail_unknown = false;
             }
-            Line::Base { index, term, fresh } => {
+            LogRecord::Base { index, term, fresh } => {
                 if fresh {
                     *self = Self { lost: self.lost, ..Self::default() };
                 }
@@ -340,13 +342,13 @@ impl Replay {
     /// a later entry is read.
     fn lose(&mut self) {
         self.entries.clear();
-        (self.doubt, self.lost) = (true, true);
+        (self.tail_unknown, self.lost) = (true, true);
     }
 }
 
-fn encode(line: &Line, out: &mut Vec<u8>) {
+fn encode(line: &LogRecord, out: &mut Vec<u8>) {
     match line {
-        Line::Entry { entry, commit } => {
+        LogRecord::Entry { entry, commit } => {
             out.put_u8(ENTRY);
             out.put_u64_le(entry.index);
             out.put_u64_le(entry.term);
@@ -356,7 +358,7 @@ fn encode(line: &Line, out: &mut Vec<u8>) {
             out.put_slice(&entry.data);
             out.put_slice(&entry.context);
         }
-        Line::Base { index, term, fresh } => {
+        LogRecord::Base { index, term, fresh } => {
             out.put_u8(BASE);
             out.put_u64_le(*index);
             out.put_u64_le(*term);
@@ -365,7 +367,7 @@ fn encode(line: &Line, out: &mut Vec<u8>) {
     }
 }
 
-fn decode(mut bytes: &[u8]) -> Option<Line> {
+fn decode(mut bytes: &[u8]) -> Option<LogRecord> {
     let kind = bytes.try_get_u8().ok()?;
     let (index, term) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
     match kind {
@@ -375,9 +377,9 @@ fn decode(mut bytes: &[u8]) -> Option<Line> {
             let length = bytes.try_get_u32_le().ok()? as usize;
             let (data, context) = bytes.split_at_checked(length)?;
             let (data, context) = (Bytes::copy_from_slice(data), Bytes::copy_from_slice(context));
-            Some(Line::Entry { entry: Entry { index, term, kind, data, context }, commit })
+            Some(LogRecord::Entry { entry: Entry { index, term, kind, data, context }, commit })
         }
-        BASE => Some(Line::Base { index, term, fresh: bytes.try_get_u8().ok()? != 0 }),
+        BASE => Some(LogRecord::Base { index, term, fresh: bytes.try_get_u8().ok()? != 0 }),
         _ => None,
     }
 }

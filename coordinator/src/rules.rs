@@ -20,12 +20,12 @@ mod configs;
 mod elect;
 mod features;
 mod in_sync;
+mod leader_and_isr;
 mod partitions;
-mod place;
+mod placement;
 mod quotas;
 mod reassign;
 mod scram;
-mod seats;
 mod seed;
 mod topics;
 
@@ -91,7 +91,7 @@ impl Controller {
             Command::Reassign(requests) => Reply::Reassigned(draft.reassign(requests)),
             Command::RemoveBroker(broker) => Reply::Removed(draft.remove_broker(broker)),
             Command::ReportLoss { broker, epoch, logs } => {
-                draft.give_up(broker, epoch, &logs);
+                draft.handle_log_loss(broker, epoch, &logs);
                 Reply::Noted
             }
             Command::UpdateFeatures(updates, mode) => {
@@ -104,7 +104,7 @@ impl Controller {
             }
             Command::SetMemberKey(key) => {
                 if draft.image.member_key().is_none() {
-                    draft.decide(Record::MemberKey(key));
+                    draft.add_record(Record::MemberKey(key));
                 }
                 Reply::Noted
             }
@@ -129,7 +129,7 @@ impl Controller {
 
 /// A decision under construction: the records so far, and the image with them applied.
 struct Draft<'a> {
-    rules: &'a Controller,
+    controller: &'a Controller,
     image: Image,
     records: Vec<Record>,
     seed: seed::Seed,
@@ -138,14 +138,14 @@ struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    fn new(rules: &'a Controller, image: &Image, seed: u64) -> Self {
+    fn new(controller: &'a Controller, image: &Image, seed: u64) -> Self {
         // Mix in the metadata version so that a repeated seed does not repeat topic ids.
         let seed = seed::Seed::new(seed, image.version());
-        Self { rules, image: image.clone(), records: Vec::new(), seed, leaderships: None }
+        Self { controller, image: image.clone(), records: Vec::new(), seed, leaderships: None }
     }
 
     /// Adds a record to the decision and applies it to the draft image.
-    fn decide(&mut self, record: Record) {
+    fn add_record(&mut self, record: Record) {
         self.image.apply(&record).expect("every command is validated against the draft image");
         self.records.push(record);
     }
@@ -158,13 +158,13 @@ impl<'a> Draft<'a> {
                 "All producer ids have been allocated.",
             ));
         };
-        self.decide(Record::ProducerIdsAllocated { broker, next });
+        self.add_record(Record::ProducerIdsAllocated { broker, next });
         Ok(first..next)
     }
 
     fn set_feature(&mut self, name: &str, level: i16) {
         if self.level(name) != level {
-            self.decide(Record::FeatureLevel { name: name.to_owned(), level });
+            self.add_record(Record::FeatureLevel { name: name.to_owned(), level });
         }
     }
 
@@ -175,7 +175,7 @@ impl<'a> Draft<'a> {
 }
 
 /// Counts the occurrences of each key.
-fn counted<K: Ord>(keys: impl Iterator<Item = K>) -> BTreeMap<K, usize> {
+fn count_occurrences<K: Ord>(keys: impl Iterator<Item = K>) -> BTreeMap<K, usize> {
     let mut counts = BTreeMap::new();
     for key in keys {
         *counts.entry(key).or_default() += 1;

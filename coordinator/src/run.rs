@@ -16,17 +16,17 @@ use runtime::{ListenOptions, Listener, ShardsConfig, TaskClass, World, run_shard
 use crate::bootstrap;
 use crate::config::{CoordinatorConfig, StartError};
 use crate::controller::Controller;
-use crate::data_dir::{Directory, Opened};
-use crate::links::{Links, Me};
+use crate::data_dir::{Directory, OpenedDirectory};
+use crate::links::{Links, LocalIdentity};
 use crate::node::{Failure, Node};
 use crate::serve::Server;
 
 /// How long a stopping controller waits for leadership to transfer.
-const HAND_OVER_MAX: Duration = Duration::from_secs(1);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEPALIVE: Duration = Duration::from_secs(10);
 /// How long to retry binding a port that is in use.
-const PORT_PATIENCE: Duration = Duration::from_secs(5);
-const PORT_PAUSE: Duration = Duration::from_millis(10);
+const BIND_TIMEOUT: Duration = Duration::from_secs(5);
+const BIND_RETRY_BACKOFF: Duration = Duration::from_millis(10);
 
 /// A startup progress event.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,11 +62,11 @@ fn run_here(
     let ended = run_shards(&shards, move |context| {
         let (config, on_ready) = (config.clone(), Arc::clone(&on_ready));
         async move {
-            let say = move |event| match event {
+            let on_event = move |event| match event {
                 Event::Listening(address) => on_ready(address),
                 Event::Joined(_) => {}
             };
-            serve(context.world, config, say).await
+            serve(context.world, config, on_event).await
         }
     });
     ended.map_err(StartError::Machine)?.into_iter().collect()
@@ -80,26 +80,26 @@ fn run_here(
 pub fn serve(
     world: World,
     config: CoordinatorConfig,
-    say: impl FnMut(Event) + 'static,
+    on_event: impl FnMut(Event) + 'static,
 ) -> impl Future<Output = Result<(), StartError>> {
-    served_here(world, config, Box::new(say))
+    served_here(world, config, Box::new(on_event))
 }
 
 /// The non-generic body of [`serve`]; see [`run_here`].
 fn served_here(
     world: World,
     config: CoordinatorConfig,
-    say: Box<dyn FnMut(Event)>,
+    on_event: Box<dyn FnMut(Event)>,
 ) -> Pin<Box<dyn Future<Output = Result<(), StartError>>>> {
-    Box::pin(serve_disks(world, config, say))
+    Box::pin(serve_disks(world, config, on_event))
 }
 
 async fn serve_disks(
     world: World,
     config: CoordinatorConfig,
-    mut say: Box<dyn FnMut(Event)>,
+    mut on_event: Box<dyn FnMut(Event)>,
 ) -> Result<(), StartError> {
-    while let End::Forgotten = serve_disk(&world, &config, &mut say).await? {}
+    while let End::LostEntries = serve_disk(&world, &config, &mut on_event).await? {}
     Ok(())
 }
 
@@ -108,18 +108,18 @@ enum End {
     /// Shutdown was requested.
     Stopped,
     /// The disk has silently lost entries. The coordinator restarts with a new disk ID.
-    Forgotten,
+    LostEntries,
 }
 
 /// Binds the address, with retries: the listener of a killed process survives until the kernel has
 /// torn down its io_uring.
 async fn listen(world: &World, address: SocketAddr) -> Result<Listener, StartError> {
-    let deadline = world.now() + PORT_PATIENCE;
+    let deadline = world.now() + BIND_TIMEOUT;
     loop {
         let options = ListenOptions { keepalive: Some(KEEPALIVE), ..ListenOptions::default() };
         match world.listen(address, options).await {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && world.now() < deadline => {
-                world.sleep(PORT_PAUSE).await;
+                world.sleep(BIND_RETRY_BACKOFF).await;
             }
             bound => return bound.map_err(|error| StartError::Listen { address, error }),
         }
@@ -130,15 +130,15 @@ async fn listen(world: &World, address: SocketAddr) -> Result<Listener, StartErr
 async fn serve_disk(
     world: &World,
     config: &CoordinatorConfig,
-    say: &mut dyn FnMut(Event),
+    on_event: &mut dyn FnMut(Event),
 ) -> Result<End, StartError> {
     let Some(named) = config.quorum.address(config.id) else {
         return Err(StartError::NotNamed { id: config.id, quorum: config.quorum.to_string() });
     };
-    let mut directory = Directory::take(world, config).await?;
+    let mut directory = Directory::lock(world, config).await?;
     let listener = Rc::new(listen(world, config.listen).await?);
     let address = with_port(named, listener.local_addr().port());
-    let me = Rc::new(Me {
+    let me = Rc::new(LocalIdentity {
         id: config.id,
         disk: Cell::new(directory.ballot.disk),
         address,
@@ -149,9 +149,9 @@ async fn serve_disk(
     let gate = Gate::new();
     let server = Server::new(world, &me, &gate);
     world.spawn(TaskClass::Serve, Rc::clone(&server).accept_all(Rc::clone(&listener)));
-    say(Event::Listening(listener.local_addr()));
+    on_event(Event::Listening(listener.local_addr()));
     let links = Rc::new(Links::new(world, &me, &gate));
-    directory.quorum().0.values().for_each(|address| links.keep(address));
+    directory.quorum().0.values().for_each(|address| links.maintain(address));
 
     let stopped = async {
         world.stopping().await;
@@ -162,14 +162,14 @@ async fn serve_disk(
         None => Ok(End::Stopped),
         Some(Err(error)) => Err(error),
         Some(Ok(opened)) => {
-            say(Event::Joined(me.cluster_id.borrow().clone()));
+            on_event(Event::Joined(me.cluster_id.borrow().clone()));
             lead_or_follow(world, config, (&gate, &links, &server), opened).await
         }
     };
     listener.close();
     gate.begin_close();
-    if let Ok(End::Forgotten) = outcome {
-        directory.distrust().await?;
+    if let Ok(End::LostEntries) = outcome {
+        directory.mark_damaged().await?;
     }
     outcome
 }
@@ -179,11 +179,12 @@ async fn open(
     world: &World,
     config: &CoordinatorConfig,
     directory: &mut Directory,
-    me: &Me,
+    me: &LocalIdentity,
     links: &Links,
-) -> Result<Opened, StartError> {
+) -> Result<OpenedDirectory, StartError> {
     let opened = if directory.ballot.cluster_id.is_empty() {
-        let found = bootstrap::find(world, me, (&config.quorum, &config.beginning), links).await;
+        let found =
+            bootstrap::find(world, me, (&config.quorum, &config.initial_state), links).await;
         if let Some(why) = formats::too_new(found.formats, formats::NEWEST) {
             return Err(StartError::Formats(why));
         }
@@ -201,7 +202,7 @@ async fn lead_or_follow(
     world: &World,
     config: &CoordinatorConfig,
     (gate, links, server): (&Gate, &Rc<Links>, &Rc<Server>),
-    opened: Opened,
+    opened: OpenedDirectory,
 ) -> Result<End, StartError> {
     let store = opened.store.clone();
     let pace = (config.tick, config.snapshot_entries);
@@ -216,10 +217,10 @@ async fn lead_or_follow(
     let failed = async { Some(node.failed().await) };
     let end = match or(stopped, failed).await {
         None => End::Stopped,
-        Some(Failure::Forgotten) => End::Forgotten,
+        Some(Failure::LostEntries) => End::LostEntries,
         Some(Failure::Other(why)) => return Err(StartError::Failed(why)),
     };
-    or(node.hand_over(), world.sleep(HAND_OVER_MAX)).await;
+    or(node.transfer_leadership(), world.sleep(TRANSFER_TIMEOUT)).await;
     gate.close().await;
     if store.close().await.is_err() {
         let error = io::Error::other("the store is fenced");

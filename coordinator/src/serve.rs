@@ -11,28 +11,28 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_lite::future::or;
-use protocol::native::refusal::Refusal;
+use protocol::native::error_response::ErrorResponse;
 use protocol::native::{
-    Encoder, FRAME_BYTES_MAX, Frame, FrameError, Kind, VERSION, frame_size, hello,
+    Encoder, FRAME_BYTES_MAX, Frame, FrameError, Kind, VERSION, frame_size, handshake,
 };
 use protocol::{ErrorCode, Offset, formats};
 use runtime::sync::{Gate, Queue, Semaphore};
 use runtime::{Listener, Stream, TaskClass, World};
-use security::lobby::Lobby;
-use security::nodes::{Node, Nodes};
+use security::nodes::{AllowedNodes, Node};
+use security::preauth::PreAuthLimiter;
 use security::stream::{Receiver, Sender};
 use security::tls;
 
 use crate::consensus::Message;
-use crate::controller::{Controller, NoAnswer};
-use crate::links::Me;
+use crate::controller::{Controller, ControllerError};
+use crate::links::LocalIdentity;
 
 /// Maximum number of concurrent requests per connection.
 const IN_FLIGHT_MAX: u64 = 64;
 /// Maximum number of queued responses per connection.
-const ANSWERS_MAX: usize = 128;
+const RESPONSES_MAX: usize = 128;
 /// Maximum frame size before the handshake.
-const GREETING_BYTES_MAX: usize = 64 << 10;
+const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 const CONNECTIONS_MAX: usize = 4_096;
 /// Memory budget, shared by all connections, for requests larger than `HANDSHAKE_BYTES_MAX`.
 const LARGE_BYTES_MAX: u64 = 256 << 20;
@@ -45,7 +45,7 @@ const READ_BYTES: usize = 64 << 10;
 /// State shared by all connections.
 pub(crate) struct Server {
     pub(crate) world: World,
-    pub(crate) me: Rc<Me>,
+    pub(crate) me: Rc<LocalIdentity>,
     /// Closing this gate ends all connections.
     gate: Gate,
     /// `None` until the coordinator has joined a cluster.
@@ -55,43 +55,43 @@ pub(crate) struct Server {
     /// Serializes the CPU-heavy steps of TLS handshakes.
     handshakes: Semaphore,
     /// Limits the connections that have not completed the TLS handshake.
-    strangers: Lobby,
+    unauthenticated: PreAuthLimiter,
     next_connection: Cell<u64>,
     /// The most recent metadata snapshot encoded for brokers.
-    snapshot: RefCell<Option<Cut>>,
+    snapshot: RefCell<Option<EncodedSnapshot>>,
     /// The most recent snapshot file read for another coordinator, with its index.
     file: RefCell<Option<(u64, Bytes)>>,
 }
 
 /// A metadata snapshot encoded as batches for brokers.
 #[derive(Clone)]
-struct Cut {
+struct EncodedSnapshot {
     version: Offset,
     batches: Rc<Vec<Bytes>>,
 }
 
 /// A response frame: its head and its payload.
-struct Answer {
+struct Response {
     head: Bytes,
     payload: Vec<Bytes>,
 }
 
 /// An error that is sent instead of a response.
-enum Fault {
+enum RequestError {
     /// The request is malformed.
     Frame(FrameError),
     /// The request is rejected with an error code and a message.
-    Refused(ErrorCode, String),
+    Rejected(ErrorCode, String),
 }
 
-impl From<FrameError> for Fault {
+impl From<FrameError> for RequestError {
     fn from(error: FrameError) -> Self {
         Self::Frame(error)
     }
 }
 
 impl Server {
-    pub(crate) fn new(world: &World, me: &Rc<Me>, gate: &Gate) -> Rc<Self> {
+    pub(crate) fn new(world: &World, me: &Rc<LocalIdentity>, gate: &Gate) -> Rc<Self> {
         Rc::new(Self {
             world: world.clone(),
             me: Rc::clone(me),
@@ -100,7 +100,7 @@ impl Server {
             connections: Cell::new(0),
             large: Semaphore::new(LARGE_BYTES_MAX),
             handshakes: Semaphore::new(1),
-            strangers: Lobby::new(CONNECTIONS_MAX / 4),
+            unauthenticated: PreAuthLimiter::new(CONNECTIONS_MAX / 4),
             next_connection: Cell::new(1),
             snapshot: RefCell::default(),
             file: RefCell::default(),
@@ -134,17 +134,21 @@ impl Server {
     /// Performs the TLS handshake, if configured. Returns the connection's halves and the node
     /// identities that the peer may claim, or `None` if the peer fails to authenticate as a cluster
     /// node.
-    async fn open(&self, stream: Stream) -> Option<(Receiver, Sender, Nodes)> {
+    async fn open(&self, stream: Stream) -> Option<(Receiver, Sender, AllowedNodes)> {
         let Some(members) = &self.me.members else {
             let (receiver, sender) = stream.split();
-            return Some((Receiver::Plain(receiver), Sender::Plain(sender), Nodes::default()));
+            return Some((
+                Receiver::Plain(receiver),
+                Sender::Plain(sender),
+                AllowedNodes::default(),
+            ));
         };
         let peer = stream.peer_addr();
-        let _stranger = self.strangers.enter(&stream);
+        let _slot = self.unauthenticated.register(&stream);
         let opening = tls::accept(&self.world, stream, &members.identity, &self.handshakes);
         let reason = match self.world.timeout(HANDSHAKE_MAX, Box::pin(opening)).await {
             Ok(Ok(open)) => {
-                let nodes = Nodes::of(open.certificate.as_ref());
+                let nodes = AllowedNodes::of(open.certificate.as_ref());
                 let (receiver, sender) = (Box::new(open.receiver), Box::new(open.sender));
                 return Some((Receiver::Tls(receiver), Sender::Tls(sender), nodes));
             }
@@ -158,10 +162,10 @@ impl Server {
     async fn serve(self: &Rc<Self>, stream: Stream) {
         let Some((receiver, mut sender, nodes)) = self.open(stream).await else { return };
         let number = self.next_connection.replace(self.next_connection.get() + 1);
-        let answers = Rc::new(Queue::new(ANSWERS_MAX));
-        let queue = Rc::clone(&answers);
+        let responses = Rc::new(Queue::new(RESPONSES_MAX));
+        let queue = Rc::clone(&responses);
         self.world.spawn(TaskClass::Serve, async move {
-            while let Some(Answer { head, payload }) = queue.pop().await {
+            while let Some(Response { head, payload }) = queue.pop().await {
                 let mut slices = vec![IoSlice::new(&head)];
                 slices.extend(payload.iter().map(|part| IoSlice::new(part)));
                 if sender.send(&mut slices).await.is_err() {
@@ -172,19 +176,19 @@ impl Server {
             sender.end().await;
         });
         let connection =
-            Connection { server: Rc::clone(self), number, answers, nodes: Rc::new(nodes) };
+            Connection { server: Rc::clone(self), number, responses, nodes: Rc::new(nodes) };
         or(self.gate.closing(), connection.read_all(receiver)).await;
-        connection.answers.close();
+        connection.responses.close();
         if let Some(controller) = &*self.controller.borrow() {
             controller.disconnected(number);
         }
     }
 
-    fn controller(&self) -> Result<Rc<Controller>, Fault> {
+    fn controller(&self) -> Result<Rc<Controller>, RequestError> {
         self.controller
             .borrow()
             .clone()
-            .ok_or_else(|| Fault::Refused(ErrorCode::NotController, String::new()))
+            .ok_or_else(|| RequestError::Rejected(ErrorCode::NotController, String::new()))
     }
 
     /// The cluster's format level according to this coordinator's metadata.
@@ -194,21 +198,21 @@ impl Server {
     }
 
     /// A `NOT_CONTROLLER` error that carries the controller's address, if known.
-    fn elsewhere(&self) -> Fault {
+    fn not_controller(&self) -> RequestError {
         let controller = self.controller.borrow();
         let address = controller.as_ref().and_then(|it| it.node.controller_address());
         let address = address.filter(|address| *address != self.me.address);
-        Fault::Refused(ErrorCode::NotController, address.unwrap_or_default())
+        RequestError::Rejected(ErrorCode::NotController, address.unwrap_or_default())
     }
 
-    fn refusal(&self, why: NoAnswer) -> Fault {
+    fn to_request_error(&self, why: ControllerError) -> RequestError {
         match why {
-            NoAnswer::NotController => self.elsewhere(),
-            NoAnswer::StaleEpoch => Fault::Refused(
+            ControllerError::NotController => self.not_controller(),
+            ControllerError::StaleEpoch => RequestError::Rejected(
                 ErrorCode::StaleBrokerEpoch,
                 "the registration is no longer valid: register again".to_owned(),
             ),
-            NoAnswer::NeedsFormats(level) => Fault::Refused(
+            ControllerError::NeedsFormats(level) => RequestError::Rejected(
                 ErrorCode::UnsupportedVersion,
                 format!(
                     "this requires format level {level}: enable it with 'corelog cluster finalize'"
@@ -223,9 +227,9 @@ impl Server {
 struct Connection {
     server: Rc<Server>,
     number: u64,
-    answers: Rc<Queue<Answer>>,
+    responses: Rc<Queue<Response>>,
     /// The node identities that the peer's certificate allows it to claim.
-    nodes: Rc<Nodes>,
+    nodes: Rc<AllowedNodes>,
 }
 
 impl Connection {
@@ -233,9 +237,9 @@ impl Connection {
         let (mut buffer, mut greeted) = (BytesMut::with_capacity(READ_BYTES), None);
         let in_flight = Semaphore::new(IN_FLIGHT_MAX);
         loop {
-            let most = if greeted.is_some() { FRAME_BYTES_MAX } else { GREETING_BYTES_MAX };
+            let most = if greeted.is_some() { FRAME_BYTES_MAX } else { HANDSHAKE_BYTES_MAX };
             let taken = match self.next_frame(&mut receiver, &mut buffer, most).await {
-                Ok(Some(bytes)) => self.take(&bytes, &mut greeted, &in_flight).await,
+                Ok(Some(bytes)) => self.handle_frame(&bytes, &mut greeted, &in_flight).await,
                 Ok(None) => return,
                 Err(error) => Err(error),
             };
@@ -261,15 +265,15 @@ impl Connection {
             }
         }
         let arriving = async {
-            let mut room = None;
+            let mut permit = None;
             loop {
                 let size = frame_size(buffer, most)?;
                 if let Some(size) = size.filter(|size| buffer.len() >= *size) {
                     return Ok(Some(buffer.split_to(size).freeze()));
                 }
                 let missing = size.map_or(READ_BYTES, |size| size - buffer.len());
-                if missing > GREETING_BYTES_MAX && room.is_none() {
-                    room = Some(self.server.large.acquire(missing as u64).await);
+                if missing > HANDSHAKE_BYTES_MAX && permit.is_none() {
+                    permit = Some(self.server.large.acquire(missing as u64).await);
                 }
                 buffer.reserve(missing.max(READ_BYTES));
                 if !matches!(receiver.read_buf(buffer).await, Ok(1..)) {
@@ -282,7 +286,7 @@ impl Connection {
 
     /// Handles one frame: Raft messages and the handshake inline, other requests concurrently.
     /// After the handshake, `greeted` holds the highest format level that the peer supports.
-    async fn take(
+    async fn handle_frame(
         &self,
         bytes: &Bytes,
         greeted: &mut Option<i16>,
@@ -291,7 +295,7 @@ impl Connection {
         let frame = match Frame::parse(bytes) {
             Ok(frame) => frame,
             Err(error @ FrameError::UnknownKind { correlation, .. }) => {
-                self.answer(correlation, Err(error.into())).await;
+                self.respond(correlation, Err(error.into())).await;
                 return Ok(());
             }
             Err(error) => return Err(error),
@@ -306,27 +310,27 @@ impl Connection {
                     None => self.nodes.check_coordinator(),
                 };
                 drop(state);
-                match checked.map_err(impostor) {
+                match checked.map_err(identity_mismatch) {
                     Ok(()) => controller.node.receive(message),
                     // Raft messages get no response, so close the connection instead.
-                    Err(_told) => self.answers.close(),
+                    Err(_error) => self.responses.close(),
                 }
             }
             return Ok(());
         }
         let correlation = frame.correlation();
         if frame.kind() == Kind::Hello && greeted.is_none() {
-            let outcome = self.hello(&frame).map(|(answer, known)| {
+            let outcome = self.handshake(&frame).map(|(response, known)| {
                 *greeted = Some(known);
-                answer
+                response
             });
-            self.answer(correlation, outcome).await;
+            self.respond(correlation, outcome).await;
             return Ok(());
         }
         let Some(formats_known) = *greeted else {
             let message = "the first frame must be a handshake".to_owned();
-            let refused = Fault::Refused(ErrorCode::InvalidRequest, message);
-            self.answer(correlation, Err(refused)).await;
+            let error = RequestError::Rejected(ErrorCode::InvalidRequest, message);
+            self.respond(correlation, Err(error)).await;
             return Ok(());
         };
         let permit = in_flight.acquire(1).await;
@@ -337,41 +341,41 @@ impl Connection {
                 Ok(frame) => connection.serve(&frame, formats_known).await,
                 Err(error) => Err(error.into()),
             };
-            connection.answer(correlation, outcome).await;
+            connection.respond(correlation, outcome).await;
             drop(permit);
         });
         Ok(())
     }
 
-    async fn answer(&self, correlation: u64, outcome: Result<Answer, Fault>) {
-        let answer = outcome.unwrap_or_else(|fault| {
+    async fn respond(&self, correlation: u64, outcome: Result<Response, RequestError>) {
+        let response = outcome.unwrap_or_else(|fault| {
             let (code, message) = match fault {
-                Fault::Frame(error) => (error.code(), error.to_string()),
-                Fault::Refused(code, message) => (code, message),
+                RequestError::Frame(error) => (error.code(), error.to_string()),
+                RequestError::Rejected(code, message) => (code, message),
             };
-            let refusal = Refusal { code, message: &message };
+            let error = ErrorResponse { code, message: &message };
             let mut encoder = Encoder::new();
-            let head = refusal.encode(correlation, &mut encoder);
+            let head = error.encode(correlation, &mut encoder);
             let head = Bytes::copy_from_slice(head.expect("an error response fits in a frame"));
-            Answer { head, payload: Vec::new() }
+            Response { head, payload: Vec::new() }
         });
         // The connection may already be closed.
-        drop(self.answers.push(answer).await);
+        drop(self.responses.push(response).await);
     }
 
     /// Handles the handshake. Also returns the highest format level that the peer supports.
-    fn hello(&self, frame: &Frame<'_>) -> Result<(Answer, i16), Fault> {
-        let hello = hello::Request::read(frame)?;
-        let Some(version) = hello.common_version(VERSION, VERSION) else {
+    fn handshake(&self, frame: &Frame<'_>) -> Result<(Response, i16), RequestError> {
+        let request = handshake::HandshakeRequest::read(frame)?;
+        let Some(version) = request.common_version(VERSION, VERSION) else {
             let message = format!("this coordinator supports only protocol version {VERSION}");
-            return Err(Fault::Refused(ErrorCode::UnsupportedVersion, message));
+            return Err(RequestError::Rejected(ErrorCode::UnsupportedVersion, message));
         };
         let cluster_id = self.server.me.cluster_id.borrow();
-        if hello.cluster_id.is_some_and(|id| !cluster_id.is_empty() && id != *cluster_id) {
+        if request.cluster_id.is_some_and(|id| !cluster_id.is_empty() && id != *cluster_id) {
             let message = format!("this is cluster {cluster_id}");
-            return Err(Fault::Refused(ErrorCode::InconsistentClusterId, message));
+            return Err(RequestError::Rejected(ErrorCode::InconsistentClusterId, message));
         }
-        let answer = hello::Answer {
+        let response = handshake::HandshakeResponse {
             version,
             cluster_id: &cluster_id,
             broker_id: -1,
@@ -383,14 +387,14 @@ impl Connection {
             formats_known: formats::NEWEST.unsigned_abs(),
             formats: self.server.formats().unsigned_abs(),
         };
-        let answer = plain(|encoder| answer.encode(frame.correlation(), encoder))?;
-        Ok((answer, formats::known_by(hello.formats_known)))
+        let response = plain(|encoder| response.encode(frame.correlation(), encoder))?;
+        Ok((response, formats::peer_max_level(request.formats_known)))
     }
 
-    async fn serve(&self, frame: &Frame<'_>, formats_known: i16) -> Result<Answer, Fault> {
+    async fn serve(&self, frame: &Frame<'_>, formats_known: i16) -> Result<Response, RequestError> {
         if let Some(why) = formats::too_new(self.server.formats(), formats_known) {
             let message = format!("the cluster's {why}");
-            return Err(Fault::Refused(ErrorCode::UnsupportedVersion, message));
+            return Err(RequestError::Rejected(ErrorCode::UnsupportedVersion, message));
         }
         match frame.kind() {
             Kind::Heartbeat => self.heartbeat(frame, formats_known),
@@ -399,9 +403,10 @@ impl Connection {
             Kind::SnapshotPiece => self.snapshot_piece(frame).await,
             Kind::Greet => self.greet(frame),
             Kind::Quorum => self.quorum(frame),
-            Kind::Hello | Kind::Raft | Kind::Error => {
-                Err(Fault::Refused(ErrorCode::InvalidRequest, "unexpected frame".to_owned()))
-            }
+            Kind::Hello | Kind::Raft | Kind::Error => Err(RequestError::Rejected(
+                ErrorCode::InvalidRequest,
+                "unexpected frame".to_owned(),
+            )),
             Kind::Metadata
             | Kind::Produce
             | Kind::Fetch
@@ -414,7 +419,7 @@ impl Connection {
             | Kind::DescribeConfigs
             | Kind::AlterConfigs
             | Kind::ReplicaFetch
-            | Kind::KafkaCall => Err(Fault::Refused(
+            | Kind::KafkaCall => Err(RequestError::Rejected(
                 ErrorCode::MismatchedEndpointType,
                 "this is a coordinator: send this request to a broker".to_owned(),
             )),
@@ -423,25 +428,28 @@ impl Connection {
 }
 
 /// The error for a peer that claims a node identity not covered by its certificate.
-fn impostor(reason: String) -> Fault {
-    tracing::warn!(reason, "request rejected: the claimed node ID does not match the peer's certificate");
-    Fault::Refused(ErrorCode::ClusterAuthorizationFailed, reason)
+fn identity_mismatch(reason: String) -> RequestError {
+    tracing::warn!(
+        reason,
+        "request rejected: the claimed node ID does not match the peer's certificate"
+    );
+    RequestError::Rejected(ErrorCode::ClusterAuthorizationFailed, reason)
 }
 
 /// The error for a request with invalid field values.
-fn wrong(what: &str) -> Fault {
-    Fault::Refused(ErrorCode::InvalidRequest, what.to_owned())
+fn invalid_request(what: &str) -> RequestError {
+    RequestError::Rejected(ErrorCode::InvalidRequest, what.to_owned())
 }
 
 fn head(
     encode: impl for<'e> FnOnce(&'e mut Encoder) -> Result<&'e [u8], FrameError>,
-) -> Result<Bytes, Fault> {
+) -> Result<Bytes, RequestError> {
     Ok(Bytes::copy_from_slice(encode(&mut Encoder::new())?))
 }
 
 /// Encodes a response without a payload.
 fn plain(
     encode: impl for<'e> FnOnce(&'e mut Encoder) -> Result<&'e [u8], FrameError>,
-) -> Result<Answer, Fault> {
-    Ok(Answer { head: head(encode)?, payload: Vec::new() })
+) -> Result<Response, RequestError> {
+    Ok(Response { head: head(encode)?, payload: Vec::new() })
 }

@@ -19,7 +19,7 @@ const HISTORY_BYTES_MAX: usize = 16 << 20;
 #[derive(Default)]
 pub(crate) struct State {
     /// Index and term of the last applied entry.
-    pub(crate) at: (u64, u64),
+    pub(crate) last_applied: (u64, u64),
     pub(crate) image: Image,
     pub(crate) members: Members,
     /// The metadata version from which the current format level is visible.
@@ -32,47 +32,47 @@ pub(crate) struct State {
 /// A committed entry that cannot be applied to the current state. This is fatal for every node.
 #[derive(Debug, thiserror::Error)]
 #[error("entry {index} of the metadata cannot be applied: {reason}")]
-pub(crate) struct Unfit {
+pub(crate) struct ApplyError {
     index: u64,
     reason: String,
 }
 
 impl State {
     /// Restores the state from a snapshot.
-    pub(crate) fn restore(snapshot: Snapshot) -> Result<Self, Unfit> {
+    pub(crate) fn restore(snapshot: Snapshot) -> Result<Self, ApplyError> {
         let Snapshot { index, term, members, version, records } = snapshot;
         let image = Image::restore(version, &records)
-            .map_err(|error| Unfit { index, reason: error.to_string() })?;
+            .map_err(|error| ApplyError { index, reason: error.to_string() })?;
         let formats_since = image.version();
-        Ok(Self { at: (index, term), image, members, formats_since, ..Self::default() })
+        Ok(Self { last_applied: (index, term), image, members, formats_since, ..Self::default() })
     }
 
     /// Applies an entry of metadata records. An empty entry is a no-op, such as a new leader's
     /// first entry.
-    pub(crate) fn decide(&mut self, entry: &Entry) -> Result<(), Unfit> {
+    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<(), ApplyError> {
         if !entry.data.is_empty() {
-            let unfit = |reason: &dyn std::fmt::Display| Unfit {
+            let invalid = |reason: &dyn std::fmt::Display| ApplyError {
                 index: entry.index,
                 reason: reason.to_string(),
             };
-            let batch = RawBatch(&entry.data).check().map_err(|error| unfit(&error))?;
-            let records = log::read_batch(&batch).map_err(|error| unfit(&error))?;
+            let batch = RawBatch(&entry.data).check().map_err(|error| invalid(&error))?;
+            let records = log::read_batch(&batch).map_err(|error| invalid(&error))?;
             let start = self.image.version();
             // Apply to a cheap, structurally shared copy, so that the entry takes effect
             // atomically.
             let mut image = self.image.clone();
-            image.apply_all(&records).map_err(|error| unfit(&error))?;
+            image.apply_all(&records).map_err(|error| invalid(&error))?;
             if image.formats() != self.image.formats() {
                 self.formats_since = image.version();
             }
             self.image = image;
-            self.remember(start, entry);
+            self.push_history(start, entry);
         }
-        self.at = (entry.index, entry.term);
+        self.last_applied = (entry.index, entry.term);
         Ok(())
     }
 
-    fn remember(&mut self, start: Offset, entry: &Entry) {
+    fn push_history(&mut self, start: Offset, entry: &Entry) {
         let mut batch = entry.data.to_vec();
         let epoch = i32::try_from(entry.term).ok().and_then(LeaderEpoch::new);
         stamp(start, epoch.unwrap_or_default(), &mut batch);
@@ -114,7 +114,7 @@ impl State {
 }
 
 /// Encodes metadata records as the data of a Raft entry.
-pub(crate) fn decision(records: &[Record], now_ms: i64) -> std::io::Result<Vec<u8>> {
+pub(crate) fn encode_records(records: &[Record], now_ms: i64) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     log::write_batch(records, now_ms, &mut bytes).map_err(std::io::Error::other)?;
     Ok(bytes)

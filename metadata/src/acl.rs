@@ -22,7 +22,7 @@ pub const ANY: &str = "*";
 /// The name of the only [`ResourceType::Cluster`] resource.
 pub const CLUSTER: &str = "kafka-cluster";
 /// The principal that matches all users.
-const EVERYBODY: &str = "User:*";
+const WILDCARD_PRINCIPAL: &str = "User:*";
 
 /// Defines an enum with Kafka's numeric code and a display name for each variant.
 macro_rules! numbered {
@@ -150,12 +150,12 @@ pub struct Acl {
     /// The resource name or prefix.
     pub name: String,
     /// The principal, host, operation and permission.
-    pub entry: Entry,
+    pub entry: AclEntry,
 }
 
 /// An access control entry: the part of an ACL that is independent of the resource.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Entry {
+pub struct AclEntry {
     /// The principal, such as `User:alice`; `User:*` matches all users.
     pub principal: String,
     /// The client's IP address, a range of addresses in CIDR notation, or `*` for any.
@@ -177,30 +177,30 @@ pub struct Subject<'a> {
 
 /// The result of evaluating the ACLs for one operation on one resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict<'a> {
+pub enum AclDecision<'a> {
     /// Denied by this ACL.
-    Denied(Found<'a>),
+    Denied(MatchedAcl<'a>),
     /// Allowed by this ACL and not denied by any other.
-    Allowed(Found<'a>),
+    Allowed(MatchedAcl<'a>),
     /// The resource has ACLs, but none matches the subject and operation.
-    NoneFits,
+    NoMatch,
     /// The resource has no ACLs.
     NoRule,
 }
 
 /// A borrowed ACL that matched a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Found<'a> {
+pub struct MatchedAcl<'a> {
     /// The ACL's pattern type.
     pub pattern: Pattern,
     /// The topic name.
     pub name: &'a str,
     /// The ACL's access control entry.
-    pub entry: &'a Entry,
+    pub entry: &'a AclEntry,
 }
 
 /// The entries for one resource type and pattern type, keyed by resource name.
-type ByName = BTreeMap<String, BTreeSet<Entry>>;
+type ByName = BTreeMap<String, BTreeSet<AclEntry>>;
 
 /// All ACLs of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -270,36 +270,36 @@ impl Acls {
         operation: Operation,
         resource: ResourceType,
         name: &str,
-    ) -> Verdict<'_> {
-        let mut verdict = Verdict::NoRule;
-        for (pattern, name, entries) in self.about(resource, name) {
+    ) -> AclDecision<'_> {
+        let mut decision = AclDecision::NoRule;
+        for (pattern, name, entries) in self.entries_for(resource, name) {
             for entry in entries {
-                let found = Found { pattern, name, entry };
+                let found = MatchedAcl { pattern, name, entry };
                 match entry.permission {
-                    _ if !entry.is_about(subject) || !entry.covers(operation) => {}
-                    Permission::Deny => return Verdict::Denied(found),
-                    Permission::Allow if matches!(verdict, Verdict::Allowed(_)) => {}
-                    Permission::Allow => verdict = Verdict::Allowed(found),
+                    _ if !entry.matches_subject(subject) || !entry.covers(operation) => {}
+                    Permission::Deny => return AclDecision::Denied(found),
+                    Permission::Allow if matches!(decision, AclDecision::Allowed(_)) => {}
+                    Permission::Allow => decision = AclDecision::Allowed(found),
                 }
             }
-            if verdict == Verdict::NoRule {
-                verdict = Verdict::NoneFits;
+            if decision == AclDecision::NoRule {
+                decision = AclDecision::NoMatch;
             }
         }
-        verdict
+        decision
     }
 
     /// Iterates over the entries whose resource pattern matches `name`.
-    fn about(
+    fn entries_for(
         &self,
         resource: ResourceType,
         name: &str,
-    ) -> impl Iterator<Item = (Pattern, &str, &BTreeSet<Entry>)> {
+    ) -> impl Iterator<Item = (Pattern, &str, &BTreeSet<AclEntry>)> {
         let named = |pattern| self.rules.get(&(resource, pattern));
-        let of_any = (name != ANY).then_some(ANY);
+        let wildcard = (name != ANY).then_some(ANY);
         let literal = named(Pattern::Literal).into_iter().flat_map(move |by_name| {
-            let exactly = by_name.get_key_value(name);
-            exactly.into_iter().chain(of_any.and_then(|any| by_name.get_key_value(any)))
+            let exact = by_name.get_key_value(name);
+            exact.into_iter().chain(wildcard.and_then(|any| by_name.get_key_value(any)))
         });
         let prefixed = named(Pattern::Prefixed).map(|by_name| prefixes(by_name, name));
         let literal = literal.map(|(name, entries)| (Pattern::Literal, name.as_str(), entries));
@@ -310,7 +310,7 @@ impl Acls {
 
 /// Returns the entries whose key is a prefix of `name`, longest first. Visits few other keys,
 /// regardless of the name's length.
-fn prefixes<'a>(by_name: &'a ByName, name: &str) -> Vec<(&'a str, &'a BTreeSet<Entry>)> {
+fn prefixes<'a>(by_name: &'a ByName, name: &str) -> Vec<(&'a str, &'a BTreeSet<AclEntry>)> {
     let mut found = Vec::new();
     let mut last = Bound::Included(name);
     while let Some((key, entries)) = by_name.range::<str, _>((Bound::Unbounded, last)).next_back() {
@@ -326,10 +326,10 @@ fn prefixes<'a>(by_name: &'a ByName, name: &str) -> Vec<(&'a str, &'a BTreeSet<E
     found
 }
 
-impl Entry {
+impl AclEntry {
     /// Whether the entry's principal and host match `subject`.
-    fn is_about(&self, subject: Subject<'_>) -> bool {
-        (self.principal == subject.principal || self.principal == EVERYBODY)
+    fn matches_subject(&self, subject: Subject<'_>) -> bool {
+        (self.principal == subject.principal || self.principal == WILDCARD_PRINCIPAL)
             && (self.host == ANY || host::matches(&self.host, subject.host))
     }
 
@@ -384,7 +384,7 @@ impl fmt::Display for Acl {
     /// Formats the ACL like `allow User:alice write on topic orders`.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { resource, pattern, name, entry } = self;
-        let Entry { principal, host, operation, permission } = entry;
+        let AclEntry { principal, host, operation, permission } = entry;
         write!(formatter, "{permission} {principal} {operation} on {resource}")?;
         match pattern {
             Pattern::Prefixed => write!(formatter, "s that begin with {name}")?,
@@ -395,7 +395,7 @@ impl fmt::Display for Acl {
     }
 }
 
-impl Found<'_> {
+impl MatchedAcl<'_> {
     /// Converts to an owned [`Acl`]. `resource` is the resource type that was authorized.
     pub fn to_acl(self, resource: ResourceType) -> Acl {
         let Self { pattern, name, entry } = self;

@@ -1,7 +1,7 @@
 //! Topic, broker and group configs: names, defaults, valid ranges, documentation and precedence.
 //!
 //! Names, types, defaults, ranges and error messages match Kafka 4.4, so tools that read a config
-//! back see what they wrote. `protocol/tests/settings.rs` checks the tables against Kafka's list
+//! back see what they wrote. `metadata/tests/settings.rs` checks the tables against Kafka's list
 //! and against the code that reads each config. A topic config that is not set falls back to its
 //! broker synonym: `retention.ms` falls back to `log.retention.ms`, then `log.retention.hours`.
 
@@ -59,9 +59,9 @@ mod value;
 
 pub use broker_table::BROKER_CONFIGS;
 pub use group_table::GROUP_CONFIGS;
-pub use layers::{Described, DescribedSynonym, Layers};
+pub use layers::{DescribedConfig, DescribedSynonym, Layers};
 pub use offset_reset::offset_reset_back_ms;
-pub use start::{AtStart, Role, at_start};
+pub use start::{Role, StartupSettings, validate_startup_settings};
 pub use topic_config::{Cleanup, CompressionType, ThrottledReplicas, TimestampType, TopicConfig};
 pub use topic_table::TOPIC_CONFIGS;
 pub use unused_table::UNUSED_BROKER_CONFIGS;

@@ -8,18 +8,18 @@ mod fields;
 /// The entity that a quota applies to. At least one component is set, and `ip` is never combined
 /// with the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Entity {
+pub struct QuotaEntity {
     /// The user, by the name in its principal.
-    pub user: Option<Named>,
+    pub user: Option<EntityName>,
     /// The client id.
-    pub client_id: Option<Named>,
+    pub client_id: Option<EntityName>,
     /// The client's IP address.
-    pub ip: Option<Named>,
+    pub ip: Option<EntityName>,
 }
 
 /// The name in one component of a quota entity.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Named {
+pub enum EntityName {
     /// The default, which applies to every name without its own entry.
     Default,
     /// A specific name.
@@ -33,9 +33,9 @@ pub const CLIENT_ID: &str = "client-id";
 /// Kafka's entity type for IP addresses.
 pub const IP: &str = "ip";
 
-impl Entity {
+impl QuotaEntity {
     /// Returns the component for an entity type, or `None` if the type is unknown.
-    pub fn place(&mut self, kind: &str) -> Option<&mut Option<Named>> {
+    pub fn component_mut(&mut self, kind: &str) -> Option<&mut Option<EntityName>> {
         match kind {
             USER => Some(&mut self.user),
             CLIENT_ID => Some(&mut self.client_id),
@@ -45,13 +45,13 @@ impl Entity {
     }
 
     /// Iterates over the components that are set, each with its entity type.
-    pub fn names(&self) -> impl Iterator<Item = (&'static str, &Named)> {
+    pub fn names(&self) -> impl Iterator<Item = (&'static str, &EntityName)> {
         let all = [(USER, &self.user), (CLIENT_ID, &self.client_id), (IP, &self.ip)];
         all.into_iter().filter_map(|(kind, named)| Some((kind, named.as_ref()?)))
     }
 }
 
-impl Named {
+impl EntityName {
     /// Returns the name, or `None` for the default.
     pub fn name(&self) -> Option<&str> {
         match self {
@@ -108,7 +108,7 @@ impl QuotaKey {
     }
 
     /// For integer quotas, returns the maximum value and Kafka's name for the type.
-    pub const fn whole_up_to(self) -> Option<(f64, &'static str)> {
+    pub const fn integer_limit(self) -> Option<(f64, &'static str)> {
         match self {
             Self::ProducerByteRate | Self::ConsumerByteRate => Some((i64::MAX as f64, "a LONG")),
             Self::ConnectionCreationRate => Some((i32::MAX as f64, "an INT")),
@@ -138,7 +138,7 @@ pub type Values = BTreeMap<QuotaKey, Amount>;
 
 /// All quotas of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Quotas(BTreeMap<Entity, Values>);
+pub struct Quotas(BTreeMap<QuotaEntity, Values>);
 
 impl Quotas {
     /// Returns the number of entities with quotas.
@@ -152,22 +152,22 @@ impl Quotas {
     }
 
     /// Iterates over the entities and their quotas in a deterministic order.
-    pub fn iter(&self) -> impl Iterator<Item = (&Entity, &Values)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&QuotaEntity, &Values)> {
         self.0.iter()
     }
 
     /// Returns the quotas set for exactly this entity, without applying defaults.
-    pub fn of(&self, entity: &Entity) -> Option<&Values> {
+    pub fn of(&self, entity: &QuotaEntity) -> Option<&Values> {
         self.0.get(entity)
     }
 
     /// Returns one quota set for exactly this entity.
-    pub fn get(&self, entity: &Entity, key: QuotaKey) -> Option<Amount> {
+    pub fn get(&self, entity: &QuotaEntity, key: QuotaKey) -> Option<Amount> {
         self.of(entity)?.get(&key).copied()
     }
 
     /// Sets a quota, or removes it if `value` is `None`.
-    pub fn set(&mut self, entity: &Entity, key: QuotaKey, value: Option<Amount>) {
+    pub fn set(&mut self, entity: &QuotaEntity, key: QuotaKey, value: Option<Amount>) {
         if let Some(value) = value {
             self.0.entry(entity.clone()).or_default().insert(key, value);
             return;
@@ -189,13 +189,13 @@ impl Quotas {
         key: QuotaKey,
         user: &str,
         client_id: &str,
-    ) -> Option<(Entity, Amount)> {
+    ) -> Option<(QuotaEntity, Amount)> {
         if self.0.is_empty() {
             return None;
         }
-        let exactly = |name: &str| Some(Named::Exactly(name.to_owned()));
+        let exactly = |name: &str| Some(EntityName::Exactly(name.to_owned()));
         let (user, client) = (exactly(user), exactly(client_id));
-        let default = || Some(Named::Default);
+        let default = || Some(EntityName::Default);
         let order = [
             (user.clone(), client.clone()),
             (user.clone(), default()),
@@ -207,12 +207,12 @@ impl Quotas {
             (None, default()),
         ];
         order.into_iter().find_map(|(of_user, of_client)| {
-            let asked = Entity { user: of_user, client_id: of_client, ip: None };
-            let amount = self.get(&asked, key)?;
+            let candidate = QuotaEntity { user: of_user, client_id: of_client, ip: None };
+            let amount = self.get(&candidate, key)?;
             // A default quota applies to each user or client separately.
-            let sharing = Entity {
-                user: asked.user.and(user.clone()),
-                client_id: asked.client_id.and(client.clone()),
+            let sharing = QuotaEntity {
+                user: candidate.user.and(user.clone()),
+                client_id: candidate.client_id.and(client.clone()),
                 ip: None,
             };
             Some((sharing, amount))
@@ -224,7 +224,7 @@ impl Quotas {
         if self.0.is_empty() {
             return None;
         }
-        let named = |ip| Entity { ip: Some(ip), ..Entity::default() };
+        let named = |ip| QuotaEntity { ip: Some(ip), ..QuotaEntity::default() };
         // An IPv6 address has many spellings; Kafka's tools write all eight groups.
         let parse = |text: &str| text.parse().ok().map(|it: IpAddr| it.to_canonical());
         let spelled_differently = || {
@@ -235,9 +235,9 @@ impl Quotas {
             });
             same.find_map(|(_, values)| values.get(&key).copied())
         };
-        self.get(&named(Named::Exactly(ip.to_owned())), key)
+        self.get(&named(EntityName::Exactly(ip.to_owned())), key)
             .or_else(spelled_differently)
-            .or_else(|| self.get(&named(Named::Default), key))
+            .or_else(|| self.get(&named(EntityName::Default), key))
     }
 }
 

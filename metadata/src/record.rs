@@ -12,7 +12,7 @@
 use protocol::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, formats};
 
 use super::acl::Acl;
-use super::quota::{Amount, Entity, QuotaKey};
+use super::quota::{Amount, QuotaEntity, QuotaKey};
 
 mod decode;
 mod encode;
@@ -111,7 +111,7 @@ pub enum Record {
     /// A client quota was set or removed.
     QuotaChanged {
         /// The entity that the quota applies to.
-        entity: Entity,
+        entity: QuotaEntity,
         /// The quota type.
         key: QuotaKey,
         /// The new value; `None` removes the quota.

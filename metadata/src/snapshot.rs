@@ -74,12 +74,12 @@ fn mark(version: Offset, records: usize) -> [u8; MARK_BYTES] {
 /// Finds the latest complete snapshot in a log that is fed to it batch by batch.
 #[derive(Debug, Default)]
 pub struct SnapshotReader {
-    open: Option<Open>,
+    open: Option<PartialSnapshot>,
     newest: Option<Snapshot>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct PartialSnapshot {
     mark: Vec<u8>,
     snapshot: Snapshot,
 }
@@ -104,10 +104,12 @@ impl SnapshotReader {
                     let version = version.and_then(Offset::new).ok_or(ReadError::Foreign)?;
                     let start = Offset::new(record.offset).ok_or(ReadError::Foreign)?;
                     let snapshot = Snapshot { version, start, records: Vec::new() };
-                    self.open = Some(Open { mark: value.to_vec(), snapshot });
+                    self.open = Some(PartialSnapshot { mark: value.to_vec(), snapshot });
                 }
                 Some(END) => {
-                    let Some(Open { mark: begun, snapshot }) = self.open.take() else { continue };
+                    let Some(PartialSnapshot { mark: begun, snapshot }) = self.open.take() else {
+                        continue;
+                    };
                     let whole = mark(snapshot.version, snapshot.records.len());
                     if begun == value && value == whole {
                         self.newest = Some(snapshot);

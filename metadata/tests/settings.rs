@@ -13,18 +13,13 @@ use metadata::config::{
 
 /// The output of `tests/clients/java/Settings.java`. The `change` column gives a setting's runtime
 /// scope: all brokers (cluster), one broker (broker), one listener (listener), or none (fixed).
-const KAFKAS: &str = include_str!("kafka-4.4-settings.tsv");
+const KAFKA_SETTINGS: &str = include_str!("kafka-4.4-settings.tsv");
 
 /// Intentional differences from Kafka: (scope, setting, column of Kafka's list, reason).
-const OTHERWISE: &[(&str, &str, &str, &str)] = &[
+const KNOWN_DIFFERENCES: &[(&str, &str, &str, &str)] = &[
     ("broker", "default.replication.factor", "allowed", "a topic needs at least one replica"),
     ("broker", "group.consumer.assignors", "allowed", "there are no plug-ins"),
-    (
-        "broker",
-        "group.consumer.max.size",
-        "default",
-        "group size is bounded by default",
-    ),
+    ("broker", "group.consumer.max.size", "default", "group size is bounded by default"),
     ("broker", "group.max.size", "default", "group size is bounded by default"),
     ("broker", "listeners", "change", "ports are opened at the start"),
     (
@@ -36,18 +31,13 @@ const OTHERWISE: &[(&str, &str, &str, &str)] = &[
     ("broker", "log.roll.jitter.ms", "allowed", "a duration cannot be negative"),
     ("broker", "log.roll.ms", "allowed", "a duration cannot be negative"),
     ("broker", "max.connection.creation.rate", "allowed", "Kafka rejects 0 in a separate check"),
-    (
-        "broker",
-        "max.connections",
-        "allowed",
-        "with 0, no operator could connect to undo it",
-    ),
+    ("broker", "max.connections", "allowed", "with 0, no operator could connect to undo it"),
     ("broker", "process.roles", "allowed", "the command that is run determines the role"),
     ("group", "streams.assignor.name", "default", "Kafka also shows the broker's value"),
 ];
 
 /// Settings that Kafka does not have.
-const OWN: &[(&str, &str)] = &[
+const CORELOG_ONLY: &[(&str, &str)] = &[
     ("group", "share.deliver.at.header"),
     ("group", "share.ordering"),
     ("group", "share.redelivery.delay.max.ms"),
@@ -55,9 +45,9 @@ const OWN: &[(&str, &str)] = &[
 ];
 
 /// Returns Corelog's settings, keyed by scope and name.
-fn ours() -> BTreeMap<(&'static str, &'static str), &'static ConfigKey> {
+fn corelog_settings() -> BTreeMap<(&'static str, &'static str), &'static ConfigKey> {
     let of =
-        |place, table: &'static [ConfigKey]| table.iter().map(move |key| ((place, key.name), key));
+        |scope, table: &'static [ConfigKey]| table.iter().map(move |key| ((scope, key.name), key));
     let brokers = of("broker", BROKER_CONFIGS).chain(of("broker", UNUSED_BROKER_CONFIGS));
     brokers.chain(of("topic", TOPIC_CONFIGS)).chain(of("group", GROUP_CONFIGS)).collect()
 }
@@ -88,18 +78,18 @@ fn change(change: Change) -> &'static str {
 }
 
 #[test]
-fn settings_are_those_of_apache_kafka() {
-    let mut ours = ours();
+fn settings_match_apache_kafka() {
+    let mut ours = corelog_settings();
     let mut found = Vec::new();
-    for row in KAFKAS.lines().skip(1) {
+    for row in KAFKA_SETTINGS.lines().skip(1) {
         let fields: Vec<&str> = row.split('\t').collect();
-        let [place, name, kind, default, range, changes] = fields[..] else { panic!("{row}") };
+        let [scope, name, kind, default, range, changes] = fields[..] else { panic!("{row}") };
         let mut differs = |column, theirs: &str, ours: &str| {
             if theirs != ours {
-                found.push((place, name, column, format!("Kafka: {theirs}, here: {ours}")));
+                found.push((scope, name, column, format!("Kafka: {theirs}, here: {ours}")));
             }
         };
-        let Some(key) = ours.remove(&(place, name)) else {
+        let Some(key) = ours.remove(&(scope, name)) else {
             differs("name", "known", "unknown");
             continue;
         };
@@ -115,16 +105,17 @@ fn settings_are_those_of_apache_kafka() {
         differs("allowed", range, &allowed(key.check));
         differs("change", changes, change(key.change));
     }
-    let strangers: Vec<_> = ours.keys().copied().filter(|key| !OWN.contains(key)).collect();
-    assert_eq!(strangers, [("", ""); 0], "Kafka does not know these");
-    let known = |(place, name, column, _): &(&str, &str, &str, String)| {
-        OTHERWISE.iter().any(|it| (it.0, it.1, it.2) == (*place, *name, *column))
+    let not_in_kafka: Vec<_> =
+        ours.keys().copied().filter(|key| !CORELOG_ONLY.contains(key)).collect();
+    assert_eq!(not_in_kafka, [("", ""); 0], "Kafka does not know these");
+    let known = |(scope, name, column, _): &(&str, &str, &str, String)| {
+        KNOWN_DIFFERENCES.iter().any(|it| (it.0, it.1, it.2) == (*scope, *name, *column))
     };
     let unknown: Vec<_> = found.iter().filter(|it| !known(it)).collect();
     assert!(unknown.is_empty(), "undocumented differences from Kafka: {unknown:#?}");
-    for (place, name, column, why) in OTHERWISE {
-        let met = found.iter().any(|it| (it.0, it.1, it.2) == (*place, *name, *column));
-        assert!(met, "{place} {name} {column} is like Kafka's now: {why}");
+    for (scope, name, column, why) in KNOWN_DIFFERENCES {
+        let met = found.iter().any(|it| (it.0, it.1, it.2) == (*scope, *name, *column));
+        assert!(met, "{scope} {name} {column} is like Kafka's now: {why}");
     }
 }
 
@@ -146,26 +137,26 @@ fn sources() -> String {
 fn collect(directory: &Path, files: &mut Vec<PathBuf>) {
     for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
         let name = path.file_name().unwrap().to_str().unwrap();
-        // `protocol/src/metadata/config/start.rs` only lists which role reads each setting.
-        let is_none =
+        // `metadata/src/config/start.rs` only lists which role reads each setting.
+        let is_excluded =
             name.starts_with("tests") || name.ends_with("_table.rs") || name == "start.rs";
-        if path.is_dir() && !is_none {
+        if path.is_dir() && !is_excluded {
             collect(&path, files);
-        } else if name.ends_with(".rs") && !is_none {
+        } else if name.ends_with(".rs") && !is_excluded {
             files.push(path);
         }
     }
 }
 
 #[test]
-fn a_setting_is_read_or_says_that_it_is_not() {
-    let (code, ours) = (sources(), ours());
+fn settings_are_read_exactly_if_declared_to_have_an_effect() {
+    let (code, ours) = (sources(), corelog_settings());
     let is_read = |name: &str| code.contains(&format!("\"{name}\""));
     // A broker config also takes effect by being inherited by a topic or group config.
     let is_inherited = |name: &str| {
         let mut above = TOPIC_CONFIGS.iter().chain(GROUP_CONFIGS);
         above.any(|key| {
-            key.effect == Effect::Full && key.synonyms.iter().any(|below| below.name == name)
+            key.effect == Effect::Full && key.synonyms.iter().any(|synonym| synonym.name == name)
         })
     };
     // A topic and a broker config may share a name, and a config may be named only to reject it
@@ -186,13 +177,13 @@ fn a_setting_is_read_or_says_that_it_is_not() {
     let wrong: Vec<_> = ours
         .iter()
         .filter(|((_, name), key)| is_wrong(name, key.effect))
-        .map(|((place, name), key)| (place, name, key.effect))
+        .map(|((scope, name), key)| (scope, name, key.effect))
         .collect();
     assert!(wrong.is_empty(), "the declared effect does not match the code: {wrong:#?}");
 }
 
 #[test]
-fn what_a_topics_settings_say_is_used() {
+fn every_topic_config_field_is_used() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let file = root.join("src/config/topic_config.rs");
     let text = fs::read_to_string(file).unwrap();
@@ -208,25 +199,25 @@ fn what_a_topics_settings_say_is_used() {
 }
 
 #[test]
-fn operators_are_told_which_settings_do_nothing() {
+fn settings_without_effect_are_documented() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations.md");
     let page = fs::read_to_string(path).unwrap();
     let names: Vec<&str> = page.split('`').skip(1).step_by(2).collect();
     let matches = |name: &str| {
-        names.iter().any(|said| match said.split_once('*') {
+        names.iter().any(|pattern| match pattern.split_once('*') {
             Some((begin, end)) => {
                 name.starts_with(begin) && name.ends_with(end) && !begin.is_empty()
             }
-            None => *said == name,
+            None => *pattern == name,
         })
     };
-    for ((place, name), key) in ours() {
+    for ((scope, name), key) in corelog_settings() {
         if matches!(key.effect, Effect::None(_) | Effect::DefaultOnly(_))
             && key.listing == Listing::Always
         {
             assert!(
                 matches(name),
-                "docs/operations.md does not say that {place} {name} does nothing"
+                "docs/operations.md does not say that {scope} {name} does nothing"
             );
         }
     }

@@ -20,10 +20,10 @@ fn main() {
     println!("crc32c, GB/s:");
     for size in [64, 256, 1024, 4096, 16 * 1024, 64 * 1024, 1024 * 1024] {
         let bytes = vec![0x5a_u8; size];
-        let each = time(|| {
+        let elapsed = time(|| {
             black_box(protocol::crc::crc32c(black_box(&bytes)));
         });
-        println!("  {size:>8} B  {:6.1}", size as f64 / each.as_secs_f64() / 1e9);
+        println!("  {size:>8} B  {:6.1}", size as f64 / elapsed.as_secs_f64() / 1e9);
     }
     println!("one batch of about 1 MiB, ns per record (and GB/s):");
     for (name, key, value_bytes) in [
@@ -35,9 +35,9 @@ fn main() {
         let bytes = batch(key, value_bytes);
         let batch = RawBatch(&bytes).check_produced().unwrap();
         let mut out = vec![0; bytes.len()];
-        let per_record = |each: Duration| {
-            let ns = each.as_nanos() as f64 / f64::from(batch.record_count());
-            format!("{ns:7.2} ({:5.1})", bytes.len() as f64 / each.as_secs_f64() / 1e9)
+        let per_record = |elapsed: Duration| {
+            let ns = elapsed.as_nanos() as f64 / f64::from(batch.record_count());
+            format!("{ns:7.2} ({:5.1})", bytes.len() as f64 / elapsed.as_secs_f64() / 1e9)
         };
         let check = time(|| {
             black_box(RawBatch(black_box(&bytes)).check_produced()).unwrap();

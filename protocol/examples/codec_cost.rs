@@ -73,12 +73,12 @@ fn main() {
     println!("request header: {header:.0} ns");
     for partitions in [1, 16, 128] {
         let frame = frame(version, partitions);
-        let declared = best(|| {
+        let decode_ns = best(|| {
             let mut from = Reader::request(black_box(&frame));
             let header = RequestHeader::decode(&mut from).expect("a header");
             black_box(ProduceRequest::decode(&mut from, header.version).expect("a request"));
         });
-        let walked = best(|| {
+        let walk_ns = best(|| {
             let mut from = Reader::request(black_box(&frame));
             let header = RequestHeader::decode(&mut from).expect("a header");
             let walk = ProduceWalk::new(&mut from, header.version).expect("a request");
@@ -88,13 +88,13 @@ fn main() {
                 }
             }
         });
-        let checked = best(|| {
+        let validate_ns = best(|| {
             let mut from = Reader::request(black_box(&frame));
             let header = RequestHeader::decode(&mut from).expect("a header");
             black_box(ProduceWalk::new(&mut from, header.version).expect("a request"));
         });
         println!(
-            "produce v11, 16 KiB in {partitions:>3} partitions: declared {declared:>7.0} ns, walk {walked:>7.0} ns, of which validation {checked:>7.0} ns"
+            "produce v11, 16 KiB in {partitions:>3} partitions: declared {decode_ns:>7.0} ns, walk {walk_ns:>7.0} ns, of which validation {validate_ns:>7.0} ns"
         );
     }
 
@@ -107,16 +107,16 @@ fn main() {
         }],
         ..Default::default()
     };
-    let answered = best(|| {
+    let response_ns = best(|| {
         into.clear();
         ResponseFrame::write(&mut into, ProduceRequest::API, version, 1, black_box(&response))
             .expect("the response is encodable");
     });
-    println!("produce v11 response, 1 partition: {answered:.0} ns");
+    println!("produce v11 response, 1 partition: {response_ns:.0} ns");
 
     let version = Api::Fetch.newest();
     for partitions in [1usize, 128] {
-        let headed = best(|| {
+        let head_ns = best(|| {
             into.clear();
             let frame = ResponseFrame::begin(&mut into, Api::Fetch, version, 1);
             let head = FetchHead { topic_count: 1, ..Default::default() };
@@ -130,6 +130,6 @@ fn main() {
             let records_bytes = writer.end(&[]).expect("the counts match the header");
             frame.end(&mut into, records_bytes).expect("short enough");
         });
-        println!("fetch v18 response head, {partitions:>3} partitions: {headed:.0} ns");
+        println!("fetch v18 response head, {partitions:>3} partitions: {head_ns:.0} ns");
     }
 }

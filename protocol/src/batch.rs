@@ -20,10 +20,10 @@ use crate::offset::Offset;
 pub mod builder;
 pub mod compress;
 mod error;
+pub mod filter;
 mod header;
 pub mod legacy;
 pub mod records;
-pub mod thin;
 mod walk;
 
 pub use compress::Compression;
@@ -32,7 +32,7 @@ pub use header::{
     Attributes, BASE_OFFSET_AT, BatchHeader, CRC_AT, CRC_COVERS_FROM, HEADER_BYTES,
     LEADER_EPOCH_AT, LENGTH_AT, LENGTH_COVERS_FROM, MAGIC, MAGIC_AT, NO_PRODUCER, NO_TIMESTAMP,
 };
-pub use walk::Walk;
+pub use walk::RecordStats;
 
 use records::Records;
 
@@ -258,7 +258,7 @@ impl<'a> CheckedBatch<'a> {
     /// # Errors
     /// Fails at the first malformed record, or with [`RecordFault::Compressed`] if the batch is
     /// compressed.
-    pub fn walk(&self) -> Result<Walk, RecordError> {
+    pub fn walk(&self) -> Result<RecordStats, RecordError> {
         if self.compression != Compression::None {
             return Err(RecordError { index: 0, fault: RecordFault::Compressed });
         }
@@ -269,7 +269,7 @@ impl<'a> CheckedBatch<'a> {
     ///
     /// # Errors
     /// Fails at the first malformed record.
-    pub fn walk_decompressed(&self, record_bytes: &[u8]) -> Result<Walk, RecordError> {
+    pub fn walk_decompressed(&self, record_bytes: &[u8]) -> Result<RecordStats, RecordError> {
         walk::walk(self.header, record_bytes)
     }
 
@@ -338,8 +338,8 @@ impl<'a> CheckedBatch<'a> {
             return Err(BatchError::ProducerEpoch { epoch: header.producer_epoch() });
         }
         // Only transaction markers and transactional offset commits may lack a sequence number.
-        let may_lack = self.is_control() || self.is_transactional();
-        if sequence < 0 && !(may_lack && sequence == -1) {
+        let sequence_optional = self.is_control() || self.is_transactional();
+        if sequence < 0 && !(sequence_optional && sequence == -1) {
             return Err(BatchError::Sequence { producer_id: id, base_sequence: sequence });
         }
         Ok(())

@@ -31,16 +31,16 @@ const _: () = assert!(LEVELS.len() == NEWEST as usize);
 
 /// Returns the highest format level that a peer supports, given the value from its handshake. Older
 /// releases send 0.
-pub fn known_by(told: u16) -> i16 {
-    i16::try_from(told).unwrap_or(i16::MAX).max(FIRST)
+pub fn peer_max_level(advertised: u16) -> i16 {
+    i16::try_from(advertised).unwrap_or(i16::MAX).max(FIRST)
 }
 
 /// Returns an error message if the cluster's `level` exceeds `supported`, the highest level of this
 /// release.
-pub fn too_new(level: i16, known: i16) -> Option<String> {
-    (level > known).then(|| {
+pub fn too_new(level: i16, supported: i16) -> Option<String> {
+    (level > supported).then(|| {
         format!(
-            "formats are at level {level}, and this release supports levels up to {known}: run a newer release"
+            "formats are at level {level}, and this release supports levels up to {supported}: run a newer release"
         )
     })
 }

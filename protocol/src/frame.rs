@@ -62,7 +62,7 @@ const HTTP: [&[u8; 4]; 10] =
 
 /// The result of looking for a frame at the start of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Front<'a> {
+pub enum NextFrame<'a> {
     /// A complete frame, without its length prefix.
     Frame {
         /// The request header and body.
@@ -81,14 +81,14 @@ pub enum Front<'a> {
 ///
 /// # Errors
 /// Fails if the length prefix is invalid; see [`request_bytes`].
-pub fn front(stream: &[u8], max_bytes: usize) -> Result<Front<'_>, FrameError> {
-    let Some((&prefix, behind)) = stream.split_first_chunk() else {
-        return Ok(Front::Partial { needed_bytes: PREFIX_BYTES });
+pub fn split_frame(stream: &[u8], max_bytes: usize) -> Result<NextFrame<'_>, FrameError> {
+    let Some((&prefix, body)) = stream.split_first_chunk() else {
+        return Ok(NextFrame::Partial { needed_bytes: PREFIX_BYTES });
     };
     let bytes = request_bytes(prefix, max_bytes)?;
-    Ok(match behind.split_at_checked(bytes) {
-        Some((frame, rest)) => Front::Frame { frame, rest },
-        None => Front::Partial { needed_bytes: PREFIX_BYTES + bytes },
+    Ok(match body.split_at_checked(bytes) {
+        Some((frame, rest)) => NextFrame::Frame { frame, rest },
+        None => NextFrame::Partial { needed_bytes: PREFIX_BYTES + bytes },
     })
 }
 

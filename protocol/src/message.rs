@@ -135,7 +135,7 @@ macro_rules! message {
                 #[inline]
                 fn begins_with_throttle_time(version: Version) -> bool {
                     let carried = [$( (stringify!($field), RangeBounds::contains(&$versions, &version.number)) ),*];
-                    let first: Option<&(&str, bool)> = carried.iter().find(|(_, is_carried)| *is_carried);
+                    let first: Option<&(&str, bool)> = carried.iter().find(|(_, is_tunneled)| *is_tunneled);
                     first.is_some_and(|(name, _)| *name == "throttle_time_ms")
                 }
                 #[inline]

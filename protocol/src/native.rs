@@ -32,8 +32,9 @@ mod parts;
 
 pub mod cluster;
 pub mod configs;
+pub mod error_response;
 pub mod fetch;
-pub mod hello;
+pub mod handshake;
 pub mod kafka_call;
 pub mod metadata;
 pub mod offsets;
@@ -42,7 +43,6 @@ pub mod produce;
 pub mod producer;
 pub mod quorum;
 pub mod raft;
-pub mod refusal;
 pub mod replica;
 pub mod topics;
 #[cfg(any(test, fuzzing))]

@@ -130,9 +130,9 @@ pub const ALLOCATED_PER_BYTE: usize = 8;
 pub const ALLOCATED_BASE: usize = 1024;
 /// The per-byte allowance for messages with many small nested lists. A Kafka Streams subtopology
 /// takes 160 bytes in memory for 8 on the wire.
-const ROOMY_PER_BYTE: usize = 32;
+const RELAXED_PER_BYTE: usize = 32;
 /// The number of input bytes to which the relaxed allowance applies.
-const ROOMY_BYTES_MAX: usize = 1 << 20;
+const RELAXED_BYTES_MAX: usize = 1 << 20;
 
 /// Limits name length times entry count, in bytes. A name appears once in a request but is looked
 /// up, and may be copied, for each topic or partition that follows. The limit exceeds the longest
@@ -181,10 +181,10 @@ impl<'a> Reader<'a> {
     }
 
     /// Raises the memory budget, up to 32 MiB, for messages that consist of many small lists.
-    pub const fn roomy(mut self) -> Self {
+    pub const fn with_relaxed_budget(mut self) -> Self {
         let bytes = self.rest.len();
-        let bytes = if bytes < ROOMY_BYTES_MAX { bytes } else { ROOMY_BYTES_MAX };
-        self.budget = self.budget.saturating_add(bytes * (ROOMY_PER_BYTE - ALLOCATED_PER_BYTE));
+        let bytes = if bytes < RELAXED_BYTES_MAX { bytes } else { RELAXED_BYTES_MAX };
+        self.budget = self.budget.saturating_add(bytes * (RELAXED_PER_BYTE - ALLOCATED_PER_BYTE));
         self
     }
 
@@ -323,11 +323,11 @@ impl<'a> Reader<'a> {
             let tag = self.uvarint()?;
             let bytes = self.uvarint()? as usize;
             let field = self.take(bytes)?;
-            let behind = std::mem::replace(&mut self.rest, field);
+            let after_field = std::mem::replace(&mut self.rest, field);
             if known(tag, self)? && !self.rest.is_empty() {
                 return Err(DecodeError::BadTag { tag, left_bytes: self.rest.len() });
             }
-            self.rest = behind;
+            self.rest = after_field;
         }
         Ok(())
     }

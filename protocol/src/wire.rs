@@ -199,8 +199,8 @@ impl Wire<'_> for ErrorCode {
     }
     #[cfg(any(test, fuzzing))]
     fn sample(sampler: &mut crate::sample::Sampler, _version: Version) -> Self {
-        let place = sampler.number().unsigned_abs() as usize % 100;
-        Self::ALL[place + 2]
+        let index = sampler.number().unsigned_abs() as usize % 100;
+        Self::ALL[index + 2]
     }
     #[cfg(test)]
     fn shape() -> crate::shape::Shape {

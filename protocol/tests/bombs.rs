@@ -17,10 +17,10 @@ thread_local! {
     static PEAK: Cell<usize> = const { Cell::new(0) };
 }
 
-struct Counting;
+struct CountingAllocator;
 
 // SAFETY: every call is forwarded unchanged to the system allocator.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let held = HELD.get().wrapping_add(layout.size());
         HELD.set(held);
@@ -37,7 +37,7 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static COUNTING: Counting = Counting;
+static COUNTING: CountingAllocator = CountingAllocator;
 
 const BOMB_BYTES: usize = 32 * 1024;
 
@@ -90,7 +90,7 @@ fn resident_peak() -> usize {
 }
 
 #[test]
-fn a_bomb_costs_no_more_than_its_limit() {
+fn decompression_bomb_memory_is_bounded_by_the_limit() {
     let bombs = [
         (Compression::Zstd, zstd_bomb()),
         (Compression::Gzip, gzip_bomb()),

@@ -54,8 +54,8 @@ fn process_cpu_time() -> Duration {
     Duration::from_nanos(times.sum())
 }
 
-fn each(what: &str, count: u32, begun: Duration) {
-    let time = cpu_time() - begun;
+fn report_cpu_per_op(what: &str, count: u32, started_at: Duration) {
+    let time = cpu_time() - started_at;
     println!("{what}: {:.0} ns each", time.as_nanos() as f64 / f64::from(count));
 }
 
@@ -63,28 +63,28 @@ fn chunks() {
     block_on(|world| async move {
         for (name, bytes) in [("4 KiB", 4 << 10), ("64 KiB", 64 << 10), ("1 MiB", 1 << 20)] {
             let count = 1_000_000;
-            let begun = cpu_time();
+            let started_at = cpu_time();
             for _ in 0..count {
                 std::hint::black_box(world.chunk(bytes));
             }
-            each(&format!("chunk of {name}, taken and returned"), count, begun);
+            report_cpu_per_op(&format!("chunk of {name}, taken and returned"), count, started_at);
         }
         let bytes = [7u8; 100];
         let count = 10_000_000;
         let mut chunk = world.chunk(1 << 20);
-        let begun = cpu_time();
+        let started_at = cpu_time();
         for _ in 0..count {
             if chunk.push(std::hint::black_box(&bytes)).is_err() {
                 assert!(chunk.clear());
             }
         }
-        each("100 bytes pushed", count, begun);
+        report_cpu_per_op("100 bytes pushed", count, started_at);
         let slice = chunk.slice(0..100);
-        let begun = cpu_time();
+        let started_at = cpu_time();
         for _ in 0..count {
             std::hint::black_box(slice.clone());
         }
-        each("slice cloned and dropped", count, begun);
+        report_cpu_per_op("slice cloned and dropped", count, started_at);
     })
     .unwrap();
 }
@@ -92,15 +92,15 @@ fn chunks() {
 fn idle(config: &ShardsConfig) {
     block_on_with(config, |world| async move {
         world.sleep(Duration::from_secs(1)).await;
-        let (begun, wall) = (cpu_time(), world.now());
+        let (started_at, wall) = (cpu_time(), world.now());
         world.sleep(Duration::from_secs(5)).await;
-        let (used, of) = (cpu_time() - begun, world.now() - wall);
+        let (used, of) = (cpu_time() - started_at, world.now() - wall);
         println!("an idle shard: {used:?} of {of:?}");
-        let begun = cpu_time();
+        let started_at = cpu_time();
         for _ in 0..100_000 {
-            world.turn().await;
+            world.yield_now().await;
         }
-        each("a yield of a single task", 100_000, begun);
+        report_cpu_per_op("a yield of a single task", 100_000, started_at);
     })
     .unwrap();
 }
@@ -149,15 +149,15 @@ fn echo(config: &ShardsConfig) {
     let mut stream = connect();
     let mut times = Vec::new();
     for _ in 0..50_000 {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         round(&mut stream);
-        times.push(begun.elapsed());
+        times.push(started_at.elapsed());
     }
     report("echo of 64 B, one connection", times);
     let mut streams: Vec<_> = (0..64).map(|_| connect()).collect();
     streams.iter_mut().for_each(round);
-    let (begun, mut count) = (Instant::now(), 0);
-    while begun.elapsed() < Duration::from_secs(2) {
+    let (started_at, mut count) = (Instant::now(), 0);
+    while started_at.elapsed() < Duration::from_secs(2) {
         for stream in &mut streams {
             stream.write_all(&[0; 64]).unwrap();
         }
@@ -168,7 +168,7 @@ fn echo(config: &ShardsConfig) {
     }
     println!(
         "echo of 64 B, 64 connections: {:.0}/s",
-        f64::from(count) / begun.elapsed().as_secs_f64()
+        f64::from(count) / started_at.elapsed().as_secs_f64()
     );
     drop((stream, streams));
     connect().write_all(b"end").unwrap();
@@ -198,14 +198,14 @@ fn mesh(config: &ShardsConfig) {
             }
             let mut times = Vec::new();
             for round in 0..rounds {
-                let begun = Instant::now();
+                let started_at = Instant::now();
                 mesh.send(ShardId(1), round as u64).unwrap();
                 mesh.recv(&mut batch).await;
                 batch.clear();
-                times.push(begun.elapsed());
+                times.push(started_at.elapsed());
             }
             report("mesh round trip", times);
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let mut sent = 64;
             (0..64).for_each(|message| mesh.send(ShardId(1), message).unwrap());
             let mut back = 0;
@@ -219,7 +219,7 @@ fn mesh(config: &ShardsConfig) {
                     }
                 }
             }
-            let rate = back as f64 / begun.elapsed().as_secs_f64();
+            let rate = back as f64 / started_at.elapsed().as_secs_f64();
             println!("mesh, 64 in flight: {rate:.0} round trips/s");
         }
     })
@@ -235,15 +235,15 @@ fn disk(config: &ShardsConfig, path: PathBuf) {
             chunk.push(&vec![7; bytes]).unwrap();
             let mut times = Vec::new();
             for round in 0..2_000u64 {
-                let begun = Instant::now();
+                let started_at = Instant::now();
                 let at = round * bytes as u64 % (64 << 20);
                 file.write_chunk(&chunk, 0..bytes, at).await.unwrap();
-                times.push(begun.elapsed());
+                times.push(started_at.elapsed());
             }
             report(&format!("synchronous write of {name}, pre-written"), times);
             let (limit, gate) = (Semaphore::new(16), Gate::new());
             let count = if bytes > 64 << 10 { 5_000 } else { 20_000u64 };
-            let (begun, used) = (Instant::now(), process_cpu_time());
+            let (started_at, used) = (Instant::now(), process_cpu_time());
             for round in 0..count {
                 let permit = limit.acquire(1).await;
                 let (file, chunk, pass) = (file.clone(), chunk.clone(), gate.enter().unwrap());
@@ -254,16 +254,16 @@ fn disk(config: &ShardsConfig, path: PathBuf) {
                 });
             }
             gate.close().await;
-            let rate = count as f64 / begun.elapsed().as_secs_f64();
+            let rate = count as f64 / started_at.elapsed().as_secs_f64();
             let megabytes = rate * bytes as f64 / 1e6;
             let each = (process_cpu_time() - used).as_secs_f64() * 1e6 / count as f64;
             println!("  16 in flight: {rate:.0}/s, {megabytes:.0} MB/s, {each:.1} µs of CPU each");
             let mut times = Vec::new();
             for round in 0..2_000u64 {
-                let begun = Instant::now();
+                let started_at = Instant::now();
                 let at = round * bytes as u64 % (64 << 20);
                 assert_eq!(file.read_at(at, bytes).await.unwrap().len(), bytes);
-                times.push(begun.elapsed());
+                times.push(started_at.elapsed());
             }
             report(&format!("read of {name}"), times);
         }
@@ -288,16 +288,20 @@ fn crash_images() {
             chunk.push(&[index as u8; 2 * BLOCK_BYTES]).unwrap();
             file.write_chunk(&chunk, 0..2 * BLOCK_BYTES, index * 8192).await.unwrap();
         }
-        let begun = cpu_time();
+        let started_at = cpu_time();
         let count = 50_000;
         for seed in 0..count {
             std::hint::black_box(inner.crash(u64::from(seed)));
         }
-        each("crash image of 2 x 8 MiB with 16 writes of 8 KiB unsynced", count, begun);
+        report_cpu_per_op(
+            "crash image of 2 x 8 MiB with 16 writes of 8 KiB unsynced",
+            count,
+            started_at,
+        );
     })
     .unwrap();
     let count = 20_000;
-    let begun = cpu_time();
+    let started_at = cpu_time();
     for seed in 0..count {
         let sim = Sim::new(u64::from(seed));
         sim.set_disk(NodeId(0), disk.crash(u64::from(seed)));
@@ -308,24 +312,24 @@ fn crash_images() {
         });
         assert_eq!(read, Ok(128 << 10));
     }
-    each("the same, and a simulation that reads 128 KiB of it", count, begun);
+    report_cpu_per_op("the same, and a simulation that reads 128 KiB of it", count, started_at);
 }
 
 fn virtual_time() {
     let sim = Sim::new(1);
-    let begun = Instant::now();
+    let started_at = Instant::now();
     sim.run(|world| async move {
         for _ in 0..5 {
-            let napper = world.clone();
+            let sleeper = world.clone();
             world.spawn(TaskClass::Serve, async move {
                 loop {
-                    let millis = 10 + napper.random() % 50;
-                    napper.sleep(Duration::from_millis(millis)).await;
+                    let millis = 10 + sleeper.random() % 50;
+                    sleeper.sleep(Duration::from_millis(millis)).await;
                 }
             });
         }
         world.sleep(Duration::from_secs(3600)).await;
     })
     .unwrap();
-    println!("an hour of five sleeping tasks, simulated: {:?}", begun.elapsed());
+    println!("an hour of five sleeping tasks, simulated: {:?}", started_at.elapsed());
 }

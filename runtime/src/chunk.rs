@@ -97,15 +97,15 @@ impl Chunk {
     /// Takes memory of at least `capacity` bytes from the pool.
     pub(crate) fn new(pool: &Rc<Pool>, capacity: usize) -> Self {
         let chunk = Self::lazy(pool, capacity);
-        chunk.page_up_to(chunk.capacity());
+        chunk.prefault_up_to(chunk.capacity());
         chunk
     }
 
     /// Like `new`, but newly allocated memory is pre-faulted gradually as it is filled.
     pub(crate) fn lazy(pool: &Rc<Pool>, capacity: usize) -> Self {
-        let (memory, wants_pages) = pool.take(capacity);
+        let (memory, needs_prefault) = pool.take(capacity);
         Self(Rc::new(Buffer {
-            paged: Cell::new(if wants_pages { 0 } else { memory.capacity() }),
+            paged: Cell::new(if needs_prefault { 0 } else { memory.capacity() }),
             base: memory.base(),
             capacity: memory.capacity(),
             len: Cell::new(0),
@@ -206,7 +206,10 @@ impl Chunk {
     /// # Panics
     /// If the range extends past [`Chunk::len`]. Callers must not pass unvalidated input.
     pub fn slice(&self, range: Range<usize>) -> ChunkSlice {
-        assert!(range.start <= range.end && range.end <= self.len(), "range exceeds the published bytes");
+        assert!(
+            range.start <= range.end && range.end <= self.len(),
+            "range exceeds the published bytes"
+        );
         ChunkSlice { chunk: self.clone(), start: range.start, end: range.end }
     }
 
@@ -230,7 +233,7 @@ impl Chunk {
         self.0.capacity
     }
     /// Bytes that can still be appended.
-    pub fn room(&self) -> usize {
+    pub fn remaining(&self) -> usize {
         self.0.capacity - self.len()
     }
     /// Whether clones, slices or writes in flight share this memory.
@@ -260,15 +263,15 @@ impl Chunk {
     /// Checks that `count` more bytes fit, pre-faults them, and returns their offset.
     fn claim(&self, count: usize) -> Result<usize, ChunkFull> {
         assert!(!self.0.appending.get(), "re-entrant append to a chunk");
-        if count > self.room() {
+        if count > self.remaining() {
             return Err(ChunkFull);
         }
-        self.page_up_to(self.len() + count);
+        self.prefault_up_to(self.len() + count);
         Ok(self.len())
     }
 
     /// Pre-faults the memory below `end`, which must be within the capacity.
-    fn page_up_to(&self, end: usize) {
+    fn prefault_up_to(&self, end: usize) {
         let paged = self.0.paged.get();
         if end > paged {
             let end = end.next_multiple_of(PAGING_STEP_BYTES).min(self.capacity());

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use crate::chunk::{BLOCK_BYTES, Chunk, ReadBlock};
-use crate::sim::apart::apart;
+use crate::sim::apart::uncounted;
 use crate::{real, sim};
 
 /// A shard's handle to the file system. Cheap to clone.
@@ -245,7 +245,7 @@ impl File {
     pub async fn read_at(&self, position: u64, count: usize) -> io::Result<ReadBlock> {
         match &self.0 {
             FileKind::Real(file) => file.read_at(position, count).await,
-            FileKind::Sim(file) => apart(file.read_at(position, count)).await,
+            FileKind::Sim(file) => uncounted(file.read_at(position, count)).await,
         }
     }
 
@@ -255,17 +255,17 @@ impl File {
     /// # Errors
     /// `InvalidInput` unless `position`, `count` and the chunk's length are multiples of
     /// [`BLOCK_BYTES`] and the chunk is unshared and has enough capacity. Otherwise any I/O error.
-    pub async fn read_on(&self, chunk: Chunk, position: u64, count: usize) -> io::Result<Chunk> {
+    pub async fn read_into(&self, chunk: Chunk, position: u64, count: usize) -> io::Result<Chunk> {
         let numbers = [position, count as u64, chunk.len() as u64];
         let is_aligned = numbers.iter().all(|it| it.is_multiple_of(BLOCK_BYTES as u64));
-        if !is_aligned || count > chunk.room() || chunk.is_shared() {
+        if !is_aligned || count > chunk.remaining() || chunk.is_shared() {
             let message = "read must be block-aligned and fit into an unshared chunk";
             return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
         match &self.0 {
-            FileKind::Real(file) => file.read_on(chunk, position, count).await,
+            FileKind::Real(file) => file.read_into(chunk, position, count).await,
             FileKind::Sim(file) => {
-                let block = apart(file.read_at(position, count)).await?;
+                let block = uncounted(file.read_at(position, count)).await?;
                 chunk.push(&block).expect("capacity was checked above");
                 Ok(chunk)
             }
@@ -292,7 +292,7 @@ impl File {
         }
         match &self.0 {
             FileKind::Real(file) => file.write_chunk(chunk, range, position).await,
-            FileKind::Sim(file) => apart(file.write_chunk(chunk, range, position)).await,
+            FileKind::Sim(file) => uncounted(file.write_chunk(chunk, range, position)).await,
         }
     }
 
@@ -314,7 +314,7 @@ impl File {
         }
         match &self.0 {
             FileKind::Real(file) => file.write_durable(parts, position).await,
-            FileKind::Sim(file) => apart(file.write_durable(parts, position)).await,
+            FileKind::Sim(file) => uncounted(file.write_durable(parts, position)).await,
         }
     }
 
@@ -326,7 +326,7 @@ impl File {
     pub async fn sync(&self) -> io::Result<()> {
         match &self.0 {
             FileKind::Real(file) => file.sync().await,
-            FileKind::Sim(file) => apart(file.sync()).await,
+            FileKind::Sim(file) => uncounted(file.sync()).await,
         }
     }
 

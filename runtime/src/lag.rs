@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quantile_is_at_most_an_eighth_too_high() {
+    fn quantile_error_is_at_most_one_eighth() {
         let lag = LagHistogram::default();
         for micros in 1..=1000u64 {
             lag.record(Duration::from_micros(micros));

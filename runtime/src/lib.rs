@@ -27,11 +27,11 @@ pub use lag::LoopLag;
 pub use map::{Map, Set};
 pub use mesh::{Mesh, MeshBuilder, MeshFull};
 pub use net::{Closer, ListenOptions, Listener, PortClaim, Receiver, Sender, Stream};
-pub use real::allowance::Allowance;
 pub use real::machine::raise_open_files;
+pub use real::resource_limits::ResourceLimits;
 pub use shard::{
-    Io, RunningShards, ShardContext, ShardsConfig, StopHandle, UnknownIo, block_on, block_on_with,
-    run_shards, start_shards,
+    IoBackend, RunningShards, ShardContext, ShardsConfig, StopHandle, UnknownIoBackend, block_on,
+    block_on_with, run_shards, start_shards,
 };
 pub use time::Nanos;
 pub use world::{BlockingPanicked, Elapsed, ShardId, TaskClass, World};

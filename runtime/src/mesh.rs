@@ -10,7 +10,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use crate::sync::Notify;
-use crate::world::Kind;
+use crate::world::WorldKind;
 use crate::{ShardId, World, real, sim};
 
 /// Capacity, in messages, of the ring between two shards.
@@ -73,8 +73,10 @@ impl<M: Send + 'static> MeshBuilder<M> {
     /// Creates this shard's endpoint. Returns once all shards have called `join`, in any order.
     pub async fn join(&self, world: &World) -> Mesh<M> {
         Mesh(Rc::new(match &world.0 {
-            Kind::Real(world) => MeshKind::Real(self.real.join(world, self.overflow_max).await),
-            Kind::Sim(world) => MeshKind::Sim(self.sim.join(world, self.overflow_max)),
+            WorldKind::Real(world) => {
+                MeshKind::Real(self.real.join(world, self.overflow_max).await)
+            }
+            WorldKind::Sim(world) => MeshKind::Sim(self.sim.join(world, self.overflow_max)),
         }))
     }
 }
@@ -124,7 +126,7 @@ impl<M> Inbox<M> {
     pub(crate) fn push(&self, from: ShardId, message: M) {
         self.messages.borrow_mut().push_back((from, message));
     }
-    pub(crate) fn tell(&self) {
+    pub(crate) fn notify(&self) {
         self.arrived.notify_one();
     }
     pub(crate) async fn take(&self, into: &mut Vec<(ShardId, M)>) {

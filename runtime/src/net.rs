@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use crate::sim::apart::apart;
+use crate::sim::apart::uncounted;
 use crate::{real, sim};
 
 /// Options for a listening socket.
@@ -196,7 +196,7 @@ impl Receiver {
     pub async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match &mut self.0 {
             ReceiverKind::Real(receiver) => receiver.read(buffer).await,
-            ReceiverKind::Sim(receiver) => apart(receiver.read(buffer)).await,
+            ReceiverKind::Sim(receiver) => uncounted(receiver.read(buffer)).await,
         }
     }
 
@@ -215,11 +215,14 @@ impl Receiver {
     /// it first. Reserve before calling; without spare capacity it fails with `InvalidInput`.
     pub async fn read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         if buffer.capacity() == buffer.len() {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the read buffer has no spare capacity"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "the read buffer has no spare capacity",
+            ));
         }
         match &mut self.0 {
             ReceiverKind::Real(receiver) => receiver.read_buf(buffer).await,
-            ReceiverKind::Sim(receiver) => apart(receiver.read_buf(buffer)).await,
+            ReceiverKind::Sim(receiver) => uncounted(receiver.read_buf(buffer)).await,
         }
     }
 
@@ -247,7 +250,7 @@ impl Sender {
     pub async fn send(&mut self, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         match &mut self.0 {
             SenderKind::Real(sender) => sender.send(slices).await,
-            SenderKind::Sim(sender) => apart(sender.send(slices)).await,
+            SenderKind::Sim(sender) => uncounted(sender.send(slices)).await,
         }
     }
 

@@ -2,7 +2,6 @@
 //!
 //! Start with `engine`, the event loop that drives everything else.
 
-pub(crate) mod allowance;
 pub(crate) mod blocking;
 pub(crate) mod clock;
 pub(crate) mod disk;
@@ -17,6 +16,7 @@ mod models;
 pub(crate) mod net;
 pub(crate) mod port;
 mod remote;
+pub(crate) mod resource_limits;
 pub(crate) mod shard;
 pub(crate) mod signal;
 mod source;
@@ -36,7 +36,7 @@ use std::time::Duration;
 use crate::chunk::{Paging, Pool};
 use crate::lag::LoopLag;
 use crate::sync::Notify;
-use crate::{BlockingPanicked, Io, Nanos, ShardId, ShardsConfig, TaskClass};
+use crate::{BlockingPanicked, IoBackend, Nanos, ShardId, ShardsConfig, TaskClass};
 
 /// One shard's handle to the real runtime.
 #[derive(Clone)]
@@ -46,12 +46,12 @@ pub(crate) struct Inner {
     pub(crate) shard: ShardId,
     pub(crate) pool: Rc<Pool>,
     pub(crate) stop: Stop,
-    place: remote::Place,
+    registration: remote::Registration,
     tasks: Rc<task::Tasks>,
     timers: timer::Timers,
     kernel: Rc<kernel::Kernel>,
-    rounds: engine::Rounds,
-    blocking: Rc<blocking::Blocking>,
+    loop_state: engine::LoopState,
+    blocking: Rc<blocking::BlockingPool>,
     spin: Duration,
     random: Cell<u64>,
 }
@@ -59,13 +59,13 @@ pub(crate) struct Inner {
 /// Whether this shard has been requested to stop.
 #[derive(Default)]
 pub(crate) struct Stop {
-    pub(crate) told: Cell<bool>,
+    pub(crate) requested: Cell<bool>,
     pub(crate) changed: Notify,
 }
 
 impl Inner {
     fn remote(&self) -> &remote::Remote {
-        &self.place.remote
+        &self.registration.remote
     }
 }
 
@@ -76,17 +76,17 @@ impl World {
     }
 
     fn with(setup: kernel::Setup, shard: ShardId, config: &ShardsConfig) -> io::Result<Self> {
-        let place = remote::Place::take()?;
-        let blocking = Rc::new(blocking::Blocking::new(shard::cpus()));
+        let registration = remote::Registration::register()?;
+        let blocking = Rc::new(blocking::BlockingPool::new(shard::cpus()));
         Ok(Self(Rc::new(Inner {
             shard,
             pool: Pool::new(Paging::Ahead, config.pool_bytes),
             stop: Stop::default(),
-            tasks: task::Tasks::new(place.engine),
-            kernel: kernel::Kernel::new(config.io, setup, &place.remote, &blocking)?,
-            place,
+            tasks: task::Tasks::new(registration.engine),
+            kernel: kernel::Kernel::new(config.io, setup, &registration.remote, &blocking)?,
+            registration,
             timers: timer::Timers::default(),
-            rounds: engine::Rounds::default(),
+            loop_state: engine::LoopState::default(),
             blocking,
             spin: config.spin,
             random: Cell::new(clock::entropy()),
@@ -105,34 +105,34 @@ impl World {
         self.0.timers.until(deadline).await;
     }
 
-    pub(crate) fn io(&self) -> Io {
+    pub(crate) fn io(&self) -> IoBackend {
         self.0.kernel.io()
     }
 
     /// Yields until the event loop has polled for I/O and all ready tasks have run.
-    pub(crate) async fn turn(&self) {
-        self.step_back(Self::wake_after_visit).await;
+    pub(crate) async fn yield_now(&self) {
+        self.yield_with(Self::wake_after_poll).await;
     }
 
-    pub(crate) async fn give_way(&self) {
-        self.step_back(Self::wake_in_a_lull).await;
+    pub(crate) async fn yield_until_idle(&self) {
+        self.yield_with(Self::wake_when_idle).await;
     }
 
     /// Yields once. `schedule_wake` must arrange for the task to be woken.
-    async fn step_back(&self, line_up: impl Fn(&Self, &std::task::Waker)) {
+    async fn yield_with(&self, schedule_wake: impl Fn(&Self, &std::task::Waker)) {
         let mut waited = false;
         poll_fn(|context| {
             if std::mem::replace(&mut waited, true) {
                 return Poll::Ready(());
             }
-            line_up(self, context.waker());
+            schedule_wake(self, context.waker());
             Poll::Pending
         })
         .await;
     }
 
-    pub(crate) fn should_turn(&self) -> bool {
-        self.0.rounds.should_turn()
+    pub(crate) fn should_yield(&self) -> bool {
+        self.0.loop_state.should_yield()
     }
 
     /// Runs `work` on the blocking thread pool.
@@ -152,7 +152,7 @@ impl World {
     }
 
     pub(crate) fn loop_lag(&self) -> LoopLag {
-        self.0.rounds.lag.all.summary()
+        self.0.loop_state.lag.all.summary()
     }
 
     /// SplitMix64, seeded by the kernel.

@@ -10,7 +10,7 @@ use crate::{ShardId, World, real, sim};
 
 /// The kernel interface that a shard uses for I/O.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Io {
+pub enum IoBackend {
     /// io_uring.
     Uring,
     /// epoll, Linux AIO and threads, for hosts where io_uring is unavailable.
@@ -20,9 +20,9 @@ pub enum Io {
 /// Error returned when a string is not the name of an [`IoBackend`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown I/O backend {0:?}: use uring or epoll")]
-pub struct UnknownIo(String);
+pub struct UnknownIoBackend(String);
 
-impl fmt::Display for Io {
+impl fmt::Display for IoBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Uring => "uring",
@@ -31,12 +31,12 @@ impl fmt::Display for Io {
     }
 }
 
-impl FromStr for Io {
-    type Err = UnknownIo;
+impl FromStr for IoBackend {
+    type Err = UnknownIoBackend;
 
-    fn from_str(word: &str) -> Result<Self, UnknownIo> {
+    fn from_str(word: &str) -> Result<Self, UnknownIoBackend> {
         let known = [Self::Uring, Self::Epoll].into_iter().find(|io| io.to_string() == word);
-        known.ok_or_else(|| UnknownIo(word.to_owned()))
+        known.ok_or_else(|| UnknownIoBackend(word.to_owned()))
     }
 }
 
@@ -60,7 +60,7 @@ pub struct ShardsConfig {
     /// time. Use it only on dedicated cores.
     pub spin: Duration,
     /// The I/O backend. `None` uses io_uring if it is available and epoll otherwise.
-    pub io: Option<Io>,
+    pub io: Option<IoBackend>,
 }
 
 impl Default for ShardsConfig {
@@ -111,7 +111,7 @@ impl StopHandle {
     pub fn stop(&self) {
         match &self.0 {
             StopKind::Real(stopper) => stopper.stop(),
-            StopKind::Sim(stop) => stop.tell(),
+            StopKind::Sim(stop) => stop.request(),
         }
     }
 }

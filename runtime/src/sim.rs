@@ -31,7 +31,7 @@ pub use net::{LinkFaults, SimNet};
 use crate::chunk::{Paging, Pool};
 use crate::lag::LagHistogram;
 use crate::random::Rng;
-use crate::world::Kind;
+use crate::world::WorldKind;
 use crate::{Nanos, ShardContext, ShardId, StopHandle};
 
 /// A simulation. Cheap to clone; not `Send`.
@@ -61,18 +61,18 @@ struct Node {
 /// A node's stop request and the tasks that wait for it. `Send`, like its real counterpart.
 #[derive(Default)]
 pub(crate) struct Stop {
-    told: AtomicBool,
+    requested: AtomicBool,
     waiting: Mutex<Vec<Waker>>,
 }
 
 impl Stop {
-    pub(crate) fn tell(&self) {
-        self.told.store(true, Ordering::Relaxed);
+    pub(crate) fn request(&self) {
+        self.requested.store(true, Ordering::Relaxed);
         let waiting = std::mem::take(&mut *self.waiting());
         waiting.into_iter().for_each(Waker::wake);
     }
-    fn is_told(&self) -> bool {
-        self.told.load(Ordering::Relaxed)
+    fn is_requested(&self) -> bool {
+        self.requested.load(Ordering::Relaxed)
     }
     fn waiting(&self) -> MutexGuard<'_, Vec<Waker>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
@@ -94,14 +94,14 @@ struct Shard {
 
 /// Why a simulation ended before its main task completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Stuck {
+pub enum SimStall {
     /// No task is ready and no timer is pending. Lists the waiting tasks by spawn location.
     Deadlock(Vec<String>),
     /// Tasks kept waking each other without virtual time advancing. Lists the ready tasks.
     Livelock(Vec<String>),
 }
 
-impl fmt::Display for Stuck {
+impl fmt::Display for SimStall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Deadlock(tasks) => {
@@ -113,7 +113,7 @@ impl fmt::Display for Stuck {
         }
     }
 }
-impl std::error::Error for Stuck {}
+impl std::error::Error for SimStall {}
 
 /// Salts for independent random streams, so that an extra packet does not change the disk's faults.
 pub(crate) mod salt {
@@ -151,7 +151,7 @@ impl Sim {
     pub fn run<R: Future>(
         &self,
         start: impl FnOnce(crate::World) -> R,
-    ) -> Result<R::Output, Stuck> {
+    ) -> Result<R::Output, SimStall> {
         let first = start(self.world(NodeId(0)));
         self.0.executor.run(first)
     }
@@ -165,7 +165,7 @@ impl Sim {
         &self,
         shards: usize,
         start: impl Fn(ShardContext) -> R,
-    ) -> Result<Vec<T>, Stuck>
+    ) -> Result<Vec<T>, SimStall>
     where
         R: Future<Output = T> + 'static,
         T: 'static,
@@ -213,7 +213,7 @@ impl Sim {
         let Node { disk, stop } = self.node(node);
         let sim = self.clone();
         let lag = LagHistogram::default();
-        crate::World(Kind::Sim(World(Rc::new(Shard { sim, node, shard, disk, stop, lag }))))
+        crate::World(WorldKind::Sim(World(Rc::new(Shard { sim, node, shard, disk, stop, lag }))))
     }
 
     /// A node's disk.
@@ -282,7 +282,7 @@ impl Sim {
 
     /// Requests a node's shards to stop, like SIGTERM.
     pub fn stop(&self, node: NodeId) {
-        self.node(node).stop.tell();
+        self.node(node).stop.request();
     }
 
     /// Selects the only node whose instructions callgrind counts from now on, or none. See
@@ -352,7 +352,7 @@ impl World {
         &self.0.lag
     }
     pub(crate) fn is_stopping(&self) -> bool {
-        self.0.stop.is_told()
+        self.0.stop.is_requested()
     }
     pub(crate) async fn stopping(&self) {
         poll_fn(|context| {
@@ -373,7 +373,7 @@ impl World {
 
     /// Yields for a few microseconds of virtual time, as a real event loop would, so that a loop
     /// that waits by yielding makes progress.
-    pub(crate) async fn turn(&self) {
+    pub(crate) async fn yield_now(&self) {
         let micros = 1 + self.executor().draw(20);
         self.sleep(Duration::from_micros(micros)).await;
     }

@@ -9,8 +9,8 @@ mod semaphore;
 #[cfg(test)]
 mod tests;
 
-pub use gate::{Gate, GateClosed, Pass};
+pub use gate::{Gate, GateClosed, GateGuard};
 pub use notify::{Notified, Notify};
-pub use oneshot::{Dropped, OneReceiver, OneSender, oneshot};
-pub use queue::{Queue, QueueClosed, TryPush};
+pub use oneshot::{Dropped, OneshotReceiver, OneshotSender, oneshot};
+pub use queue::{Queue, QueueClosed, TryPushError};
 pub use semaphore::{Permit, Semaphore};

@@ -11,14 +11,14 @@ use std::time::Duration;
 use crate::chunk::{Chunk, Frame, PoolStats};
 use crate::lag::LoopLag;
 use crate::net::{ListenOptions, Listener, Stream};
-use crate::{Disk, Io, Nanos, real, sim};
+use crate::{Disk, IoBackend, Nanos, real, sim};
 
 /// A shard's handle to the runtime. Cheap to clone, tied to one shard, and not `Send`.
 #[derive(Clone)]
-pub struct World(pub(crate) Kind);
+pub struct World(pub(crate) WorldKind);
 
 #[derive(Clone)]
-pub(crate) enum Kind {
+pub(crate) enum WorldKind {
     Real(real::World),
     Sim(sim::World),
 }
@@ -98,8 +98,8 @@ impl World {
     /// Monotonic time.
     pub fn now(&self) -> Nanos {
         match &self.0 {
-            Kind::Real(_) => real::clock::now(),
-            Kind::Sim(world) => world.now(),
+            WorldKind::Real(_) => real::clock::now(),
+            WorldKind::Sim(world) => world.now(),
         }
     }
 
@@ -107,24 +107,24 @@ impl World {
     /// never for ordering.
     pub fn wall_ms(&self) -> i64 {
         match &self.0 {
-            Kind::Real(_) => real::clock::wall_ms(),
-            Kind::Sim(world) => world.wall_ms(),
+            WorldKind::Real(_) => real::clock::wall_ms(),
+            WorldKind::Sim(world) => world.wall_ms(),
         }
     }
 
     /// Waits for at least `duration`. Cancel safe.
     pub async fn sleep(&self, duration: Duration) {
         match &self.0 {
-            Kind::Real(world) => world.sleep(duration).await,
-            Kind::Sim(world) => world.sleep(duration).await,
+            WorldKind::Real(world) => world.sleep(duration).await,
+            WorldKind::Sim(world) => world.sleep(duration).await,
         }
     }
 
     /// Waits until `deadline`. Cancel safe.
     pub async fn sleep_until(&self, deadline: Nanos) {
         match &self.0 {
-            Kind::Real(world) => world.sleep_until(deadline).await,
-            Kind::Sim(world) => world.sleep(deadline.since(world.now())).await,
+            WorldKind::Real(world) => world.sleep_until(deadline).await,
+            WorldKind::Sim(world) => world.sleep(deadline.since(world.now())).await,
         }
     }
 
@@ -153,38 +153,38 @@ impl World {
     #[track_caller]
     pub fn spawn(&self, class: TaskClass, task: impl Future<Output = ()> + 'static) {
         match &self.0 {
-            Kind::Real(world) => world.spawn(class, task),
-            Kind::Sim(world) => world.executor().spawn(world.node(), task),
+            WorldKind::Real(world) => world.spawn(class, task),
+            WorldKind::Sim(world) => world.executor().spawn(world.node(), task),
         }
     }
 
     /// Yields to other tasks; pending I/O is submitted and reaped before this returns. Any loop
     /// that may run longer than 50 µs must yield.
-    pub async fn turn(&self) {
+    pub async fn yield_now(&self) {
         match &self.0 {
-            Kind::Real(world) => world.turn().await,
-            Kind::Sim(world) => world.turn().await,
+            WorldKind::Real(world) => world.yield_now().await,
+            WorldKind::Sim(world) => world.yield_now().await,
         }
     }
 
     /// Yields at low priority between steps of long work for a client. Such tasks resume one at a
     /// time, when no other task is ready or after 300 µs. With [`Self::yield_now`], a small request
     /// would wait for one step of every long task in each of the several rounds it needs.
-    pub async fn give_way(&self) {
+    pub async fn yield_until_idle(&self) {
         match &self.0 {
-            Kind::Real(world) => world.give_way().await,
-            Kind::Sim(_) => self.turn_if_needed().await,
+            WorldKind::Real(world) => world.yield_until_idle().await,
+            WorldKind::Sim(_) => self.yield_if_needed().await,
         }
     }
 
     /// Yields if the shard has not polled for I/O recently. Very cheap otherwise.
-    pub async fn turn_if_needed(&self) {
+    pub async fn yield_if_needed(&self) {
         let needed = match &self.0 {
-            Kind::Real(world) => world.should_turn(),
-            Kind::Sim(world) => world.executor().draw(8) == 0,
+            WorldKind::Real(world) => world.should_yield(),
+            WorldKind::Sim(world) => world.executor().draw(8) == 0,
         };
         if needed {
-            self.turn().await;
+            self.yield_now().await;
         }
     }
 
@@ -198,8 +198,8 @@ impl World {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, BlockingPanicked> {
         let outcome = match &self.0 {
-            Kind::Real(world) => world.blocking(work).await,
-            Kind::Sim(world) => world.blocking(work).await,
+            WorldKind::Real(world) => world.blocking(work).await,
+            WorldKind::Sim(world) => world.blocking(work).await,
         };
         outcome.map_err(BlockingPanicked::new)
     }
@@ -207,8 +207,8 @@ impl World {
     /// A random number, seeded by the kernel or by the simulation. Not cryptographically secure.
     pub fn random(&self) -> u64 {
         match &self.0 {
-            Kind::Real(world) => world.random(),
-            Kind::Sim(world) => world.random(),
+            WorldKind::Real(world) => world.random(),
+            WorldKind::Sim(world) => world.random(),
         }
     }
 
@@ -219,8 +219,8 @@ impl World {
     /// Fails if the `getrandom` system call fails.
     pub fn secret(&self) -> io::Result<[u8; 32]> {
         match &self.0 {
-            Kind::Real(_) => real::clock::secret(),
-            Kind::Sim(world) => {
+            WorldKind::Real(_) => real::clock::secret(),
+            WorldKind::Sim(world) => {
                 let words: [[u8; 8]; 4] = std::array::from_fn(|_| world.random().to_ne_bytes());
                 Ok(std::array::from_fn(|at| words[at / 8][at % 8]))
             }
@@ -230,18 +230,20 @@ impl World {
     /// Returns a handle to the file system.
     pub fn disk(&self) -> Disk {
         match &self.0 {
-            Kind::Real(world) => Disk::real(world.clone()),
-            Kind::Sim(world) => Disk::sim(world.clone()),
+            WorldKind::Real(world) => Disk::real(world.clone()),
+            WorldKind::Sim(world) => Disk::sim(world.clone()),
         }
     }
 
     /// Listens on `addr`.
     pub async fn listen(&self, addr: SocketAddr, options: ListenOptions) -> io::Result<Listener> {
         match &self.0 {
-            Kind::Real(world) => {
+            WorldKind::Real(world) => {
                 real::net::Listener::bind(world, addr, options).map(Listener::real)
             }
-            Kind::Sim(world) => sim::net::Listener::bind(world, addr, options).map(Listener::sim),
+            WorldKind::Sim(world) => {
+                sim::net::Listener::bind(world, addr, options).map(Listener::sim)
+            }
         }
     }
 
@@ -249,8 +251,10 @@ impl World {
     /// [`World::timeout`].
     pub async fn connect(&self, addr: SocketAddr) -> io::Result<Stream> {
         match &self.0 {
-            Kind::Real(world) => real::net::Stream::connect(world, addr).await.map(Stream::real),
-            Kind::Sim(world) => sim::net::Stream::connect(world, addr).await.map(Stream::sim),
+            WorldKind::Real(world) => {
+                real::net::Stream::connect(world, addr).await.map(Stream::real)
+            }
+            WorldKind::Sim(world) => sim::net::Stream::connect(world, addr).await.map(Stream::sim),
         }
     }
 
@@ -286,52 +290,52 @@ impl World {
 
     fn pool(&self) -> &std::rc::Rc<crate::chunk::Pool> {
         match &self.0 {
-            Kind::Real(world) => &world.0.pool,
-            Kind::Sim(world) => world.pool(),
+            WorldKind::Real(world) => &world.0.pool,
+            WorldKind::Sim(world) => world.pool(),
         }
     }
 
     /// This shard's id.
     pub fn shard(&self) -> ShardId {
         match &self.0 {
-            Kind::Real(world) => world.0.shard,
-            Kind::Sim(world) => world.shard(),
+            WorldKind::Real(world) => world.0.shard,
+            WorldKind::Sim(world) => world.shard(),
         }
     }
 
     /// Completes when the shard is requested to stop (SIGTERM, SIGINT or a [`crate::StopHandle`]).
     pub async fn stopping(&self) {
         match &self.0 {
-            Kind::Real(world) => {
-                while !world.0.stop.told.get() {
+            WorldKind::Real(world) => {
+                while !world.0.stop.requested.get() {
                     world.0.stop.changed.notified().await;
                 }
             }
-            Kind::Sim(world) => world.stopping().await,
+            WorldKind::Sim(world) => world.stopping().await,
         }
     }
 
     /// Whether the shard has been requested to stop.
     pub fn is_stopping(&self) -> bool {
         match &self.0 {
-            Kind::Real(world) => world.0.stop.told.get(),
-            Kind::Sim(world) => world.is_stopping(),
+            WorldKind::Real(world) => world.0.stop.requested.get(),
+            WorldKind::Sim(world) => world.is_stopping(),
         }
     }
 
     /// The I/O backend in use, for diagnostics. `None` in a simulation.
-    pub fn io(&self) -> Option<Io> {
+    pub fn io(&self) -> Option<IoBackend> {
         match &self.0 {
-            Kind::Real(world) => Some(world.io()),
-            Kind::Sim(_) => None,
+            WorldKind::Real(world) => Some(world.io()),
+            WorldKind::Sim(_) => None,
         }
     }
 
     /// The distribution of the shard's event loop lag since it started.
     pub fn loop_lag(&self) -> LoopLag {
         match &self.0 {
-            Kind::Real(world) => world.loop_lag(),
-            Kind::Sim(world) => world.lag().summary(),
+            WorldKind::Real(world) => world.loop_lag(),
+            WorldKind::Sim(world) => world.lag().summary(),
         }
     }
 }

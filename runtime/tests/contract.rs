@@ -13,15 +13,15 @@ use bytes::BytesMut;
 use runtime::sim::Sim;
 use runtime::sync::{Queue, oneshot};
 use runtime::{
-    BLOCK_BYTES, Io, ListenOptions, MeshBuilder, OpenOptions, ShardContext, ShardId, ShardsConfig,
-    TaskClass, World, block_on_with, run_shards,
+    BLOCK_BYTES, IoBackend, ListenOptions, MeshBuilder, OpenOptions, ShardContext, ShardId,
+    ShardsConfig, TaskClass, World, block_on_with, run_shards,
 };
 
 const WRITE: OpenOptions = OpenOptions { create: true, write: true, synchronous: false };
 const SYNC: OpenOptions = OpenOptions { create: true, write: true, synchronous: true };
 
 /// The real I/O backends.
-const BOTH: [Option<Io>; 2] = [Some(Io::Uring), Some(Io::Epoll)];
+const BOTH: [Option<IoBackend>; 2] = [Some(IoBackend::Uring), Some(IoBackend::Epoll)];
 
 /// A directory on a real disk, removed when dropped.
 fn directory() -> tempfile::TempDir {
@@ -33,24 +33,24 @@ fn any_port() -> SocketAddr {
 }
 
 /// Runs the scenario on each real I/O backend and in the simulator with several seeds.
-fn check<F: Future<Output = ()>>(story: impl Fn(World, PathBuf) -> F) {
+fn check<F: Future<Output = ()>>(scenario: impl Fn(World, PathBuf) -> F) {
     for io in BOTH {
         let directory = directory();
         let config = ShardsConfig { io, ..ShardsConfig::default() };
-        block_on_with(&config, |world| story(world, directory.path().to_owned())).unwrap();
+        block_on_with(&config, |world| scenario(world, directory.path().to_owned())).unwrap();
     }
     for seed in 0..8 {
-        let told = |world: World| {
-            let story = &story;
+        let run_scenario = |world: World| {
+            let scenario = &scenario;
             async move {
                 let directory = PathBuf::from("/data/dir");
                 world.disk().create_dir_all(&directory).await.unwrap();
-                story(world, directory).await;
+                scenario(world, directory).await;
             }
         };
         let trace = || {
             let sim = Sim::new(seed);
-            sim.run(told).unwrap_or_else(|stuck| panic!("seed {seed}: {stuck}"));
+            sim.run(run_scenario).unwrap_or_else(|stuck| panic!("seed {seed}: {stuck}"));
             sim.trace_hash()
         };
         assert_eq!(trace(), trace(), "seed {seed} must reproduce the same run");
@@ -58,7 +58,7 @@ fn check<F: Future<Output = ()>>(story: impl Fn(World, PathBuf) -> F) {
 }
 
 #[test]
-fn what_was_written_is_read_in_any_range() {
+fn written_data_can_be_read_at_any_range() {
     check(|world, directory| async move {
         let disk = world.disk();
         let file = disk.open(directory.join("a"), WRITE).await.unwrap();
@@ -87,7 +87,7 @@ fn what_was_written_is_read_in_any_range() {
 }
 
 #[test]
-fn sixteen_synchronous_writes_in_flight_all_land() {
+fn concurrent_synchronous_writes_all_complete() {
     check(|world, directory| async move {
         let file = Rc::new(world.disk().open(directory.join("j"), SYNC).await.unwrap());
         file.zero(0..1 << 20).await.unwrap();
@@ -111,7 +111,7 @@ fn sixteen_synchronous_writes_in_flight_all_land() {
 }
 
 #[test]
-fn parts_of_chunks_are_written_as_one() {
+fn vectored_write_concatenates_chunk_parts() {
     check(|world, directory| async move {
         let file = world.disk().open(directory.join("v"), WRITE).await.unwrap();
         let chunks: Vec<_> = (0..3u8)
@@ -144,7 +144,7 @@ fn parts_of_chunks_are_written_as_one() {
 }
 
 #[test]
-fn many_files_are_synced_at_once_and_a_failure_is_told() {
+fn sync_all_syncs_many_files_and_reports_failure() {
     check(|world, directory| async move {
         let disk = world.disk();
         let mut files = Vec::new();
@@ -164,7 +164,7 @@ fn many_files_are_synced_at_once_and_a_failure_is_told() {
 }
 
 #[test]
-fn names_are_listed_renamed_replaced_and_removed() {
+fn files_are_listed_renamed_replaced_and_removed() {
     check(|world, directory| async move {
         let disk = world.disk();
         let inner = directory.join("x/y");
@@ -189,7 +189,7 @@ fn names_are_listed_renamed_replaced_and_removed() {
 }
 
 #[test]
-fn eight_megabytes_in_three_slices_reach_a_slow_reader_byte_for_byte() {
+fn large_vectored_send_reaches_slow_reader_intact() {
     check(|world, _| async move {
         let listener = world.listen(any_port(), ListenOptions::default()).await.unwrap();
         let addr = listener.local_addr();
@@ -221,7 +221,7 @@ fn eight_megabytes_in_three_slices_reach_a_slow_reader_byte_for_byte() {
 }
 
 #[test]
-fn a_closed_listener_ends_its_accept_and_frees_the_port() {
+fn closing_listener_fails_accept_and_frees_port() {
     check(|world, _| async move {
         let listener = Rc::new(world.listen(any_port(), ListenOptions::default()).await.unwrap());
         let addr = listener.local_addr();
@@ -259,7 +259,7 @@ fn check_shards<F: Future<Output = ()> + 'static>(
 }
 
 #[test]
-fn a_mesh_full_both_ways_delivers_everything_in_order() {
+fn mesh_delivers_in_order_when_rings_are_full_in_both_directions() {
     // Every shard sends far more than the rings hold before it receives anything.
     const COUNT: u32 = 20_000;
     check_shards(3, || {
@@ -297,7 +297,7 @@ fn a_mesh_full_both_ways_delivers_everything_in_order() {
 }
 
 #[test]
-fn a_mesh_is_bounded() {
+fn mesh_rejects_messages_when_overflow_is_full() {
     check_shards(2, || {
         let builder = MeshBuilder::<u8>::new(2, 10);
         Arc::new(move |context: ShardContext| {
@@ -320,7 +320,7 @@ fn a_mesh_is_bounded() {
 }
 
 #[test]
-fn a_stop_reaches_every_shard() {
+fn stop_request_reaches_every_shard() {
     check_shards(2, || {
         Arc::new(|context: ShardContext| async move {
             assert!(!context.world.is_stopping());
@@ -335,7 +335,7 @@ fn a_stop_reaches_every_shard() {
 }
 
 #[test]
-fn a_shut_down_connection_ends_the_other_side() {
+fn shutdown_signals_end_of_stream_to_peer() {
     check(|world, _| async move {
         let listener = world.listen(any_port(), ListenOptions::default()).await.unwrap();
         let stream = world.connect(listener.local_addr()).await.unwrap();
@@ -346,27 +346,27 @@ fn a_shut_down_connection_ends_the_other_side() {
         stream.shutdown(Shutdown::Write);
         let mut buffer = [0; 64];
         assert_eq!(receiver.read(&mut buffer).await.unwrap(), 0);
-        let (mut far, _) = stream.split();
-        assert_eq!(far.read(&mut buffer).await.unwrap(), 10);
+        let (mut peer, _) = stream.split();
+        assert_eq!(peer.read(&mut buffer).await.unwrap(), 10);
         drop((receiver, sender));
-        assert_eq!(far.read(&mut buffer).await.unwrap(), 0);
+        assert_eq!(peer.read(&mut buffer).await.unwrap(), 0);
     });
 }
 
 #[test]
-fn a_reset_is_an_error_for_the_other_side() {
+fn reset_causes_read_error_at_peer() {
     check(|world, _| async move {
         let listener = world.listen(any_port(), ListenOptions::default()).await.unwrap();
-        let (mut far, _open) = world.connect(listener.local_addr()).await.unwrap().split();
+        let (mut peer, _open) = world.connect(listener.local_addr()).await.unwrap().split();
         let (_receiver, sender) = listener.accept().await.unwrap().split();
         sender.reset();
-        let error = far.read(&mut [0; 8]).await.unwrap_err();
+        let error = peer.read(&mut [0; 8]).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::ConnectionReset);
     });
 }
 
 #[test]
-fn time_passes_and_timeouts_end_waits() {
+fn sleep_and_timeout_expire() {
     check(|world, _| async move {
         let before = world.now();
         world.sleep(Duration::from_millis(20)).await;

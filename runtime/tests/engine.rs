@@ -19,7 +19,8 @@ use std::time::{Duration, Instant};
 use both::{block_on, on_both, shards};
 use runtime::sync::{Gate, Queue};
 use runtime::{
-    BLOCK_BYTES, Io, ListenOptions, MeshBuilder, OpenOptions, ShardId, TaskClass, World, run_shards,
+    BLOCK_BYTES, IoBackend, ListenOptions, MeshBuilder, OpenOptions, ShardId, TaskClass, World,
+    run_shards,
 };
 
 on_both! {
@@ -42,10 +43,13 @@ fn any_port() -> SocketAddr {
 }
 
 /// Runs `scenario` with a timeout, so that a lost wake-up fails the test instead of hanging it.
-fn check<F: Future<Output = ()>>(io: Io, story: impl FnOnce(World) -> F + Send + 'static) {
+fn check<F: Future<Output = ()>>(
+    io: IoBackend,
+    scenario: impl FnOnce(World) -> F + Send + 'static,
+) {
     let (ended, end) = mpsc::channel();
     let thread = std::thread::spawn(move || {
-        block_on(io, story).unwrap();
+        block_on(io, scenario).unwrap();
         ended.send(()).unwrap();
     });
     if let Err(mpsc::RecvTimeoutError::Timeout) = end.recv_timeout(Duration::from_secs(60)) {
@@ -54,7 +58,7 @@ fn check<F: Future<Output = ()>>(io: Io, story: impl FnOnce(World) -> F + Send +
     thread.join().unwrap();
 }
 
-fn dropped_write_keeps_its_buffer_until_completion(io: Io) {
+fn dropped_write_keeps_its_buffer_until_completion(io: IoBackend) {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     check(io, |world| async move {
         const BYTES: usize = 64 * BLOCK_BYTES;
@@ -67,8 +71,8 @@ fn dropped_write_keeps_its_buffer_until_completion(io: Io) {
             {
                 let write = file.write_chunk(&chunk, 0..BYTES, u64::from(round) * BYTES as u64);
                 let mut write = pin!(write);
-                let begun = write.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-                assert!(begun.is_pending());
+                let first_poll = write.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+                assert!(first_poll.is_pending());
             }
             assert!(chunk.unique().is_none(), "the write in flight holds a reference");
             drop(chunk);
@@ -76,7 +80,7 @@ fn dropped_write_keeps_its_buffer_until_completion(io: Io) {
             let other = world.chunk(BYTES);
             other.push(&[255; BYTES]).unwrap();
             if round % 8 == 0 {
-                world.turn().await;
+                world.yield_now().await;
             }
         }
         world.sleep(Duration::from_millis(200)).await;
@@ -88,7 +92,7 @@ fn dropped_write_keeps_its_buffer_until_completion(io: Io) {
     });
 }
 
-fn write_from_middle_of_chunk_does_not_copy(io: Io) {
+fn write_from_middle_of_chunk_does_not_copy(io: IoBackend) {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     check(io, |world| async move {
         let file = world.disk().open(directory.path().join("f"), WRITE).await.unwrap();
@@ -110,29 +114,29 @@ fn write_from_middle_of_chunk_does_not_copy(io: Io) {
 }
 
 /// Wakes a task from another thread at every stage of the event loop going to sleep.
-fn no_wake_up_from_another_thread_is_lost(io: Io) {
+fn no_wake_up_from_another_thread_is_lost(io: IoBackend) {
     check(io, |world| async move {
-        let (ask, asked) = mpsc::channel::<(Waker, Arc<AtomicBool>)>();
+        let (request_sender, requests) = mpsc::channel::<(Waker, Arc<AtomicBool>)>();
         let waker = std::thread::spawn(move || {
-            for (round, (waker, told)) in asked.iter().enumerate() {
+            for (round, (waker, woken)) in requests.iter().enumerate() {
                 // Delay from zero up to about the time of one round plus going to sleep.
                 (0..round % 400 * 10).for_each(|_| std::hint::spin_loop());
-                told.store(true, Ordering::Release);
+                woken.store(true, Ordering::Release);
                 waker.wake();
             }
         });
         for _ in 0..40_000 {
-            let told = Arc::new(AtomicBool::new(false));
+            let woken = Arc::new(AtomicBool::new(false));
             let mut sent = false;
             poll_fn(|context| {
                 if !std::mem::replace(&mut sent, true) {
-                    ask.send((context.waker().clone(), told.clone())).unwrap();
+                    request_sender.send((context.waker().clone(), woken.clone())).unwrap();
                 }
-                if told.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+                if woken.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
             })
             .await;
         }
-        drop(ask);
+        drop(request_sender);
         waker.join().unwrap();
         for round in 0..2_000 {
             assert_eq!(world.blocking(move || round).await, Ok(round));
@@ -140,7 +144,7 @@ fn no_wake_up_from_another_thread_is_lost(io: Io) {
     });
 }
 
-fn mesh_loses_no_message_when_shards_sleep(io: Io) {
+fn mesh_loses_no_message_when_shards_sleep(io: IoBackend) {
     let (ended, end) = mpsc::channel();
     std::thread::spawn(move || {
         let builder = MeshBuilder::<u32>::new(2, 10);
@@ -169,23 +173,28 @@ fn mesh_loses_no_message_when_shards_sleep(io: Io) {
     assert_eq!(end.recv_timeout(Duration::from_secs(60)), Ok(true));
 }
 
-fn timers_fire_in_order_never_early_and_not_after_drop(io: Io) {
+fn timers_fire_in_order_never_early_and_not_after_drop(io: IoBackend) {
     check(io, |world| async move {
         let (gate, last, fired) =
             (Gate::new(), Rc::new(Cell::new(runtime::Nanos::ZERO)), Rc::new(Cell::new(0)));
         for number in 0..5_000u64 {
             // Deadlines spread over 50 ms, out of order.
             let wait = Duration::from_micros(number * 7_919 % 50_000);
-            let (here, pass) = (world.clone(), gate.enter().unwrap());
+            let (task_world, pass) = (world.clone(), gate.enter().unwrap());
             let (last, fired) = (last.clone(), fired.clone());
             world.spawn(TaskClass::Serve, async move {
                 // Set and cancel a timer repeatedly, as a connection's idle timeout does.
                 for _ in 0..number % 5 {
-                    assert!(here.timeout(Duration::from_secs(60), here.turn()).await.is_ok());
+                    assert!(
+                        task_world
+                            .timeout(Duration::from_secs(60), task_world.yield_now())
+                            .await
+                            .is_ok()
+                    );
                 }
-                let due = here.now() + wait;
-                here.sleep_until(due).await;
-                assert!(here.now() >= due);
+                let due = task_world.now() + wait;
+                task_world.sleep_until(due).await;
+                assert!(task_world.now() >= due);
                 assert!(due >= last.replace(due), "out of order");
                 fired.set(fired.get() + 1);
                 drop(pass);
@@ -194,16 +203,16 @@ fn timers_fire_in_order_never_early_and_not_after_drop(io: Io) {
         gate.close().await;
         assert_eq!(fired.get(), 5_000);
         // A dropped timer must not end a later sleep early.
-        let mut nap = Box::pin(world.sleep(Duration::from_millis(5)));
-        assert!(nap.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-        drop(nap);
-        let begun = world.now();
+        let mut sleep = Box::pin(world.sleep(Duration::from_millis(5)));
+        assert!(sleep.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        drop(sleep);
+        let started_at = world.now();
         world.sleep(Duration::from_millis(30)).await;
-        assert!(world.now() - begun >= Duration::from_millis(30));
+        assert!(world.now() - started_at >= Duration::from_millis(30));
     });
 }
 
-fn end_of_stream_arriving_with_last_bytes_is_detected(io: Io) {
+fn end_of_stream_arriving_with_last_bytes_is_detected(io: IoBackend) {
     check(io, |world| async move {
         let listener = world.listen(any_port(), ListenOptions::default()).await.unwrap();
         let addr = listener.local_addr();
@@ -231,7 +240,7 @@ fn end_of_stream_arriving_with_last_bytes_is_detected(io: Io) {
     });
 }
 
-fn thousands_of_idle_connections_are_served(io: Io) {
+fn thousands_of_idle_connections_are_served(io: IoBackend) {
     const COUNT: usize = 4_000;
     runtime::raise_open_files();
     check(io, |world| async move {
@@ -242,12 +251,12 @@ fn thousands_of_idle_connections_are_served(io: Io) {
         let (serving, count) = (world.clone(), served.clone());
         world.spawn(TaskClass::Serve, async move {
             while let Ok(stream) = listener.accept().await {
-                let (count, here) = (count.clone(), serving.clone());
+                let (count, task_world) = (count.clone(), serving.clone());
                 serving.spawn(TaskClass::Serve, async move {
                     let (mut receiver, mut sender) = stream.split();
                     let mut byte = [0];
                     let idle = Duration::from_secs(600);
-                    while let Ok(Ok(1)) = here.timeout(idle, receiver.read(&mut byte)).await {
+                    while let Ok(Ok(1)) = task_world.timeout(idle, receiver.read(&mut byte)).await {
                         count.set(count.get() + 1);
                         sender.send_all(&byte).await.unwrap();
                     }
@@ -275,16 +284,16 @@ fn thousands_of_idle_connections_are_served(io: Io) {
     });
 }
 
-fn background_tasks_are_limited_only_on_busy_shard(io: Io) {
+fn background_tasks_are_limited_only_on_busy_shard(io: IoBackend) {
     check(io, |world| async move {
         let busy = |class, until: runtime::Nanos, used: Rc<Cell<Duration>>| {
-            let here = world.clone();
+            let task_world = world.clone();
             world.spawn(class, async move {
-                while here.now() < until {
-                    let begun = here.now();
-                    while here.now() - begun < Duration::from_micros(50) {}
-                    used.set(used.get() + (here.now() - begun));
-                    here.turn().await;
+                while task_world.now() < until {
+                    let started_at = task_world.now();
+                    while task_world.now() - started_at < Duration::from_micros(50) {}
+                    used.set(used.get() + (task_world.now() - started_at));
+                    task_world.yield_now().await;
                 }
             });
         };
@@ -306,7 +315,7 @@ fn background_tasks_are_limited_only_on_busy_shard(io: Io) {
 
 /// Another thread may hold a waker after its task or event loop has exited.
 #[test]
-fn a_waker_may_outlive_its_engine() {
+fn waker_may_outlive_its_event_loop() {
     let (send, receive) = mpsc::channel();
     for _ in 0..10 {
         let send = send.clone();
@@ -326,52 +335,52 @@ fn a_waker_may_outlive_its_engine() {
     });
     assert_eq!(wakes.into_inner(), 10);
     // A new event loop that reuses the engine number is not affected.
-    let begun = Instant::now();
+    let started_at = Instant::now();
     runtime::block_on(|world| async move { world.sleep(Duration::from_millis(5)).await }).unwrap();
-    assert!(begun.elapsed() >= Duration::from_millis(5));
+    assert!(started_at.elapsed() >= Duration::from_millis(5));
     let queue = Queue::new(1);
     runtime::block_on(|_world| async { queue.push(1).await }).unwrap().unwrap();
 }
 
-fn idle_yielders_resume_one_per_round_without_starving(io: Io) {
+fn idle_yielders_resume_one_per_round_without_starving(io: IoBackend) {
     check(io, |world| async move {
         let pieces = Rc::new(Cell::new(0));
         for _ in 0..10 {
-            let (there, pieces) = (world.clone(), pieces.clone());
+            let (task_world, pieces) = (world.clone(), pieces.clone());
             world.spawn(TaskClass::Serve, async move {
                 for _ in 0..10 {
-                    there.give_way().await;
+                    task_world.yield_until_idle().await;
                     pieces.set(pieces.get() + 1);
                 }
             });
         }
         while pieces.get() < 100 {
             let before = pieces.get();
-            world.turn().await;
+            world.yield_now().await;
             assert!(pieces.get() <= before + 1, "{} pieces in one round", pieces.get() - before);
         }
         // An otherwise idle shard must not go to sleep while a task is waiting to resume.
-        world.give_way().await;
+        world.yield_until_idle().await;
     });
 }
 
-fn read_into_appends_to_chunk(io: Io) {
+fn read_into_appends_to_chunk(io: IoBackend) {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let bytes: Vec<u8> = (0..4 * BLOCK_BYTES + 10).map(|at| (at % 251) as u8).collect();
     std::fs::write(directory.path().join("f"), &bytes).unwrap();
     check(io, |world| async move {
         const BLOCK: u64 = BLOCK_BYTES as u64;
         let file = world.disk().open(directory.path().join("f"), WRITE).await.unwrap();
-        let chunk = file.read_on(world.chunk(8 * BLOCK_BYTES), BLOCK, BLOCK_BYTES).await.unwrap();
+        let chunk = file.read_into(world.chunk(8 * BLOCK_BYTES), BLOCK, BLOCK_BYTES).await.unwrap();
         for (chunk, position, count) in [
             (chunk.clone(), 0, BLOCK_BYTES),
             (world.chunk(BLOCK_BYTES), 1, BLOCK_BYTES),
             (world.chunk(BLOCK_BYTES), 0, 2 * BLOCK_BYTES),
         ] {
-            let refused = file.read_on(chunk, position, count).await.err().map(|it| it.kind());
-            assert_eq!(refused, Some(std::io::ErrorKind::InvalidInput));
+            let error = file.read_into(chunk, position, count).await.err().map(|it| it.kind());
+            assert_eq!(error, Some(std::io::ErrorKind::InvalidInput));
         }
-        let chunk = file.read_on(chunk, 2 * BLOCK, 5 * BLOCK_BYTES).await.unwrap();
+        let chunk = file.read_into(chunk, 2 * BLOCK, 5 * BLOCK_BYTES).await.unwrap();
         assert!(chunk.as_bytes() == &bytes[BLOCK_BYTES..]);
     });
 }

@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 use both::{block_on, on_both, shards};
 use runtime::sync::Gate;
 use runtime::{
-    BLOCK_BYTES, File, Io, ListenOptions, Listener, LoopLag, MeshBuilder, OpenOptions, PortClaim,
-    ShardContext, ShardsConfig, TaskClass, World, run_shards,
+    BLOCK_BYTES, File, IoBackend, ListenOptions, Listener, LoopLag, MeshBuilder, OpenOptions,
+    PortClaim, ShardContext, ShardsConfig, TaskClass, World, run_shards,
 };
 
 on_both! {
@@ -39,9 +39,9 @@ const WRITE: OpenOptions = OpenOptions { create: true, write: true, synchronous:
 const SYNC: OpenOptions = OpenOptions { create: true, write: true, synchronous: true };
 
 /// Serializes the tests, because they measure timing and process-wide resources.
-fn alone() -> MutexGuard<'static, ()> {
-    static ALONE: Mutex<()> = Mutex::new(());
-    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
+fn serialize() -> MutexGuard<'static, ()> {
+    static SERIAL: Mutex<()> = Mutex::new(());
+    SERIAL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn directory() -> tempfile::TempDir {
@@ -55,8 +55,8 @@ fn any_port() -> SocketAddr {
 /// Duration of a long test in seconds: `CORELOG_LONG` (at least 30) if it is set, otherwise
 /// `short`.
 fn seconds(short: u64) -> u64 {
-    let asked = std::env::var("CORELOG_LONG").ok().and_then(|text| text.parse().ok());
-    asked.map_or(short, |seconds: u64| seconds.max(30))
+    let configured = std::env::var("CORELOG_LONG").ok().and_then(|text| text.parse().ok());
+    configured.map_or(short, |seconds: u64| seconds.max(30))
 }
 
 fn quantile(mut times: Vec<Duration>, share: f64) -> Duration {
@@ -84,8 +84,8 @@ async fn echo(world: World, listener: Listener) {
     }
 }
 
-fn yielding_busy_task_does_not_starve_disk_io(io: Io) {
-    let _alone = alone();
+fn yielding_busy_task_does_not_starve_disk_io(io: IoBackend) {
+    let _serial = serialize();
     let directory = directory();
     let (p50, p99) = block_on(io, |world| async move {
         let file = world.disk().open(directory.path().join("f"), SYNC).await.unwrap();
@@ -94,17 +94,17 @@ fn yielding_busy_task_does_not_starve_disk_io(io: Io) {
         let stop = done.clone();
         world.spawn(TaskClass::Serve, async move {
             while !stop.get() {
-                let begun = spinner.now();
-                while spinner.now() - begun < Duration::from_micros(50) {}
-                spinner.turn().await;
+                let started_at = spinner.now();
+                while spinner.now() - started_at < Duration::from_micros(50) {}
+                spinner.yield_now().await;
             }
         });
         let mut times = Vec::new();
         for round in 0..500 {
-            let begun = world.now();
+            let started_at = world.now();
             let read = file.read_at(round % 256 * 4096, 4096).await.unwrap();
             assert_eq!(read.len(), 4096);
-            times.push(world.now() - begun);
+            times.push(world.now() - started_at);
         }
         done.set(true);
         (quantile(times.clone(), 0.5), quantile(times, 0.99))
@@ -118,8 +118,8 @@ fn yielding_busy_task_does_not_starve_disk_io(io: Io) {
     assert!(p99 < Duration::from_millis(quiet), "{p99:?}");
 }
 
-fn yield_lets_every_ready_task_run_once(io: Io) {
-    let _alone = alone();
+fn yield_lets_every_ready_task_run_once(io: IoBackend) {
+    let _serial = serialize();
     block_on(io, |world| async move {
         // Two tasks that only yield must alternate.
         let order = Rc::new(RefCell::new(Vec::new()));
@@ -129,7 +129,7 @@ fn yield_lets_every_ready_task_run_once(io: Io) {
             world.spawn(TaskClass::Serve, async move {
                 for _ in 0..100 {
                     order.borrow_mut().push(name);
-                    world2.turn().await;
+                    world2.yield_now().await;
                 }
                 drop(pass);
             });
@@ -144,35 +144,35 @@ fn yield_lets_every_ready_task_run_once(io: Io) {
     .unwrap();
 }
 
-fn shard_stays_responsive_under_cpu_contention(io: Io) {
-    let _alone = alone();
+fn shard_stays_responsive_under_cpu_contention(io: IoBackend) {
+    let _serial = serialize();
     let time = Duration::from_secs(seconds(6));
     // Retry up to three times: a real bug fails every time, while a single stall of the machine
     // does not.
-    let mut bad = Vec::new();
+    let mut failures = Vec::new();
     for _ in 0..3 {
-        match under_cpu_hogs(io, time).judge(time) {
+        match under_cpu_hogs(io, time).check(time) {
             Ok(()) => return,
-            Err(told) => bad.push(told),
+            Err(report) => failures.push(report),
         }
     }
-    assert!(bad.is_empty(), "every attempt failed: {bad:#?}");
+    assert!(failures.is_empty(), "every attempt failed: {failures:#?}");
 }
 
 /// Latency of a shard that serves a client and writes to disk, and of a control thread, while two
 /// threads spin on the CPU.
-struct Hogged {
+struct ContentionResult {
     lag: LoopLag,
     replies: u64,
     control_p999: Duration,
     control_max: Duration,
 }
 
-impl Hogged {
+impl ContentionResult {
     /// Checks the shard's lag. The limits scale with the control thread's lag, in case other load
     /// competes for the machine.
-    fn judge(&self, time: Duration) -> Result<(), String> {
-        let Hogged { lag, replies, control_p999, control_max } = self;
+    fn check(&self, time: Duration) -> Result<(), String> {
+        let ContentionResult { lag, replies, control_p999, control_max } = self;
         let measured = lag.count >= time.as_millis() as u64 / 50;
         let usual = lag.p999 < Duration::from_millis(20).max(*control_p999 * 4);
         let worst = lag.max < Duration::from_millis(250).max(*control_max * 4);
@@ -186,7 +186,7 @@ impl Hogged {
     }
 }
 
-fn under_cpu_hogs(io: Io, time: Duration) -> Hogged {
+fn under_cpu_hogs(io: IoBackend, time: Duration) -> ContentionResult {
     let directory = directory();
     let (stop, replies) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let (send_addr, get_addr) = std::sync::mpsc::channel();
@@ -206,10 +206,10 @@ fn under_cpu_hogs(io: Io, time: Duration) -> Hogged {
         stream.set_nodelay(true).unwrap();
         let (mut bytes, mut worst) = ([0; 64], Duration::ZERO);
         while !client_stop.load(Ordering::Relaxed) {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             stream.write_all(&bytes).unwrap();
             stream.read_exact(&mut bytes).unwrap();
-            worst = worst.max(begun.elapsed());
+            worst = worst.max(started_at.elapsed());
             count.fetch_add(1, Ordering::Relaxed);
         }
         worst
@@ -243,16 +243,16 @@ fn under_cpu_hogs(io: Io, time: Duration) -> Hogged {
          replies, the slowest {worst:?}",
         lag.p50, lag.p99, lag.p999, lag.max, lag.count
     );
-    Hogged { lag, replies, control_p999, control_max }
+    ContentionResult { lag, replies, control_p999, control_max }
 }
 
 /// Measures how late the kernel wakes a thread that only sleeps. Returns p99.9 and the maximum.
 fn plain_sleeper(stop: &AtomicBool) -> (Duration, Duration) {
     let (mut late, wait) = (Vec::new(), Duration::from_millis(5));
     while !stop.load(Ordering::Relaxed) {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         std::thread::sleep(wait);
-        late.push(begun.elapsed().saturating_sub(wait));
+        late.push(started_at.elapsed().saturating_sub(wait));
     }
     (quantile(late.clone(), 0.999), quantile(late, 1.0))
 }
@@ -270,8 +270,8 @@ fn sleeps() -> u64 {
     line.unwrap().trim().parse().unwrap()
 }
 
-fn an_idle_shard_sleeps(io: Io) {
-    let _alone = alone();
+fn an_idle_shard_sleeps(io: IoBackend) {
+    let _serial = serialize();
     let windows = block_on(io, |world| async move {
         let listener = world.listen(any_port(), ListenOptions::default()).await.unwrap();
         world.spawn(TaskClass::Serve, echo(world.clone(), listener));
@@ -330,8 +330,8 @@ fn descriptors() -> usize {
     std::fs::read_dir("/proc/self/fd").unwrap().count()
 }
 
-fn closed_connections_leak_no_memory_or_descriptors(io: Io) {
-    let _alone = alone();
+fn closed_connections_leak_no_memory_or_descriptors(io: IoBackend) {
+    let _serial = serialize();
     let count = if seconds(0) >= 60 { 100_000 } else { 5_000 };
     block_on(io, |world| async move {
         let listener = world.listen(any_port(), ListenOptions::default()).await.unwrap();
@@ -370,8 +370,8 @@ impl SmallDisk {
         let mount = directory.path().join("mount");
         std::fs::create_dir(&mount).unwrap();
         std::fs::File::create(&image).unwrap().set_len(64 << 20).unwrap();
-        let run = |program: &str, arguments: &[&Path]| {
-            Command::new(program).args(arguments).output().is_ok_and(|out| out.status.success())
+        let run = |command: &str, arguments: &[&Path]| {
+            Command::new(command).args(arguments).output().is_ok_and(|out| out.status.success())
         };
         let made = run("mkfs.ext4", &[Path::new("-qF"), &image])
             && run("mount", &[Path::new("-o"), Path::new("loop"), &image, &mount]);
@@ -389,8 +389,8 @@ impl Drop for SmallDisk {
     }
 }
 
-fn write_to_full_disk_fails_until_space_is_freed(io: Io) {
-    let _alone = alone();
+fn write_to_full_disk_fails_until_space_is_freed(io: IoBackend) {
+    let _serial = serialize();
     let Some(disk) = SmallDisk::new() else {
         println!("NOT RUN: mounting a 64 MiB file system needs root and a loop device");
         return;
@@ -426,8 +426,8 @@ fn write_to_full_disk_fails_until_space_is_freed(io: Io) {
     .unwrap();
 }
 
-fn short_write_is_reported_as_storage_full(io: Io) {
-    let _alone = alone();
+fn short_write_is_reported_as_storage_full(io: IoBackend) {
+    let _serial = serialize();
     let limit = |bytes: &str| {
         let pid = std::process::id().to_string();
         let limit = format!("--fsize={bytes}:unlimited");
@@ -448,8 +448,8 @@ fn short_write_is_reported_as_storage_full(io: Io) {
     assert_eq!(outcome.unwrap().unwrap_err().kind(), ErrorKind::StorageFull);
 }
 
-fn cancelled_accepts_leak_no_sockets(io: Io) {
-    let _alone = alone();
+fn cancelled_accepts_leak_no_sockets(io: IoBackend) {
+    let _serial = serialize();
     block_on(io, |world| async move {
         let listener = world.listen(any_port(), ListenOptions::default()).await.unwrap();
         let addr = listener.local_addr();
@@ -468,8 +468,8 @@ fn cancelled_accepts_leak_no_sockets(io: Io) {
     .unwrap();
 }
 
-fn second_claim_of_shared_port_fails(io: Io) {
-    let _alone = alone();
+fn second_claim_of_shared_port_fails(io: IoBackend) {
+    let _serial = serialize();
     let claim = PortClaim::new(any_port()).unwrap();
     let addr = claim.addr();
     let config = shards(io, 2);
@@ -524,8 +524,8 @@ async fn accept_until_stopped(
 }
 
 #[test]
-fn a_shard_that_panics_takes_the_others_with_it() {
-    let _alone = alone();
+fn panic_in_one_shard_stops_the_others() {
+    let _serial = serialize();
     let config = ShardsConfig { shards: 2, signals: false, ..ShardsConfig::default() };
     let outcome = run_shards(&config, |context| async move {
         if context.shard.index() == 1 {

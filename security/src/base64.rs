@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_value_has_one_form() {
+    fn only_canonical_encodings_are_accepted() {
         for (bytes, text) in [
             (&b""[..], ""),
             (b"f", "Zg=="),
@@ -39,13 +39,13 @@ mod tests {
             let url = text.trim_end_matches('=').replace('+', "-").replace('/', "_");
             assert_eq!(decode_url(&url).as_deref(), Some(bytes));
         }
-        for wrong in
+        for invalid in
             ["Zg", "Zg=", "Zh==", "Z===", "Zm9", "====", "Zm8=Zm8=", "Zm 9", "\u{e4}\u{e4}"]
         {
-            assert_eq!(decode(wrong), None, "{wrong}");
+            assert_eq!(decode(invalid), None, "{invalid}");
         }
-        for wrong in ["Z", "Zh", "Zg==", "+//+", "Zm9vY"] {
-            assert_eq!(decode_url(wrong), None, "{wrong}");
+        for invalid in ["Z", "Zh", "Zg==", "+//+", "Zm9vY"] {
+            assert_eq!(decode_url(invalid), None, "{invalid}");
         }
     }
 }

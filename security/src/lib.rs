@@ -6,10 +6,10 @@
 
 pub mod base64;
 mod der;
-pub mod lobby;
 pub mod names;
 pub mod nodes;
 pub mod plain;
+pub mod preauth;
 pub mod scram;
 pub mod secret;
 pub mod store;

@@ -6,7 +6,7 @@
 
 use rustls::pki_types::CertificateDer;
 
-pub use rules::{Rule, RuleError, Rules};
+pub use rules::{MappingRules, Rule, RuleError};
 
 use crate::der::{OBJECT_IDENTIFIER, SEQUENCE, SET, element, take};
 
@@ -90,14 +90,14 @@ fn text(tag: u8, contents: &[u8]) -> Option<String> {
 /// Escapes special characters and leading and trailing whitespace, as Java does.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\' => escaped.extend(['\\', letter]),
+    for ch in text.chars() {
+        match ch {
+            ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\' => escaped.extend(['\\', ch]),
             '\0' => escaped.push_str("\\00"),
-            _ => escaped.push(letter),
+            _ => escaped.push(ch),
         }
     }
-    let is_blank = |letter: char| matches!(letter, ' ' | '\r');
+    let is_blank = |ch: char| matches!(ch, ' ' | '\r');
     let inner = escaped.trim_matches(is_blank);
     if inner.len() == escaped.len() {
         return escaped;
@@ -106,11 +106,11 @@ fn escape(text: &str) -> String {
     let after = if inner.is_empty() { escaped.len() } else { before + inner.len() };
     let ends = |at: usize| at < before || at >= after;
     let mut whole = String::with_capacity(escaped.len() + 4);
-    for (at, letter) in escaped.char_indices() {
+    for (at, ch) in escaped.char_indices() {
         if ends(at) {
             whole.push('\\');
         }
-        whole.push(letter);
+        whole.push(ch);
     }
     whole
 }
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_backwards_as_java_prints_them() {
+    fn names_are_formatted_in_reverse_as_in_java() {
         let name = [
             part(&[0x55, 4, 6], PRINTABLE, b"DE"),
             part(&[0x55, 4, 10], UTF8, b"Big, Co"),
@@ -162,13 +162,13 @@ mod tests {
         assert_eq!(printed.as_deref(), Some("CN=\u{e4} a\\ ,OU=b,O=Big\\, Co,C=DE"));
 
         // RFC 2253 has no keyword for email addresses.
-        let mail = part(&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1], IA5, b"a@b");
-        let printed = distinguished_name(&mail);
+        let email = part(&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1], IA5, b"a@b");
+        let printed = distinguished_name(&email);
         assert_eq!(printed.as_deref(), Some("1.2.840.113549.1.9.1=#1603614062"));
     }
 
     #[test]
-    fn garbage_is_no_name() {
+    fn malformed_name_is_rejected() {
         for bytes in [&[0x31][..], &[0x31, 5, 0], &[0x30, 0], &[0x31, 2, 0x30, 9], &[0x31, 0x84]] {
             assert_eq!(distinguished_name(bytes), None, "{bytes:?}");
         }

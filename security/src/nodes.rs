@@ -50,9 +50,9 @@ impl FromStr for Node {
 
 /// The node ids that a peer may claim. The default allows any.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Nodes(Option<Vec<Node>>);
+pub struct AllowedNodes(Option<Vec<Node>>);
 
-impl Nodes {
+impl AllowedNodes {
     /// Reads the allowed nodes from a certificate. An unrecognized name under [`MEMBER`] also
     /// restricts the certificate but allows no node.
     pub fn of(certificate: Option<&CertificateDer<'_>>) -> Self {
@@ -105,16 +105,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_for_the_nodes_that_it_names_or_for_any() {
-        let asked = [Node::Broker(1), Node::Broker(11), Node::Coordinator(1)];
+    fn certificate_allows_its_named_nodes_or_any_if_none() {
+        let requested = [Node::Broker(1), Node::Broker(11), Node::Coordinator(1)];
         for (names, expected) in [
             ("corelog-member localhost broker-1 my-corelog-member", [true, true, true]),
             ("corelog-member broker-1.corelog-member", [true, false, false]),
             ("Broker-11.Corelog-Member coordinator-1.corelog-member", [false, true, true]),
             ("corelog-member witness-1.corelog-member", [false, false, false]),
         ] {
-            let nodes = Nodes::named(names.split(' '));
-            assert_eq!(asked.map(|node| nodes.check(node).is_ok()), expected, "{names}");
+            let nodes = AllowedNodes::named(names.split(' '));
+            assert_eq!(requested.map(|node| nodes.check(node).is_ok()), expected, "{names}");
             assert_eq!(nodes.check_coordinator().is_ok(), expected[2], "{names}");
         }
     }

@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_speaks_for_himself() {
+    fn authorization_id_must_be_empty_or_the_user() {
         for message in ["\0alice\0secret", "alice\0alice\0secret"] {
             let (user, password) = parse(message.as_bytes()).unwrap();
             assert_eq!((user.as_str(), password.reveal()), ("alice", "secret"));

@@ -21,7 +21,7 @@ const ITERATIONS_MAX: i32 = 1_000_000;
 /// The maximum size of a SASL message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 /// The salt alphabet of Kafka's tools, so that real and fake salts are indistinguishable.
-const SALT_LETTERS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+const SALT_ALPHABET: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 const SALT_BYTES: usize = 25;
 
 /// Why SCRAM authentication failed.
@@ -35,7 +35,7 @@ pub enum ScramError {
     Unsupported,
     /// The user does not exist or the password is wrong.
     #[error("wrong credentials")]
-    Wrong,
+    InvalidCredentials,
 }
 
 fn hmac_algorithm(mechanism: ScramMechanism) -> hmac::Algorithm {
@@ -109,7 +109,7 @@ pub fn new_salt() -> Vec<u8> {
 }
 
 fn salt_of(bytes: &[u8]) -> Vec<u8> {
-    bytes.iter().take(SALT_BYTES).map(|it| SALT_LETTERS[usize::from(*it) % 36]).collect()
+    bytes.iter().take(SALT_BYTES).map(|it| SALT_ALPHABET[usize::from(*it) % 36]).collect()
 }
 
 /// Returns the fake credential of an unknown user. It is the same on every call and on every broker
@@ -144,7 +144,7 @@ pub struct Server {
     nonce: String,
     own_nonce_at: usize,
     /// The first messages of client and server, which form the start of the signed `AuthMessage`.
-    said: String,
+    first_messages: String,
 }
 
 impl Server {
@@ -178,11 +178,11 @@ impl Server {
         }
         let mut attributes = bare.split(',');
         let mut next = |name: &str| attributes.next().and_then(|it| it.strip_prefix(name));
-        let user = next("n=").and_then(name_of).ok_or(ScramError::Malformed)?;
+        let user = next("n=").and_then(unescape_name).ok_or(ScramError::Malformed)?;
         let nonce = next("r=").filter(|it| !it.is_empty()).ok_or(ScramError::Malformed)?;
         attributes.try_for_each(check_extension)?;
         let allowed = match authorization.strip_prefix("a=") {
-            Some(name) => name_of(name).as_deref() == Some(user.as_str()),
+            Some(name) => unescape_name(name).as_deref() == Some(user.as_str()),
             None => authorization.is_empty(),
         };
         if !allowed || user.is_empty() {
@@ -194,12 +194,21 @@ impl Server {
         let credential = found.unwrap_or(decoy);
         let (own_nonce_at, nonce) = (nonce.len(), format!("{nonce}{own_nonce}"));
         let salt = base64::encode(&credential.salt);
-        let answer = format!("r={nonce},s={salt},i={}", credential.iterations);
+        let response = format!("r={nonce},s={salt},i={}", credential.iterations);
         let header = format!("{binding},{authorization},");
-        let said = format!("{bare},{answer}");
+        let first_messages = format!("{bare},{response}");
         Ok((
-            Self { mechanism, user, credential, exists, header, nonce, own_nonce_at, said },
-            answer,
+            Self {
+                mechanism,
+                user,
+                credential,
+                exists,
+                header,
+                nonce,
+                own_nonce_at,
+                first_messages,
+            },
+            response,
         ))
     }
 
@@ -233,7 +242,7 @@ impl Server {
         if header != self.header.as_bytes() || !is_known {
             return Err(ScramError::Malformed);
         }
-        let signed = format!("{},{unsigned}", self.said);
+        let signed = format!("{},{unsigned}", self.first_messages);
         let signature = mac(self.mechanism, &self.credential.stored_key, signed.as_bytes());
         if proof.len() != signature.len() {
             return Err(ScramError::Malformed);
@@ -242,7 +251,7 @@ impl Server {
         let key = hash(self.mechanism, &proof);
         let fits = are_equal(&key, &self.credential.stored_key);
         if !fits || !self.exists {
-            return Err(ScramError::Wrong);
+            return Err(ScramError::InvalidCredentials);
         }
         let own = mac(self.mechanism, &self.credential.server_key, signed.as_bytes());
         Ok(format!("v={}", base64::encode(&own)))
@@ -287,13 +296,13 @@ impl Client {
             return Err(ScramError::Malformed);
         };
         let salted = salted(self.mechanism, &self.password, &salt, iterations);
-        let kept = credential(self.mechanism, &salted, &salt, iterations);
+        let stored = credential(self.mechanism, &salted, &salt, iterations);
         let unsigned = format!("c=biws,r={nonce}");
         let signed = format!("{},{first},{unsigned}", self.bare);
-        let signature = mac(self.mechanism, &kept.stored_key, signed.as_bytes());
+        let signature = mac(self.mechanism, &stored.stored_key, signed.as_bytes());
         let mut proof = mac(self.mechanism, &salted, b"Client Key");
         proof.iter_mut().zip(&signature).for_each(|(byte, other)| *byte ^= other);
-        let own = mac(self.mechanism, &kept.server_key, signed.as_bytes());
+        let own = mac(self.mechanism, &stored.server_key, signed.as_bytes());
         let proof = format!("{unsigned},p={}", base64::encode(&proof));
         Ok((proof, format!("v={}", base64::encode(&own))))
     }
@@ -320,16 +329,16 @@ fn check_extension(extension: &str) -> Result<(), ScramError> {
 }
 
 /// Decodes the `=2C` and `=3D` escapes in a user name.
-fn name_of(escaped: &str) -> Option<String> {
+fn unescape_name(escaped: &str) -> Option<String> {
     let mut parts = escaped.split('=');
     let mut name = parts.next()?.to_owned();
     for part in parts {
-        let (letter, rest) = match (part.strip_prefix("2C"), part.strip_prefix("3D")) {
+        let (ch, rest) = match (part.strip_prefix("2C"), part.strip_prefix("3D")) {
             (Some(rest), _) => (',', rest),
             (_, Some(rest)) => ('=', rest),
             _ => return None,
         };
-        name.push(letter);
+        name.push(ch);
         name.push_str(rest);
     }
     Some(name)
@@ -359,9 +368,9 @@ mod tests {
 
     #[test]
     fn the_example_of_rfc_7677() {
-        let (server, answer) = begin(FIRST, Some(pencil())).unwrap();
+        let (server, response) = begin(FIRST, Some(pencil())).unwrap();
         assert_eq!(
-            answer,
+            response,
             "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"
         );
         assert_eq!(server.user(), "user");
@@ -382,24 +391,24 @@ mod tests {
 
             let tampered = [FIRST, extensions.as_bytes()].concat();
             let (server, _) = begin(&tampered, Some(pencil())).unwrap();
-            assert_eq!(server.finish(LAST.as_bytes()), Err(ScramError::Wrong));
+            assert_eq!(server.finish(LAST.as_bytes()), Err(ScramError::InvalidCredentials));
         }
     }
 
     #[test]
-    fn a_wrong_proof_and_a_user_who_is_not_there_get_one_answer() {
+    fn wrong_proof_and_unknown_user_get_the_same_error() {
         let wrong = LAST.replace("dHz", "eHz");
         let (server, _) = begin(FIRST, Some(pencil())).unwrap();
-        assert_eq!(server.finish(wrong.as_bytes()), Err(ScramError::Wrong));
+        assert_eq!(server.finish(wrong.as_bytes()), Err(ScramError::InvalidCredentials));
         let (server, first) = begin(FIRST, None).unwrap();
-        assert_eq!(server.finish(LAST.as_bytes()), Err(ScramError::Wrong));
+        assert_eq!(server.finish(LAST.as_bytes()), Err(ScramError::InvalidCredentials));
         let (_, second) = begin(FIRST, None).unwrap();
         assert_eq!(first, second, "the fake salt is stable");
         assert!(first.ends_with(",i=4096"));
     }
 
     #[test]
-    fn what_is_not_scram_is_refused() {
+    fn malformed_and_unsupported_messages_are_rejected() {
         for (message, error) in [
             (&b""[..], ScramError::Malformed),
             (b"n,,", ScramError::Malformed),
@@ -427,10 +436,12 @@ mod tests {
     }
 
     #[test]
-    fn a_client_may_say_its_own_nonce_twice_but_no_other() {
-        for (before, error) in
-            [("x", ScramError::Wrong), ("y", ScramError::Malformed), ("xx", ScramError::Malformed)]
-        {
+    fn only_the_client_nonce_may_be_repeated() {
+        for (before, error) in [
+            ("x", ScramError::InvalidCredentials),
+            ("y", ScramError::Malformed),
+            ("xx", ScramError::Malformed),
+        ] {
             let (server, _) = begin(b"n,,n=user,r=x", Some(pencil())).unwrap();
             let last = format!("c=biws,r={before}x{OWN_NONCE},p={}", base64::encode(&[0; 32]));
             assert_eq!(server.finish(last.as_bytes()), Err(error), "{before}");
@@ -438,28 +449,31 @@ mod tests {
     }
 
     #[test]
-    fn both_sides_understand_each_other() {
+    fn client_and_server_interoperate() {
         for mechanism in ScramMechanism::ALL {
             let password = Secret::new("p, =\u{e4}".to_owned());
             let salt = new_salt();
-            let kept = credential(mechanism, &salted(mechanism, &password, &salt, 64), &salt, 64);
-            let log_in = |password: &Secret| {
+            let stored = credential(mechanism, &salted(mechanism, &password, &salt, 64), &salt, 64);
+            let authenticate = |password: &Secret| {
                 let (client, first) = Client::begin(mechanism, "a,b=c", password);
                 let begun = Server::begin(mechanism, first.as_bytes(), b"", |user| {
                     assert_eq!(user, "a,b=c");
-                    Some(kept.clone())
+                    Some(stored.clone())
                 });
-                let (server, answer) = begun.unwrap();
-                let (proof, expected) = client.prove(answer.as_bytes()).unwrap();
-                server.finish(proof.as_bytes()).map(|answer| assert_eq!(answer, expected))
+                let (server, response) = begun.unwrap();
+                let (proof, expected) = client.prove(response.as_bytes()).unwrap();
+                server.finish(proof.as_bytes()).map(|response| assert_eq!(response, expected))
             };
-            assert_eq!(log_in(&password), Ok(()));
-            assert_eq!(log_in(&Secret::new("other".to_owned())), Err(ScramError::Wrong));
+            assert_eq!(authenticate(&password), Ok(()));
+            assert_eq!(
+                authenticate(&Secret::new("other".to_owned())),
+                Err(ScramError::InvalidCredentials)
+            );
         }
     }
 
     #[test]
-    fn passwords_are_checked_against_what_is_kept() {
+    fn password_is_verified_against_the_stored_credential() {
         let has = |text: &str| {
             has_password(ScramMechanism::Sha256, &pencil(), &Secret::new(text.to_owned()))
         };

@@ -25,8 +25,8 @@ const ITERATIONS_MAX: u32 = 1_000_000;
 const KEY_BYTES_MAX: usize = 32;
 
 /// The ASN.1 context-specific tag `[0]`, in constructed and in primitive form.
-const WRAPPED: u8 = 0xa0;
-const IN_PLACE: u8 = 0x80;
+const CONTEXT_0_CONSTRUCTED: u8 = 0xa0;
+const CONTEXT_0_PRIMITIVE: u8 = 0x80;
 
 /// The encoded object identifiers used in a key store.
 mod kind {
@@ -69,7 +69,7 @@ pub enum StoreError {
 
 /// The keys and certificates collected from a store.
 #[derive(Default)]
-struct Found {
+struct StoreEntries {
     keys: Vec<PrivateKeyDer<'static>>,
     certificates: Vec<CertificateDer<'static>>,
 }
@@ -87,44 +87,44 @@ pub fn open(mut store: &[u8], password: &str) -> Result<Contents, StoreError> {
     if take(&mut safe, OBJECT_IDENTIFIER)? != kind::DATA {
         return Err(StoreError::Malformed);
     }
-    let mut safe = take(&mut take(&mut safe, WRAPPED)?, OCTETS)?;
+    let mut safe = take(&mut take(&mut safe, CONTEXT_0_CONSTRUCTED)?, OCTETS)?;
     let mut parts = take(&mut safe, SEQUENCE)?;
-    let mut found = Found::default();
+    let mut entries = StoreEntries::default();
     while !parts.is_empty() {
         let mut part = take(&mut parts, SEQUENCE)?;
         let kind = take(&mut part, OBJECT_IDENTIFIER)?;
-        let mut part = take(&mut part, WRAPPED)?;
+        let mut part = take(&mut part, CONTEXT_0_CONSTRUCTED)?;
         if kind == kind::DATA {
-            found.read(take(&mut part, OCTETS)?, password)?;
+            entries.read(take(&mut part, OCTETS)?, password)?;
         } else if kind == kind::ENCRYPTED_DATA {
             let mut part = take(&mut part, SEQUENCE)?;
             take(&mut part, INTEGER)?;
             let mut sealed = take(&mut part, SEQUENCE)?;
             take(&mut sealed, OBJECT_IDENTIFIER)?;
-            let by = take(&mut sealed, SEQUENCE)?;
-            let plain = decrypt(by, take(&mut sealed, IN_PLACE)?, password)?;
+            let algorithm = take(&mut sealed, SEQUENCE)?;
+            let plain = decrypt(algorithm, take(&mut sealed, CONTEXT_0_PRIMITIVE)?, password)?;
             // Malformed plaintext means a wrong password that happened to yield valid padding.
-            found.read(&plain, password).map_err(|error| match error {
+            entries.read(&plain, password).map_err(|error| match error {
                 StoreError::Malformed => StoreError::Password,
                 error => error,
             })?;
         }
     }
-    found.fitting()
+    entries.into_matching_pair()
 }
 
 fn take<'a>(from: &mut &'a [u8], tag: u8) -> Result<&'a [u8], StoreError> {
     der::take(from, tag).ok_or(StoreError::Malformed)
 }
 
-impl Found {
+impl StoreEntries {
     /// Collects the keys and certificates of one `SafeContents`, ignoring other bag types.
     fn read(&mut self, mut part: &[u8], password: &str) -> Result<(), StoreError> {
         let mut items = take(&mut part, SEQUENCE)?;
         while !items.is_empty() {
             let mut item = take(&mut items, SEQUENCE)?;
             let kind = take(&mut item, OBJECT_IDENTIFIER)?;
-            let mut value = take(&mut item, WRAPPED)?;
+            let mut value = take(&mut item, CONTEXT_0_CONSTRUCTED)?;
             // Skip the bag attributes, such as the friendly name and key id.
             if !item.is_empty() {
                 take(&mut item, SET)?;
@@ -133,12 +133,12 @@ impl Found {
                 self.add_key(value.to_vec());
             } else if kind == kind::ENCRYPTED_KEY {
                 let mut sealed = take(&mut value, SEQUENCE)?;
-                let by = take(&mut sealed, SEQUENCE)?;
-                self.add_key(decrypt(by, take(&mut sealed, OCTETS)?, password)?);
+                let algorithm = take(&mut sealed, SEQUENCE)?;
+                self.add_key(decrypt(algorithm, take(&mut sealed, OCTETS)?, password)?);
             } else if kind == kind::CERTIFICATE {
                 let mut value = take(&mut value, SEQUENCE)?;
                 if take(&mut value, OBJECT_IDENTIFIER)? == kind::X509 {
-                    let certificate = take(&mut take(&mut value, WRAPPED)?, OCTETS)?;
+                    let certificate = take(&mut take(&mut value, CONTEXT_0_CONSTRUCTED)?, OCTETS)?;
                     self.certificates.push(certificate.to_vec().into());
                 }
             }
@@ -152,7 +152,7 @@ impl Found {
 
     /// Returns the first key that matches a certificate. That certificate comes first, followed by
     /// the others in order.
-    fn fitting(mut self) -> Result<Contents, StoreError> {
+    fn into_matching_pair(mut self) -> Result<Contents, StoreError> {
         let provider = provider();
         for key in self.keys {
             let Ok(signing) = provider.key_provider.load_private_key(key.clone_key()) else {
@@ -173,19 +173,19 @@ impl Found {
 }
 
 /// Decrypts `sealed` with the scheme described by the `algorithm` identifier.
-fn decrypt(mut by: &[u8], sealed: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
-    if take(&mut by, OBJECT_IDENTIFIER)? != kind::PBES2 {
+fn decrypt(mut algorithm: &[u8], sealed: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
+    if take(&mut algorithm, OBJECT_IDENTIFIER)? != kind::PBES2 {
         return Err(StoreError::Cipher);
     }
-    let mut by = take(&mut by, SEQUENCE)?;
-    let mut derived = take(&mut by, SEQUENCE)?;
-    let mut cipher = take(&mut by, SEQUENCE)?;
+    let mut algorithm = take(&mut algorithm, SEQUENCE)?;
+    let mut derived = take(&mut algorithm, SEQUENCE)?;
+    let mut cipher = take(&mut algorithm, SEQUENCE)?;
     if take(&mut derived, OBJECT_IDENTIFIER)? != kind::PBKDF2 {
         return Err(StoreError::Cipher);
     }
     let mut derived = take(&mut derived, SEQUENCE)?;
     let salt = take(&mut derived, OCTETS)?;
-    let iterations = number(take(&mut derived, INTEGER)?).ok_or(StoreError::Malformed)?;
+    let iterations = iteration_count(take(&mut derived, INTEGER)?).ok_or(StoreError::Malformed)?;
     // Skip the optional key length, which the cipher also determines.
     if matches!(element(derived), Some((INTEGER, ..))) {
         take(&mut derived, INTEGER)?;
@@ -200,7 +200,7 @@ fn decrypt(mut by: &[u8], sealed: &[u8], password: &str) -> Result<Vec<u8>, Stor
     };
     let mut key = [0; KEY_BYTES_MAX];
     let name = take(&mut cipher, OBJECT_IDENTIFIER)?;
-    let start = take(&mut cipher, OCTETS)?;
+    let iv = take(&mut cipher, OCTETS)?;
     let key = match name {
         kind::AES_128 => &mut key[..16],
         kind::AES_192 => &mut key[..24],
@@ -209,27 +209,23 @@ fn decrypt(mut by: &[u8], sealed: &[u8], password: &str) -> Result<Vec<u8>, Stor
     };
     pbkdf2::derive(hash, iterations, salt, password.as_bytes(), key);
     let plain = match name {
-        kind::AES_128 => unseal::<cbc::Decryptor<Aes128>>(key, start, sealed),
-        kind::AES_192 => unseal::<cbc::Decryptor<Aes192>>(key, start, sealed),
-        _ => unseal::<cbc::Decryptor<Aes256>>(key, start, sealed),
+        kind::AES_128 => unseal::<cbc::Decryptor<Aes128>>(key, iv, sealed),
+        kind::AES_192 => unseal::<cbc::Decryptor<Aes192>>(key, iv, sealed),
+        _ => unseal::<cbc::Decryptor<Aes256>>(key, iv, sealed),
     };
     plain.ok_or(StoreError::Password)
 }
 
-fn unseal<C: BlockDecryptMut + KeyIvInit>(
-    key: &[u8],
-    start: &[u8],
-    sealed: &[u8],
-) -> Option<Vec<u8>> {
+fn unseal<C: BlockDecryptMut + KeyIvInit>(key: &[u8], iv: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
     let mut plain = sealed.to_vec();
     let bytes =
-        C::new_from_slices(key, start).ok()?.decrypt_padded_mut::<Pkcs7>(&mut plain).ok()?.len();
+        C::new_from_slices(key, iv).ok()?.decrypt_padded_mut::<Pkcs7>(&mut plain).ok()?.len();
     plain.truncate(bytes);
     Some(plain)
 }
 
 /// Parses an iteration count; `None` if it is zero or too large.
-fn number(bytes: &[u8]) -> Option<NonZeroU32> {
+fn iteration_count(bytes: &[u8]) -> Option<NonZeroU32> {
     let number =
         bytes.iter().try_fold(0_u32, |sum, byte| Some(sum.checked_mul(256)? + u32::from(*byte)));
     number.filter(|it| *it <= ITERATIONS_MAX).and_then(NonZeroU32::new)

@@ -15,8 +15,8 @@ mod halves;
 mod session;
 
 pub use files::{
-    CipherSuite, ClientAuth, Contents, Files, FilesError, Identity, MEMBER, Members, Source, Trust,
-    Version,
+    CipherSuite, ClientAuth, Contents, FilesDigest, FilesError, Identity, InterBrokerTls,
+    KeySource, MEMBER, TlsFiles, Trust,
 };
 pub use halves::{Receiver, Sender};
 use session::{Connection, Progress, Session, Write};
@@ -34,14 +34,14 @@ pub enum HandshakeError {
     Lost(#[from] io::Error),
     /// rustls rejected the peer's messages, for example because of an untrusted certificate.
     #[error(transparent)]
-    Refused(#[from] rustls::Error),
+    Rejected(#[from] rustls::Error),
     /// The peer sent more data than a handshake needs.
     #[error("the handshake is too long")]
     TooLong,
 }
 
 /// A connection whose handshake is complete.
-pub struct Accepted {
+pub struct TlsConnection {
     /// The half that decrypts incoming data.
     pub receiver: Receiver,
     /// The sending half of a TLS connection.
@@ -61,7 +61,7 @@ pub async fn accept(
     stream: Stream,
     identity: &Identity,
     turns: &Semaphore,
-) -> Result<Accepted, HandshakeError> {
+) -> Result<TlsConnection, HandshakeError> {
     let connection = UnbufferedServerConnection::new(Arc::clone(&identity.0))?;
     complete(world, stream, Connection::Server(connection), turns).await
 }
@@ -75,7 +75,7 @@ pub async fn connect(
     stream: Stream,
     trust: &Trust,
     host: &str,
-) -> Result<Accepted, HandshakeError> {
+) -> Result<TlsConnection, HandshakeError> {
     let host = trust.name.unwrap_or(host);
     let name = ServerName::try_from(host.to_owned());
     let name =
@@ -89,13 +89,13 @@ async fn complete(
     stream: Stream,
     connection: Connection,
     turns: &Semaphore,
-) -> Result<Accepted, HandshakeError> {
+) -> Result<TlsConnection, HandshakeError> {
     let (mut receiver, mut sender) = stream.split();
     let mut session = Session::new(connection);
     loop {
         let permit = turns.acquire(1).await;
         let progress = session.write(Write::Nothing);
-        world.turn().await;
+        world.yield_now().await;
         // The permit is not held while waiting for the peer.
         drop(permit);
         let outgoing = mem::take(&mut session.buffers.outgoing);
@@ -116,7 +116,7 @@ async fn complete(
     let chain = session.connection.state().peer_certificates();
     let certificate = chain.and_then(<[_]>::first).map(|leaf| leaf.clone().into_owned());
     let (receiver, sender) = halves::split(world, (receiver, sender), session);
-    Ok(Accepted { receiver, sender, certificate })
+    Ok(TlsConnection { receiver, sender, certificate })
 }
 
 #[cfg(test)]

@@ -13,13 +13,13 @@ const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 const KEYS_MAX: usize = 1024;
 /// The client's acknowledgement of the error challenge, after which authentication fails (RFC
 /// 7628).
-pub const AFTER_REFUSAL: &[u8] = &[1];
+pub const ERROR_ACK: &[u8] = &[1];
 /// The error challenge that the server sends for an invalid token.
-pub const REFUSAL: &[u8] = br#"{"status":"invalid_token"}"#;
+pub const INVALID_TOKEN_CHALLENGE: &[u8] = br#"{"status":"invalid_token"}"#;
 
 /// The claims that a valid token must have.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Expected {
+pub struct ExpectedClaims {
     /// The required `iss` claim; `None` accepts any issuer.
     pub issuer: Option<String>,
     /// The accepted audiences. The `aud` claim must include one of them, unless this list is empty.
@@ -132,7 +132,7 @@ impl KeySet {
     pub fn check(
         &self,
         token: &Secret,
-        expected: &Expected,
+        expected: &ExpectedClaims,
         now_ms: i64,
     ) -> Result<Bearer, TokenError> {
         let token = token.reveal();
@@ -150,7 +150,7 @@ impl KeySet {
         if !is_known(algorithm) {
             return Err(TokenError::Algorithm(algorithm.chars().take(32).collect()));
         }
-        if !keys.any(|key| key.material.has_signed(algorithm, signed.as_bytes(), &signature)) {
+        if !keys.any(|key| key.material.verify(algorithm, signed.as_bytes(), &signature)) {
             return Err(TokenError::Signature);
         }
         let claims = json(claims).ok_or(TokenError::Malformed)?;
@@ -200,7 +200,7 @@ impl Key {
 }
 
 impl Material {
-    fn has_signed(&self, algorithm: &str, message: &[u8], by: &[u8]) -> bool {
+    fn verify(&self, algorithm: &str, message: &[u8], signature_bytes: &[u8]) -> bool {
         match (self, algorithm) {
             (Self::Rsa { modulus, exponent }, _) => {
                 let parameters = match algorithm {
@@ -213,25 +213,25 @@ impl Material {
                     _ => return false,
                 };
                 RsaPublicKeyComponents { n: modulus, e: exponent }
-                    .verify(parameters, message, by)
+                    .verify(parameters, message, signature_bytes)
                     .is_ok()
             }
             (Self::P256(point), "ES256") => {
                 let key = UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, point);
-                key.verify(message, by).is_ok()
+                key.verify(message, signature_bytes).is_ok()
             }
             (Self::P384(point), "ES384") => {
                 let key = UnparsedPublicKey::new(&signature::ECDSA_P384_SHA384_FIXED, point);
-                key.verify(message, by).is_ok()
+                key.verify(message, signature_bytes).is_ok()
             }
             _ => false,
         }
     }
 }
 
-impl Expected {
+impl ExpectedClaims {
     fn check(&self, claims: &Value, now_ms: i64) -> Result<Bearer, TokenError> {
-        let wrong = |claim: &str| TokenError::Claim(claim.to_owned());
+        let claim_error = |claim: &str| TokenError::Claim(claim.to_owned());
         let text = |claim: &str| claims.get(claim).and_then(Value::as_str);
         // Some issuers write fractions of seconds.
         let time_ms = |claim: &str| {
@@ -239,7 +239,7 @@ impl Expected {
             Some((seconds * 1000.0) as i64)
         };
         let skew_ms = self.skew_s.saturating_mul(1000);
-        let expires_ms = time_ms("exp").ok_or_else(|| wrong("exp"))?;
+        let expires_ms = time_ms("exp").ok_or_else(|| claim_error("exp"))?;
         if now_ms >= expires_ms.saturating_add(skew_ms) {
             return Err(TokenError::Time);
         }
@@ -247,7 +247,7 @@ impl Expected {
             return Err(TokenError::Time);
         }
         if self.issuer.is_some() && text("iss") != self.issuer.as_deref() {
-            return Err(wrong("iss"));
+            return Err(claim_error("iss"));
         }
         let is_ours =
             |it: &Value| it.as_str().is_some_and(|it| self.audience.iter().any(|ours| ours == it));
@@ -257,11 +257,11 @@ impl Expected {
             None => false,
         };
         if !self.audience.is_empty() && !fits {
-            return Err(wrong("aud"));
+            return Err(claim_error("aud"));
         }
         match text(&self.subject_claim).map(str::trim) {
             Some(user) if !user.is_empty() => Ok(Bearer { user: user.to_owned(), expires_ms }),
-            _ => Err(wrong(&self.subject_claim)),
+            _ => Err(claim_error(&self.subject_claim)),
         }
     }
 }
@@ -305,10 +305,10 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_believed_for_a_time_and_a_purpose() {
+    fn token_signature_time_and_claims_are_validated() {
         let issuer = Issuer::new();
         let keys = issuer.keys("1");
-        let expected = Expected {
+        let expected = ExpectedClaims {
             issuer: Some("us".to_owned()),
             audience: vec!["kafka".to_owned()],
             subject_claim: "sub".to_owned(),
@@ -367,7 +367,7 @@ mod tests {
             uFe-Mod_FjzMDQdtATwfpmJyTgJPDJjLSkyyh5tM7VdWkDy3sM7t9BBgtPX60iN-u3wOE_gJva7aLGqnViUE\
             m4Pwh18YHFu31o7nLP6uhRjeKIAx3FgMttuA9xb7utnbix0GMpwmCUJb0Cj0n113UmQN6vK4xDA8a7luMfyH\
             A3hHUyHvFLrhsG_QhQ5ITesrymVkjGt74AkjKiauNhOeZn3eU018GmGXsMoq9yA";
-        let expected = Expected {
+        let expected = ExpectedClaims {
             issuer: None,
             audience: Vec::new(),
             subject_claim: "sub".to_owned(),
@@ -392,8 +392,8 @@ mod tests {
     }
 
     #[test]
-    fn garbage_is_no_token() {
-        let expected = Expected {
+    fn malformed_tokens_and_key_sets_are_rejected() {
+        let expected = ExpectedClaims {
             issuer: None,
             audience: Vec::new(),
             subject_claim: "sub".to_owned(),
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_hold_one_token() {
+    fn token_is_extracted_from_the_client_message() {
         for message in
             ["n,,\x01auth=Bearer abc\x01\x01", "n,a=x,\x01auth=bearer abc\x01k=v\x01\x01"]
         {

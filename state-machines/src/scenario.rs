@@ -42,8 +42,8 @@ macro_rules! scenarios {
 pub(crate) use scenarios;
 
 /// The number of random runs for a state machine test: `few`, or `many` if `CORELOG_LONG` is set.
-pub(crate) fn lives(few: u64, many: u64) -> u64 {
-    if std::env::var_os("CORELOG_LONG").is_some() { many } else { few }
+pub(crate) fn lives(few: u64, odds: u64) -> u64 {
+    if std::env::var_os("CORELOG_LONG").is_some() { odds } else { few }
 }
 
 #[test]

@@ -2,53 +2,53 @@
 
 /// The input ended in the middle of a value, or the value is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Short;
+pub(crate) struct DecodeError;
 
 /// Reads values from the front of a byte slice.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Decoder<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Decoder<'a> {
-    pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], Short> {
-        let (front, rest) = self.0.split_at_checked(count).ok_or(Short)?;
+    pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], DecodeError> {
+        let (front, rest) = self.0.split_at_checked(count).ok_or(DecodeError)?;
         self.0 = rest;
         Ok(front)
     }
 
-    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Short> {
-        let (front, rest) = self.0.split_first_chunk::<N>().ok_or(Short)?;
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+        let (front, rest) = self.0.split_first_chunk::<N>().ok_or(DecodeError)?;
         self.0 = rest;
         Ok(*front)
     }
 
-    pub(crate) fn u8(&mut self) -> Result<u8, Short> {
+    pub(crate) fn u8(&mut self) -> Result<u8, DecodeError> {
         self.array().map(u8::from_le_bytes)
     }
-    pub(crate) fn u16(&mut self) -> Result<u16, Short> {
+    pub(crate) fn u16(&mut self) -> Result<u16, DecodeError> {
         self.array().map(u16::from_le_bytes)
     }
-    pub(crate) fn i16(&mut self) -> Result<i16, Short> {
+    pub(crate) fn i16(&mut self) -> Result<i16, DecodeError> {
         self.array().map(i16::from_le_bytes)
     }
-    pub(crate) fn u32(&mut self) -> Result<u32, Short> {
+    pub(crate) fn u32(&mut self) -> Result<u32, DecodeError> {
         self.array().map(u32::from_le_bytes)
     }
-    pub(crate) fn i32(&mut self) -> Result<i32, Short> {
+    pub(crate) fn i32(&mut self) -> Result<i32, DecodeError> {
         self.array().map(i32::from_le_bytes)
     }
-    pub(crate) fn u64(&mut self) -> Result<u64, Short> {
+    pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
         self.array().map(u64::from_le_bytes)
     }
-    pub(crate) fn i64(&mut self) -> Result<i64, Short> {
+    pub(crate) fn i64(&mut self) -> Result<i64, DecodeError> {
         self.array().map(i64::from_le_bytes)
     }
 
     /// Reads a list length. Fails if the remaining input cannot hold that many items of
     /// `item_bytes` each.
-    pub(crate) fn count(&mut self, item_bytes: usize) -> Result<usize, Short> {
+    pub(crate) fn count(&mut self, item_bytes: usize) -> Result<usize, DecodeError> {
         let count = self.u32()? as usize;
         if count.checked_mul(item_bytes).is_none_or(|bytes| bytes > self.0.len()) {
-            return Err(Short);
+            return Err(DecodeError);
         }
         Ok(count)
     }

@@ -4,10 +4,10 @@
 use protocol::crc::crc32c;
 use protocol::ids::{PartitionIndex, TopicId, TopicPartition};
 
-use crate::bytes::{Decoder, Encode, Short};
+use crate::bytes::{DecodeError, Decoder, Encode};
 use crate::journal::group::JournalId;
 use crate::limits::BLOCK_BYTES;
-use crate::log::epochs::Epochs;
+use crate::log::epochs::LeaderEpochCache;
 use crate::log::producers::codec;
 use crate::log::state::{Lifecycle, LogState, SegmentState};
 use crate::log::transactions::codec as transactions;
@@ -19,7 +19,7 @@ const HEADER_BYTES: usize = 64;
 
 /// One log's record in a checkpoint (`docs/format.md` 4.2).
 #[derive(Debug, Clone)]
-pub(crate) struct Recorded {
+pub(crate) struct PartitionRecord {
     pub(crate) state: LogState,
     /// The record already reflects this log's entries in journal groups with a lower sequence
     /// number.
@@ -30,17 +30,17 @@ pub(crate) struct Recorded {
 #[derive(Debug, Clone)]
 pub(crate) struct Checkpoint {
     pub(crate) next_log: u32,
-    pub(crate) logs: Vec<Recorded>,
+    pub(crate) logs: Vec<PartitionRecord>,
 }
 
 /// Builds a checkpoint. Logs are added one at a time, so that the caller can yield in between.
 #[derive(Debug, Default)]
-pub(crate) struct Writer {
+pub(crate) struct CheckpointWriter {
     body: Vec<u8>,
     count: u32,
 }
 
-impl Writer {
+impl CheckpointWriter {
     pub(crate) fn add(&mut self, state: &LogState, as_of: u64) {
         let in_order =
             |it: &SegmentState, next: &SegmentState| it.base <= it.end && it.end <= next.base;
@@ -108,7 +108,7 @@ pub(crate) fn encode_record(out: &mut Vec<u8>, state: &LogState, as_of: u64) {
     let lifecycle = match state.lifecycle {
         Lifecycle::Live => 1,
         Lifecycle::Deleting => 2,
-        Lifecycle::Straying => 3,
+        Lifecycle::MovingToStray => 3,
     };
     out.put(&[lifecycle, 0, 0, 0]);
     out.put_u64(as_of);
@@ -156,18 +156,18 @@ pub(crate) fn encode_segment(out: &mut impl Encode, segment: &SegmentState) {
 }
 
 /// Decodes one partition record from the front of `from`.
-pub(crate) fn decode_record(from: &mut Decoder<'_>) -> Result<Recorded, Short> {
+pub(crate) fn decode_record(from: &mut Decoder<'_>) -> Result<PartitionRecord, DecodeError> {
     let size = from.u32()? as usize;
     let mut fields = Decoder(from.take(size)?);
     let fields = &mut fields;
     let id = fields.u32()?;
-    let index = PartitionIndex::new(fields.i32()?).ok_or(Short)?;
+    let index = PartitionIndex::new(fields.i32()?).ok_or(DecodeError)?;
     let partition = TopicPartition { topic: TopicId::new(fields.array()?), index };
     let lifecycle = match fields.u8()? {
         1 => Lifecycle::Live,
         2 => Lifecycle::Deleting,
-        3 => Lifecycle::Straying,
-        _ => return Err(Short),
+        3 => Lifecycle::MovingToStray,
+        _ => return Err(DecodeError),
     };
     fields.take(3)?;
     let as_of = fields.u64()?;
@@ -182,7 +182,7 @@ pub(crate) fn decode_record(from: &mut Decoder<'_>) -> Result<Recorded, Short> {
     for _ in 0..fields.count(12)? {
         epochs.push((fields.i32()?, fields.i64()?));
     }
-    state.epochs = Epochs::from_pairs(epochs);
+    state.epochs = LeaderEpochCache::from_pairs(epochs);
     for _ in 0..fields.count(16)? {
         state.quarantined.push(fields.i64()?..fields.i64()?);
     }
@@ -191,11 +191,11 @@ pub(crate) fn decode_record(from: &mut Decoder<'_>) -> Result<Recorded, Short> {
     }
     state.producers = codec::decode(fields)?;
     state.transactions = transactions::decode(fields)?;
-    Ok(Recorded { state, as_of })
+    Ok(PartitionRecord { state, as_of })
 }
 
 /// Decodes one segment from the front of `fields`.
-pub(crate) fn decode_segment(fields: &mut Decoder<'_>) -> Result<SegmentState, Short> {
+pub(crate) fn decode_segment(fields: &mut Decoder<'_>) -> Result<SegmentState, DecodeError> {
     let mut segment = SegmentState::new(fields.i64()?, 0);
     segment.generation = fields.u32()?;
     segment.end = fields.i64()?;

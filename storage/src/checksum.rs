@@ -29,8 +29,8 @@ const fn multiply(mut a: u32, mut b: u32) -> u32 {
 }
 
 /// x^8 and its inverse modulo the polynomial.
-const BYTE_ON: u32 = 1 << 23;
-const BYTE_BACK: u32 = {
+const X8: u32 = 1 << 23;
+const X8_INVERSE: u32 = {
     // x^-1 is the polynomial without its constant term, divided by x. Squaring it three times gives
     // x^-8.
     let bit = POLY << 1 | 1;
@@ -55,8 +55,8 @@ const fn powers(byte: u32) -> [[u32; 256]; 4] {
     table
 }
 
-static ON: [[u32; 256]; 4] = powers(BYTE_ON);
-static BACK: [[u32; 256]; 4] = powers(BYTE_BACK);
+static FORWARD_POWERS: [[u32; 256]; 4] = powers(X8);
+static BACKWARD_POWERS: [[u32; 256]; 4] = powers(X8_INVERSE);
 
 /// Shifts `crc` by `bytes` zero bytes, forwards or backwards depending on `table`.
 fn shift(crc: u32, table: &[[u32; 256]; 4], bytes: u32) -> u32 {
@@ -65,16 +65,16 @@ fn shift(crc: u32, table: &[[u32; 256]; 4], bytes: u32) -> u32 {
 }
 
 /// Below this many bytes, checksumming the data again is cheaper than combining checksums.
-pub(crate) const JOIN_FROM_BYTES: usize = 4096;
+pub(crate) const COMBINE_MIN_BYTES: usize = 4096;
 
 /// The CRC-32C of A followed by B, given those of A and of B and B's length.
-pub(crate) fn join(first: u32, second: u32, second_bytes: u32) -> u32 {
-    shift(first, &ON, second_bytes) ^ second
+pub(crate) fn combine(first: u32, second: u32, second_bytes: u32) -> u32 {
+    shift(first, &FORWARD_POWERS, second_bytes) ^ second
 }
 
 /// The CRC-32C of A, given those of A followed by B and of B, and B's length.
-pub(crate) fn without_end(whole: u32, second: u32, second_bytes: u32) -> u32 {
-    shift(whole ^ second, &BACK, second_bytes)
+pub(crate) fn remove_suffix(whole: u32, second: u32, second_bytes: u32) -> u32 {
+    shift(whole ^ second, &BACKWARD_POWERS, second_bytes)
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use std::io;
 use std::ops::Range;
 use std::rc::Rc;
 
-use protocol::batch::thin::Remains;
+use protocol::batch::filter::FilterResult;
 use protocol::batch::{CheckedBatch, Compression, RawBatch};
 use runtime::Nanos;
 
@@ -30,37 +30,37 @@ use crate::error::{Fenced, ReadError};
 use crate::journal::entry::Entry;
 use crate::log::Log;
 use crate::log::state::SegmentState;
-use crate::log::transactions::AllAborted;
+use crate::log::transactions::AbortedIndex;
 use crate::segment::SegmentName;
-use crate::segment::walk::Placed;
-use crate::store::round::Depth;
-use crate::store::{Inner, count};
+use crate::segment::walk::PositionedBatch;
+use crate::store::round::FlushDepth;
+use crate::store::{StoreInner, count};
 use keys::{KeyMap, KeyMapFull};
-use output::Output;
-use plan::Backlog;
-use scan::Pace;
+use output::SegmentWriter;
+use plan::CompactionBacklog;
+use scan::Throttle;
 
 /// Compaction state and the backlog found by the most recent check.
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub(crate) struct CompactionState {
     /// Memory and I/O limits.
     pub(crate) limits: Cell<CompactionLimits>,
     /// Whether a pass is running. Two concurrent passes would write the same files.
     running: Cell<bool>,
     /// Since when compaction has continuously had work to do.
-    since: Cell<Option<Nanos>>,
+    busy_since: Cell<Option<Nanos>>,
     /// Dirty bytes that can be compacted, summed over all logs.
     pub(crate) bytes: Cell<u64>,
     /// The highest dirty ratio (parts per million) that any log has.
     pub(crate) ratio_max: Cell<u64>,
 }
 
-impl Progress {
+impl CompactionState {
     pub(crate) fn new(key_bytes: u64) -> Self {
         Self {
             limits: Cell::new(CompactionLimits { key_bytes, bytes_per_second: None }),
             running: Cell::default(),
-            since: Cell::default(),
+            busy_since: Cell::default(),
             bytes: Cell::default(),
             ratio_max: Cell::default(),
         }
@@ -68,9 +68,9 @@ impl Progress {
 }
 
 /// Clears the `running` flag when a pass ends.
-struct Running<'a>(&'a Cell<bool>);
+struct RunningGuard<'a>(&'a Cell<bool>);
 
-impl Drop for Running<'_> {
+impl Drop for RunningGuard<'_> {
     fn drop(&mut self) {
         self.0.set(false);
     }
@@ -78,7 +78,7 @@ impl Drop for Running<'_> {
 
 /// Why a compaction pass was aborted. No data is lost.
 #[derive(Debug)]
-pub(crate) enum Stopped {
+pub(crate) enum CompactionError {
     /// The log or its segments changed, or the store is closing. Retried later.
     Changed,
     /// The disk is full. Retried later.
@@ -92,7 +92,7 @@ pub(crate) enum Stopped {
     Failed(io::Error),
 }
 
-impl From<io::Error> for Stopped {
+impl From<io::Error> for CompactionError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::StorageFull => Self::Full,
@@ -103,7 +103,7 @@ impl From<io::Error> for Stopped {
     }
 }
 
-impl From<ReadError> for Stopped {
+impl From<ReadError> for CompactionError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Deleted => Self::Changed,
@@ -115,8 +115,8 @@ impl From<ReadError> for Stopped {
 }
 
 /// State of one compaction pass over one log.
-struct Pass<'a> {
-    store: &'a Rc<Inner>,
+struct CompactionPass<'a> {
+    store: &'a Rc<StoreInner>,
     log: &'a Log,
     keys: KeyMap,
     /// The key map covers offsets below this; later records are kept unchanged. A later tombstone
@@ -127,69 +127,71 @@ struct Pass<'a> {
     /// The last offset of each known producer, sorted.
     producers: Vec<i64>,
     /// Aborted transactions, whose records are removed.
-    aborted: AllAborted,
+    aborted: AbortedIndex,
     /// Producers with records before their next marker. That marker must be kept.
     in_transaction: BTreeSet<i64>,
     /// Earlier passes removed all records of aborted transactions below this offset.
     cleaned: i64,
     /// Whether a batch could not be decoded. Later tombstones must then be kept, because they may
     /// delete records in that batch.
-    opaque: bool,
-    pace: Pace,
+    saw_undecodable_batch: bool,
+    pace: Throttle,
 }
 
-impl Inner {
+impl StoreInner {
     /// See [`crate::Store::compact`].
     pub(crate) async fn compact(self: &Rc<Self>, now_ms: i64) -> Result<bool, Fenced> {
-        if self.refuses() {
+        if self.rejects_writes() {
             return Err(Fenced);
         }
         if self.compaction.running.replace(true) {
             return Ok(false);
         }
-        let _running = Running(&self.compaction.running);
+        let _running = RunningGuard(&self.compaction.running);
         let Some((log, backlog)) = self.most_urgent(now_ms).await else {
-            self.compaction.since.set(None);
+            self.compaction.busy_since.set(None);
             return Ok(false);
         };
         let started = self.world.now();
-        self.compaction.since.set(self.compaction.since.get().or(Some(started)));
+        self.compaction.busy_since.set(self.compaction.busy_since.get().or(Some(started)));
         let outcome = self.compact_log(&log, &backlog, now_ms).await;
         let partition = log.partition();
         match outcome {
             // Ignore errors for a log that is being deleted.
-            Err(_) if log.is_going() => {}
+            Err(_) if log.is_being_deleted() => {}
             Ok(upto) => {
                 count(&self.counters.compactions, 1);
                 let took = self.world.now().since(started);
                 tracing::debug!(%partition, from = backlog.from, upto, ?took, "compacted");
                 return Ok(true);
             }
-            Err(Stopped::Changed) => {}
-            Err(Stopped::Full) => tracing::warn!(%partition, "not enough disk space for compaction; will retry"),
-            Err(Stopped::Unreadable(error)) => {
+            Err(CompactionError::Changed) => {}
+            Err(CompactionError::Full) => {
+                tracing::warn!(%partition, "not enough disk space for compaction; will retry")
+            }
+            Err(CompactionError::Unreadable(error)) => {
                 tracing::error!(%partition, %error, "cannot read a segment; the log is not compacted until restart");
                 log.set_uncompactable();
             }
-            Err(Stopped::TooLarge) => {
+            Err(CompactionError::TooLarge) => {
                 tracing::error!(%partition, "segment too large or too many keys; the log is not compacted until restart");
                 log.set_uncompactable();
             }
-            Err(Stopped::Failed(error)) => self.fence("compact a segment", error),
+            Err(CompactionError::Failed(error)) => self.fence("compact a segment", error),
         }
-        if self.refuses() { Err(Fenced) } else { Ok(false) }
+        if self.rejects_writes() { Err(Fenced) } else { Ok(false) }
     }
 
     /// The log that most needs compaction, if any is due.
-    async fn most_urgent(self: &Rc<Self>, now_ms: i64) -> Option<(Log, Backlog)> {
+    async fn most_urgent(self: &Rc<Self>, now_ms: i64) -> Option<(Log, CompactionBacklog)> {
         let logs: Vec<Log> = self.logs.borrow().values().cloned().collect();
         let (mut bytes, mut ratio_max) = (0, 0.0_f64);
-        let mut found: Option<(Log, Backlog)> = None;
+        let mut found: Option<(Log, CompactionBacklog)> = None;
         for log in logs {
-            self.world.turn_if_needed().await;
+            self.world.yield_if_needed().await;
             let config = log.config();
             let Some(settings) = config.compaction else { continue };
-            if log.is_going() || log.is_offline() || log.is_uncompactable() {
+            if log.is_being_deleted() || log.is_offline() || log.is_uncompactable() {
                 continue;
             }
             let settled = log.decided_offset();
@@ -211,23 +213,23 @@ impl Inner {
     async fn compact_log(
         self: &Rc<Self>,
         log: &Log,
-        backlog: &Backlog,
+        backlog: &CompactionBacklog,
         now_ms: i64,
-    ) -> Result<i64, Stopped> {
+    ) -> Result<i64, CompactionError> {
         log.check_files().await?;
-        let cuts = log.cuts();
-        self.flush_logs(std::slice::from_ref(log), Depth::Blocks).await?;
+        let truncations = log.truncations();
+        self.flush_logs(std::slice::from_ref(log), FlushDepth::Blocks).await?;
         let config = log.config();
-        let settings = config.compaction.ok_or(Stopped::Changed)?;
+        let settings = config.compaction.ok_or(CompactionError::Changed)?;
         let segments = log.segments_to_compact(backlog.until);
         // Data that is not flushed yet is left for the next pass.
         let until = segments.last().map_or(0, |it| it.end).min(backlog.until);
         if until <= backlog.from {
-            return Err(Stopped::Changed);
+            return Err(CompactionError::Changed);
         }
         let dirty = (until - backlog.from).cast_unsigned();
         let seed = [self.world.random(), self.world.random()];
-        let mut pass = Pass {
+        let mut pass = CompactionPass {
             store: self,
             log,
             keys: KeyMap::new(dirty, self.compaction.limits.get().key_bytes, seed),
@@ -238,24 +240,24 @@ impl Inner {
             aborted: log.with_state(|state| state.transactions.all_aborted()),
             in_transaction: BTreeSet::new(),
             cleaned: log.cleaned_offset().get(),
-            opaque: false,
-            pace: Pace::new(self),
+            saw_undecodable_batch: false,
+            pace: Throttle::new(self),
         };
-        let upto = pass.read_keys(&segments, backlog.from..until).await?;
+        let upto = pass.build_key_map(&segments, backlog.from..until).await?;
         pass.upto = upto;
         let segments = segments.into_iter().filter(|it| it.base < upto).collect();
         for group in plan::groups(segments, config.segment_bytes) {
             let new = pass.write(&group).await?;
-            self.swap((log, cuts), &group, new).await?;
+            self.swap((log, truncations), &group, new).await?;
         }
         let keys = pass.keys;
         // Freeing a large table takes time per page, so do it off the shard thread.
         drop(self.world.blocking(move || drop(keys)).await);
-        if log.is_going() || self.refuses() {
-            return Err(Stopped::Changed);
+        if log.is_being_deleted() || self.rejects_writes() {
+            return Err(CompactionError::Changed);
         }
-        log.with_state_mut(|state| state.was_cleaned(upto));
-        self.say(log, &Entry::Cleaned { log: log.id(), to: upto });
+        log.with_state_mut(|state| state.mark_cleaned(upto));
+        self.queue_entry(log, &Entry::Cleaned { log: log.id(), to: upto });
         Ok(upto)
     }
 
@@ -263,32 +265,32 @@ impl Inner {
     /// durable.
     async fn swap(
         self: &Rc<Self>,
-        (log, cuts): (&Log, u32),
+        (log, truncations): (&Log, u32),
         group: &[SegmentState],
         new: SegmentState,
-    ) -> Result<(), Stopped> {
-        let held = log.hold_files(self).await?;
-        let unchanged = log.cuts() == cuts
+    ) -> Result<(), CompactionError> {
+        let held = log.lock_files(self).await?;
+        let unchanged = log.truncations() == truncations
             && group.iter().all(|old| log.segment_name(old.base) == Some(old.name()));
         let bases = bases(group);
-        if !unchanged || log.is_going() || self.refuses() {
-            log.set_making(None);
+        if !unchanged || log.is_being_deleted() || self.rejects_writes() {
+            log.set_compacting_segment(None);
             self.remove_segment_files(log, &[new.name()]).await;
-            return Err(Stopped::Changed);
+            return Err(CompactionError::Changed);
         }
         let mut segment = Vec::new();
         crate::checkpoint::encode_segment(&mut segment, &new);
         let old = log.swap_segments(self, bases.clone(), new);
         let entry =
             Entry::Swap { log: log.id(), from: bases.start, to: bases.end, segment: &segment };
-        let ticket = self.say(log, &entry);
-        log.set_making(None);
+        let ticket = self.queue_entry(log, &entry);
+        log.set_compacting_segment(None);
         self.update_dirty(log);
-        self.memory.landed.notify_all();
+        self.memory.io_progress.notify_all();
         drop(held);
         // Until the entry is durable, recovery would use the old segments.
-        self.durable(ticket.0).await.map_err(|_fenced| Stopped::Changed)?;
-        self.settled().await.map_err(|_fenced| Stopped::Changed)?;
+        self.durable(ticket.0).await.map_err(|_fenced| CompactionError::Changed)?;
+        self.confirm_durable().await.map_err(|_fenced| CompactionError::Changed)?;
         let names: Vec<SegmentName> = old.iter().map(SegmentState::name).collect();
         self.remove_segment_files(log, &names).await;
         Ok(())
@@ -301,13 +303,13 @@ fn bases(group: &[SegmentState]) -> Range<i64> {
     first..group.last().map_or(first, |it| it.base + 1)
 }
 
-impl Pass<'_> {
+impl CompactionPass<'_> {
     /// Builds the key map from the dirty range. Returns the offset up to which it covers all keys.
-    async fn read_keys(
+    async fn build_key_map(
         &mut self,
         segments: &[SegmentState],
         dirty: Range<i64>,
-    ) -> Result<i64, Stopped> {
+    ) -> Result<i64, CompactionError> {
         for segment in segments.iter().filter(|it| it.end > dirty.start) {
             let mut at = segment.base.max(dirty.start);
             while at < segment.end {
@@ -317,34 +319,40 @@ impl Pass<'_> {
                     if placed.next_offset() <= at {
                         continue;
                     }
-                    if self.note_keys(&placed, dirty.start).await.is_err() {
+                    if self.add_keys(&placed, dirty.start).await.is_err() {
                         let upto = placed.header.base_offset();
                         let more = upto > dirty.start;
-                        return if more { Ok(upto) } else { Err(Stopped::TooLarge) };
+                        return if more { Ok(upto) } else { Err(CompactionError::TooLarge) };
                     }
-                    self.store.world.turn_if_needed().await;
+                    self.store.world.yield_if_needed().await;
                 }
                 at = regions.end_offset;
-                self.pace.rest(self.store).await?;
+                self.pace.pause(self.store).await?;
             }
         }
         Ok(dirty.end)
     }
 
     /// Adds a batch's keys at or above offset `from` to the key map.
-    async fn note_keys(&mut self, placed: &Placed<'_>, from: i64) -> Result<(), KeyMapFull> {
+    async fn add_keys(
+        &mut self,
+        placed: &PositionedBatch<'_>,
+        from: i64,
+    ) -> Result<(), KeyMapFull> {
         let Ok(batch) = RawBatch(placed.bytes).check() else { return Ok(()) };
         if batch.is_control() || batch.record_count() == 0 || self.is_aborted(&batch) {
             return Ok(());
         }
-        let unpacked;
+        let decompressed;
         let section = match batch.compression() {
             Compression::None => batch.record_bytes(),
             Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
                 // A batch that cannot be decompressed is kept unchanged.
-                let Some(bytes) = scan::unpack(self.store, &batch).await else { return Ok(()) };
-                unpacked = bytes;
-                &unpacked
+                let Some(bytes) = scan::decompress_records(self.store, &batch).await else {
+                    return Ok(());
+                };
+                decompressed = bytes;
+                &decompressed
             }
         };
         let records = protocol::batch::records::Records::new(batch.header(), section);
@@ -356,25 +364,25 @@ impl Pass<'_> {
     }
 
     /// Writes the retained records of a group of segments as one new segment.
-    async fn write(&mut self, group: &[SegmentState]) -> Result<SegmentState, Stopped> {
+    async fn write(&mut self, group: &[SegmentState]) -> Result<SegmentState, CompactionError> {
         let (Some(first), Some(last)) = (group.first(), group.last()) else {
-            return Err(Stopped::Changed);
+            return Err(CompactionError::Changed);
         };
         let generation = group.iter().map(|it| it.generation).max().unwrap_or(0) + 1;
         let name = SegmentName { base: first.base, generation };
         let bytes: u64 = group.iter().map(|it| u64::from(it.length)).sum();
-        self.log.set_making(Some(name));
+        self.log.set_compacting_segment(Some(name));
         let written = async {
             let mut output =
-                Output::create(self.store, self.log, name, bytes, last.created_ms).await?;
+                SegmentWriter::create(self.store, self.log, name, bytes, last.created_ms).await?;
             for segment in group {
                 self.copy(segment, last.end, &mut output).await?;
             }
             Ok(output.finish().await?)
         };
-        let written: Result<SegmentState, Stopped> = written.await;
+        let written: Result<SegmentState, CompactionError> = written.await;
         if written.is_err() {
-            self.log.set_making(None);
+            self.log.set_compacting_segment(None);
             self.store.remove_segment_files(self.log, &[name]).await;
         }
         written
@@ -386,8 +394,8 @@ impl Pass<'_> {
         &mut self,
         segment: &SegmentState,
         group_end: i64,
-        output: &mut Output,
-    ) -> Result<(), Stopped> {
+        output: &mut SegmentWriter,
+    ) -> Result<(), CompactionError> {
         let mut at = segment.base;
         while at < segment.end {
             let regions = scan::read(self.log, segment, at, &self.pace).await?;
@@ -398,17 +406,17 @@ impl Pass<'_> {
                     continue;
                 }
                 let Ok(batch) = RawBatch(placed.bytes).check() else {
-                    return Err(Stopped::Unreadable(ReadError::Lost(at..next)));
+                    return Err(CompactionError::Unreadable(ReadError::Lost(at..next)));
                 };
-                if let Some(bytes) = self.remains(&batch, next == group_end).await
+                if let Some(bytes) = self.filter_batch(&batch, next == group_end).await
                     && output.put(bytes.as_ref().map_or(placed.bytes, |it| it)).await?
                 {
-                    self.pace.rest(self.store).await?;
+                    self.pace.pause(self.store).await?;
                 }
-                self.store.world.turn_if_needed().await;
+                self.store.world.yield_if_needed().await;
             }
             at = regions.end_offset;
-            self.pace.rest(self.store).await?;
+            self.pace.pause(self.store).await?;
         }
         Ok(())
     }
@@ -416,12 +424,12 @@ impl Pass<'_> {
     /// Whether a batch belongs to a transaction that was aborted.
     fn is_aborted(&self, batch: &CheckedBatch<'_>) -> bool {
         batch.is_transactional()
-            && self.aborted.has(batch.header().producer_id(), batch.base_offset().get())
+            && self.aborted.contains(batch.header().producer_id(), batch.base_offset().get())
     }
 
     /// Whether a transaction marker must be kept: records of its transaction remain, or they were
     /// removed so recently that a consumer that read them may still need the marker.
-    fn marker_stays(&mut self, batch: &CheckedBatch<'_>) -> bool {
+    fn should_retain_marker(&mut self, batch: &CheckedBatch<'_>) -> bool {
         let had_records = self.in_transaction.remove(&batch.header().producer_id());
         let until_ms = batch.max_timestamp().saturating_add(self.settings.delete_retention_ms);
         had_records || batch.base_offset().get() >= self.cleaned || until_ms > self.now_ms
@@ -429,12 +437,16 @@ impl Pass<'_> {
 
     /// Filters a batch. Returns `None` to drop it, `Some(None)` to keep it unchanged, or the
     /// rewritten batch.
-    async fn remains(&mut self, batch: &CheckedBatch<'_>, last: bool) -> Option<Option<Vec<u8>>> {
+    async fn filter_batch(
+        &mut self,
+        batch: &CheckedBatch<'_>,
+        last: bool,
+    ) -> Option<Option<Vec<u8>>> {
         if batch.base_offset().get() >= self.upto {
             return Some(None);
         }
         if batch.is_control() {
-            return (self.marker_stays(batch) || last).then_some(None);
+            return (self.should_retain_marker(batch) || last).then_some(None);
         }
         if batch.is_transactional() && batch.record_count() > 0 {
             self.in_transaction.insert(batch.header().producer_id());
@@ -448,38 +460,40 @@ impl Pass<'_> {
         if self.is_aborted(batch) {
             return kept.then(|| Some(batch.emptied().to_vec()));
         }
-        let unpacked;
+        let decompressed;
         let section = match batch.compression() {
             Compression::None => batch.record_bytes(),
             Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
-                let Some(bytes) = scan::unpack(self.store, batch).await else {
-                    self.opaque = true;
+                let Some(bytes) = scan::decompress_records(self.store, batch).await else {
+                    self.saw_undecodable_batch = true;
                     return Some(None);
                 };
-                unpacked = bytes;
-                &unpacked
+                decompressed = bytes;
+                &decompressed
             }
         };
-        let expired =
-            !self.opaque && batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms);
+        let expired = !self.saw_undecodable_batch
+            && batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms);
         let horizon = self.now_ms.saturating_add(self.settings.delete_retention_ms);
-        let thinned = batch.thin(section, horizon, |record| {
+        let filtered = batch.filter(section, horizon, |record| {
             let Some(key) = record.key else { return false };
             let newest = self.keys.get(key).is_none_or(|newest| record.offset >= newest);
             newest && (record.value.is_some() || !expired)
         });
-        match thinned {
+        match filtered {
             // Never remove records that cannot be parsed.
             Err(_) => {
-                self.opaque = true;
+                self.saw_undecodable_batch = true;
                 Some(None)
             }
-            Ok(Remains::Untouched) => Some(None),
-            Ok(Remains::Nothing) => kept.then(|| Some(batch.emptied().to_vec())),
-            Ok(Remains::Some(thinned)) => match scan::pack(self.store, thinned).await {
-                Some(packed) => Some(Some(packed)),
-                None => Some(None),
-            },
+            Ok(FilterResult::Untouched) => Some(None),
+            Ok(FilterResult::Nothing) => kept.then(|| Some(batch.emptied().to_vec())),
+            Ok(FilterResult::Some(filtered)) => {
+                match scan::compress_batch(self.store, filtered).await {
+                    Some(packed) => Some(Some(packed)),
+                    None => Some(None),
+                }
+            }
         }
     }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use protocol::ids::BrokerId;
 use runtime::ShardId;
 
-use crate::limits::KEEP_BYTES;
+use crate::limits::ZERO_COPY_MIN_BYTES;
 
 /// The cluster and broker that own a log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Identity {
+pub struct DirectoryOwner {
     /// The cluster's id, at most 256 bytes.
     pub cluster: String,
     /// The broker's id.
@@ -64,8 +64,8 @@ pub struct Tuning {
     /// segment.
     pub direct_bytes: u32,
     /// Minimum size of a batch that stays in its receive buffer instead of being copied; see
-    /// [`crate::limits::KEEP_BYTES`].
-    pub keep_bytes: usize,
+    /// [`crate::limits::ZERO_COPY_MIN_BYTES`].
+    pub zero_copy_min_bytes: usize,
     /// Maximum size, in bytes, of an append buffer and of a segment write.
     pub chunk_bytes: usize,
     /// Maximum bytes preallocated at a time in a segment file.
@@ -85,7 +85,7 @@ impl Default for Tuning {
             group_interval: Duration::ZERO,
             groups_in_flight: 4,
             direct_bytes: 64 << 10,
-            keep_bytes: KEEP_BYTES,
+            zero_copy_min_bytes: ZERO_COPY_MIN_BYTES,
             chunk_bytes: 1 << 20,
             allocate_bytes: 16 << 20,
             marker_ms: 40,

@@ -183,9 +183,7 @@ pub enum OpenError {
     )]
     Mixed(u32),
     /// The directory has an unsupported format version (`docs/format.md` 1).
-    #[error(
-        "format version {0} is not supported: this release reads version {FORMAT_VERSION}"
-    )]
+    #[error("format version {0} is not supported: this release reads version {FORMAT_VERSION}")]
     Version(u32),
     /// The directory's format level is newer than this release supports (`docs/format.md` 1.2).
     #[error("the directory's {0}")]

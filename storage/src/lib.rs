@@ -27,12 +27,15 @@ mod segment;
 mod store;
 
 pub use config::{
-    CompactionConfig, CompactionLimits, Identity, LogConfig, StoreConfig, TimestampType, Tuning,
+    CompactionConfig, CompactionLimits, DirectoryOwner, LogConfig, StoreConfig, TimestampType,
+    Tuning,
 };
 pub use error::{AppendError, FenceReason, Fenced, OpenError, ReadError, StoreError};
 pub use log::{
-    AbortedTransaction, AppendContext, Appended, KnownProducer, Log, Origin, ReadLimit,
-    ReadOutcome, TimestampedOffset, TransactionEnd, Watch,
+    AbortedTransaction, ActiveProducer, AppendContext, AppendInfo, AppendOrigin, Log, LogObserver,
+    ReadLimit, ReadOutcome, TimestampedOffset, TransactionEnd,
 };
-pub use manifest::{DataDir, Manifest, Swept, make_durable_dir};
-pub use store::{DamagedRange, RecoveryReport, Resharded, Rule, Store, StoreStats, Ticket};
+pub use manifest::{DataDir, Manifest, SweepReport, make_durable_dir};
+pub use store::{
+    DamagedRange, RecoveryReport, RecoveryRule, ReshardReport, Store, StoreStats, Ticket,
+};

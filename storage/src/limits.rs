@@ -4,7 +4,7 @@
 pub const BLOCK_BYTES: u32 = 4096;
 /// Batches of at least this many bytes stay in their receive buffer if it is suitably aligned.
 /// Padding to a block boundary is cheaper than copying them.
-pub const KEEP_BYTES: usize = 256 << 10;
+pub const ZERO_COPY_MIN_BYTES: usize = 256 << 10;
 /// Size of a journal group header.
 pub(crate) const GROUP_HEADER_BYTES: usize = 128;
 /// Size of a journal entry header.

@@ -18,11 +18,11 @@ mod truncate;
 mod verify;
 mod watch;
 
-pub use append::{AppendContext, Appended, Origin};
-pub use producers::KnownProducer;
+pub use append::{AppendContext, AppendInfo, AppendOrigin};
+pub use producers::ActiveProducer;
 pub use read::{ReadLimit, ReadOutcome, TimestampedOffset};
 pub use transactions::{AbortedTransaction, TransactionEnd};
-pub use watch::Watch;
+pub use watch::LogObserver;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -37,21 +37,21 @@ use crate::config::LogConfig;
 use crate::error::StoreError;
 use crate::journal::entry::Entry;
 use crate::log::state::{Lifecycle, LogState, SegmentState};
-use crate::log::tail::Part;
+use crate::log::tail::SegmentTail;
 use crate::segment::SegmentName;
-use crate::store::{Inner, Ticket};
+use crate::store::{StoreInner, Ticket};
 
 /// A handle to one partition's log. Clones share the log. Tied to one shard.
 #[derive(Clone)]
 pub struct Log(Rc<Shared>);
 
 struct Shared {
-    store: Weak<Inner>,
+    store: Weak<StoreInner>,
     id: u32,
     partition: TopicPartition,
     config: RefCell<LogConfig>,
     state: RefCell<LogState>,
-    parts: RefCell<VecDeque<Part>>,
+    tails: RefCell<VecDeque<SegmentTail>>,
     /// Size of the next chunk. It grows with the log's traffic.
     chunk_bytes: Cell<usize>,
     durable: Cell<i64>,
@@ -71,36 +71,36 @@ struct Shared {
     /// A read of the log failed with a device error.
     unreadable: Cell<bool>,
     /// The segment that compaction is currently writing.
-    making: Cell<Option<SegmentName>>,
+    compacting_segment: Cell<Option<SegmentName>>,
     /// A truncation is in progress, so appends are rejected.
-    cutting: Cell<bool>,
+    truncating: Cell<bool>,
     /// The log was truncated and all remaining data is in segment files. The truncation holds the
     /// file lock until it is safely durable.
-    is_cut: Cell<bool>,
+    truncation_pending: Cell<bool>,
     /// Number of truncations. Data that was read before one may be stale.
-    cuts: Cell<u32>,
+    truncations: Cell<u32>,
     /// The high watermark, if the partition is replicated.
     committed: Cell<Option<i64>>,
     on_durable: Notify,
     on_append: Notify,
     is_watched: Cell<bool>,
-    watch: RefCell<Option<Rc<dyn Watch>>>,
+    watch: RefCell<Option<Rc<dyn LogObserver>>>,
 }
 
 /// Guard for exclusive access to a log's files, held during a flush.
-pub(crate) struct Flushing(Log);
+pub(crate) struct FlushGuard(Log);
 
-impl Drop for Flushing {
+impl Drop for FlushGuard {
     fn drop(&mut self) {
         self.0.0.flushing.set(false);
         if let Some(store) = self.0.0.store.upgrade() {
-            store.memory.landed.notify_all();
+            store.memory.io_progress.notify_all();
         }
     }
 }
 
 impl Log {
-    pub(crate) fn new(store: &Rc<Inner>, state: LogState, config: LogConfig) -> Self {
+    pub(crate) fn new(store: &Rc<StoreInner>, state: LogState, config: LogConfig) -> Self {
         let durable = state.end;
         Self(Rc::new(Shared {
             store: Rc::downgrade(store),
@@ -108,7 +108,7 @@ impl Log {
             partition: state.partition,
             config: RefCell::new(config),
             state: RefCell::new(state),
-            parts: RefCell::default(),
+            tails: RefCell::default(),
             chunk_bytes: Cell::new(runtime::BLOCK_BYTES),
             durable: Cell::new(durable),
             last_ticket: Cell::new(0),
@@ -120,10 +120,10 @@ impl Log {
             offline: Cell::new(false),
             uncompactable: Cell::new(false),
             unreadable: Cell::new(false),
-            making: Cell::new(None),
-            cutting: Cell::new(false),
-            is_cut: Cell::new(false),
-            cuts: Cell::new(0),
+            compacting_segment: Cell::new(None),
+            truncating: Cell::new(false),
+            truncation_pending: Cell::new(false),
+            truncations: Cell::new(0),
             committed: Cell::new(None),
             on_durable: Notify::new(),
             on_append: Notify::new(),
@@ -172,7 +172,7 @@ impl Log {
     }
 
     /// The offset ranges that are lost or unreadable on this replica.
-    pub fn lost(&self) -> Vec<Range<i64>> {
+    pub fn lost_ranges(&self) -> Vec<Range<i64>> {
         self.0.state.borrow().quarantined.clone()
     }
 
@@ -201,7 +201,8 @@ impl Log {
     pub async fn on_durable(&self, offset: Offset) {
         loop {
             let woken = self.0.on_durable.notified();
-            let ended = self.is_going() || self.0.store.upgrade().is_none_or(|it| it.ends());
+            let ended =
+                self.is_being_deleted() || self.0.store.upgrade().is_none_or(|it| it.is_stopped());
             if self.0.durable.get() > offset.get() || ended {
                 return;
             }
@@ -214,7 +215,8 @@ impl Log {
     pub async fn on_append(&self, offset: Offset) {
         loop {
             let woken = self.0.on_append.notified();
-            let ended = self.is_going() || self.0.store.upgrade().is_none_or(|it| it.ends());
+            let ended =
+                self.is_being_deleted() || self.0.store.upgrade().is_none_or(|it| it.is_stopped());
             if self.0.state.borrow().end > offset.get() || ended {
                 return;
             }
@@ -235,12 +237,12 @@ impl Log {
         if !self.0.state.borrow_mut().trim(to.get()) {
             return Ok(self.last_ticket());
         }
-        self.check();
-        Ok(store.say(self, &Entry::LogStart { log: self.0.id, to: to.get() }))
+        self.check_invariants();
+        Ok(store.queue_entry(self, &Entry::LogStart { log: self.0.id, to: to.get() }))
     }
 
     /// Asserts the offset invariants in debug builds, unless the log is offline.
-    fn check(&self) {
+    fn check_invariants(&self) {
         if !cfg!(debug_assertions) || self.is_offline() {
             return;
         }
@@ -253,12 +255,12 @@ impl Log {
         debug_assert!(state.cleaned <= end, "{partition}: compacted beyond its end");
     }
 
-    fn store(&self) -> Result<Rc<Inner>, StoreError> {
+    fn store(&self) -> Result<Rc<StoreInner>, StoreError> {
         let store = self.0.store.upgrade().ok_or(StoreError::Fenced)?;
-        if store.refuses() {
+        if store.rejects_writes() {
             return Err(StoreError::Fenced);
         }
-        if self.is_going() {
+        if self.is_being_deleted() {
             return Err(StoreError::NotFound);
         }
         Ok(store)
@@ -272,7 +274,7 @@ impl Log {
     }
 
     /// Whether the log is being deleted.
-    pub(crate) fn is_going(&self) -> bool {
+    pub(crate) fn is_being_deleted(&self) -> bool {
         self.0.state.borrow().lifecycle != Lifecycle::Live
     }
 
@@ -293,19 +295,19 @@ impl Log {
         self.0.uncompactable.set(true);
     }
 
-    pub(crate) fn set_making(&self, name: Option<SegmentName>) {
-        self.0.making.set(name);
+    pub(crate) fn set_compacting_segment(&self, name: Option<SegmentName>) {
+        self.0.compacting_segment.set(name);
     }
 
     /// Whether `name` is a segment of this log, or the one that compaction is writing.
-    pub(crate) fn knows(&self, name: SegmentName) -> bool {
-        self.segment_name(name.base) == Some(name) || self.0.making.get() == Some(name)
+    pub(crate) fn owns_segment(&self, name: SegmentName) -> bool {
+        self.segment_name(name.base) == Some(name) || self.0.compacting_segment.get() == Some(name)
     }
 
     /// Whether `name` is a leftover of an interrupted compaction: a replaced segment, or a new one
     /// that was never swapped in. Always false if offsets are quarantined, because the file may
     /// contain them.
-    pub(crate) fn has_outlived(&self, name: SegmentName) -> bool {
+    pub(crate) fn is_compaction_leftover(&self, name: SegmentName) -> bool {
         let state = self.0.state.borrow();
         let covers =
             |it: &SegmentState| it.generation > 0 && (it.base..it.end).contains(&name.base);
@@ -330,7 +332,7 @@ impl Log {
     /// ones.
     pub(crate) fn swap_segments(
         &self,
-        store: &Inner,
+        store: &StoreInner,
         bases: Range<i64>,
         segment: SegmentState,
     ) -> Vec<SegmentState> {
@@ -343,22 +345,22 @@ impl Log {
     }
 
     /// Finishes recovery: everything that was replayed is durable.
-    pub(crate) fn recovered(&self, store: &Inner) {
+    pub(crate) fn finish_recovery(&self, store: &StoreInner) {
         self.0.durable.set(self.0.state.borrow().end);
         self.0.last_ticket.set(0);
         let active = self.0.state.borrow().active().map(|it| (it.base, it.append_position()));
-        let mut parts = self.0.parts.borrow_mut();
+        let mut tails = self.0.tails.borrow_mut();
         // Drop empty tails: flushed data is read from the file, and the next append creates a new
         // tail.
-        parts.retain(|part| part.unflushed() > 0 || !part.holds_nothing() || part.sealed);
+        tails.retain(|tail| tail.unflushed() > 0 || !tail.has_no_chunks() || tail.sealed);
         if let Some((base, at)) = active
-            && let Some(part) = parts.iter_mut().find(|part| part.base == base)
-            && part.holds_nothing()
+            && let Some(tail) = tails.iter_mut().find(|tail| tail.base == base)
+            && tail.has_no_chunks()
         {
-            part.append_at = part.append_at.max(at);
+            tail.append_at = tail.append_at.max(at);
         }
-        drop(parts);
-        self.check();
+        drop(tails);
+        self.check_invariants();
         let _ = store;
     }
 
@@ -368,13 +370,13 @@ impl Log {
     }
 
     /// Number of times the log was truncated.
-    pub(crate) fn cuts(&self) -> u32 {
-        self.0.cuts.get()
+    pub(crate) fn truncations(&self) -> u32 {
+        self.0.truncations.get()
     }
 
     /// Records that a journal entry for this log was queued with this ticket. Later appends start a
     /// new run after it.
-    pub(crate) fn said(&self, sequence: u64) {
+    pub(crate) fn entry_queued(&self, sequence: u64) {
         self.0.last_ticket.set(sequence);
         self.0.open_run.set((0, 0));
     }
@@ -387,18 +389,22 @@ impl Log {
         with(&mut self.0.state.borrow_mut())
     }
 
-    pub(crate) fn with_parts<R>(&self, with: impl FnOnce(&mut VecDeque<Part>) -> R) -> R {
-        with(&mut self.0.parts.borrow_mut())
+    pub(crate) fn with_tails<R>(&self, with: impl FnOnce(&mut VecDeque<SegmentTail>) -> R) -> R {
+        with(&mut self.0.tails.borrow_mut())
     }
 
     /// Calls `with` on the in-memory tail of the segment at `base`, if it has one.
-    pub(crate) fn with_part<R>(&self, base: i64, with: impl FnOnce(&mut Part) -> R) -> Option<R> {
-        let mut parts = self.0.parts.borrow_mut();
-        parts.iter_mut().rev().find(|part| part.base == base).map(with)
+    pub(crate) fn with_tail<R>(
+        &self,
+        base: i64,
+        with: impl FnOnce(&mut SegmentTail) -> R,
+    ) -> Option<R> {
+        let mut tails = self.0.tails.borrow_mut();
+        tails.iter_mut().rev().find(|tail| tail.base == base).map(with)
     }
 
     /// Records that the log's directory exists.
-    pub(crate) fn dir_is_made(&self) {
+    pub(crate) fn set_dir_exists(&self) {
         self.0.dir_made.set(true);
     }
 
@@ -408,44 +414,47 @@ impl Log {
     }
 
     /// Whether the directory must be created before a segment can be written.
-    pub(crate) fn wants_dir(&self) -> bool {
-        !self.has_dir() && self.0.parts.borrow().iter().any(|part| !part.named)
+    pub(crate) fn needs_dir(&self) -> bool {
+        !self.has_dir() && self.0.tails.borrow().iter().any(|tail| !tail.name_is_durable)
     }
 
-    pub(crate) fn begin_flush(&self) -> Option<Flushing> {
-        (!self.0.flushing.replace(true)).then(|| Flushing(self.clone()))
+    pub(crate) fn begin_flush(&self) -> Option<FlushGuard> {
+        (!self.0.flushing.replace(true)).then(|| FlushGuard(self.clone()))
     }
 
     /// Acquires exclusive access to the log's files, waiting for any flush in progress.
-    pub(crate) async fn hold_files(&self, store: &Inner) -> std::io::Result<Flushing> {
+    pub(crate) async fn lock_files(&self, store: &StoreInner) -> std::io::Result<FlushGuard> {
         loop {
-            let landed = store.memory.landed.notified();
+            let progress = store.memory.io_progress.notified();
             if let Some(held) = self.begin_flush() {
                 return Ok(held);
             }
-            if store.ends() {
+            if store.is_stopped() {
                 return Err(std::io::ErrorKind::Interrupted.into());
             }
-            landed.await;
+            progress.await;
         }
     }
 
     /// Like `lock_files`, for the flusher. Returns `None` if the log was just truncated and has
     /// nothing to flush. Waiting could deadlock: the truncation waits for the journal, which may
     /// wait for the flusher.
-    pub(crate) async fn hold_to_flush(&self, store: &Inner) -> std::io::Result<Option<Flushing>> {
+    pub(crate) async fn lock_files_for_flush(
+        &self,
+        store: &StoreInner,
+    ) -> std::io::Result<Option<FlushGuard>> {
         loop {
-            let landed = store.memory.landed.notified();
-            if self.0.is_cut.get() {
+            let progress = store.memory.io_progress.notified();
+            if self.0.truncation_pending.get() {
                 return Ok(None);
             }
             if let Some(held) = self.begin_flush() {
                 return Ok(Some(held));
             }
-            if store.ends() {
+            if store.is_stopped() {
                 return Err(std::io::ErrorKind::Interrupted.into());
             }
-            landed.await;
+            progress.await;
         }
     }
 
@@ -454,43 +463,43 @@ impl Log {
     }
 
     /// Base offsets of the segments that have unflushed data or unwritten index entries.
-    pub(crate) fn unflushed_parts(&self) -> Vec<i64> {
-        let parts = self.0.parts.borrow();
+    pub(crate) fn unflushed_segments(&self) -> Vec<i64> {
+        let tails = self.0.tails.borrow();
         let state = self.0.state.borrow();
-        let owes = |part: &&Part| {
-            part.unflushed() > 0
-                || part.sealed && state.segment(part.base).is_some_and(|it| !it.pending.is_empty())
+        let needs_flush = |tail: &&SegmentTail| {
+            tail.unflushed() > 0
+                || tail.sealed && state.segment(tail.base).is_some_and(|it| !it.pending.is_empty())
         };
-        parts.iter().filter(owes).map(|part| part.base).collect()
+        tails.iter().filter(needs_flush).map(|tail| tail.base).collect()
     }
 
     /// Number of bytes whose segment write has not been submitted.
-    pub(crate) fn owed(&self) -> u32 {
-        let parts = self.0.parts.borrow();
-        parts.iter().map(|part| part.append_at.saturating_sub(part.submitted)).sum()
+    pub(crate) fn unsubmitted_bytes(&self) -> u32 {
+        let tails = self.0.tails.borrow();
+        tails.iter().map(|tail| tail.append_at.saturating_sub(tail.submitted)).sum()
     }
 
     /// Number of unsubmitted bytes that are already in journal groups. Counts only whole blocks
     /// unless `all` is set.
     pub(crate) fn writable(&self, all: bool) -> u32 {
-        let parts = self.0.parts.borrow();
-        parts.iter().map(|part| part.writable(all).saturating_sub(part.submitted)).sum()
+        let tails = self.0.tails.borrow();
+        tails.iter().map(|tail| tail.writable(all).saturating_sub(tail.submitted)).sum()
     }
 
     /// Returns the segment, position and bytes to journal again (`docs/format.md` 3.6), if they are
     /// the log's only unflushed data below generation `cut`.
     pub(crate) fn repeat(&self, cut: u64) -> Option<(i64, u32, Vec<u8>)> {
-        let mut parts = self.0.parts.borrow_mut();
-        let mut owing = parts.iter_mut().filter(|part| part.unflushed() > 0);
-        let part = owing.next().filter(|_| owing.next().is_none())?;
-        let range = part.repeat(cut)?;
+        let mut tails = self.0.tails.borrow_mut();
+        let mut unflushed = tails.iter_mut().filter(|tail| tail.unflushed() > 0);
+        let tail = unflushed.next().filter(|_| unflushed.next().is_none())?;
+        let range = tail.repeat(cut)?;
         let (start, mut bytes) = (range.start, vec![0; range.len()]);
-        part.copy(start, &mut bytes)?;
-        Some((part.base, start, bytes))
+        tail.copy(start, &mut bytes)?;
+        Some((tail.base, start, bytes))
     }
 
     pub(crate) fn oldest_generation(&self) -> Option<u64> {
-        self.0.parts.borrow().iter().filter_map(Part::oldest_generation).min()
+        self.0.tails.borrow().iter().filter_map(SegmentTail::oldest_generation).min()
     }
 
     /// Sets the generation under which the log is in the dirty list, and returns the previous one.
@@ -500,22 +509,22 @@ impl Log {
 
     /// Records that `range` of a segment is synced. Returns by how many bytes the flushed position
     /// advanced.
-    pub(crate) fn landed(&self, base: i64, range: &Range<u32>) -> u32 {
-        let outcome = self.with_part(base, |part| (part.landed(range), part.flushed));
-        let Some((risen, flushed)) = outcome else { return 0 };
+    pub(crate) fn mark_flushed(&self, base: i64, range: &Range<u32>) -> u32 {
+        let outcome = self.with_tail(base, |tail| (tail.mark_flushed(range), tail.flushed));
+        let Some((newly_flushed, flushed)) = outcome else { return 0 };
         if let Some(segment) = self.0.state.borrow_mut().segment_mut(base) {
             segment.flushed = flushed;
         }
-        risen
+        newly_flushed
     }
 
     pub(crate) fn became_durable(&self, segment: i64, to: u32, next: i64) {
-        self.with_part(segment, |part| part.durable = part.durable.max(to));
+        self.with_tail(segment, |tail| tail.durable = tail.durable.max(to));
         if next > self.0.durable.get() {
             self.0.durable.set(next);
-            self.check();
+            self.check_invariants();
             self.0.on_durable.notify_all();
-            self.tell_durable();
+            self.notify_durable();
         }
     }
 
@@ -528,22 +537,22 @@ impl Log {
         let largest = written.iter().map(|it| it.max_timestamp).max().unwrap_or(-1);
         segment.paged_timestamp = segment.paged_timestamp.max(largest);
         drop(state);
-        self.with_part(base, |part| {
-            if !part.holds_nothing() {
-                part.index.extend(written);
+        self.with_tail(base, |tail| {
+            if !tail.has_no_chunks() {
+                tail.index.extend(written);
             }
         });
     }
 
     /// Drops the tails of sealed segments that are fully flushed, indexed and evicted.
-    pub(crate) fn drop_finished_parts(&self, _store: &Inner) {
+    pub(crate) fn drop_finished_tails(&self, _store: &StoreInner) {
         let state = self.0.state.borrow();
-        self.0.parts.borrow_mut().retain(|part| {
-            !part.sealed
-                || !part.holds_nothing()
-                || part.unflushed() > 0
-                || !part.outstanding.is_empty()
-                || state.segment(part.base).is_some_and(|it| !it.pending.is_empty())
+        self.0.tails.borrow_mut().retain(|tail| {
+            !tail.sealed
+                || !tail.has_no_chunks()
+                || tail.unflushed() > 0
+                || !tail.outstanding.is_empty()
+                || state.segment(tail.base).is_some_and(|it| !it.pending.is_empty())
         });
     }
 }

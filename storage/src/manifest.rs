@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use runtime::{DirectoryLock, Disk, World};
 
-use crate::bytes::{Decoder, Encode, Short};
-use crate::config::Identity;
+use crate::bytes::{DecodeError, Decoder, Encode};
+use crate::config::DirectoryOwner;
 use crate::error::OpenError;
-use crate::journal::superblock::{BadPage, sign, verify};
+use crate::journal::superblock::{PageError, verify, write_checksum};
 use crate::limits::{CLUSTER_ID_BYTES_MAX, FORMAT_VERSION, PAGE_BYTES};
 use crate::store::background::move_into;
 use crate::store::files::{Paths, parse_set, parse_topic, set_name};
@@ -28,7 +28,7 @@ const VERSION_WITH_LEVEL: u32 = 4;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
     /// The cluster and broker that own the directory.
-    pub identity: Identity,
+    pub identity: DirectoryOwner,
     /// The directory's UUID, generated when it was first used.
     pub directory: [u8; 16],
     /// Number of shard journals in the directory.
@@ -55,7 +55,7 @@ pub struct DataDir {
 
 /// Counts of the entries that [`DataDir::sweep`] moved.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Swept {
+pub struct SweepReport {
     /// Partition directories moved to `.stray`.
     pub strays: u32,
     /// Other entries moved to `.lost`.
@@ -110,7 +110,7 @@ impl DataDir {
     pub async fn open(
         world: &World,
         dir: &Path,
-        identity: &Identity,
+        identity: &DirectoryOwner,
         shards: u32,
     ) -> Result<Self, OpenError> {
         let disk = world.disk();
@@ -176,9 +176,9 @@ impl DataDir {
         world: &World,
         dir: &Path,
         known: &BTreeSet<TopicPartition>,
-    ) -> io::Result<Swept> {
+    ) -> io::Result<SweepReport> {
         let (disk, paths) = (world.disk(), Paths::new(dir, 0, 0));
-        let mut swept = Swept::default();
+        let mut swept = SweepReport::default();
         let topics = match disk.list(&paths.topics).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(swept),
             listed => listed?,
@@ -251,7 +251,7 @@ impl Manifest {
     ///
     /// # Errors
     /// Fails if the manifest cannot be read or written.
-    pub async fn note(
+    pub async fn update(
         world: &World,
         dir: &Path,
         formats: i16,
@@ -271,9 +271,9 @@ impl Manifest {
     fn decode(page: &[u8]) -> Result<Self, OpenError> {
         let version = match verify(page, MAGIC, VERSION) {
             Ok(_) => VERSION,
-            Err(BadPage::Version(version @ (VERSION_WITH_SETS | VERSION_WITH_LEVEL))) => version,
-            Err(BadPage::Damaged) => return Err(OpenError::Manifest("damaged")),
-            Err(BadPage::Version(version)) => return Err(OpenError::Version(version)),
+            Err(PageError::Version(version @ (VERSION_WITH_SETS | VERSION_WITH_LEVEL))) => version,
+            Err(PageError::Damaged) => return Err(OpenError::Manifest("damaged")),
+            Err(PageError::Version(version)) => return Err(OpenError::Version(version)),
         };
         let manifest = Self::fields(&page[16..], version)
             .map_err(|_short| OpenError::Manifest("damaged"))?
@@ -294,7 +294,7 @@ impl Manifest {
         }
     }
 
-    fn fields(bytes: &[u8], version: u32) -> Result<Option<Self>, Short> {
+    fn fields(bytes: &[u8], version: u32) -> Result<Option<Self>, DecodeError> {
         let mut fields = Decoder(bytes);
         let directory = fields.array()?;
         let (broker, shards) = (fields.i32()?, fields.u32()?);
@@ -307,7 +307,7 @@ impl Manifest {
             (formats::FIRST, 0)
         };
         Ok(cluster.zip(BrokerId::new(broker)).map(|(cluster, broker)| Self {
-            identity: Identity { cluster, broker },
+            identity: DirectoryOwner { cluster, broker },
             directory,
             shards,
             journal_set,
@@ -332,11 +332,11 @@ impl Manifest {
             page.put_i64(self.registration);
         }
         page.resize(PAGE_BYTES, 0);
-        sign(&mut page);
+        write_checksum(&mut page);
         page
     }
 
-    fn check(&self, wanted: &Identity) -> Result<(), OpenError> {
+    fn check(&self, wanted: &DirectoryOwner) -> Result<(), OpenError> {
         let differs = |what, found: String, expected: String| {
             Err(OpenError::WrongOwner { what, found, expected })
         };

@@ -28,8 +28,8 @@ mod schedule;
 mod stats;
 mod writer;
 
-pub use report::{DamagedRange, RecoveryReport, Rule};
-pub use reshard::Resharded;
+pub use report::{DamagedRange, RecoveryReport, RecoveryRule};
+pub use reshard::ReshardReport;
 pub use stats::StoreStats;
 pub(crate) use stats::add as count;
 
@@ -50,9 +50,9 @@ use crate::journal::entry::Entry;
 use crate::journal::superblock::Superblock;
 use crate::log::Log;
 use crate::log::state::{Lifecycle, LogState};
-use crate::store::durable::Flying;
+use crate::store::durable::InFlightGroup;
 use crate::store::files::{OpenFiles, Paths};
-use crate::store::gather::Gathers;
+use crate::store::gather::PendingGroups;
 use crate::store::ring::Ring;
 use crate::store::stats::Counters;
 
@@ -63,12 +63,12 @@ pub struct Ticket(pub(crate) u64);
 
 /// One shard's journal and logs. Clones share the store. Tied to one shard.
 #[derive(Clone)]
-pub struct Store(pub(crate) Rc<Inner>);
+pub struct Store(pub(crate) Rc<StoreInner>);
 
 /// Identifies a cached chunk for eviction: (log id, segment base offset, start position).
 pub(crate) type CachedChunk = (u32, i64, u32);
 
-pub(crate) struct Inner {
+pub(crate) struct StoreInner {
     pub(crate) world: World,
     pub(crate) disk: Disk,
     pub(crate) config: StoreConfig,
@@ -81,37 +81,37 @@ pub(crate) struct Inner {
     /// All logs by id, including those being deleted.
     pub(crate) by_id: RefCell<BTreeMap<u32, Log>>,
     /// Partitions whose files are being removed.
-    pub(crate) going: RefCell<BTreeSet<TopicPartition>>,
+    pub(crate) deleting: RefCell<BTreeSet<TopicPartition>>,
     pub(crate) next_log: Cell<u32>,
-    pub(crate) catch_up: catch_up::CatchUp,
+    pub(crate) catch_up: catch_up::ReadScheduler,
     pub(crate) files: OpenFiles,
     pub(crate) topic_dirs: RefCell<BTreeSet<[u8; 16]>>,
     /// Number of producer states over all logs.
     pub(crate) producers: Cell<usize>,
     /// Producer state expires after this long without an append.
-    pub(crate) producer_silence_max_ms: Cell<i64>,
-    pub(crate) compaction: crate::compact::Progress,
-    pub(crate) retention: schedule::Schedule,
+    pub(crate) producer_expiration_ms: Cell<i64>,
+    pub(crate) compaction: crate::compact::CompactionState,
+    pub(crate) retention: schedule::RetentionSchedule,
     pub(crate) counters: Counters,
 }
 
 /// The journal writer: the groups being collected or written, the ring files and the superblock.
 pub(crate) struct JournalState {
-    pub(crate) gathers: RefCell<Gathers>,
+    pub(crate) pending_groups: RefCell<PendingGroups>,
     /// Journal groups being written, in sequence order.
-    pub(crate) flight: RefCell<VecDeque<Flying>>,
+    pub(crate) in_flight: RefCell<VecDeque<InFlightGroup>>,
     pub(crate) ring: RefCell<Ring>,
-    pub(crate) pace: pace::Pace,
+    pub(crate) pace: pace::FlushPacer,
     pub(crate) superblock: RefCell<Superblock>,
     /// Serializes superblock writes.
-    pub(crate) superblock_turn: Semaphore,
+    pub(crate) superblock_lock: Semaphore,
     pub(crate) incarnation: Cell<u32>,
     /// A checkpoint is waiting for the groups below this sequence, so they may use the reserved
     /// last ring file.
     pub(crate) reserved_below: Cell<u64>,
     pub(crate) growing: Cell<bool>,
     pub(crate) marker_due: Cell<bool>,
-    pub(crate) last_group_said_something: Cell<bool>,
+    pub(crate) last_group_had_entries: Cell<bool>,
     pub(crate) wake_writer: Notify,
 }
 
@@ -122,7 +122,7 @@ pub(crate) struct Durability {
     /// Every group that ends at or before this journal position is durable.
     pub(crate) durable_position: Cell<u64>,
     /// Write latency of the most recent journal group.
-    pub(crate) group_took: Cell<Duration>,
+    pub(crate) last_group_latency: Cell<Duration>,
     /// Tasks that wait for a ticket, in ticket order.
     pub(crate) waiting: RefCell<VecDeque<(u64, Vec<std::task::Waker>)>>,
 }
@@ -141,8 +141,8 @@ pub(crate) struct Memory {
     pub(crate) release_all: Cell<bool>,
     pub(crate) wake_flusher: Notify,
     /// Notified when memory, ring space or disk space becomes available.
-    pub(crate) room: Notify,
-    pub(crate) landed: Notify,
+    pub(crate) capacity_freed: Notify,
+    pub(crate) io_progress: Notify,
     pub(crate) released: Notify,
 }
 
@@ -157,7 +157,7 @@ pub(crate) struct Health {
     /// Set when the background tasks must exit.
     pub(crate) stopped: Cell<bool>,
     /// How often each recovery rule was applied since the store was opened.
-    pub(crate) rules: Cell<[u32; Rule::ALL.len()]>,
+    pub(crate) rules: Cell<[u32; RecoveryRule::ALL.len()]>,
 }
 
 impl Store {
@@ -185,7 +185,7 @@ impl Store {
         config: LogConfig,
         epoch: LeaderEpoch,
     ) -> Result<Log, StoreError> {
-        let log = self.create_soon(partition, config, epoch)?;
+        let log = self.begin_create(partition, config, epoch)?;
         self.durable(log.last_ticket()).await?;
         Ok(log)
     }
@@ -195,14 +195,14 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the partition already has a log or files, or the store is fenced.
-    pub fn create_soon(
+    pub fn begin_create(
         &self,
         partition: TopicPartition,
         config: LogConfig,
         epoch: LeaderEpoch,
     ) -> Result<Log, StoreError> {
         let inner = &self.0;
-        if inner.refuses() {
+        if inner.rejects_writes() {
             return Err(StoreError::Fenced);
         }
         if self.has_files_of(partition) {
@@ -211,7 +211,7 @@ impl Store {
         let id = inner.next_log.get();
         inner.next_log.set(id + 1);
         let mut state = LogState::new(id, partition, epoch.get(), 0);
-        state.epochs.note(epoch.get(), 0);
+        state.epochs.assign(epoch.get(), 0);
         let log = Log::new(inner, state, config);
         inner.logs.borrow_mut().insert(partition, log.clone());
         inner.by_id.borrow_mut().insert(id, log.clone());
@@ -222,7 +222,7 @@ impl Store {
             epoch: epoch.get(),
             first: 0,
         };
-        inner.say(&log, &entry);
+        inner.queue_entry(&log, &entry);
         Ok(log)
     }
 
@@ -231,7 +231,7 @@ impl Store {
     /// # Errors
     /// Fails if there is no such log, or the store is fenced.
     pub async fn delete(&self, partition: TopicPartition) -> Result<(), StoreError> {
-        let ticket = self.delete_soon(partition)?;
+        let ticket = self.begin_delete(partition)?;
         Ok(self.durable(ticket).await?)
     }
 
@@ -240,7 +240,7 @@ impl Store {
     ///
     /// # Errors
     /// Fails if there is no such log, or the store is fenced.
-    pub fn delete_soon(&self, partition: TopicPartition) -> Result<Ticket, StoreError> {
+    pub fn begin_delete(&self, partition: TopicPartition) -> Result<Ticket, StoreError> {
         self.remove(partition, false)
     }
 
@@ -249,7 +249,7 @@ impl Store {
     ///
     /// # Errors
     /// Fails if there is no such log, or the store is fenced.
-    pub async fn stray(&self, partition: TopicPartition) -> Result<(), StoreError> {
+    pub async fn move_to_stray(&self, partition: TopicPartition) -> Result<(), StoreError> {
         // Only the files are kept, so flush the data that is still only in the journal.
         self.flush().await?;
         let ticket = self.remove(partition, true)?;
@@ -258,20 +258,20 @@ impl Store {
 
     fn remove(&self, partition: TopicPartition, stray: bool) -> Result<Ticket, StoreError> {
         let inner = &self.0;
-        if inner.refuses() {
+        if inner.rejects_writes() {
             return Err(StoreError::Fenced);
         }
         let log = inner.logs.borrow_mut().remove(&partition).ok_or(StoreError::NotFound)?;
-        let lifecycle = if stray { Lifecycle::Straying } else { Lifecycle::Deleting };
+        let lifecycle = if stray { Lifecycle::MovingToStray } else { Lifecycle::Deleting };
         log.set_lifecycle(lifecycle);
-        inner.going.borrow_mut().insert(partition);
-        let ticket = inner.say(&log, &Entry::Delete { log: log.id(), stray });
-        let keeper = inner.clone();
+        inner.deleting.borrow_mut().insert(partition);
+        let ticket = inner.queue_entry(&log, &Entry::Delete { log: log.id(), stray });
+        let store = inner.clone();
         inner.world.spawn(runtime::TaskClass::Background, async move {
             // If the deletion does not become durable, the next start either recovers the log or
             // finishes deleting it.
-            if keeper.durable(ticket.0).await.is_ok() {
-                keeper.remove_files(log).await;
+            if store.durable(ticket.0).await.is_ok() {
+                store.remove_files(log).await;
             }
         });
         Ok(ticket)
@@ -281,7 +281,8 @@ impl Store {
     /// of a broker share the partition directories, so a partition must not be created on any shard
     /// while this is true on one.
     pub fn has_files_of(&self, partition: TopicPartition) -> bool {
-        self.0.logs.borrow().contains_key(&partition) || self.0.going.borrow().contains(&partition)
+        self.0.logs.borrow().contains_key(&partition)
+            || self.0.deleting.borrow().contains(&partition)
     }
 
     /// The log of a partition.
@@ -309,7 +310,7 @@ impl Store {
 
     /// The most recently issued ticket.
     pub fn newest_ticket(&self) -> Ticket {
-        Ticket(self.0.journal.gathers.borrow().next_sequence - 1)
+        Ticket(self.0.journal.pending_groups.borrow().next_sequence - 1)
     }
 
     /// Why the store is fenced, or `None` if it is not.
@@ -334,13 +335,13 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the store is fenced or closing.
-    pub async fn room(&self) -> Result<(), Fenced> {
+    pub async fn wait_for_capacity(&self) -> Result<(), Fenced> {
         loop {
-            let changed = self.0.memory.room.notified();
-            if self.0.refuses() {
+            let changed = self.0.memory.capacity_freed.notified();
+            if self.0.rejects_writes() {
                 return Err(Fenced);
             }
-            if self.0.has_room() {
+            if self.0.has_capacity() {
                 return Ok(());
             }
             changed.await;
@@ -360,19 +361,19 @@ impl Store {
     pub async fn close(&self) -> Result<(), Fenced> {
         let inner = &self.0;
         inner.health.closing.set(true);
-        inner.memory.room.notify_all();
+        inner.memory.capacity_freed.notify_all();
         let outcome = if inner.health.fence.borrow().is_some() {
             Err(Fenced)
         } else {
             let sequence = {
-                let mut gathers = inner.journal.gathers.borrow_mut();
-                gathers.cut();
+                let mut gathers = inner.journal.pending_groups.borrow_mut();
+                gathers.close_group();
                 let sequence = gathers.next_sequence;
                 let mut entry = Vec::new();
                 Entry::CleanShutdown { sequence }.encode(&mut entry);
-                let given = gathers.add_entry(inner.config.tuning.group_bytes, entry);
-                gathers.cut();
-                given
+                let ticket = gathers.add_entry(inner.config.tuning.group_bytes, entry);
+                gathers.close_group();
+                ticket
             };
             inner.journal.wake_writer.notify_one();
             inner.durable(sequence).await
@@ -382,8 +383,8 @@ impl Store {
     }
 
     /// How often each recovery rule was applied, during and since recovery, in the order of
-    /// [`Rule::ALL`].
-    pub fn rules(&self) -> [u32; Rule::ALL.len()] {
+    /// [`RecoveryRule::ALL`].
+    pub fn rules(&self) -> [u32; RecoveryRule::ALL.len()] {
         self.0.health.rules.get()
     }
 
@@ -426,14 +427,14 @@ impl Store {
     }
 }
 
-impl Inner {
+impl StoreInner {
     /// Whether the store is closing or fenced.
-    pub(crate) fn refuses(&self) -> bool {
+    pub(crate) fn rejects_writes(&self) -> bool {
         self.health.closing.get() || self.health.fence.borrow().is_some()
     }
 
     /// Whether appends can proceed without backpressure.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.memory.unflushed.get() < self.config.unflushed_bytes && !self.health.disk_full.get()
     }
 
@@ -445,12 +446,15 @@ impl Inner {
     }
 
     /// Queues a journal entry for a log and returns its ticket.
-    pub(crate) fn say(&self, log: &Log, entry: &Entry<'_>) -> Ticket {
+    pub(crate) fn queue_entry(&self, log: &Log, entry: &Entry<'_>) -> Ticket {
         let mut bytes = Vec::new();
         entry.encode(&mut bytes);
-        let sequence =
-            self.journal.gathers.borrow_mut().add_entry(self.config.tuning.group_bytes, bytes);
-        log.said(sequence);
+        let sequence = self
+            .journal
+            .pending_groups
+            .borrow_mut()
+            .add_entry(self.config.tuning.group_bytes, bytes);
+        log.entry_queued(sequence);
         self.journal.wake_writer.notify_one();
         Ticket(sequence)
     }
@@ -463,29 +467,29 @@ impl Inner {
         tracing::error!(%error, what, "log directory fenced");
         *self.health.fence.borrow_mut() = Some(FenceReason { what, error: Rc::new(error) });
         self.health.fencing.notify_all();
-        self.wake_everyone();
+        self.wake_all();
     }
 
     /// Stops the background tasks and wakes all waiters.
     pub(crate) fn stop(&self) {
         self.health.stopped.set(true);
-        self.wake_everyone();
+        self.wake_all();
     }
 
     /// Whether the store is stopped or fenced, so that background tasks must exit.
-    pub(crate) fn ends(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         self.health.stopped.get() || self.health.fence.borrow().is_some()
     }
 
-    fn wake_everyone(&self) {
+    fn wake_all(&self) {
         let waiting = std::mem::take(&mut *self.durability.waiting.borrow_mut());
         for (_, wakers) in waiting {
             wakers.into_iter().for_each(std::task::Waker::wake);
         }
         self.journal.wake_writer.notify_one();
         self.memory.wake_flusher.notify_one();
-        self.memory.room.notify_all();
-        self.memory.landed.notify_all();
+        self.memory.capacity_freed.notify_all();
+        self.memory.io_progress.notify_all();
         self.memory.released.notify_all();
         let logs: Vec<_> = self.by_id.borrow().values().cloned().collect();
         for log in logs {
@@ -495,14 +499,14 @@ impl Inner {
 
     pub(crate) fn sub_unflushed(&self, bytes: u32) {
         self.memory.unflushed.set(self.memory.unflushed.get().saturating_sub(u64::from(bytes)));
-        if bytes > 0 && self.memory.room.waiting() > 0 && self.has_room() {
-            self.memory.room.notify_all();
+        if bytes > 0 && self.memory.capacity_freed.waiting() > 0 && self.has_capacity() {
+            self.memory.capacity_freed.notify_all();
         }
         self.flush_if_full();
     }
 }
 
-impl Drop for Inner {
+impl Drop for StoreInner {
     fn drop(&mut self) {
         self.health.stopped.set(true);
     }

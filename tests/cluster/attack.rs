@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use tests::cluster::{Cluster, Member};
+use tests::cluster::{Cluster, ClusterNode};
 use tests::layout::Partition;
-use tests::load::{Load, Spec};
-use tests::seeded::Seeded;
+use tests::load::{Load, LoadSpec};
+use tests::seeded::SeededRng;
 
-use crate::cuts::Lost;
-use crate::{FAULTS, Fault, WITHIN, damage, emptied, replicas, say, sockets};
+use crate::cuts::Dropped;
+use crate::{FAULTS, Fault, WITHIN, damage, print_line, recreate_dir, replicas, sockets};
 
 /// A fault is injected at a random time up to this long after every partition has accepted a
 /// record.
@@ -24,17 +24,17 @@ const RESETS: u32 = 10;
 const RESETS_APART: Duration = Duration::from_millis(200);
 
 /// A cluster, its load, and the seeded generator that chooses the faults.
-pub(crate) struct Attack {
+pub(crate) struct FaultInjector {
     pub(crate) cluster: Cluster,
     pub(crate) load: Load,
-    pub(crate) seeded: Seeded,
-    pub(crate) spec: Spec,
+    pub(crate) seeded: SeededRng,
+    pub(crate) spec: LoadSpec,
     pub(crate) dir: PathBuf,
     /// Whether a fault may be injected while replicas still lag from the previous one.
     pub(crate) is_hasty: bool,
 }
 
-impl Attack {
+impl FaultInjector {
     /// An endless sequence of the `wanted` faults, or of all faults. Each kind occurs once before
     /// any repeats.
     pub(crate) fn choose(&mut self, wanted: &[Fault]) -> impl Iterator<Item = Fault> + use<> {
@@ -42,7 +42,7 @@ impl Attack {
         if kinds.is_empty() {
             kinds = FAULTS.to_vec();
             if !sockets::can_reset() {
-                say("not run: F33, this kernel or user cannot reset connections (ss -K)");
+                print_line("not run: F33, this kernel or user cannot reset connections (ss -K)");
                 kinds.retain(|kind| *kind != Fault::Reset);
             }
             // Nodes that share the loopback interface cannot be partitioned from each other.
@@ -55,16 +55,16 @@ impl Attack {
     }
 
     /// Injects one fault under load and waits until every partition accepts records again.
-    pub(crate) fn strike(&mut self, fault: Fault) -> io::Result<()> {
+    pub(crate) fn inject_fault(&mut self, fault: Fault) -> io::Result<()> {
         if !self.is_hasty || fault.needs_whole_cluster() {
-            self.cluster.await_layout(WITHIN, Partition::is_whole)?;
+            self.cluster.await_layout(WITHIN, Partition::is_healthy)?;
         }
         self.wait_up_to(MOMENT_MS);
-        self.happen(fault)?;
+        self.apply_fault(fault)?;
         self.load.await_everywhere(WITHIN)
     }
 
-    fn happen(&mut self, fault: Fault) -> io::Result<()> {
+    fn apply_fault(&mut self, fault: Fault) -> io::Result<()> {
         let any = self.below(self.cluster.brokers.len());
         match fault {
             Fault::KillLeader => {
@@ -84,8 +84,8 @@ impl Attack {
             Fault::KillBrokers => {
                 // Signal all brokers first, so that they die almost simultaneously.
                 self.cluster.brokers.iter().try_for_each(|broker| broker.signal("KILL"))?;
-                self.cluster.brokers.iter_mut().try_for_each(Member::kill)?;
-                self.cluster.brokers.iter_mut().try_for_each(Member::launch)?;
+                self.cluster.brokers.iter_mut().try_for_each(ClusterNode::kill)?;
+                self.cluster.brokers.iter_mut().try_for_each(ClusterNode::launch)?;
                 self.cluster.await_all()
             }
             Fault::KillAgain => {
@@ -104,9 +104,9 @@ impl Attack {
                 self.cluster.coordinators[at].start()
             }
             Fault::KillCoordinators => {
-                self.cluster.coordinators.iter_mut().try_for_each(Member::kill)?;
+                self.cluster.coordinators.iter_mut().try_for_each(ClusterNode::kill)?;
                 self.load.await_everywhere(WITHIN)?;
-                self.cluster.coordinators.iter_mut().try_for_each(Member::launch)?;
+                self.cluster.coordinators.iter_mut().try_for_each(ClusterNode::launch)?;
                 self.cluster.await_all()
             }
             Fault::PauseBroker => {
@@ -120,13 +120,13 @@ impl Attack {
             Fault::RestartAll => self.restart_all(),
             Fault::FlipSegments => self.damage(any, damage::flip_segments),
             Fault::FlipJournal => self.damage(any, damage::flip_journal),
-            Fault::CutShort => self.damage(any, damage::cut_short),
-            Fault::Wipe => self.damage(any, |dir, _seeded| emptied(dir)),
-            Fault::Isolate => self.cut_off_leader(Lost::Everything),
-            Fault::IsolateCoordinator => self.cut_off_coordinator(),
-            Fault::Deafen => self.cut_off_leader(Lost::Received),
-            Fault::Mute => self.cut_off_leader(Lost::Sent),
-            Fault::Estrange => self.estrange(any),
+            Fault::CutShort => self.damage(any, damage::truncate),
+            Fault::Wipe => self.damage(any, |dir, _seeded| recreate_dir(dir)),
+            Fault::Isolate => self.isolate_leader(Dropped::Everything),
+            Fault::IsolateCoordinator => self.isolate_coordinator(),
+            Fault::Deafen => self.isolate_leader(Dropped::Received),
+            Fault::Mute => self.isolate_leader(Dropped::Sent),
+            Fault::Estrange => self.partition_pair(any),
             Fault::Reset => {
                 for _ in 0..RESETS {
                     sockets::reset(&self.cluster)?;
@@ -160,8 +160,8 @@ impl Attack {
         self.cluster.brokers[third].kill()?;
         self.cluster.brokers[second].pause()?;
         self.cluster.brokers[first].resume()?;
-        let away = [second, third].map(|at| self.id(at));
-        self.cluster.await_layout(WITHIN, |it| !away.contains(&it.leader))?;
+        let unavailable = [second, third].map(|at| self.id(at));
+        self.cluster.await_layout(WITHIN, |it| !unavailable.contains(&it.leader))?;
         self.cluster.brokers[second].resume()?;
         self.cluster.brokers[third].start()
     }
@@ -199,20 +199,23 @@ impl Attack {
     fn damage(
         &mut self,
         at: usize,
-        harm: impl Fn(&Path, &mut Seeded) -> io::Result<()>,
+        harm: impl Fn(&Path, &mut SeededRng) -> io::Result<()>,
     ) -> io::Result<()> {
         let broker = &mut self.cluster.brokers[at];
         // Initially all data is only in the journal.
         damage::await_segments(&broker.plan.dir, WITHIN)?;
         broker.kill()?;
         harm(&broker.plan.dir, &mut self.seeded)?;
-        if let Some(refusal) = broker.start_or_refuse()? {
+        if let Some(error) = broker.try_start()? {
             // Wipe the directory, as an operator would.
-            say(&format!("  broker {} restarts with an empty directory: {refusal}", broker.id));
-            emptied(&broker.plan.dir)?;
+            print_line(&format!(
+                "  broker {} restarts with an empty directory: {error}",
+                broker.id
+            ));
+            recreate_dir(&broker.plan.dir)?;
             broker.start()?;
         }
-        self.cluster.await_layout(WITHIN, Partition::is_whole)?;
+        self.cluster.await_layout(WITHIN, Partition::is_healthy)?;
         // Read everything, so that undetected damage does not overlap with the next fault.
         let id = self.id(at);
         replicas::read_from(&self.cluster, &self.spec, &self.dir, id)?;

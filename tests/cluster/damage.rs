@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 
 const BLOCK: usize = 4096;
 /// Maximum number of bits to flip.
@@ -18,7 +18,7 @@ const CUT_MAX: u64 = 1 << 20;
 const JOURNAL_CUTS: u64 = 20;
 
 /// Polling interval, since a broker does not report when it writes its segments.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until a broker's segments contain data.
 pub(crate) fn await_segments(dir: &Path, limit: Duration) -> io::Result<()> {
@@ -27,21 +27,21 @@ pub(crate) fn await_segments(dir: &Path, limit: Duration) -> io::Result<()> {
         if Instant::now() > deadline {
             return Err(io::Error::other(format!("no segment holds anything after {limit:?}")));
         }
-        thread::sleep(LOOK_AGAIN);
+        thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
-pub(crate) fn flip_segments(dir: &Path, seeded: &mut Seeded) -> io::Result<()> {
+pub(crate) fn flip_segments(dir: &Path, seeded: &mut SeededRng) -> io::Result<()> {
     flip(&segments(dir)?, seeded)
 }
 
-pub(crate) fn flip_journal(dir: &Path, seeded: &mut Seeded) -> io::Result<()> {
+pub(crate) fn flip_journal(dir: &Path, seeded: &mut SeededRng) -> io::Result<()> {
     flip(&journal(dir)?, seeded)
 }
 
 /// Truncates a file within the last MiB of its data.
-pub(crate) fn cut_short(dir: &Path, seeded: &mut Seeded) -> io::Result<()> {
+pub(crate) fn truncate(dir: &Path, seeded: &mut SeededRng) -> io::Result<()> {
     let of_journal = seeded.chance(JOURNAL_CUTS);
     let files = if of_journal { journal(dir)? } else { segments(dir)? };
     let (file, bytes) = any_in_use(&files, seeded)?;
@@ -49,7 +49,7 @@ pub(crate) fn cut_short(dir: &Path, seeded: &mut Seeded) -> io::Result<()> {
     File::options().write(true).open(file)?.set_len(end.saturating_sub(seeded.below(CUT_MAX)))
 }
 
-fn flip(files: &[PathBuf], seeded: &mut Seeded) -> io::Result<()> {
+fn flip(files: &[PathBuf], seeded: &mut SeededRng) -> io::Result<()> {
     for _ in 0..=seeded.below(FLIPS_MAX) {
         let (file, bytes) = any_in_use(files, seeded)?;
         // Skip all-zero blocks: they are unused, so flipping them would damage nothing.
@@ -66,7 +66,7 @@ fn flip(files: &[PathBuf], seeded: &mut Seeded) -> io::Result<()> {
 }
 
 /// Picks a file that contains data and returns its path and contents.
-fn any_in_use(files: &[PathBuf], seeded: &mut Seeded) -> io::Result<(PathBuf, Vec<u8>)> {
+fn any_in_use(files: &[PathBuf], seeded: &mut SeededRng) -> io::Result<(PathBuf, Vec<u8>)> {
     let first = below(seeded, files.len());
     for file in files[first..].iter().chain(&files[..first]) {
         let bytes = fs::read(file)?;
@@ -105,6 +105,6 @@ fn files_below(dir: &Path, wanted: fn(&str) -> bool) -> io::Result<Vec<PathBuf>>
     Ok(found)
 }
 
-fn below(seeded: &mut Seeded, end: usize) -> usize {
+fn below(seeded: &mut SeededRng, end: usize) -> usize {
     usize::try_from(seeded.below(end as u64)).unwrap_or(0)
 }

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use tests::cluster::Cluster;
 use tests::layout::Partition;
 
-use crate::attack::Attack;
-use crate::{WITHIN, say};
+use crate::attack::FaultInjector;
+use crate::{WITHIN, print_line};
 
 /// Retry interval for `corelog cluster describe`, which contacts every listed broker and fails
 /// while a stopped one is still listed.
-const DESCRIBE_AGAIN: Duration = Duration::from_millis(200);
+const DESCRIBE_RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The replication throttle for the new broker, per second.
 const RATE: &str = "32MiB";
@@ -24,33 +24,33 @@ const RATE: &str = "32MiB";
 pub(crate) const MARKS: [&str; 2] =
     ["a broker joins and takes load", "a broker is emptied and leaves"];
 
-pub(crate) fn grow_and_shrink(attack: &mut Attack) -> io::Result<()> {
-    attack.load.await_everywhere(WITHIN)?;
-    say(&format!("three brokers:\n{}", balance(&attack.cluster)?));
-    let newcomer = attack.cluster.add_broker(&mut attack.seeded)?;
+pub(crate) fn grow_and_shrink(injector: &mut FaultInjector) -> io::Result<()> {
+    injector.load.await_everywhere(WITHIN)?;
+    print_line(&format!("three brokers:\n{}", balance(&injector.cluster)?));
+    let newcomer = injector.cluster.add_broker(&mut injector.seeded)?;
     newcomer.start()?;
     let id = i64::from(newcomer.id);
-    say(&last_line(&attack.cluster.command(&["plan"])?));
-    attack.cluster.command(&["reassign", "--throttle", RATE])?;
-    attack.cluster.command(&["elect"])?;
-    attack.load.await_everywhere(WITHIN)?;
-    attack.cluster.await_layout(WITHIN, Partition::is_whole)?;
-    say(&format!("with broker {id}:\n{}", balance(&attack.cluster)?));
-    let (replicas, led) = carried(&attack.cluster, id)?;
+    print_line(&last_line(&injector.cluster.command(&["plan"])?));
+    injector.cluster.command(&["reassign", "--throttle", RATE])?;
+    injector.cluster.command(&["elect"])?;
+    injector.load.await_everywhere(WITHIN)?;
+    injector.cluster.await_layout(WITHIN, Partition::is_healthy)?;
+    print_line(&format!("with broker {id}:\n{}", balance(&injector.cluster)?));
+    let (replicas, led) = carried(&injector.cluster, id)?;
     if replicas == 0 || led == 0 {
         return Err(io::Error::other(format!("broker {id} has {replicas} replicas, leads {led}")));
     }
 
-    let at = attack.below(attack.cluster.brokers.len() - 1);
-    let id = i64::from(attack.cluster.brokers[at].id);
+    let at = injector.below(injector.cluster.brokers.len() - 1);
+    let id = i64::from(injector.cluster.brokers[at].id);
     let drain = ["--drain", &id.to_string()];
-    say(&last_line(&attack.cluster.command(&[&["plan"], &drain[..]].concat())?));
-    attack.cluster.command(&[&["reassign"], &drain[..]].concat())?;
-    attack.cluster.await_layout(WITHIN, |it| it.is_whole() && !it.replicas.contains(&id))?;
-    attack.cluster.brokers[at].stop()?;
-    attack.cluster.command(&["elect"])?;
-    attack.load.await_everywhere(WITHIN)?;
-    say(&format!("without broker {id}:\n{}", balance(&attack.cluster)?));
+    print_line(&last_line(&injector.cluster.command(&[&["plan"], &drain[..]].concat())?));
+    injector.cluster.command(&[&["reassign"], &drain[..]].concat())?;
+    injector.cluster.await_layout(WITHIN, |it| it.is_healthy() && !it.replicas.contains(&id))?;
+    injector.cluster.brokers[at].stop()?;
+    injector.cluster.command(&["elect"])?;
+    injector.load.await_everywhere(WITHIN)?;
+    print_line(&format!("without broker {id}:\n{}", balance(&injector.cluster)?));
     Ok(())
 }
 
@@ -61,7 +61,7 @@ fn balance(cluster: &Cluster) -> io::Result<String> {
         match cluster.command(&["describe"]) {
             Ok(text) => break text,
             Err(error) if Instant::now() > deadline => return Err(error),
-            Err(_) => thread::sleep(DESCRIBE_AGAIN),
+            Err(_) => thread::sleep(DESCRIBE_RETRY_BACKOFF),
         }
     };
     let brokers = text.lines().skip_while(|line| !line.starts_with("BROKER"));

@@ -26,15 +26,15 @@ use std::time::Duration;
 
 use clap::Parser;
 use tests::checker::{self, Rules};
-use tests::cluster::{Cluster, Shape};
+use tests::cluster::{Cluster, ClusterSpec};
 use tests::history::{Entry, Outcome};
 use tests::liveness::longest_gaps;
-use tests::load::{Load, Spec};
+use tests::load::{Load, LoadSpec};
 use tests::network::Network;
-use tests::place;
-use tests::seeded::Seeded;
+use tests::paths;
+use tests::seeded::SeededRng;
 
-use attack::Attack;
+use attack::FaultInjector;
 use fault::{FAULTS, Fault};
 
 /// Timeout for every expected event. Events normally take seconds, but test machines are slow and
@@ -102,13 +102,13 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            say(&format!("cluster: {error}"));
+            print_line(&format!("cluster: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Keep testing even if standard output is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
@@ -121,66 +121,76 @@ fn run(options: &Options) -> io::Result<bool> {
         (.., Some(_)) => "upgrading".into(),
         _ => format!("{} rounds", options.rounds),
     };
-    say(&format!("cluster: {what}, seed {seed}"));
-    let mut seeded = Seeded::new(seed);
-    let dir = place::scratch("cluster")?;
+    print_line(&format!("cluster: {what}, seed {seed}"));
+    let mut seeded = SeededRng::new(seed);
+    let dir = paths::scratch("cluster")?;
     let arguments = vec!["--shards".into(), options.shards.to_string()];
     let needs_hosts = options.hosts || options.faults.iter().any(|fault| fault.needs_hosts());
     let network = needs_hosts.then(Network::new).transpose()?;
     let cluster = if options.begin {
-        Cluster::begin(&dir, arguments, &mut seeded)?
+        Cluster::start_standalone(&dir, arguments, &mut seeded)?
     } else {
         let program = options.older.clone();
-        let shape =
-            Shape { coordinators: 3, brokers: 3, arguments, program, network, ..Shape::default() };
+        let shape = ClusterSpec {
+            coordinators: 3,
+            brokers: 3,
+            arguments,
+            program,
+            network,
+            ..ClusterSpec::default()
+        };
         Cluster::start(&dir, shape, &mut seeded)?
     };
     // Includes brokers that have not been started yet.
     let bootstrap: Vec<String> = cluster.brokers.iter().map(|it| it.plan.bootstrap()).collect();
     let (replicas, in_sync_min) = if options.begin { (1, 1) } else { (3, 2) };
-    let spec = Spec::mixed(bootstrap.join(","), &dir).acks_all().replicated(replicas, in_sync_min);
+    let spec =
+        LoadSpec::mixed(bootstrap.join(","), &dir).acks_all().replicated(replicas, in_sync_min);
     let mut spec = spec.sized(SIZE, SEGMENT_BYTES);
     spec.request_timeout_ms = options.request_timeout;
     let load = Load::start(spec.clone(), &dir)?;
     let is_hasty = options.hasty;
-    let mut attack = Attack { cluster, load, seeded, spec, dir: dir.clone(), is_hasty };
+    let mut injector = FaultInjector { cluster, load, seeded, spec, dir: dir.clone(), is_hasty };
 
     // Keyed by the length of the fault number first, so that F2 sorts before F10.
     let mut marks: BTreeMap<(usize, &str, &str), u64> = BTreeMap::new();
     if options.grow {
-        grow::grow_and_shrink(&mut attack)?;
+        grow::grow_and_shrink(&mut injector)?;
         marks.extend(grow::MARKS.map(|name| ((0, "", name), 1)));
     } else if options.begin {
-        begin::become_a_cluster(&mut attack)?;
+        begin::become_a_cluster(&mut injector)?;
         marks.extend(begin::MARKS.map(|name| ((0, "", name), 1)));
     } else if let Some(older) = &options.older {
-        upgrade::there_and_back(&mut attack, older)?;
+        upgrade::upgrade_rollback_and_finalize(&mut injector, older)?;
     } else {
-        for (round, fault) in (1..=options.rounds).zip(attack.choose(&options.faults)) {
-            attack
-                .strike(fault)
+        for (round, fault) in (1..=options.rounds).zip(injector.choose(&options.faults)) {
+            injector
+                .inject_fault(fault)
                 .map_err(|error| io::Error::other(format!("round {round}, {fault:?}: {error}")))?;
             let (number, name) = fault.name();
             *marks.entry((number.len(), number, name)).or_default() += 1;
-            say(&format!("  {round}: {fault:?}, {} acknowledged", attack.load.acknowledged()?));
+            print_line(&format!(
+                "  {round}: {fault:?}, {} acknowledged",
+                injector.load.acknowledged()?
+            ));
         }
     }
-    let sound = judge(attack, options)?;
-    if options.keep || !sound {
-        say(&format!("kept {}", dir.display()));
+    let passed = verify(injector, options)?;
+    if options.keep || !passed {
+        print_line(&format!("kept {}", dir.display()));
     } else {
         fs::remove_dir_all(&dir)?;
     }
     for ((_, number, name), count) in marks {
-        say(&format!("{count:>8} {number:<6} {name}"));
+        print_line(&format!("{count:>8} {number:<6} {name}"));
     }
-    say(&format!("cluster: seed {seed} {}", if sound { "passed" } else { "FAILED" }));
-    Ok(sound)
+    print_line(&format!("cluster: seed {seed} {}", if passed { "passed" } else { "FAILED" }));
+    Ok(passed)
 }
 
 /// Stops the load and checks the clients' history against the contents of every replica.
-fn judge(attack: Attack, options: &Options) -> io::Result<bool> {
-    let Attack { mut cluster, mut load, spec, dir, .. } = attack;
+fn verify(injector: FaultInjector, options: &Options) -> io::Result<bool> {
+    let FaultInjector { mut cluster, mut load, spec, dir, .. } = injector;
     load.await_everywhere(WITHIN)?;
     let history = load.finish()?;
     let mut complaints = replicas::compare(&cluster, &spec, &dir, &history)?;
@@ -196,19 +206,21 @@ fn judge(attack: Attack, options: &Options) -> io::Result<bool> {
     let rules = Rules { acknowledged_min: usize::try_from(least).unwrap_or(usize::MAX) };
     let report = checker::check(&history, rules);
     let gaps: Vec<u128> = longest_gaps(&history).iter().map(Duration::as_millis).collect();
-    say(&format!("{report}longest times without an acknowledgement, by partition, ms: {gaps:?}"));
+    print_line(&format!(
+        "{report}longest times without an acknowledgement, by partition, ms: {gaps:?}"
+    ));
     let longest = gaps.last().copied().unwrap_or_default();
     if options.gap_max.is_some_and(|limit| longest > limit.into()) {
         complaints.push(format!("a partition had no acknowledgement for {longest} ms"));
     }
-    complaints.extend(given_up(&history, options.grow));
-    complaints.iter().for_each(|complaint| say(complaint));
+    complaints.extend(unexpected_failures(&history, options.grow));
+    complaints.iter().for_each(|complaint| print_line(complaint));
     Ok(report.passed() && complaints.is_empty())
 }
 
 /// Reports sends that failed or have an unknown outcome. An idempotent producer must retry through
 /// any fault, and no producer may fail in a run without faults.
-fn given_up(history: &[Entry], is_quiet: bool) -> Option<String> {
+fn unexpected_failures(history: &[Entry], is_quiet: bool) -> Option<String> {
     let mut persistent = BTreeSet::new();
     let mut unsure = Vec::new();
     for entry in history {
@@ -224,11 +236,13 @@ fn given_up(history: &[Entry], is_quiet: bool) -> Option<String> {
             _ => {}
         }
     }
-    unsure.first().map(|first| format!("{} sends failed or have an unknown outcome: {first:?}", unsure.len()))
+    unsure
+        .first()
+        .map(|first| format!("{} sends failed or have an unknown outcome: {first:?}", unsure.len()))
 }
 
 /// Makes `dir` an existing, empty directory.
-fn emptied(dir: &Path) -> io::Result<()> {
+fn recreate_dir(dir: &Path) -> io::Result<()> {
     if dir.exists() {
         fs::remove_dir_all(dir)?;
     }

@@ -8,9 +8,9 @@ use std::path::Path;
 use tests::cluster::Cluster;
 use tests::history::Entry;
 use tests::layout::Partition;
-use tests::load::{Load, Spec};
+use tests::load::{Load, LoadSpec};
 
-use crate::{WITHIN, emptied};
+use crate::{WITHIN, recreate_dir};
 
 /// Maximum number of reads per broker. A broker that detects damage during a read re-replicates and
 /// is read again, which may uncover more damage.
@@ -23,7 +23,7 @@ type Records = BTreeMap<String, Vec<(u64, u64)>>;
 /// whole read.
 pub(crate) fn read_from(
     cluster: &Cluster,
-    spec: &Spec,
+    spec: &LoadSpec,
     dir: &Path,
     id: i64,
 ) -> io::Result<Records> {
@@ -35,11 +35,11 @@ pub(crate) fn read_from(
             replicas
         })?;
         let before = leaders(cluster)?;
-        emptied(&dir)?;
+        recreate_dir(&dir)?;
         let mut spec = spec.only_read(&dir);
         spec.bootstrap = cluster.bootstrap();
         let history = Load::start(spec, &dir)?.finish()?;
-        cluster.await_layout(WITHIN, Partition::is_whole)?;
+        cluster.await_layout(WITHIN, Partition::is_healthy)?;
         // A replica found to be damaged loses leadership, which bumps the leader epoch.
         if leaders(cluster)? == before {
             return Ok(drained(&history));
@@ -51,7 +51,7 @@ pub(crate) fn read_from(
 /// Compares each broker's records with those read after the load, and returns the differences.
 pub(crate) fn compare(
     cluster: &Cluster,
-    spec: &Spec,
+    spec: &LoadSpec,
     dir: &Path,
     history: &[Entry],
 ) -> io::Result<Vec<String>> {
@@ -97,7 +97,7 @@ mod planted {
     use super::*;
 
     #[test]
-    fn whatever_a_replica_lacks_or_has_too_much_is_told() {
+    fn missing_extra_and_changed_records_are_reported() {
         let log = |records: &[(u64, u64)]| Records::from([("a/0".to_owned(), records.to_vec())]);
         let wanted = log(&[(0, 7), (2, 8)]);
         assert_eq!(differences(&wanted, &wanted).count(), 0);

@@ -20,8 +20,8 @@ pub(crate) fn can_reset() -> bool {
         let _server = listener.accept()?;
         client.set_read_timeout(Some(ERROR_WITHIN))?;
         kill(&Host::local(), &[port])?;
-        let told = client.read(&mut [0]);
-        Ok(told.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset))
+        let result = client.read(&mut [0]);
+        Ok(result.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset))
     };
     attempt().unwrap_or(false)
 }

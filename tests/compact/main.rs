@@ -9,14 +9,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use tests::broker::{Broker, Kind, Plan};
-use tests::place;
-use tests::seeded::Seeded;
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
+use tests::paths;
+use tests::seeded::SeededRng;
 
 /// Average number of records per key.
 const UPDATES: u64 = 4;
 /// Maximum time to wait for the client's next line of output.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Parser)]
 #[command(name = "compact", about = "Checks compaction against a model while the broker is killed")]
@@ -40,42 +40,42 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            say(&format!("compact: {error}"));
+            print_line(&format!("compact: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
 /// A line of the client's output.
-enum Word {
+enum ClientEvent {
     /// Number of records acknowledged so far.
     Progress(u64),
     /// All records have been acknowledged.
     Written,
     /// The client's final result line.
-    Verdict(String),
+    Finished(String),
 }
 
 fn run(options: &Options) -> io::Result<bool> {
-    let kind = Kind::from_name(&options.broker)
+    let kind = BrokerKind::from_name(&options.broker)
         .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
-    let python = place::tools().join("venv/bin/python");
+    let python = paths::tools().join("venv/bin/python");
     if !python.is_file() {
-        say("compact: not run: no Python environment; see ci/tools");
+        print_line("compact: not run: no Python environment; see ci/tools");
         return Ok(!std::env::var("CI").is_ok_and(|ci| ci == "true"));
     }
     let seed = options.seed.unwrap_or_else(|| u64::from(std::process::id()));
     let records = options.keys * UPDATES;
-    say(&format!("compact: {} keys, {records} records, seed {seed}", options.keys));
-    let mut seeded = Seeded::new(seed);
-    let dir = place::scratch("compact")?;
-    let mut plan = Plan::new(kind, &dir.join("broker"), &mut seeded)?;
-    if kind == Kind::Corelog {
+    print_line(&format!("compact: {} keys, {records} records, seed {seed}", options.keys));
+    let mut seeded = SeededRng::new(seed);
+    let dir = paths::scratch("compact")?;
+    let mut plan = LaunchPlan::new(kind, &dir.join("broker"), &mut seeded)?;
+    if kind == BrokerKind::Corelog {
         plan.arguments = vec!["--shards".into(), "2".into()];
     }
     let mut broker = Broker::start(&plan)?;
@@ -83,25 +83,30 @@ fn run(options: &Options) -> io::Result<bool> {
     let mut kills: Vec<u64> = (1..options.kills).map(|_| seeded.below(records)).collect();
     kills.sort_unstable();
     let mut kills = kills.into_iter().peekable();
-    let began = Instant::now();
+    let started_at = Instant::now();
     let mut child = Command::new(python)
-        .arg(place::clients().join("python/compaction.py"))
+        .arg(paths::clients().join("python/compaction.py"))
         .args([&plan.bootstrap(), "compacted"])
         .args([options.keys, records, seed].map(|number| number.to_string()))
         .stdout(Stdio::piped())
         .spawn()?;
-    let words = listen(child.stdout.take().ok_or_else(|| io::Error::other("no output"))?);
-    let (mut killed, mut verdict) = (0, None);
-    while verdict.is_none() {
-        let Ok(word) = words.recv_timeout(PATIENCE) else { break };
-        let kill = match word {
-            Word::Progress(acknowledged) => kills.next_if(|at| *at <= acknowledged).is_some(),
-            Word::Written => {
-                say(&format!("  written after {:.1?}, {killed} kills", began.elapsed()));
+    let events = read_events(child.stdout.take().ok_or_else(|| io::Error::other("no output"))?);
+    let (mut killed, mut conclusion) = (0, None);
+    while conclusion.is_none() {
+        let Ok(event) = events.recv_timeout(TIMEOUT) else { break };
+        let kill = match event {
+            ClientEvent::Progress(acknowledged) => {
+                kills.next_if(|at| *at <= acknowledged).is_some()
+            }
+            ClientEvent::Written => {
+                print_line(&format!(
+                    "  written after {:.1?}, {killed} kills",
+                    started_at.elapsed()
+                ));
                 true
             }
-            Word::Verdict(text) => {
-                verdict = Some(text);
+            ClientEvent::Finished(text) => {
+                conclusion = Some(text);
                 false
             }
         };
@@ -111,38 +116,39 @@ fn run(options: &Options) -> io::Result<bool> {
             killed += 1;
         }
     }
-    if verdict.is_none() {
+    if conclusion.is_none() {
         child.kill()?;
     }
     let passed = child.wait()?.success() && killed == options.kills;
     let stopped = broker.stop()?;
-    let verdict = verdict.unwrap_or_else(|| "the client exited without reporting a result".into());
-    say(&format!("  {verdict}; {killed} kills, {:.1?}", began.elapsed()));
+    let conclusion =
+        conclusion.unwrap_or_else(|| "the client exited without reporting a result".into());
+    print_line(&format!("  {conclusion}; {killed} kills, {:.1?}", started_at.elapsed()));
     let log = fs::read_to_string(&plan.log).unwrap_or_default();
-    let sound = kind != Kind::Corelog || stopped.success() && !log.contains("panicked");
-    if passed && sound {
+    let broker_ok = kind != BrokerKind::Corelog || stopped.success() && !log.contains("panicked");
+    if passed && broker_ok {
         fs::remove_dir_all(&dir)?;
-        say("compact: 1 passed, 0 failed");
+        print_line("compact: 1 passed, 0 failed");
     } else {
-        say(&format!("kept {}; reproduce with: compact --seed {seed}", dir.display()));
-        say("compact: 0 passed, 1 failed");
+        print_line(&format!("kept {}; reproduce with: compact --seed {seed}", dir.display()));
+        print_line("compact: 0 passed, 1 failed");
     }
-    Ok(passed && sound)
+    Ok(passed && broker_ok)
 }
 
-fn listen(output: impl io::Read + Send + 'static) -> Receiver<Word> {
-    let (sender, words) = channel();
+fn read_events(output: impl io::Read + Send + 'static) -> Receiver<ClientEvent> {
+    let (sender, events) = channel();
     thread::spawn(move || {
         for line in BufReader::new(output).lines().map_while(Result::ok) {
-            let word = match line.strip_prefix("P ").map(str::parse) {
-                Some(Ok(count)) => Word::Progress(count),
-                _ if line == "W" => Word::Written,
-                _ => Word::Verdict(line),
+            let event = match line.strip_prefix("P ").map(str::parse) {
+                Some(Ok(count)) => ClientEvent::Progress(count),
+                _ if line == "W" => ClientEvent::Written,
+                _ => ClientEvent::Finished(line),
             };
-            if sender.send(word).is_err() {
+            if sender.send(event).is_err() {
                 break;
             }
         }
     });
-    words
+    events
 }

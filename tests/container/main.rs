@@ -12,29 +12,29 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use tests::broker::{Broker, Kind, Plan};
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
 use tests::checker::{self, Rules};
-use tests::load::{Load, Spec};
-use tests::place;
-use tests::seeded::Seeded;
+use tests::load::{Load, LoadSpec};
+use tests::paths;
+use tests::seeded::SeededRng;
 
 /// Number of sends that must be acknowledged before each kill.
-const PROGRESS: u64 = 200;
-const WITHIN: Duration = Duration::from_secs(60);
+const MIN_PROGRESS: u64 = 200;
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 /// The data directory inside the image.
-const VOLUME_AT: &str = "/var/lib/corelog";
+const VOLUME_PATH: &str = "/var/lib/corelog";
 /// The containers to run, in order: the CPU limit, the expected shard count (given enough cores),
 /// and the seccomp profile if it is not the runtime's default.
-const LIVES: [Life; 4] = [
-    Life { cpus: "1.5", shards: 1, profile: None },
-    Life { cpus: "2", shards: 2, profile: None },
-    Life { cpus: "1", shards: 1, profile: None },
-    Life { cpus: "4", shards: 4, profile: Some("deploy/seccomp/corelog.json") },
+const CONTAINERS: [ContainerSpec; 4] = [
+    ContainerSpec { cpus: "1.5", shards: 1, profile: None },
+    ContainerSpec { cpus: "2", shards: 2, profile: None },
+    ContainerSpec { cpus: "1", shards: 1, profile: None },
+    ContainerSpec { cpus: "4", shards: 4, profile: Some("deploy/seccomp/corelog.json") },
 ];
 /// Podman's exit code when it cannot run a container at all.
 const NO_RUNTIME: i32 = 125;
 
-struct Life {
+struct ContainerSpec {
     cpus: &'static str,
     shards: usize,
     profile: Option<&'static str>,
@@ -44,13 +44,13 @@ fn main() -> ExitCode {
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(&format!("container: {error}"));
+            print_line(&format!("container: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
@@ -79,16 +79,16 @@ fn podman(arguments: &[&str]) -> io::Result<String> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    Err(io::Error::other(format!("podman {}: {}", arguments.join(" "), said.trim())))
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    Err(io::Error::other(format!("podman {}: {}", arguments.join(" "), printed.trim())))
 }
 
 impl Image {
     fn build() -> io::Result<Self> {
         let name = format!("corelog-test-{}", std::process::id());
         let image = Self { name };
-        let mut build = Command::new(place::root().join("deploy/image/build"));
-        build.arg("--binary").arg(place::corelog()?).args(["--tag", &image.name]);
+        let mut build = Command::new(paths::root().join("deploy/image/build"));
+        build.arg("--binary").arg(paths::corelog()?).args(["--tag", &image.name]);
         if build.status()?.success() {
             Ok(image)
         } else {
@@ -97,7 +97,7 @@ impl Image {
     }
 
     /// Returns the `podman run` command line, up to but excluding the image name.
-    fn run(&self, life: &Life) -> Vec<String> {
+    fn run(&self, spec: &ContainerSpec) -> Vec<String> {
         let mut words = words("podman --runtime runc run --rm --network host --no-healthcheck");
         // Matches the Kubernetes "restricted" pod security level.
         words.extend(self::words("--read-only --cap-drop all --security-opt no-new-privileges"));
@@ -105,10 +105,10 @@ impl Image {
         words.extend(self::words(
             "--ulimit nofile=4096:4096 --ulimit nproc=4096:4096 --memory 512m",
         ));
-        words.extend(["--cpus", life.cpus, "--name", &self.name].map(str::to_owned));
-        words.extend(["--volume".to_owned(), format!("{}:{VOLUME_AT}", self.name)]);
-        if let Some(profile) = life.profile {
-            let file = place::root().join(profile);
+        words.extend(["--cpus", spec.cpus, "--name", &self.name].map(str::to_owned));
+        words.extend(["--volume".to_owned(), format!("{}:{VOLUME_PATH}", self.name)]);
+        if let Some(profile) = spec.profile {
+            let file = paths::root().join(profile);
             words.extend(["--security-opt".to_owned(), format!("seccomp={}", file.display())]);
         }
         words
@@ -117,29 +117,29 @@ impl Image {
     /// Returns the reason if this machine cannot run containers. The probe container uses a
     /// read-only data directory, so the broker must fail with a hint to mount a volume.
     fn no_runtime(&self) -> io::Result<Option<String>> {
-        let run = self.run(&LIVES[0]);
+        let run = self.run(&CONTAINERS[0]);
         let output = Command::new(&run[0])
             .args(&run[1..])
             .args([&self.name, "dev", "--dir", "/elsewhere"])
             .stdin(Stdio::null())
             .output()?;
-        let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        let printed = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         match output.status.code() {
-            Some(NO_RUNTIME) => Ok(Some(said)),
-            Some(1) if said.contains("mount a volume there") => Ok(None),
-            _ => Err(io::Error::other(format!("unexpected output without a volume: {said}"))),
+            Some(NO_RUNTIME) => Ok(Some(printed)),
+            Some(1) if printed.contains("mount a volume there") => Ok(None),
+            _ => Err(io::Error::other(format!("unexpected output without a volume: {printed}"))),
         }
     }
 
     /// Kills the container with SIGKILL and waits for it to exit.
     fn kill(&self, mut broker: Broker) -> io::Result<()> {
         podman(&["kill", "--signal", "KILL", &self.name])?;
-        broker.wait(WITHIN).map(|_killed| ())
+        broker.wait(TIME_LIMIT).map(|_killed| ())
     }
 
     /// Checks in `/proc` that the process is not root, has no capabilities, cannot gain privileges
     /// and runs under a seccomp filter.
-    fn judge_confinement(&self) -> io::Result<()> {
+    fn check_confinement(&self) -> io::Result<()> {
         let pid = podman(&["inspect", "--format", "{{.State.Pid}}", &self.name])?;
         let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
         let value = |name: &str| {
@@ -150,7 +150,9 @@ impl Image {
         if seen == ["10001", "0000000000000000", "1", "2"] {
             return Ok(());
         }
-        Err(io::Error::other(format!("user, capabilities, no-new-privileges and seccomp are {seen:?}")))
+        Err(io::Error::other(format!(
+            "user, capabilities, no-new-privileges and seccomp are {seen:?}"
+        )))
     }
 }
 
@@ -159,23 +161,23 @@ fn words(text: &str) -> Vec<String> {
 }
 
 fn run() -> io::Result<()> {
-    if place::program("podman").is_none() || place::program("runc").is_none() {
-        say("proof: not run, there is no podman or no runc here; see ci/tools");
+    if paths::program("podman").is_none() || paths::program("runc").is_none() {
+        print_line("proof: not run, there is no podman or no runc here; see ci/tools");
         return Ok(());
     }
     let image = Image::build()?;
     if let Some(why) = image.no_runtime()? {
-        say(&format!("proof: not run, no container can run here: {why}"));
+        print_line(&format!("proof: not run, no container can run here: {why}"));
         return Ok(());
     }
-    let dir = place::scratch("container")?;
-    let mut seeded = Seeded::new(u64::from(std::process::id()));
-    let mut plan = Plan::new(Kind::Corelog, &dir.join("broker"), &mut seeded)?;
-    plan.dir = VOLUME_AT.into();
+    let dir = paths::scratch("container")?;
+    let mut seeded = SeededRng::new(u64::from(std::process::id()));
+    let mut plan = LaunchPlan::new(BrokerKind::Corelog, &dir.join("broker"), &mut seeded)?;
+    plan.dir = VOLUME_PATH.into();
     // The image name takes the place of the binary on the command line; podman runs its entry
     // point.
     plan.program = Some(image.name.clone().into());
-    let problem = live(&image, &mut plan, &dir)?;
+    let problem = run_under_load(&image, &mut plan, &dir)?;
     match problem {
         None => fs::remove_dir_all(&dir),
         Some(problem) => {
@@ -185,20 +187,20 @@ fn run() -> io::Result<()> {
 }
 
 /// Kills and restarts containers under load. Returns a description of the failure, if any.
-fn live(image: &Image, plan: &mut Plan, dir: &Path) -> io::Result<Option<String>> {
-    let mut broker = start(image, plan, &LIVES[0])?;
-    let mut load = Load::start(Spec::mixed(plan.bootstrap(), dir), dir)?;
-    for life in &LIVES[1..] {
-        load.await_progress(PROGRESS, WITHIN)?;
+fn run_under_load(image: &Image, plan: &mut LaunchPlan, dir: &Path) -> io::Result<Option<String>> {
+    let mut broker = start(image, plan, &CONTAINERS[0])?;
+    let mut load = Load::start(LoadSpec::mixed(plan.bootstrap(), dir), dir)?;
+    for spec in &CONTAINERS[1..] {
+        load.await_progress(MIN_PROGRESS, TIME_LIMIT)?;
         image.kill(broker)?;
-        broker = start(image, plan, life)?;
+        broker = start(image, plan, spec)?;
     }
-    load.await_progress(PROGRESS, WITHIN)?;
+    load.await_progress(MIN_PROGRESS, TIME_LIMIT)?;
     let history = load.finish()?;
     let stopped = broker.stop()?;
-    let acknowledged_min = usize::try_from(PROGRESS).unwrap_or(0) * LIVES.len();
+    let acknowledged_min = usize::try_from(MIN_PROGRESS).unwrap_or(0) * CONTAINERS.len();
     let report = checker::check(&history, Rules { acknowledged_min });
-    say(&report.to_string());
+    print_line(&report.to_string());
     let log = fs::read_to_string(&plan.log)?;
     Ok(if !report.passed() {
         Some("the consumed records do not match the produced records".to_owned())
@@ -212,21 +214,23 @@ fn live(image: &Image, plan: &mut Plan, dir: &Path) -> io::Result<Option<String>
 }
 
 /// Starts a container on the volume, and checks its confinement, shard count and use of io_uring.
-fn start(image: &Image, plan: &mut Plan, life: &Life) -> io::Result<Broker> {
-    plan.under = image.run(life);
+fn start(image: &Image, plan: &mut LaunchPlan, spec: &ContainerSpec) -> io::Result<Broker> {
+    plan.wrapper = image.run(spec);
     let broker = Broker::start(plan)?;
-    image.judge_confinement()?;
+    image.check_confinement()?;
     let io_uring = plan.metric_by_shard("corelog_io_uring")?;
-    let (cpus, shards, after) = (life.cpus, io_uring.len(), broker.ready_after);
-    say(&format!("  {cpus} CPUs: {shards} shards, io_uring {io_uring:?}, ready after {after:?}"));
+    let (cpus, shards, after) = (spec.cpus, io_uring.len(), broker.ready_after);
+    print_line(&format!(
+        "  {cpus} CPUs: {shards} shards, io_uring {io_uring:?}, ready after {after:?}"
+    ));
     let cores = std::thread::available_parallelism()?.get();
-    if shards != life.shards.min(cores) {
+    if shards != spec.shards.min(cores) {
         return Err(io::Error::other(format!("{cpus} CPUs on {cores} cores make {shards} shards")));
     }
     // The runtime's default profile may allow io_uring in future. Kernels before 6.6 lack this
     // sysctl.
     let setting = fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default();
-    let is_allowed = life.profile.is_some() && ["", "0"].contains(&setting.trim());
+    let is_allowed = spec.profile.is_some() && ["", "0"].contains(&setting.trim());
     if is_allowed && io_uring.contains(&0.0) {
         return Err(io::Error::other("io_uring is unused although the seccomp profile allows it"));
     }

@@ -14,21 +14,21 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use tests::broker::{Broker, Kind, Plan};
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
 use tests::checker::{self, Class, Report, Rules};
 use tests::device::Device;
-use tests::load::{Load, Spec};
-use tests::place;
-use tests::seeded::Seeded;
+use tests::load::{Load, LoadSpec};
+use tests::paths;
+use tests::seeded::SeededRng;
 
 /// Number of sends that must be acknowledged before each power cut.
-const PROGRESS: u64 = 200;
+const MIN_PROGRESS: u64 = 200;
 
 /// The broker must acknowledge sends again within this time after a power cut.
-const PROGRESS_WITHIN: Duration = Duration::from_secs(60);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Upper bound of the random delay between reaching the required progress and the power cut.
-const MOMENT_MS: u64 = 800;
+const MAX_CUT_DELAY_MS: u64 = 800;
 
 /// Size of the disk. The image is sparse.
 const DISK_MIB: u64 = 2_048;
@@ -62,95 +62,97 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            say(&format!("cuts: {error}"));
+            print_line(&format!("cuts: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
 fn run(options: &Options) -> io::Result<bool> {
-    let kind = Kind::from_name(&options.broker)
+    let kind = BrokerKind::from_name(&options.broker)
         .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
     if let Some(reason) = Device::missing() {
-        say(&format!("cuts: not run: {reason}"));
+        print_line(&format!("cuts: not run: {reason}"));
         return Ok(std::env::var("CI").map_or(true, |value| value != "true"));
     }
     let seed = options.seed.unwrap_or_else(|| u64::from(std::process::id()));
-    say(&format!("cuts: {} rounds, seed {seed}", options.rounds));
-    let mut seeded = Seeded::new(seed);
-    let dir = place::scratch("cuts")?;
-    proof::of_the_harness(&dir, &mut seeded)?;
+    print_line(&format!("cuts: {} rounds, seed {seed}", options.rounds));
+    let mut seeded = SeededRng::new(seed);
+    let dir = paths::scratch("cuts")?;
+    proof::verify_harness(&dir, &mut seeded)?;
 
     let image = dir.join("image");
     Device::format(&image, DISK_MIB)?;
-    let mut plan = Plan::new(kind, &dir.join("disk/broker"), &mut seeded)?;
+    let mut plan = LaunchPlan::new(kind, &dir.join("disk/broker"), &mut seeded)?;
     plan.log = dir.join("broker.log");
-    if options.control && kind == Kind::Corelog {
-        plan.program = Some(place::corelog_with_mutations()?);
+    if options.control && kind == BrokerKind::Corelog {
+        plan.program = Some(paths::corelog_with_mutations()?);
         plan.environment.push(("CORELOG_MUTATION".into(), WITHOUT_SYNC.into()));
     }
     let outcome = rounds(options, &plan, &dir, &image, &mut seeded);
     let passed = match outcome {
-        Ok(report) => judge(options, &report),
+        Ok(report) => evaluate(options, &report),
         // A broker that has lost acknowledged records may fail to restart at all.
         Err(error) if options.control => {
-            say(&format!("the broker without sync did not survive: {error}"));
+            print_line(&format!("the broker without sync did not survive: {error}"));
             true
         }
         Err(error) => return Err(error),
     };
     if options.keep || !passed {
-        say(&format!("kept {}", dir.display()));
+        print_line(&format!("kept {}", dir.display()));
     } else {
         fs::remove_dir_all(&dir)?;
     }
-    say(&format!("cuts: seed {seed} {}", if passed { "passed" } else { "FAILED" }));
+    print_line(&format!("cuts: seed {seed} {}", if passed { "passed" } else { "FAILED" }));
     Ok(passed)
 }
 
-fn judge(options: &Options, report: &Report) -> bool {
-    say(&report.to_string());
+fn evaluate(options: &Options, report: &Report) -> bool {
+    print_line(&report.to_string());
     if !options.control {
         return report.passed();
     }
     let lost = report.count(Class::Unseen) + report.count(Class::LostWrite);
-    say(&format!("control: {lost} acknowledged records lost without sync, at least one expected"));
+    print_line(&format!(
+        "control: {lost} acknowledged records lost without sync, at least one expected"
+    ));
     lost > 0 && report.ok > 0
 }
 
 fn rounds(
     options: &Options,
-    plan: &Plan,
+    plan: &LaunchPlan,
     dir: &Path,
     image: &Path,
-    seeded: &mut Seeded,
+    seeded: &mut SeededRng,
 ) -> io::Result<Report> {
     let mut device = Device::mount(image, dir)?;
     let mut broker = Broker::start(plan)?;
-    let mut load = Load::start(Spec::mixed(plan.bootstrap(), dir), dir)?;
-    if plan.kind != Kind::Corelog {
+    let mut load = Load::start(LoadSpec::mixed(plan.bootstrap(), dir), dir)?;
+    if plan.kind != BrokerKind::Corelog {
         // Kafka does not sync its formatted storage or its topic directories.
-        load.await_progress(PROGRESS, PROGRESS_WITHIN)?;
+        load.await_progress(MIN_PROGRESS, PROGRESS_TIMEOUT)?;
         let synced = Command::new("sync").arg("-f").arg(&device.mount).status()?;
-        say(&format!("synced once: {synced}"));
+        print_line(&format!("synced once: {synced}"));
     }
     for round in 1..=options.rounds {
-        load.await_progress(PROGRESS, PROGRESS_WITHIN)?;
+        load.await_progress(MIN_PROGRESS, PROGRESS_TIMEOUT)?;
         // Sleep on purpose, so that the power cut happens at a random time.
-        thread::sleep(Duration::from_millis(seeded.below(MOMENT_MS)));
+        thread::sleep(Duration::from_millis(seeded.below(MAX_CUT_DELAY_MS)));
         let cut = device.cut(seeded)?;
         broker.kill()?;
         drop(device);
-        let began = Instant::now();
+        let started_at = Instant::now();
         device = Device::mount(image, dir)?;
-        let mounted = began.elapsed();
+        let mounted = started_at.elapsed();
         broker = Broker::start(plan)?;
-        say(&format!(
+        print_line(&format!(
             "  {round}: {} acknowledged; {} of {} unflushed sectors kept after {} flushes of {} \
              writes; mounted in {mounted:?}, ready in {:?}",
             load.acknowledged()?,
@@ -161,10 +163,10 @@ fn rounds(
             broker.ready_after
         ));
     }
-    load.await_progress(PROGRESS, PROGRESS_WITHIN)?;
+    load.await_progress(MIN_PROGRESS, PROGRESS_TIMEOUT)?;
     let history = load.finish()?;
     drop(broker);
     drop(device);
-    let least = usize::try_from(options.rounds * PROGRESS).unwrap_or(usize::MAX);
+    let least = usize::try_from(options.rounds * MIN_PROGRESS).unwrap_or(usize::MAX);
     Ok(checker::check(&history, Rules { acknowledged_min: least }))
 }

@@ -6,9 +6,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use tests::device::Device;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 
-use crate::say;
+use crate::print_line;
 
 const BLOCK: usize = 4096;
 const BLOCKS: u64 = 200;
@@ -19,23 +19,25 @@ const DISK_MIB: u64 = 64;
 ///
 /// # Errors
 /// Fails if a synced block is lost, or if no unsynced block is lost.
-pub(crate) fn of_the_harness(dir: &Path, seeded: &mut Seeded) -> io::Result<()> {
-    let synced = lost_of(dir, true, seeded)?;
+pub(crate) fn verify_harness(dir: &Path, seeded: &mut SeededRng) -> io::Result<()> {
+    let synced = count_lost_blocks(dir, true, seeded)?;
     if synced > 0 {
         return Err(io::Error::other(format!("the harness lost {synced} synced blocks")));
     }
     let mut unsynced = 0;
     for _ in 0..TRIES {
-        unsynced += lost_of(dir, false, seeded)?;
+        unsynced += count_lost_blocks(dir, false, seeded)?;
         if unsynced > 0 {
-            say(&format!("proof: 0 of {BLOCKS} synced blocks lost, {unsynced} without sync"));
+            print_line(&format!(
+                "proof: 0 of {BLOCKS} synced blocks lost, {unsynced} without sync"
+            ));
             return Ok(());
         }
     }
     Err(io::Error::other("the harness did not lose any unsynced block"))
 }
 
-fn lost_of(dir: &Path, sync: bool, seeded: &mut Seeded) -> io::Result<u64> {
+fn count_lost_blocks(dir: &Path, sync: bool, seeded: &mut SeededRng) -> io::Result<u64> {
     let dir = dir.join("proof");
     fs::create_dir_all(&dir)?;
     let image = dir.join("image");
@@ -60,8 +62,8 @@ fn lost_of(dir: &Path, sync: bool, seeded: &mut Seeded) -> io::Result<u64> {
     let mut lost = 0;
     for number in 0..BLOCKS {
         let mut read = [0; BLOCK];
-        let there = file.read_exact_at(&mut read, number * BLOCK as u64).is_ok();
-        lost += u64::from(!there || read != block(number));
+        let exists = file.read_exact_at(&mut read, number * BLOCK as u64).is_ok();
+        lost += u64::from(!exists || read != block(number));
     }
     drop(file);
     drop(device);

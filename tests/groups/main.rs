@@ -13,25 +13,28 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use clap::Parser;
-use tests::broker::{Broker, Kind, Plan};
-use tests::place;
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
+use tests::paths;
 use tests::programs::Program;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 use tests::stream::Stream;
 
+mod group_run;
 mod member;
 mod migration;
 mod offsets;
 mod offsets_topic;
-mod story;
 
-use story::Story;
+use group_run::GroupRun;
 
 /// Partitions per topic: two for each of the three members.
 const PARTITIONS: i32 = 6;
 
 #[derive(Debug, Parser)]
-#[command(name = "groups", about = "Tests consumer groups of real clients while members and brokers are killed")]
+#[command(
+    name = "groups",
+    about = "Tests consumer groups of real clients while members and brokers are killed"
+)]
 struct Options {
     /// Run only these clients.
     #[arg(long, value_delimiter = ',')]
@@ -58,19 +61,19 @@ fn main() -> ExitCode {
         Ok(0) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(error) => {
-            say(&format!("groups: {error}"));
+            print_line(&format!("groups: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
 /// A test case; each runs against its own broker.
-enum Act {
+enum TestCase {
     /// Commits offsets while the broker is killed, then decodes the offsets topic with external
     /// tools.
     Offsets { kills: u64, decoded: bool },
@@ -79,32 +82,32 @@ enum Act {
 }
 
 fn run(options: &Options) -> io::Result<usize> {
-    let kind = Kind::from_name(&options.broker)
+    let kind = BrokerKind::from_name(&options.broker)
         .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
-    let dir = place::scratch("groups")?;
+    let dir = paths::scratch("groups")?;
     let seed = options.seed.unwrap_or_else(|| u64::from(std::process::id()));
-    say(&format!("groups: seed {seed}"));
+    print_line(&format!("groups: seed {seed}"));
     let wanted = |name| options.only.is_empty() || options.only.iter().any(|only| only == name);
     // Start the slowest cases first.
-    let mut acts = Vec::new();
+    let mut cases = Vec::new();
     if wanted(migration::NAME) {
-        acts.push(Act::Group(migration::first()));
+        cases.push(TestCase::Group(migration::first()));
     }
     let decoded = wanted(offsets_topic::NAME);
     if options.kills > 0 || decoded {
-        acts.push(Act::Offsets { kills: options.kills, decoded });
+        cases.push(TestCase::Offsets { kills: options.kills, decoded });
     }
-    acts.extend(member::all(&options.only).into_iter().map(Act::Group));
+    cases.extend(member::all(&options.only).into_iter().map(TestCase::Group));
 
     let (passed, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
-    let tell = |name: &str, told: Result<String, String>| match told {
+    let report = |name: &str, outcome: Result<String, String>| match outcome {
         Ok(text) => {
             passed.fetch_add(1, Ordering::Relaxed);
-            say(&format!("{name:16} passed: {text}"));
+            print_line(&format!("{name:16} passed: {text}"));
         }
         Err(why) => {
             failed.fetch_add(1, Ordering::Relaxed);
-            say(&format!("{name:16} FAILED: {why}"));
+            print_line(&format!("{name:16} FAILED: {why}"));
         }
     };
     // Run cases concurrently, since each mostly waits for session timeouts and rebalances.
@@ -114,10 +117,10 @@ fn run(options: &Options) -> io::Result<usize> {
             scope.spawn(|| {
                 loop {
                     let number = next.fetch_add(1, Ordering::Relaxed);
-                    let Some(act) = acts.get(number) else { break };
+                    let Some(case) = cases.get(number) else { break };
                     let plan = plan(options, kind, &dir, number, seed);
-                    if let Err(error) = plan.and_then(|plan| perform(act, &plan, seed, &tell)) {
-                        tell(&format!("case {number}"), Err(error.to_string()));
+                    if let Err(error) = plan.and_then(|plan| run_case(case, &plan, seed, &report)) {
+                        report(&format!("case {number}"), Err(error.to_string()));
                     }
                 }
             });
@@ -127,62 +130,70 @@ fn run(options: &Options) -> io::Result<usize> {
     if failed == 0 {
         fs::remove_dir_all(&dir)?;
     } else {
-        say(&format!("kept {}", dir.display()));
+        print_line(&format!("kept {}", dir.display()));
     }
-    say(&format!("groups: {passed} passed, {failed} failed"));
+    print_line(&format!("groups: {passed} passed, {failed} failed"));
     Ok(failed)
 }
 
 /// Returns the broker configuration for one test case.
-fn plan(options: &Options, kind: Kind, dir: &Path, number: usize, seed: u64) -> io::Result<Plan> {
-    let place = dir.join(number.to_string());
-    fs::create_dir_all(&place)?;
+fn plan(
+    options: &Options,
+    kind: BrokerKind,
+    dir: &Path,
+    number: usize,
+    seed: u64,
+) -> io::Result<LaunchPlan> {
+    let case_dir = dir.join(number.to_string());
+    fs::create_dir_all(&case_dir)?;
     // Concurrent cases must not probe for free ports in the same order.
-    let mut ports = Seeded::new(seed ^ ((number as u64 + 1) << 32));
-    let mut plan = Plan::new(kind, &place.join("broker"), &mut ports)?;
-    if kind == Kind::Corelog {
+    let mut ports = SeededRng::new(seed ^ ((number as u64 + 1) << 32));
+    let mut plan = LaunchPlan::new(kind, &case_dir.join("broker"), &mut ports)?;
+    if kind == BrokerKind::Corelog {
         plan.arguments = vec!["--shards".into(), options.shards.to_string()];
     }
     Ok(plan)
 }
 
 /// Runs one test case from broker start to clean shutdown, and passes each result to `report`.
-fn perform(
-    act: &Act,
-    plan: &Plan,
+fn run_case(
+    case: &TestCase,
+    plan: &LaunchPlan,
     seed: u64,
-    tell: &(dyn Fn(&str, Result<String, String>) + Sync),
+    report: &(dyn Fn(&str, Result<String, String>) + Sync),
 ) -> io::Result<()> {
-    let broker = match act {
-        Act::Offsets { kills, decoded } => {
+    let broker = match case {
+        TestCase::Offsets { kills, decoded } => {
             let mut broker = Broker::start(plan)?;
             if *kills > 0 {
-                let (told, running) = offsets::run(plan, broker, *kills, &mut Seeded::new(seed))?;
+                let (outcome, running) =
+                    offsets::run(plan, broker, *kills, &mut SeededRng::new(seed))?;
                 broker = running;
-                tell("offsets", told);
+                report("offsets", outcome);
             }
             if *decoded {
-                tell(offsets_topic::NAME, offsets_topic::run(plan)?);
+                report(offsets_topic::NAME, offsets_topic::run(plan)?);
             }
             broker
         }
-        Act::Group(client) => {
+        TestCase::Group(client) => {
             if let Some(missing) = client.missing {
                 if std::env::var("CI").is_ok_and(|ci| ci == "true") {
-                    tell(client.name, Err(format!("not run: {missing}")));
+                    report(client.name, Err(format!("not run: {missing}")));
                 } else {
-                    say(&format!("{:16} not run: {missing}", client.name));
+                    print_line(&format!("{:16} not run: {missing}", client.name));
                 }
                 return Ok(());
             }
-            let life = if client.name == migration::NAME { migration::live } else { live };
-            let (told, broker) = one(client, Broker::start(plan)?, plan, life)?;
-            tell(client.name, told);
+            let scenario =
+                if client.name == migration::NAME { migration::run_scenario } else { run_scenario };
+            let (outcome, broker) = run_group(client, Broker::start(plan)?, plan, scenario)?;
+            report(client.name, outcome);
             broker
         }
     };
     let stopped = broker.stop()?;
-    if plan.kind == Kind::Corelog && !stopped.success() {
+    if plan.kind == BrokerKind::Corelog && !stopped.success() {
         return Err(io::Error::other(format!("the broker stopped with {stopped}")));
     }
     if fs::read_to_string(&plan.log).unwrap_or_default().contains("panicked") {
@@ -192,22 +203,23 @@ fn perform(
 }
 
 /// A scenario for a group. Returns its result and the broker that is running at the end.
-type Life = fn(&mut Story, Broker, &Plan, Stream) -> io::Result<(Result<String, String>, Broker)>;
+type Scenario =
+    fn(&mut GroupRun, Broker, &LaunchPlan, Stream) -> io::Result<(Result<String, String>, Broker)>;
 
 /// Runs a scenario with one client. Returns the broker, which may have been restarted.
-fn one(
+fn run_group(
     client: &Program,
     broker: Broker,
-    plan: &Plan,
-    live: Life,
+    plan: &LaunchPlan,
+    scenario: Scenario,
 ) -> io::Result<(Result<String, String>, Broker)> {
     let topic = format!("groups.{}", client.name);
     let stream = Stream::start(plan.kafka, &topic, PARTITIONS)?;
-    let mut story = Story::new(client, plan, &topic);
-    let (told, broker) = live(&mut story, broker, plan, stream)?;
+    let mut group = GroupRun::new(client, plan, &topic);
+    let (outcome, broker) = scenario(&mut group, broker, plan, stream)?;
     // Kill any members that are still running after a failure.
-    drop(story);
-    Ok((told, broker))
+    drop(group);
+    Ok((outcome, broker))
 }
 
 /// Returns from the scenario with the error if a step fails or times out.
@@ -221,41 +233,41 @@ macro_rules! must {
 pub(crate) use must;
 
 /// The standard scenario: members join, one is killed and replaced, then the broker is killed.
-fn live(
-    story: &mut Story,
+fn run_scenario(
+    group: &mut GroupRun,
     broker: Broker,
-    plan: &Plan,
+    plan: &LaunchPlan,
     stream: Stream,
 ) -> io::Result<(Result<String, String>, Broker)> {
     for _ in 0..3 {
-        story.join()?;
+        group.join()?;
     }
-    must!(broker, story.all_read(&[0, 1, 2]));
-    story.kill(0)?;
-    story.join()?;
-    must!(broker, story.all_read(&[3]));
-    must!(broker, story.reaches(&stream.ends()?));
+    must!(broker, group.await_members_read(&[0, 1, 2]));
+    group.kill(0)?;
+    group.join()?;
+    must!(broker, group.await_members_read(&[3]));
+    must!(broker, group.await_offsets(&stream.ends()?));
     broker.kill()?;
     let broker = Broker::start(plan)?;
-    must!(broker, story.reaches(&stream.ends()?));
-    end(story, broker, plan, stream)
+    must!(broker, group.await_offsets(&stream.ends()?));
+    finish_scenario(group, broker, plan, stream)
 }
 
 /// Stops the producer, waits until all records are consumed and committed, has all members leave,
 /// and checks that the commits survive a broker kill.
-pub(crate) fn end(
-    story: &mut Story,
+pub(crate) fn finish_scenario(
+    group: &mut GroupRun,
     broker: Broker,
-    plan: &Plan,
+    plan: &LaunchPlan,
     mut stream: Stream,
 ) -> io::Result<(Result<String, String>, Broker)> {
     stream.stop()?;
     let ends = stream.ends()?;
-    must!(broker, story.reads_all(&ends));
-    must!(broker, story.commits(&ends));
-    must!(broker, story.leave());
+    must!(broker, group.await_all_consumed(&ends));
+    must!(broker, group.await_committed(&ends));
+    must!(broker, group.leave_all());
     broker.kill()?;
     let broker = Broker::start(plan)?;
-    must!(broker, story.commits(&ends));
-    Ok((story.judge(&ends), broker))
+    must!(broker, group.await_committed(&ends));
+    Ok((group.verify(&ends), broker))
 }

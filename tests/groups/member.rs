@@ -8,7 +8,7 @@ const GO: &str = "member";
 
 /// The clients used to migrate a group between the two protocols. [`crate::migration`] defines the
 /// order in which they join.
-pub(crate) fn changing() -> [Program; 6] {
+pub(crate) fn migration_clients() -> [Program; 6] {
     [
         Program::python("confluent-kafka", PYTHON),
         Program::java("java", JAVA, &["classic"]),

@@ -3,12 +3,12 @@
 
 use std::io;
 
-use tests::broker::{Broker, Kind, Plan};
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
 use tests::programs::Program;
 
+use crate::group_run::GroupRun;
 use crate::member;
-use crate::story::Story;
-use crate::{end, must};
+use crate::{finish_scenario, must};
 use tests::stream::Stream;
 
 /// The name of this case in `--only` and in the output.
@@ -16,7 +16,7 @@ pub(crate) const NAME: &str = "migration";
 
 /// Returns the first member's program, marked as missing if any client of this scenario is missing.
 pub(crate) fn first() -> Program {
-    let clients = member::changing();
+    let clients = member::migration_clients();
     let missing = clients.iter().find_map(|client| client.missing);
     let mut first = clients[0].named(NAME);
     first.missing = missing;
@@ -25,47 +25,54 @@ pub(crate) fn first() -> Program {
 
 /// Starts with two classic members and replaces them with consumer-protocol members, killing the
 /// broker while both kinds are in the group. Then migrates back.
-pub(crate) fn live(
-    story: &mut Story,
+pub(crate) fn run_scenario(
+    group: &mut GroupRun,
     broker: Broker,
-    plan: &Plan,
+    plan: &LaunchPlan,
     stream: Stream,
 ) -> io::Result<(Result<String, String>, Broker)> {
-    let [confluent, java, java_848, confluent_848, aiokafka, kafka_python] = &member::changing();
-    story.join_as(confluent)?;
-    story.join_as(java)?;
-    must!(broker, story.all_read(&[0, 1]));
+    let [confluent, java, java_848, confluent_848, aiokafka, kafka_python] =
+        &member::migration_clients();
+    group.join_as(confluent)?;
+    group.join_as(java)?;
+    must!(broker, group.await_members_read(&[0, 1]));
     // The first consumer-protocol member upgrades the group.
-    story.join_as(java_848)?;
-    must!(broker, story.all_read(&[0, 1, 2]));
-    must!(broker, story.goes(0));
-    story.join_as(confluent_848)?;
-    must!(broker, story.all_read(&[1, 2, 3]));
-    must!(broker, story.reaches(&stream.ends()?));
+    group.join_as(java_848)?;
+    must!(broker, group.await_members_read(&[0, 1, 2]));
+    must!(broker, group.leave_member(0));
+    group.join_as(confluent_848)?;
+    must!(broker, group.await_members_read(&[1, 2, 3]));
+    must!(broker, group.await_offsets(&stream.ends()?));
     broker.kill()?;
     let broker = Broker::start(plan)?;
-    must!(broker, story.reaches(&stream.ends()?));
-    must!(broker, story.goes(1));
-    must!(broker, story.reaches(&stream.ends()?));
+    must!(broker, group.await_offsets(&stream.ends()?));
+    must!(broker, group.leave_member(1));
+    must!(broker, group.await_offsets(&stream.ends()?));
     // Migrate back: the group is downgraded when the last consumer-protocol member leaves.
-    story.join_as(aiokafka)?;
-    must!(broker, story.all_read(&[2, 3, 4]));
-    must!(broker, story.goes(2));
-    story.join_as(kafka_python)?;
-    must!(broker, story.all_read(&[3, 4, 5]));
-    must!(broker, story.goes(3));
-    must!(broker, story.all_read(&[4, 5]));
-    must!(broker, story.reaches(&stream.ends()?));
-    must!(broker, has_changed(plan));
-    end(story, broker, plan, stream)
+    group.join_as(aiokafka)?;
+    must!(broker, group.await_members_read(&[2, 3, 4]));
+    must!(broker, group.leave_member(2));
+    group.join_as(kafka_python)?;
+    must!(broker, group.await_members_read(&[3, 4, 5]));
+    must!(broker, group.leave_member(3));
+    must!(broker, group.await_members_read(&[4, 5]));
+    must!(broker, group.await_offsets(&stream.ends()?));
+    must!(broker, check_migrated(plan));
+    finish_scenario(group, broker, plan, stream)
 }
 
 /// Checks the broker's log for a migration in each direction. Only possible with Corelog.
-fn has_changed(plan: &Plan) -> Result<(), String> {
+fn check_migrated(plan: &LaunchPlan) -> Result<(), String> {
     let log = std::fs::read_to_string(&plan.log).unwrap_or_default();
-    let ways = ["upgraded classic group to the consumer protocol", "downgraded consumer group to the classic protocol"];
-    match ways.iter().find(|way| plan.kind == Kind::Corelog && !log.contains(**way)) {
-        Some(way) => Err(format!("the broker log lacks {way:?}")),
+    let messages = [
+        "upgraded classic group to the consumer protocol",
+        "downgraded consumer group to the classic protocol",
+    ];
+    match messages
+        .iter()
+        .find(|message| plan.kind == BrokerKind::Corelog && !log.contains(**message))
+    {
+        Some(message) => Err(format!("the broker log lacks {message:?}")),
         None => Ok(()),
     }
 }

@@ -4,8 +4,8 @@
 use std::io;
 use std::process::{Command, Stdio};
 
-use tests::broker::Plan;
-use tests::place;
+use tests::broker::LaunchPlan;
+use tests::paths;
 
 /// The name of this case in `--only` and in the output.
 pub(crate) const NAME: &str = "offsets-topic";
@@ -14,22 +14,23 @@ pub(crate) const NAME: &str = "offsets-topic";
 ///
 /// # Errors
 /// Fails if the decoder cannot be started.
-pub(crate) fn run(plan: &Plan) -> io::Result<Result<String, String>> {
+pub(crate) fn run(plan: &LaunchPlan) -> io::Result<Result<String, String>> {
     let (python, kafka) =
-        (place::tools().join("venv/bin/python"), place::tools().join("java/kafka"));
+        (paths::tools().join("venv/bin/python"), paths::tools().join("java/kafka"));
     if !python.is_file() || !kafka.is_dir() {
-        let told = "not run: no Python environment, or no Kafka's jars; see ci/tools".to_owned();
-        let counts = std::env::var("CI").is_ok_and(|ci| ci == "true");
-        return Ok(if counts { Err(told) } else { Ok(told) });
+        let message = "not run: no Python environment, or no Kafka's jars; see ci/tools".to_owned();
+        let is_ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
+        return Ok(if is_ci { Err(message) } else { Ok(message) });
     }
     let done = Command::new(python)
-        .arg(place::clients().join("python/offsets_topic.py"))
+        .arg(paths::clients().join("python/offsets_topic.py"))
         .arg(plan.bootstrap())
         .arg(kafka.join("*"))
         .stdin(Stdio::null())
         .output()?;
     let output = String::from_utf8_lossy(&done.stdout);
     let errors = String::from_utf8_lossy(&done.stderr);
-    let said = output.lines().last().or(errors.lines().last()).unwrap_or("no output").to_owned();
-    Ok(if done.status.success() { Ok(said) } else { Err(said) })
+    let last_line =
+        output.lines().last().or(errors.lines().last()).unwrap_or("no output").to_owned();
+    Ok(if done.status.success() { Ok(last_line) } else { Err(last_line) })
 }

@@ -49,7 +49,7 @@ pub fn varint(number: i64, out: &mut Vec<u8>) {
 /// Builds a valid, uncompressed batch of `records` with timestamp `time` in milliseconds.
 pub fn batch(records: &[Vec<u8>], time: i64) -> Vec<u8> {
     let count = i32::try_from(records.len()).unwrap_or(i32::MAX);
-    whole(0, count, time, &records.concat())
+    with_header(0, count, time, &records.concat())
 }
 
 /// Decodes the offset and value of each record. Returns `None` if a batch is compressed or
@@ -66,12 +66,12 @@ pub fn values(mut batches: &[u8]) -> Option<Vec<(i64, Vec<u8>)>> {
         }
         let mut records = batch.get(RECORDS..)?;
         while !records.is_empty() {
-            let size = usize::try_from(number(&mut records)?).ok()?;
+            let size = usize::try_from(read_varint(&mut records)?).ok()?;
             let mut record = records.split_off(..size)?.get(1..)?;
-            let (_time, delta) = (number(&mut record)?, number(&mut record)?);
-            let key = number(&mut record)?;
+            let (_time, delta) = (read_varint(&mut record)?, read_varint(&mut record)?);
+            let key = read_varint(&mut record)?;
             record = record.get(usize::try_from(key).unwrap_or(0)..)?;
-            let size = usize::try_from(number(&mut record)?).unwrap_or(0);
+            let size = usize::try_from(read_varint(&mut record)?).unwrap_or(0);
             values.push((first + delta, record.get(..size)?.to_vec()));
         }
     }
@@ -79,7 +79,7 @@ pub fn values(mut batches: &[u8]) -> Option<Vec<(i64, Vec<u8>)>> {
 }
 
 /// Reads a zigzag varint and advances `bytes` past it.
-fn number(bytes: &mut &[u8]) -> Option<i64> {
+fn read_varint(bytes: &mut &[u8]) -> Option<i64> {
     let mut raw = 0;
     for shift in (0..64).step_by(7) {
         let byte = *bytes.split_off_first()?;
@@ -92,7 +92,7 @@ fn number(bytes: &mut &[u8]) -> Option<i64> {
 }
 
 /// Wraps arbitrary record bytes in a batch header with a correct length and checksum.
-pub fn whole(attributes: i16, count: i32, time: i64, section: &[u8]) -> Vec<u8> {
+pub fn with_header(attributes: i16, count: i32, time: i64, section: &[u8]) -> Vec<u8> {
     let mut out = vec![0; RECORDS];
     out[MAGIC] = 2;
     put(&mut out, ATTRIBUTES, &attributes.to_be_bytes());
@@ -106,7 +106,7 @@ pub fn whole(attributes: i16, count: i32, time: i64, section: &[u8]) -> Vec<u8> 
     out.extend(section);
     let length = i32::try_from(out.len() - 12).unwrap_or(i32::MAX);
     put(&mut out, LENGTH, &length.to_be_bytes());
-    sign(&mut out);
+    update_crc(&mut out);
     out
 }
 
@@ -116,7 +116,7 @@ pub fn put(batch: &mut [u8], at: usize, bytes: &[u8]) {
 }
 
 /// Recomputes the batch's checksum.
-pub fn sign(batch: &mut [u8]) {
+pub fn update_crc(batch: &mut [u8]) {
     let crc = crc32c(&batch[ATTRIBUTES..]);
     put(batch, CRC, &crc.to_be_bytes());
 }
@@ -138,12 +138,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_checksum_is_the_castagnoli_one() {
+    fn checksum_is_crc32c() {
         assert_eq!(crc32c(b"123456789"), 0xE306_9283);
     }
 
     #[test]
-    fn values_are_read_as_they_were_written() {
+    fn values_round_trip() {
         let records = [record(0, b"key", b"one"), record(1, b"", b"two")];
         let mut second = batch(&records, 5);
         put(&mut second, BASE_OFFSET, &7_i64.to_be_bytes());
@@ -151,11 +151,11 @@ mod tests {
         let read = |offset, value: &[u8]| (offset, value.to_vec());
         assert_eq!(values(&both), Some(vec![read(0, b"one"), read(7, b"one"), read(8, b"two")]));
         assert_eq!(values(&both[..both.len() - 1]), None);
-        assert_eq!(values(&whole(1, 1, 5, b"packed")), None);
+        assert_eq!(values(&with_header(1, 1, 5, b"packed")), None);
     }
 
     #[test]
-    fn numbers_are_written_as_kafka_writes_them() {
+    fn varints_use_zigzag_encoding() {
         for (number, bytes) in [(0, vec![0]), (-1, vec![1]), (1, vec![2]), (64, vec![0x80, 1])] {
             let mut out = Vec::new();
             varint(number, &mut out);

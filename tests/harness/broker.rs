@@ -11,22 +11,22 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::network::Host;
-use crate::place;
+use crate::paths;
 use crate::reference;
-use crate::seeded::Seeded;
+use crate::seeded::SeededRng;
 
 /// Maximum time for a broker to become ready.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum time for a broker to exit after SIGTERM.
-const STOPPED_WITHIN: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Interval between readiness probes.
-const PROBE_AGAIN: Duration = Duration::from_millis(50);
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Which broker a test runs against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum BrokerKind {
     /// Corelog, run as `corelog dev`.
     Corelog,
     /// Apache Kafka with default settings, which acknowledges writes before they reach the disk.
@@ -35,7 +35,7 @@ pub enum Kind {
     KafkaFlushing,
 }
 
-impl Kind {
+impl BrokerKind {
     /// Parses a broker name given on the command line or in `BROKER`.
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
@@ -51,7 +51,7 @@ impl Kind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Role {
     /// A standalone broker: `corelog dev`.
-    Alone,
+    Standalone,
     /// A broker in a cluster.
     Broker { id: u16, coordinators: String },
     /// A coordinator (Raft node), which listens on the native port.
@@ -60,8 +60,8 @@ pub enum Role {
 
 /// Everything needed to start a broker, and to restart it with the same configuration.
 #[derive(Debug, Clone)]
-pub struct Plan {
-    pub kind: Kind,
+pub struct LaunchPlan {
+    pub kind: BrokerKind,
     /// The process's role. Ignored for Apache Kafka.
     pub role: Role,
     /// The data directory.
@@ -81,32 +81,32 @@ pub struct Plan {
     /// JVM options for Apache Kafka. The default favors a small heap and fast startup.
     pub java: Vec<String>,
     /// A wrapper command such as `taskset -c 1`. It must `exec` the broker.
-    pub under: Vec<String>,
+    pub wrapper: Vec<String>,
     pub environment: Vec<(String, String)>,
     /// The binary to run instead of the one that cargo builds.
     pub program: Option<PathBuf>,
 }
 
-impl Plan {
+impl LaunchPlan {
     /// Creates a plan with data directory `dir` and currently free ports.
     ///
     /// # Errors
     /// Fails if no free port is found.
-    pub fn new(kind: Kind, dir: &Path, seeded: &mut Seeded) -> io::Result<Self> {
+    pub fn new(kind: BrokerKind, dir: &Path, seeded: &mut SeededRng) -> io::Result<Self> {
         let log = dir.with_extension("log");
         Ok(Self {
             kind,
-            role: Role::Alone,
+            role: Role::Standalone,
             dir: dir.to_path_buf(),
             log,
             host: Host::local(),
-            kafka: place::free_port(seeded)?,
-            native: place::free_port(seeded)?,
-            admin: place::free_port(seeded)?,
+            kafka: paths::free_port(seeded)?,
+            native: paths::free_port(seeded)?,
+            admin: paths::free_port(seeded)?,
             arguments: Vec::new(),
             settings: String::new(),
             java: reference::SMALL_JVM.iter().map(ToString::to_string).collect(),
-            under: Vec::new(),
+            wrapper: Vec::new(),
             environment: Vec::new(),
             program: None,
         })
@@ -147,9 +147,9 @@ impl Plan {
     pub fn get(&self, path: &str) -> io::Result<String> {
         let mut stream = TcpStream::connect(self.host.at(self.admin))?;
         stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     }
 
     /// Waits until the readiness probe equals `is_ready`. While a broker is ready, other nodes of
@@ -161,15 +161,17 @@ impl Plan {
         let deadline = Instant::now() + limit;
         let wanted = if is_ready { "HTTP/1.1 200 " } else { "HTTP/1.1 503 " };
         loop {
-            let answer = self.get("/health/ready")?;
-            if answer.starts_with(wanted) {
+            let response = self.get("/health/ready")?;
+            if response.starts_with(wanted) {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(io::Error::other(format!("after {limit:?} the readiness probe still returns {answer}")));
+                return Err(io::Error::other(format!(
+                    "after {limit:?} the readiness probe still returns {response}"
+                )));
             }
             // There is no notification for readiness, so poll.
-            thread::sleep(PROBE_AGAIN);
+            thread::sleep(PROBE_INTERVAL);
         }
     }
 
@@ -179,10 +181,10 @@ impl Plan {
     /// Fails if the binary cannot be built or its configuration cannot be prepared.
     pub fn command(&self) -> io::Result<Command> {
         let mut command = match self.kind {
-            Kind::Corelog => self.corelog()?,
-            Kind::Kafka | Kind::KafkaFlushing => reference::command(self)?,
+            BrokerKind::Corelog => self.corelog()?,
+            BrokerKind::Kafka | BrokerKind::KafkaFlushing => reference::command(self)?,
         };
-        let under = [self.host.enter(), self.under.clone()].concat();
+        let under = [self.host.enter(), self.wrapper.clone()].concat();
         if let [first, more @ ..] = under.as_slice() {
             let mut under = Command::new(first);
             under.args(more).arg(command.get_program()).args(command.get_args());
@@ -195,11 +197,11 @@ impl Plan {
     fn corelog(&self) -> io::Result<Command> {
         let program = match &self.program {
             Some(file) => file.clone(),
-            None => place::corelog()?,
+            None => paths::corelog()?,
         };
         let mut command = Command::new(program);
         match &self.role {
-            Role::Alone => command.arg("dev"),
+            Role::Standalone => command.arg("dev"),
             Role::Broker { id, coordinators } => {
                 command.args(["broker", "--id", &id.to_string(), "--coordinators", coordinators])
             }
@@ -237,7 +239,7 @@ impl Broker {
     ///
     /// # Errors
     /// Fails if the broker exits or is not ready in time. The error includes the tail of its log.
-    pub fn start(plan: &Plan) -> io::Result<Self> {
+    pub fn start(plan: &LaunchPlan) -> io::Result<Self> {
         let mut broker = Self::launch(plan)?;
         broker.await_ready(plan)?;
         Ok(broker)
@@ -247,12 +249,12 @@ impl Broker {
     ///
     /// # Errors
     /// Fails if the process cannot be spawned.
-    pub fn launch(plan: &Plan) -> io::Result<Self> {
+    pub fn launch(plan: &LaunchPlan) -> io::Result<Self> {
         let log = File::options().create(true).append(true).open(&plan.log)?;
         if plan.program.is_some() {
             // Coordinators of older releases do not retry binding a port that a killed process
             // still holds.
-            let deadline = Instant::now() + STOPPED_WITHIN;
+            let deadline = Instant::now() + STOP_TIMEOUT;
             let is_in_use = |error: io::Error| error.kind() == io::ErrorKind::AddrInUse;
             while TcpListener::bind(plan.host.at(plan.native)).is_err_and(is_in_use)
                 && Instant::now() < deadline
@@ -281,29 +283,32 @@ impl Broker {
     ///
     /// # Errors
     /// See [`Broker::start`].
-    pub fn await_ready(&mut self, plan: &Plan) -> io::Result<()> {
-        if plan.kind == Kind::Corelog {
+    pub fn await_ready(&mut self, plan: &LaunchPlan) -> io::Result<()> {
+        if plan.kind == BrokerKind::Corelog {
             self.await_ready_line(plan)?;
         } else {
-            reference::await_serving(plan, READY_WITHIN)?;
+            reference::await_serving(plan, READY_TIMEOUT)?;
         }
         self.ready_after = self.started.elapsed();
         Ok(())
     }
 
-    fn await_ready_line(&mut self, plan: &Plan) -> io::Result<()> {
-        let deadline = Instant::now() + READY_WITHIN;
+    fn await_ready_line(&mut self, plan: &LaunchPlan) -> io::Result<()> {
+        let deadline = Instant::now() + READY_TIMEOUT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             match self.lines.recv_timeout(left) {
                 Ok(line) if line.starts_with("ready") => return Ok(()),
                 Ok(_) => {}
                 Err(RecvTimeoutError::Timeout) => {
-                    return Err(complaint("the broker was not ready in time", plan));
+                    return Err(error_with_log_tail("the broker was not ready in time", plan));
                 }
                 Err(RecvTimeoutError::Disconnected) => {
                     let status = self.child.wait()?;
-                    return Err(complaint(&format!("the broker ended with {status}"), plan));
+                    return Err(error_with_log_tail(
+                        &format!("the broker ended with {status}"),
+                        plan,
+                    ));
                 }
             }
         }
@@ -330,7 +335,7 @@ impl Broker {
     /// Fails if the process does not exit in time.
     pub fn stop(mut self) -> io::Result<ExitStatus> {
         signal(self.pid(), "TERM")?;
-        self.wait(STOPPED_WITHIN)
+        self.wait(STOP_TIMEOUT)
     }
 
     /// Waits for the process to exit on its own.
@@ -353,7 +358,7 @@ impl Broker {
     }
 
     /// Returns the exit status, or `None` if the process is still running.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
@@ -381,7 +386,7 @@ pub fn signal(pid: u32, name: &str) -> io::Result<()> {
 }
 
 /// Builds an error that includes the last lines of the broker's log.
-fn complaint(what: &str, plan: &Plan) -> io::Error {
+fn error_with_log_tail(what: &str, plan: &LaunchPlan) -> io::Error {
     let log = std::fs::read_to_string(&plan.log).unwrap_or_default();
     let lines: Vec<&str> = log.lines().collect();
     let tail = lines[lines.len().saturating_sub(20)..].join("\n");

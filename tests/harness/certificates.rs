@@ -15,7 +15,7 @@ use security::base64;
 use serde_json::{Value, json};
 
 /// A test CA that signs certificates and JWTs.
-pub struct Authority {
+pub struct CertificateAuthority {
     folder: PathBuf,
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
@@ -27,7 +27,7 @@ pub struct Certificate {
     pub key: PathBuf,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates a self-signed CA that writes its files to `folder`.
     ///
     /// # Errors
@@ -110,7 +110,7 @@ impl Authority {
     pub fn public_key(&self, id: &str) -> Value {
         // An uncompressed EC point: the byte 4, then the x and y coordinates.
         let (x, y) = self.issuer.key().public_key_raw()[1..].split_at(32);
-        json!({ "kty": "EC", "crv": "P-256", "kid": id, "x": url(x), "y": url(y) })
+        json!({ "kty": "EC", "crv": "P-256", "kid": id, "x": base64_url(x), "y": base64_url(y) })
     }
 
     /// Returns an ES256 JWT with these claims and `id` as its `kid` header.
@@ -119,15 +119,16 @@ impl Authority {
     /// Fails if signing fails.
     pub fn token(&self, id: &str, claims: &Value) -> io::Result<String> {
         let header = json!({ "alg": "ES256", "kid": id });
-        let signed = [&header, claims].map(|it| url(it.to_string().as_bytes())).join(".");
+        let signed = [&header, claims].map(|it| base64_url(it.to_string().as_bytes())).join(".");
         let random = SystemRandom::new();
         let der = self.issuer.key().serialized_der();
         let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, der, &random);
         let signature = key
             .map_err(|error| io::Error::other(error.to_string()))?
             .sign(&random, signed.as_bytes());
-        let signature = signature.map_err(|_unspecified| io::Error::other("cannot sign the token"))?;
-        Ok(format!("{signed}.{}", url(signature.as_ref())))
+        let signature =
+            signature.map_err(|_unspecified| io::Error::other("cannot sign the token"))?;
+        Ok(format!("{signed}.{}", base64_url(signature.as_ref())))
     }
 }
 
@@ -136,7 +137,7 @@ fn serial_number(name: &str) -> SerialNumber {
     SerialNumber::from_slice(&digest.as_ref()[..16])
 }
 
-fn url(bytes: &[u8]) -> String {
+fn base64_url(bytes: &[u8]) -> String {
     let text = base64::encode(bytes).replace('+', "-").replace('/', "_");
     text.trim_end_matches('=').to_owned()
 }

@@ -96,7 +96,7 @@ impl Report {
         self.findings.classes()
     }
 
-    fn found(&mut self, class: Class, example: impl FnOnce() -> String) {
+    fn add_anomaly(&mut self, class: Class, example: impl FnOnce() -> String) {
         self.findings.add(class, example);
     }
 }
@@ -131,7 +131,7 @@ pub fn check(history: &[Entry], rules: Rules) -> Report {
     order::real_time(&view, &mut report);
     if report.ok < rules.acknowledged_min {
         let ok = report.ok;
-        report.found(Class::TooFew, || {
+        report.add_anomaly(Class::TooFew, || {
             format!("{ok} sends acknowledged, at least {} wanted", rules.acknowledged_min)
         });
     }

@@ -10,35 +10,35 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::broker::{Broker, Kind, Plan, Role, signal};
+use crate::broker::{Broker, BrokerKind, LaunchPlan, Role, signal};
 use crate::layout::{self, Partition};
 use crate::network::{Host, Network};
-use crate::place;
-use crate::seeded::Seeded;
+use crate::paths;
+use crate::seeded::SeededRng;
 
 /// Interval for polling metadata, since brokers do not push changes to clients.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before retrying a preferred leader election, which fails while the replica briefly lags.
-const ELECT_AGAIN: Duration = Duration::from_secs(2);
+const ELECTION_RETRY_BACKOFF: Duration = Duration::from_secs(2);
 
 /// A coordinator or broker of the cluster, which may currently be stopped.
 #[derive(Debug)]
-pub struct Member {
+pub struct ClusterNode {
     /// The broker id or coordinator id.
     pub id: u16,
-    pub plan: Plan,
+    pub plan: LaunchPlan,
     pub process: Option<Broker>,
     is_paused: bool,
     /// Whether the node is partitioned from some other nodes, in either direction.
-    is_cut_off: bool,
+    is_isolated: bool,
 }
 
 /// A one-way network link from the first host to the second.
-pub type Way = (Host, Host);
+pub type Link = (Host, Host);
 
 /// The size and configuration of a cluster.
 #[derive(Debug, Default)]
-pub struct Shape {
+pub struct ClusterSpec {
     pub coordinators: u16,
     pub brokers: u16,
     /// Extra command-line arguments for each broker.
@@ -46,7 +46,7 @@ pub struct Shape {
     /// Cluster-wide defaults for Kafka broker configs.
     pub defaults: Vec<(&'static str, u32)>,
     /// A wrapper command for each process; see [`LaunchPlan::wrapper`].
-    pub under: Vec<String>,
+    pub wrapper: Vec<String>,
     /// The binary that each node runs instead of the current build.
     pub program: Option<PathBuf>,
     /// The network on which each node gets its own host. If `None`, all nodes share the loopback
@@ -57,17 +57,17 @@ pub struct Shape {
 /// A running cluster. Dropping it kills all its processes.
 #[derive(Debug)]
 pub struct Cluster {
-    pub coordinators: Vec<Member>,
-    pub brokers: Vec<Member>,
+    pub coordinators: Vec<ClusterNode>,
+    pub brokers: Vec<ClusterNode>,
     /// The parent of the nodes' data directories.
     pub dir: PathBuf,
     arguments: Vec<String>,
-    under: Vec<String>,
+    wrapper: Vec<String>,
     /// Must be dropped last, because the processes run on its hosts.
     network: Option<Network>,
 }
 
-impl Member {
+impl ClusterNode {
     /// Starts the node and waits until it is ready.
     ///
     /// # Errors
@@ -82,7 +82,7 @@ impl Member {
     ///
     /// # Errors
     /// Fails if the node neither becomes ready nor exits with a regular startup error.
-    pub fn start_or_refuse(&mut self) -> io::Result<Option<String>> {
+    pub fn try_start(&mut self) -> io::Result<Option<String>> {
         let mut process = Broker::launch(&self.plan)?;
         let Err(error) = process.await_ready(&self.plan) else {
             self.process = Some(process);
@@ -90,16 +90,16 @@ impl Member {
         };
         let log = fs::read_to_string(&self.plan.log)?;
         let last = log.lines().last().unwrap_or_default();
-        let is_refusal = process.ended().is_some_and(|status| status.code() == Some(1))
+        let is_startup_error = process.exit_status().is_some_and(|status| status.code() == Some(1))
             && last.starts_with("corelog: ");
-        if is_refusal { Ok(Some(last.into())) } else { Err(error) }
+        if is_startup_error { Ok(Some(last.into())) } else { Err(error) }
     }
 
     /// Starts a node that is expected to fail, and returns its error message.
     ///
     /// # Errors
     /// Fails if the node keeps running or exits without a regular startup error.
-    pub fn refusal(&self, limit: Duration) -> io::Result<String> {
+    pub fn startup_error(&self, limit: Duration) -> io::Result<String> {
         let mut process = Broker::launch(&self.plan)?;
         let status = process.wait(limit)?;
         let log = fs::read_to_string(&self.plan.log)?;
@@ -151,7 +151,7 @@ impl Member {
         self.signal("STOP")?;
         let pid = self.process.as_ref().map_or(0, Broker::pid);
         // On a busy machine, some threads keep running for a while after the signal.
-        while !stands_still(pid)? {
+        while !is_stopped(pid)? {
             thread::sleep(Duration::from_millis(1));
         }
         Ok(())
@@ -171,7 +171,8 @@ impl Member {
     /// # Errors
     /// Fails if the node is not running.
     pub fn signal(&self, name: &str) -> io::Result<()> {
-        let process = self.process.as_ref().ok_or_else(|| io::Error::other("the node is not running"))?;
+        let process =
+            self.process.as_ref().ok_or_else(|| io::Error::other("the node is not running"))?;
         signal(process.pid(), name)
     }
 
@@ -180,13 +181,13 @@ impl Member {
         format!("{}@{}", self.id, native(&self.plan))
     }
 
-    fn answers(&self) -> bool {
-        self.process.is_some() && !self.is_paused && !self.is_cut_off
+    fn is_reachable(&self) -> bool {
+        self.process.is_some() && !self.is_paused && !self.is_isolated
     }
 }
 
 /// Whether all threads of a process are stopped.
-fn stands_still(pid: u32) -> io::Result<bool> {
+fn is_stopped(pid: u32) -> io::Result<bool> {
     for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
         let stat = fs::read_to_string(thread?.path().join("stat"))?;
         // The state follows the thread name, which may contain any character.
@@ -204,11 +205,14 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if a node does not start. The error includes the tail of its log.
-    pub fn start(dir: &Path, mut shape: Shape, seeded: &mut Seeded) -> io::Result<Self> {
+    pub fn start(dir: &Path, mut shape: ClusterSpec, seeded: &mut SeededRng) -> io::Result<Self> {
         let mut plans = Vec::new();
         for id in 1..=shape.coordinators {
-            let mut plan =
-                Plan::new(Kind::Corelog, &dir.join(format!("coordinator-{id}")), seeded)?;
+            let mut plan = LaunchPlan::new(
+                BrokerKind::Corelog,
+                &dir.join(format!("coordinator-{id}")),
+                seeded,
+            )?;
             if let Some(network) = &mut shape.network {
                 plan.host = network.join()?;
             }
@@ -224,19 +228,19 @@ impl Cluster {
         for (id, plan) in (1..).zip(&mut plans) {
             plan.role = Role::Coordinator { id, quorum: numbered.join(",") };
             plan.arguments = vec!["--config".into(), settings.to_string_lossy().into_owned()];
-            plan.under.clone_from(&shape.under);
+            plan.wrapper.clone_from(&shape.wrapper);
             plan.program.clone_from(&shape.program);
         }
         let mut cluster = Self {
-            coordinators: (1..).zip(plans).map(|(id, plan)| Member::new(id, plan)).collect(),
+            coordinators: (1..).zip(plans).map(|(id, plan)| ClusterNode::new(id, plan)).collect(),
             brokers: Vec::new(),
             dir: dir.to_path_buf(),
             arguments: shape.arguments,
-            under: shape.under,
+            wrapper: shape.wrapper,
             network: shape.network,
         };
         // Coordinators need a quorum to become ready, so launch all of them before waiting.
-        cluster.coordinators.iter_mut().try_for_each(Member::launch)?;
+        cluster.coordinators.iter_mut().try_for_each(ClusterNode::launch)?;
         cluster.await_all()?;
         for _ in 0..shape.brokers {
             let broker = cluster.add_broker(seeded)?;
@@ -252,25 +256,32 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`Cluster::start`].
-    pub fn begin(dir: &Path, arguments: Vec<String>, seeded: &mut Seeded) -> io::Result<Self> {
-        let mut first = Plan::new(Kind::Corelog, &dir.join("broker-1"), seeded)?;
-        let coordinator = first.host.at(place::free_port(seeded)?).to_string();
+    pub fn start_standalone(
+        dir: &Path,
+        arguments: Vec<String>,
+        seeded: &mut SeededRng,
+    ) -> io::Result<Self> {
+        let mut first = LaunchPlan::new(BrokerKind::Corelog, &dir.join("broker-1"), seeded)?;
+        let coordinator = first.host.at(paths::free_port(seeded)?).to_string();
         first.arguments = [&arguments[..], &["--coordinator".into(), coordinator.clone()]].concat();
         let mut cluster = Self {
             coordinators: Vec::new(),
-            brokers: vec![Member::new(1, first)],
+            brokers: vec![ClusterNode::new(1, first)],
             dir: dir.to_path_buf(),
             arguments,
-            under: Vec::new(),
+            wrapper: Vec::new(),
             network: None,
         };
         let mut quorum = format!("1@{coordinator}");
         for id in 2..=3 {
-            let mut plan =
-                Plan::new(Kind::Corelog, &dir.join(format!("coordinator-{id}")), seeded)?;
+            let mut plan = LaunchPlan::new(
+                BrokerKind::Corelog,
+                &dir.join(format!("coordinator-{id}")),
+                seeded,
+            )?;
             quorum = format!("{quorum},{id}@{}", native(&plan));
             plan.role = Role::Coordinator { id, quorum: quorum.clone() };
-            cluster.coordinators.push(Member::new(id, plan));
+            cluster.coordinators.push(ClusterNode::new(id, plan));
         }
         for _ in 2..=3 {
             cluster.add_broker(seeded)?;
@@ -283,19 +294,20 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if no port is free.
-    pub fn add_broker(&mut self, seeded: &mut Seeded) -> io::Result<&mut Member> {
+    pub fn add_broker(&mut self, seeded: &mut SeededRng) -> io::Result<&mut ClusterNode> {
         let id = self.brokers.last().map_or(1, |last| last.id + 1);
-        let mut plan = Plan::new(Kind::Corelog, &self.dir.join(format!("broker-{id}")), seeded)?;
+        let mut plan =
+            LaunchPlan::new(BrokerKind::Corelog, &self.dir.join(format!("broker-{id}")), seeded)?;
         if let Some(network) = &mut self.network {
             plan.host = network.join()?;
         }
         let coordinators: Vec<String> =
-            self.coordinators.iter().map(|member| native(&member.plan)).collect();
+            self.coordinators.iter().map(|node| native(&node.plan)).collect();
         plan.role = Role::Broker { id, coordinators: coordinators.join(",") };
         plan.arguments.clone_from(&self.arguments);
-        plan.under.clone_from(&self.under);
+        plan.wrapper.clone_from(&self.wrapper);
         let at = self.brokers.len();
-        self.brokers.push(Member::new(id, plan));
+        self.brokers.push(ClusterNode::new(id, plan));
         Ok(&mut self.brokers[at])
     }
 
@@ -309,12 +321,12 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the cluster has no [`Network`].
-    pub fn cut(&mut self, ways: &[Way], away: &[u16]) -> io::Result<()> {
-        for (from, to) in ways {
+    pub fn cut(&mut self, links: &[Link], isolated: &[u16]) -> io::Result<()> {
+        for (from, to) in links {
             from.silence(to)?;
         }
-        for broker in self.brokers.iter_mut().filter(|broker| away.contains(&broker.id)) {
-            broker.is_cut_off = true;
+        for broker in self.brokers.iter_mut().filter(|broker| isolated.contains(&broker.id)) {
+            broker.is_isolated = true;
         }
         Ok(())
     }
@@ -323,11 +335,11 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the links were not cut.
-    pub fn mend(&mut self, ways: &[Way]) -> io::Result<()> {
-        for (from, to) in ways {
+    pub fn heal(&mut self, links: &[Link]) -> io::Result<()> {
+        for (from, to) in links {
             from.unsilence(to)?;
         }
-        self.brokers.iter_mut().for_each(|broker| broker.is_cut_off = false);
+        self.brokers.iter_mut().for_each(|broker| broker.is_isolated = false);
         Ok(())
     }
 
@@ -336,9 +348,9 @@ impl Cluster {
     /// # Errors
     /// See [`Broker::await_ready`].
     pub fn await_all(&mut self) -> io::Result<()> {
-        for member in self.coordinators.iter_mut().chain(&mut self.brokers) {
-            let plan = &member.plan;
-            if let Some(process) = &mut member.process
+        for node in self.coordinators.iter_mut().chain(&mut self.brokers) {
+            let plan = &node.plan;
+            if let Some(process) = &mut node.process
                 && process.ready_after.is_zero()
             {
                 process.await_ready(plan)?;
@@ -349,12 +361,13 @@ impl Cluster {
 
     /// Returns the bootstrap addresses of all reachable brokers, separated by commas.
     pub fn bootstrap(&self) -> String {
-        let addresses: Vec<String> = self.answering().map(|it| it.plan.bootstrap()).collect();
+        let addresses: Vec<String> =
+            self.reachable_brokers().map(|it| it.plan.bootstrap()).collect();
         addresses.join(",")
     }
 
-    fn answering(&self) -> impl Iterator<Item = &Member> {
-        self.brokers.iter().filter(|member| member.answers())
+    fn reachable_brokers(&self) -> impl Iterator<Item = &ClusterNode> {
+        self.brokers.iter().filter(|node| node.is_reachable())
     }
 
     /// Returns the partition metadata from the first reachable broker.
@@ -362,9 +375,9 @@ impl Cluster {
     /// # Errors
     /// Fails if no broker is reachable.
     pub fn layout(&self) -> io::Result<Vec<Partition>> {
-        let first = self.answering().next();
+        let first = self.reachable_brokers().next();
         let first = first.ok_or_else(|| io::Error::other("no broker is reachable"))?;
-        layout::ask(first.kafka())
+        layout::fetch(first.kafka())
     }
 
     /// Waits until every reachable broker reports at least one partition and all partitions satisfy
@@ -377,25 +390,25 @@ impl Cluster {
         limit: Duration,
         wanted: impl Fn(&Partition) -> bool,
     ) -> io::Result<()> {
-        let unwanted = |member: &Member| match layout::ask(member.kafka()) {
+        let unwanted = |node: &ClusterNode| match layout::fetch(node.kafka()) {
             // The broker has not received the topics' metadata yet.
             Ok(partitions) if partitions.is_empty() => {
-                Some(format!("broker {} sees no partition", member.id))
+                Some(format!("broker {} sees no partition", node.id))
             }
             Ok(partitions) => {
                 let found = partitions.iter().find(|it| !wanted(it))?;
-                Some(format!("broker {} sees {found:?}", member.id))
+                Some(format!("broker {} sees {found:?}", node.id))
             }
-            Err(error) => Some(format!("broker {}: {error}", member.id)),
+            Err(error) => Some(format!("broker {}: {error}", node.id)),
         };
         let deadline = Instant::now() + limit;
         loop {
-            match self.answering().find_map(unwanted) {
+            match self.reachable_brokers().find_map(unwanted) {
                 None => return Ok(()),
                 Some(what) if Instant::now() > deadline => {
                     return Err(io::Error::other(format!("after {limit:?} {what}")));
                 }
-                Some(_) => thread::sleep(ASK_AGAIN),
+                Some(_) => thread::sleep(POLL_INTERVAL),
             }
         }
     }
@@ -427,7 +440,7 @@ impl Cluster {
         let deadline = Instant::now() + limit;
         loop {
             self.command(&["elect"])?;
-            let led = self.await_layout(ELECT_AGAIN, |it| it.leader == it.replicas[0]);
+            let led = self.await_layout(ELECTION_RETRY_BACKOFF, |it| it.leader == it.replicas[0]);
             if led.is_ok() || Instant::now() > deadline {
                 return led;
             }
@@ -447,19 +460,19 @@ impl Cluster {
     /// # Errors
     /// Fails if the command fails. The error includes its stderr.
     pub fn corelog(&self, arguments: &[&str]) -> io::Result<String> {
-        let mut command = Command::new(place::corelog()?);
+        let mut command = Command::new(paths::corelog()?);
         let output = command.args(arguments).args(["--bootstrap", &self.bootstrap()]).output()?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        Err(io::Error::other(format!("corelog {}: {said}", arguments.join(" "))))
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        Err(io::Error::other(format!("corelog {}: {printed}", arguments.join(" "))))
     }
 }
 
-impl Member {
-    fn new(id: u16, plan: Plan) -> Self {
-        Self { id, plan, process: None, is_paused: false, is_cut_off: false }
+impl ClusterNode {
+    fn new(id: u16, plan: LaunchPlan) -> Self {
+        Self { id, plan, process: None, is_paused: false, is_isolated: false }
     }
 
     fn kafka(&self) -> SocketAddr {
@@ -467,6 +480,6 @@ impl Member {
     }
 }
 
-fn native(plan: &Plan) -> String {
+fn native(plan: &LaunchPlan) -> String {
     plan.host.at(plan.native).to_string()
 }

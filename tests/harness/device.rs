@@ -17,8 +17,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::nbd;
-use crate::place;
-use crate::seeded::Seeded;
+use crate::paths;
+use crate::seeded::SeededRng;
 
 /// The unit of atomic writes, in bytes.
 const SECTOR: usize = 512;
@@ -111,7 +111,7 @@ impl Medium {
         if self.dead { Err(io::Error::other("no power")) } else { Ok(()) }
     }
 
-    fn cut(&mut self, seeded: &mut Seeded) -> io::Result<Cut> {
+    fn cut(&mut self, seeded: &mut SeededRng) -> io::Result<Cut> {
         self.dead = true;
         let keep = [0, 20, 50, 80, 100][usize::try_from(seeded.below(5)).unwrap_or(0)];
         let unflushed = self.volatile.len();
@@ -220,7 +220,7 @@ impl Device {
     ///
     /// # Errors
     /// Fails if the image cannot be written.
-    pub fn cut(&self, seeded: &mut Seeded) -> io::Result<Cut> {
+    pub fn cut(&self, seeded: &mut SeededRng) -> io::Result<Cut> {
         self.medium()?.cut(seeded)
     }
 
@@ -265,7 +265,7 @@ impl Drop for Device {
 /// Finds a tool in `PATH`, `/usr/sbin` or `/sbin`.
 fn tool(name: &str) -> Option<PathBuf> {
     let places = ["/usr/sbin", "/sbin"].map(|place| Path::new(place).join(name));
-    place::program(name).or_else(|| places.into_iter().find(|file| file.is_file()))
+    paths::program(name).or_else(|| places.into_iter().find(|file| file.is_file()))
 }
 
 fn command(name: &str) -> io::Result<Command> {
@@ -291,14 +291,14 @@ mod tests {
     use super::*;
 
     fn medium() -> (PathBuf, Medium) {
-        let dir = place::scratch(&format!("medium-{:?}", thread::current().id())).unwrap();
+        let dir = paths::scratch(&format!("medium-{:?}", thread::current().id())).unwrap();
         let image = dir.join("image");
         File::create(&image).unwrap().set_len(1 << 20).unwrap();
         (dir, Medium::open(&image).unwrap())
     }
 
     #[test]
-    fn flushed_and_forced_sectors_outlive_a_cut_and_the_others_may_not() {
+    fn power_cut_loses_only_unflushed_sectors() {
         let mut lost = 0;
         for seed in 0..20 {
             let (dir, mut medium) = medium();
@@ -306,7 +306,7 @@ mod tests {
             medium.flush().unwrap();
             medium.write(4096, &[2; 4096], true).unwrap();
             medium.write(8192, &[3; 4096], false).unwrap();
-            let cut = medium.cut(&mut Seeded::new(seed)).unwrap();
+            let cut = medium.cut(&mut SeededRng::new(seed)).unwrap();
             assert_eq!(cut.unflushed, 8);
             lost += cut.unflushed - cut.kept;
             assert!(medium.read(0, &mut [0; 512]).is_err());
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_flush_drops_the_cache_and_the_next_one_lies() {
+    fn failed_flush_drops_cache_and_next_flush_succeeds() {
         let (dir, mut medium) = medium();
         medium.write(0, &[1; 512], false).unwrap();
         medium.fail_flush = true;

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use crate::wire::{Answer, Bytes, METADATA, Wire};
+use crate::wire::{Bytes, METADATA, RawResponse, Wire};
 
 /// An old, non-flexible Metadata version; the first that includes leader epochs.
 const VERSION: i16 = 7;
@@ -22,7 +22,7 @@ pub struct Partition {
 
 impl Partition {
     /// Returns whether the partition has a leader and all replicas are in sync.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         self.leader >= 0 && self.in_sync.len() == self.replicas.len()
     }
 }
@@ -31,19 +31,19 @@ impl Partition {
 ///
 /// # Errors
 /// Fails if the broker does not respond.
-pub fn ask(broker: SocketAddr) -> io::Result<Vec<Partition>> {
-    let (_, mut answer) = metadata(broker)?;
+pub fn fetch(broker: SocketAddr) -> io::Result<Vec<Partition>> {
+    let (_, mut response) = metadata(broker)?;
     let mut partitions = Vec::new();
-    for _ in 0..answer.i32()? {
-        answer.i16()?;
-        let topic = answer.text()?.unwrap_or_default();
-        answer.i8()?;
-        for _ in 0..answer.i32()? {
-            answer.i16()?;
-            let index = answer.i32()?;
-            let (leader, leader_epoch) = (answer.i32()?, answer.i32()?);
-            let (replicas, in_sync) = (numbers(&mut answer)?, numbers(&mut answer)?);
-            let _offline = numbers(&mut answer)?;
+    for _ in 0..response.i32()? {
+        response.i16()?;
+        let topic = response.text()?.unwrap_or_default();
+        response.i8()?;
+        for _ in 0..response.i32()? {
+            response.i16()?;
+            let index = response.i32()?;
+            let (leader, leader_epoch) = (response.i32()?, response.i32()?);
+            let (replicas, in_sync) = (numbers(&mut response)?, numbers(&mut response)?);
+            let _offline = numbers(&mut response)?;
             let topic = topic.clone();
             partitions.push(Partition { topic, index, leader, leader_epoch, replicas, in_sync });
         }
@@ -60,22 +60,22 @@ pub fn brokers(broker: SocketAddr) -> io::Result<Vec<i64>> {
 }
 
 /// Returns the broker ids, and the response positioned at its topic array.
-fn metadata(broker: SocketAddr) -> io::Result<(Vec<i64>, Answer)> {
+fn metadata(broker: SocketAddr) -> io::Result<(Vec<i64>, RawResponse)> {
     let every_topic = Bytes::default().i32(-1).i8(0);
-    let mut answer = Wire::connect_to(broker)?.call(METADATA, VERSION, &every_topic)?;
-    answer.i32()?;
+    let mut response = Wire::connect_to(broker)?.call(METADATA, VERSION, &every_topic)?;
+    response.i32()?;
     let mut brokers = Vec::new();
-    for _ in 0..answer.i32()? {
-        brokers.push(answer.i32()?);
-        answer.text()?;
-        answer.i32()?;
-        answer.text()?;
+    for _ in 0..response.i32()? {
+        brokers.push(response.i32()?);
+        response.text()?;
+        response.i32()?;
+        response.text()?;
     }
-    answer.text()?;
-    answer.i32()?;
-    Ok((brokers, answer))
+    response.text()?;
+    response.i32()?;
+    Ok((brokers, response))
 }
 
-fn numbers(answer: &mut Answer) -> io::Result<Vec<i64>> {
-    (0..answer.i32()?).map(|_| answer.i32()).collect()
+fn numbers(response: &mut RawResponse) -> io::Result<Vec<i64>> {
+    (0..response.i32()?).map(|_| response.i32()).collect()
 }

@@ -14,7 +14,7 @@ pub mod load;
 pub mod members;
 pub mod nbd;
 pub mod network;
-pub mod place;
+pub mod paths;
 pub mod placement;
 pub mod programs;
 pub mod records;

@@ -35,7 +35,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_stands_still_is_found_whatever_the_others_do() {
+    fn detects_stalled_partition_while_others_progress() {
         let second = 1_000_000_000;
         let mut history: Vec<Entry> =
             (1..=20).map(|at| send("t/0", at * second, Outcome::Ok)).collect();

@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use crate::history::{self, Entry};
-use crate::place;
+use crate::paths;
 
 /// Maximum time for producers to flush their in-flight records, and for the drain to read
 /// everything.
-const END_WITHIN: Duration = Duration::from_secs(180);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Describes a workload: its topics, producers and consumers.
 #[derive(Debug, Clone, Serialize)]
-pub struct Spec {
+pub struct LoadSpec {
     pub bootstrap: String,
     history: PathBuf,
     pub topics: Vec<Topic>,
@@ -62,7 +62,7 @@ pub struct Writer {
     pub codec: &'static str,
 }
 
-impl Spec {
+impl LoadSpec {
     /// A workload with every kind of producer, on a few shared partitions and on a topic with many
     /// partitions.
     pub fn mixed(bootstrap: String, dir: &Path) -> Self {
@@ -135,7 +135,7 @@ impl Spec {
 }
 
 /// An event reported by one of the load programs.
-enum Word {
+enum LoadEvent {
     Acknowledged(usize, u64),
     Everywhere(usize),
     Created,
@@ -151,9 +151,9 @@ struct Program {
 
 /// A running workload. Dropping it kills the client programs.
 pub struct Load {
-    spec: Spec,
+    spec: LoadSpec,
     programs: Vec<Program>,
-    words: Receiver<Word>,
+    events: Receiver<LoadEvent>,
     acknowledged: Vec<u64>,
     others: PathBuf,
 }
@@ -163,17 +163,17 @@ impl Load {
     ///
     /// # Errors
     /// Fails if a program cannot be started or the topics are not created.
-    pub fn start(spec: Spec, dir: &Path) -> io::Result<Self> {
+    pub fn start(spec: LoadSpec, dir: &Path) -> io::Result<Self> {
         let file = dir.join("load.json");
         fs::write(&file, serde_json::to_vec(&spec)?)?;
         let others = dir.join("history-librdkafka.jsonl");
-        let (sender, words) = channel();
-        let mut go = Command::new(place::tools().join("go/clients"));
+        let (sender, events) = channel();
+        let mut go = Command::new(paths::tools().join("go/clients"));
         go.arg("load").arg(&file);
         let mut programs = vec![launch(go, 0, &dir.join("load-go.log"), sender.clone())?];
         // Wait for the topics before starting other programs, whose clients would auto-create them.
-        match words.recv_timeout(END_WITHIN).map_err(io::Error::other)? {
-            Word::Created => {}
+        match events.recv_timeout(FINISH_TIMEOUT).map_err(io::Error::other)? {
+            LoadEvent::Created => {}
             _ => {
                 return Err(io::Error::other(
                     "the Go program of the load did not create the topics",
@@ -181,18 +181,18 @@ impl Load {
             }
         }
         if spec.writers.iter().any(|writer| writer.client == "confluent-kafka") {
-            let mut python = Command::new(place::tools().join("venv/bin/python"));
-            python.arg(place::clients().join("python/load.py")).arg(&file).arg(&others);
+            let mut python = Command::new(paths::tools().join("venv/bin/python"));
+            python.arg(paths::clients().join("python/load.py")).arg(&file).arg(&others);
             programs.push(launch(python, 1, &dir.join("load-python.log"), sender)?);
         }
         let acknowledged = vec![0; programs.len()];
-        Ok(Self { spec, programs, words, acknowledged, others })
+        Ok(Self { spec, programs, events, acknowledged, others })
     }
 
     /// Returns the number of acknowledged sends that the programs have reported so far.
     pub fn acknowledged(&mut self) -> io::Result<u64> {
-        while let Ok(word) = self.words.try_recv() {
-            self.hear(&word)?;
+        while let Ok(event) = self.events.try_recv() {
+            self.handle_event(&event)?;
         }
         Ok(self.acknowledged.iter().sum())
     }
@@ -206,11 +206,11 @@ impl Load {
         let deadline = Instant::now() + limit;
         while self.acknowledged.iter().sum::<u64>() < wanted {
             let left = deadline.saturating_duration_since(Instant::now());
-            let word = self.words.recv_timeout(left).map_err(|_late| {
+            let event = self.events.recv_timeout(left).map_err(|_late| {
                 let got = self.acknowledged.iter().sum::<u64>();
                 io::Error::other(format!("{got} of {wanted} sends acknowledged after {limit:?}"))
             })?;
-            self.hear(&word)?;
+            self.handle_event(&event)?;
         }
         Ok(())
     }
@@ -227,26 +227,26 @@ impl Load {
         }
         while waiting.contains(&true) {
             let left = deadline.saturating_duration_since(Instant::now());
-            let word = self.words.recv_timeout(left).map_err(|_late| {
+            let event = self.events.recv_timeout(left).map_err(|_late| {
                 io::Error::other(format!("some partition accepted no record for {limit:?}"))
             })?;
-            if let Word::Everywhere(program) = word {
+            if let LoadEvent::Everywhere(program) = event {
                 waiting[program] = false;
             }
-            self.hear(&word)?;
+            self.handle_event(&event)?;
         }
         Ok(())
     }
 
-    fn hear(&mut self, word: &Word) -> io::Result<bool> {
-        match word {
-            Word::Acknowledged(program, count) => self.acknowledged[*program] = *count,
-            Word::Ended(program) => {
+    fn handle_event(&mut self, event: &LoadEvent) -> io::Result<bool> {
+        match event {
+            LoadEvent::Acknowledged(program, count) => self.acknowledged[*program] = *count,
+            LoadEvent::Ended(program) => {
                 let name = ["the Go program", "the Python program"][(*program).min(1)];
                 return Err(io::Error::other(format!("{name} of the load ended")));
             }
-            Word::Everywhere(_) => {}
-            Word::Created | Word::Stopped | Word::Drained => return Ok(true),
+            LoadEvent::Everywhere(_) => {}
+            LoadEvent::Created | LoadEvent::Stopped | LoadEvent::Drained => return Ok(true),
         }
         Ok(false)
     }
@@ -260,10 +260,10 @@ impl Load {
             program.input.write_all(b"stop\n")?;
         }
         for _ in 0..self.programs.len() {
-            self.await_word()?;
+            self.await_phase_end()?;
         }
         self.programs[0].input.write_all(b"drain\n")?;
-        self.await_word()?;
+        self.await_phase_end()?;
         for program in &mut self.programs {
             let status = program.child.wait()?;
             if !status.success() {
@@ -277,16 +277,16 @@ impl Load {
         Ok(entries)
     }
 
-    fn await_word(&mut self) -> io::Result<()> {
-        let deadline = Instant::now() + END_WITHIN;
+    fn await_phase_end(&mut self) -> io::Result<()> {
+        let deadline = Instant::now() + FINISH_TIMEOUT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let word = self.words.recv_timeout(left).map_err(io::Error::other)?;
+            let event = self.events.recv_timeout(left).map_err(io::Error::other)?;
             // The Python program exits normally once it has reported that it stopped.
-            if matches!(word, Word::Ended(1)) {
+            if matches!(event, LoadEvent::Ended(1)) {
                 continue;
             }
-            if self.hear(&word)? {
+            if self.handle_event(&event)? {
                 return Ok(());
             }
         }
@@ -307,7 +307,7 @@ fn launch(
     mut command: Command,
     number: usize,
     log: &Path,
-    words: Sender<Word>,
+    events: Sender<LoadEvent>,
 ) -> io::Result<Program> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(log)?);
     let mut child = command.spawn()?;
@@ -318,22 +318,22 @@ fn launch(
         for line in BufReader::new(output).lines().map_while(Result::ok) {
             let (name, count) = line.split_once(' ').unwrap_or((&line, ""));
             let count = count.parse().unwrap_or(0);
-            let heard = match name {
-                "acknowledged" => words.send(Word::Acknowledged(number, count)),
-                "stopped" => words
-                    .send(Word::Acknowledged(number, count))
-                    .and_then(|()| words.send(Word::Stopped)),
-                "everywhere" => words.send(Word::Everywhere(number)),
-                "created" => words.send(Word::Created),
-                "drained" => words.send(Word::Drained),
+            let sent = match name {
+                "acknowledged" => events.send(LoadEvent::Acknowledged(number, count)),
+                "stopped" => events
+                    .send(LoadEvent::Acknowledged(number, count))
+                    .and_then(|()| events.send(LoadEvent::Stopped)),
+                "everywhere" => events.send(LoadEvent::Everywhere(number)),
+                "created" => events.send(LoadEvent::Created),
+                "drained" => events.send(LoadEvent::Drained),
                 _ => Ok(()),
             };
-            if heard.is_err() {
+            if sent.is_err() {
                 return;
             }
         }
         // The receiver is gone if the load was dropped.
-        let _heard = words.send(Word::Ended(number));
+        let _sent = events.send(LoadEvent::Ended(number));
     });
     Ok(Program { child, input })
 }

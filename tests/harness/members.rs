@@ -10,9 +10,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Interval for re-checking a condition while members produce no output.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Prefix of an output line that reports a non-fatal error.
-const TROUBLE: &str = "E ";
+const ERROR_PREFIX: &str = "E ";
 
 struct Member {
     child: Child,
@@ -24,21 +24,21 @@ struct Member {
 pub struct Members<W> {
     members: Vec<Member>,
     /// All events in arrival order, each with the index of the member that reported it.
-    pub words: Vec<(usize, W)>,
-    troubles: Vec<String>,
+    pub events: Vec<(usize, W)>,
+    errors: Vec<String>,
     read: fn(&str) -> Option<W>,
     /// Timeout for each wait.
-    patience: Duration,
+    timeout: Duration,
     sender: Sender<(usize, String)>,
-    heard: Receiver<(usize, String)>,
+    receiver: Receiver<(usize, String)>,
 }
 
 impl<W> Members<W> {
     /// Creates an empty group. `read` parses a line of a member's output.
-    pub fn new(patience: Duration, read: fn(&str) -> Option<W>) -> Self {
-        let (sender, heard) = channel();
-        let (members, words, troubles) = (Vec::new(), Vec::new(), Vec::new());
-        Self { members, words, troubles, read, patience, sender, heard }
+    pub fn new(timeout: Duration, read: fn(&str) -> Option<W>) -> Self {
+        let (sender, receiver) = channel();
+        let (members, events, errors) = (Vec::new(), Vec::new(), Vec::new());
+        Self { members, events, errors, read, timeout, sender, receiver }
     }
 
     /// Starts another member, with its stderr redirected to `log`.
@@ -68,7 +68,7 @@ impl<W> Members<W> {
     }
 
     /// Returns the indices of members that have been neither killed nor stopped.
-    pub fn living(&self) -> Vec<usize> {
+    pub fn running(&self) -> Vec<usize> {
         let members = self.members.iter().enumerate();
         members.filter(|(_, member)| member.input.is_some()).map(|(number, _)| number).collect()
     }
@@ -103,12 +103,16 @@ impl<W> Members<W> {
     ///
     /// # Errors
     /// Fails on timeout.
-    pub fn all_say(&mut self, numbers: &[usize], which: fn(&W) -> bool) -> Result<(), String> {
+    pub fn await_event_from_each(
+        &mut self,
+        numbers: &[usize],
+        which: fn(&W) -> bool,
+    ) -> Result<(), String> {
         let mut missing: BTreeSet<usize> = numbers.iter().copied().collect();
-        let mut heard = self.words.len();
+        let mut seen = self.events.len();
         self.wait(&format!("members {numbers:?} have work"), |all| {
-            for (member, word) in &all.words[std::mem::replace(&mut heard, all.words.len())..] {
-                if which(word) {
+            for (member, event) in &all.events[std::mem::replace(&mut seen, all.events.len())..] {
+                if which(event) {
                     missing.remove(member);
                 }
             }
@@ -117,13 +121,13 @@ impl<W> Members<W> {
     }
 
     /// Collects pending output, waiting up to `timeout` if there is none.
-    pub fn listen(&mut self, patience: Duration) {
-        let first = self.heard.recv_timeout(patience).ok();
-        for (member, line) in first.into_iter().chain(self.heard.try_iter()) {
-            if line.starts_with(TROUBLE) {
-                self.troubles.push(format!("{member}: {line}"));
+    pub fn receive_events(&mut self, timeout: Duration) {
+        let first = self.receiver.recv_timeout(timeout).ok();
+        for (member, line) in first.into_iter().chain(self.receiver.try_iter()) {
+            if line.starts_with(ERROR_PREFIX) {
+                self.errors.push(format!("{member}: {line}"));
             }
-            self.words.extend((self.read)(&line).map(|word| (member, word)));
+            self.events.extend((self.read)(&line).map(|event| (member, event)));
         }
     }
 
@@ -136,13 +140,13 @@ impl<W> Members<W> {
         what: &str,
         mut done: impl FnMut(&mut Self) -> bool,
     ) -> Result<(), String> {
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.timeout;
         while !done(self) {
             if Instant::now() >= deadline {
-                let last = &self.troubles[self.troubles.len().saturating_sub(3)..];
+                let last = &self.errors[self.errors.len().saturating_sub(3)..];
                 return Err(format!("timed out waiting until {what}; last errors: {last:?}"));
             }
-            self.listen(LOOK_EVERY);
+            self.receive_events(POLL_INTERVAL);
         }
         Ok(())
     }

@@ -52,13 +52,13 @@ pub fn serve(socket: &Path, medium: &Arc<Mutex<Medium>>) -> io::Result<()> {
         for stream in listener.incoming().map_while(Result::ok) {
             let medium = Arc::clone(&medium);
             // An error or disconnect ends only this connection; the device keeps serving.
-            thread::spawn(move || drop(talk(stream, &medium)));
+            thread::spawn(move || drop(serve_connection(stream, &medium)));
         }
     });
     Ok(())
 }
 
-fn talk(mut stream: UnixStream, medium: &Mutex<Medium>) -> io::Result<()> {
+fn serve_connection(mut stream: UnixStream, medium: &Mutex<Medium>) -> io::Result<()> {
     let size = locked(medium)?.size();
     if !negotiate(&mut stream, size)? {
         return Ok(());
@@ -72,10 +72,10 @@ fn talk(mut stream: UnixStream, medium: &Mutex<Medium>) -> io::Result<()> {
                 let mut data = vec![0; request.length as usize];
                 match locked(medium)?.read(request.offset, &mut data) {
                     Ok(()) => {
-                        answer(&mut stream, 0, request.handle)?;
+                        send_simple_reply(&mut stream, 0, request.handle)?;
                         stream.write_all(&data)?;
                     }
-                    Err(_refused) => answer(&mut stream, IO_ERROR, request.handle)?,
+                    Err(_error) => send_simple_reply(&mut stream, IO_ERROR, request.handle)?,
                 }
             }
             WRITE => {
@@ -83,14 +83,22 @@ fn talk(mut stream: UnixStream, medium: &Mutex<Medium>) -> io::Result<()> {
                 stream.read_exact(&mut data)?;
                 let forced = request.flags & FORCED != 0;
                 let done = locked(medium)?.write(request.offset, &data, forced);
-                answer(&mut stream, if done.is_ok() { 0 } else { IO_ERROR }, request.handle)?;
+                send_simple_reply(
+                    &mut stream,
+                    if done.is_ok() { 0 } else { IO_ERROR },
+                    request.handle,
+                )?;
             }
             FLUSH => {
                 let done = locked(medium)?.flush();
-                answer(&mut stream, if done.is_ok() { 0 } else { IO_ERROR }, request.handle)?;
+                send_simple_reply(
+                    &mut stream,
+                    if done.is_ok() { 0 } else { IO_ERROR },
+                    request.handle,
+                )?;
             }
             DISCONNECT => return Ok(()),
-            _ => answer(&mut stream, INVALID, request.handle)?,
+            _ => send_simple_reply(&mut stream, INVALID, request.handle)?,
         }
     }
 }
@@ -150,7 +158,7 @@ fn reply(stream: &mut UnixStream, option: u32, kind: u32, data: &[u8]) -> io::Re
     stream.write_all(&out)
 }
 
-fn answer(stream: &mut UnixStream, error: u32, handle: u64) -> io::Result<()> {
+fn send_simple_reply(stream: &mut UnixStream, error: u32, handle: u64) -> io::Result<()> {
     let mut out = REPLY.to_be_bytes().to_vec();
     out.extend(error.to_be_bytes());
     out.extend(handle.to_be_bytes());

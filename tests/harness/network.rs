@@ -17,7 +17,7 @@ use crate::device::run;
 /// ones.
 const NET: [u8; 2] = [198, 18];
 /// A MAC address that no interface uses.
-const NOBODY: &str = "02:00:00:00:00:fe";
+const BLACKHOLE_MAC: &str = "02:00:00:00:00:fe";
 /// Name prefix of test bridges; the third octet of the subnet follows it.
 const BRIDGE: &str = "corelog-";
 
@@ -58,7 +58,7 @@ impl Host {
     /// # Errors
     /// Fails if this host is not part of a [`Network`].
     pub fn silence(&self, other: &Self) -> io::Result<()> {
-        let entry = format!("{} lladdr {NOBODY} nud permanent dev eth0", other.address);
+        let entry = format!("{} lladdr {BLACKHOLE_MAC} nud permanent dev eth0", other.address);
         self.ip(&format!("neigh replace {entry}"))
     }
 
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_heard_until_it_is_silenced() {
+    fn silenced_host_cannot_connect() {
         let Ok(mut network) = Network::new() else {
             println!("not run: there are no network namespaces here");
             return;
@@ -182,18 +182,18 @@ mod tests {
         let machine = Host { address, namespace: None };
         let listener = TcpListener::bind(machine.at(0)).unwrap();
         let port = listener.local_addr().unwrap().port();
-        let is_heard = || {
+        let can_connect = || {
             let connect = format!("exec 3<>/dev/tcp/{address}/{port}");
             let mut words = host.enter();
             words.extend(["timeout", "1", "bash", "-c", &connect].map(str::to_owned));
             let output = Command::new(&words[0]).args(&words[1..]).output().unwrap();
             output.status.success()
         };
-        assert!(is_heard());
+        assert!(can_connect());
         host.silence(&machine).unwrap();
-        assert!(!is_heard());
+        assert!(!can_connect());
         host.unsilence(&machine).unwrap();
-        assert!(is_heard());
+        assert!(can_connect());
         machine.silence(&host).expect_err("it has no namespace");
 
         let bridge = format!("/sys/class/net/{BRIDGE}{}", network.third);

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::place;
+use crate::paths;
 
 /// A client program from `tests/clients`.
 #[derive(Debug, Clone)]
@@ -19,8 +19,8 @@ pub struct Program {
 impl Program {
     /// A Python script that supports several client libraries; `name` selects one.
     pub fn python(name: &'static str, script: &str) -> Self {
-        let file = place::tools().join("venv/bin/python");
-        let script = place::clients().join("python").join(script);
+        let file = paths::tools().join("venv/bin/python");
+        let script = paths::clients().join("python").join(script);
         Self {
             name,
             missing: (!file.is_file()).then_some("no Python environment; see ci/tools"),
@@ -33,7 +33,7 @@ impl Program {
     /// A script that runs `corelog`.
     pub fn corelog(name: &'static str, script: &str) -> Self {
         let mut program = Self::python(name, script);
-        match place::corelog() {
+        match paths::corelog() {
             Ok(file) => program.environment.push(("CORELOG_BIN", file)),
             Err(_) => program.missing = Some("corelog cannot be built"),
         }
@@ -52,7 +52,7 @@ impl Program {
     }
 
     fn java_with(jars: &str, name: &'static str, class: &str, first: &[&str]) -> Self {
-        let tools = place::tools().join("java");
+        let tools = paths::tools().join("java");
         let path = [tools.join("classes"), tools.join(jars), tools.join("json/*")]
             .map(|place| place.to_string_lossy().into_owned())
             .join(":");
@@ -70,7 +70,7 @@ impl Program {
 
     /// The Go client program, running the subcommand `role`.
     pub fn go(name: &'static str, role: &str) -> Self {
-        let file = place::tools().join("go/clients");
+        let file = paths::tools().join("go/clients");
         Self {
             name,
             missing: (!file.is_file()).then_some("no Go client; see ci/tools"),
@@ -82,8 +82,8 @@ impl Program {
 
     /// A script with kafkajs.
     pub fn node(name: &'static str, script: &str) -> Self {
-        let modules = place::tools().join("node/node_modules");
-        let script = place::clients().join("node").join(script);
+        let modules = paths::tools().join("node/node_modules");
+        let script = paths::clients().join("node").join(script);
         Self {
             name,
             file: "node".into(),

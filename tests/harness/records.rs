@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde::Serialize;
 
-use crate::seeded::Seeded;
+use crate::seeded::SeededRng;
 
 /// Number of distinct keys.
 const KEYS: u64 = 997;
@@ -32,7 +32,12 @@ pub struct Row {
 
 /// Generates `count` records over `partitions`. Timestamps start at `first_time` and increase by 1
 /// ms.
-pub fn generate(count: usize, partitions: u32, first_time: i64, seeded: &mut Seeded) -> Vec<Row> {
+pub fn generate(
+    count: usize,
+    partitions: u32,
+    first_time: i64,
+    seeded: &mut SeededRng,
+) -> Vec<Row> {
     let mut rows = Vec::with_capacity(count);
     for (index, time) in (0..count).zip(first_time..) {
         let key = format!("key-{}", seeded.below(KEYS));
@@ -99,7 +104,7 @@ mod tests {
     use super::murmur2;
 
     #[test]
-    fn the_hash_is_the_one_that_kafka_uses() {
+    fn murmur2_matches_kafka() {
         // From Kafka's own tests of its hash.
         let known: [(&[u8], i32); 6] = [
             (b"21", -973_932_308),

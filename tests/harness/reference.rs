@@ -10,8 +10,8 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::broker::{Kind, Plan};
-use crate::place;
+use crate::broker::{BrokerKind, LaunchPlan};
+use crate::paths;
 
 /// A cluster id must be the base64 form of 16 bytes; any will do.
 const CLUSTER_ID: &str = "Y29yZWxvZy1yZWZlcmVuYw";
@@ -37,7 +37,7 @@ pub const STOCK_JVM: [&str; 8] = [
 
 /// The jars of the reference broker and of Kafka's tools.
 pub fn class_path() -> PathBuf {
-    place::tools().join("java/kafka/*")
+    paths::tools().join("java/kafka/*")
 }
 
 /// Builds the command that runs Kafka on the plan's directory, formatting the directory if it is
@@ -45,7 +45,7 @@ pub fn class_path() -> PathBuf {
 ///
 /// # Errors
 /// Fails if the properties file cannot be written or the directory cannot be formatted.
-pub fn command(plan: &Plan) -> io::Result<Command> {
+pub fn command(plan: &LaunchPlan) -> io::Result<Command> {
     fs::create_dir_all(&plan.dir)?;
     let settings = plan.dir.with_extension("properties");
     fs::write(&settings, settings_of(plan))?;
@@ -72,11 +72,11 @@ fn java(options: &[impl AsRef<OsStr>], class: &str) -> Command {
     command
 }
 
-fn settings_of(plan: &Plan) -> String {
+fn settings_of(plan: &LaunchPlan) -> String {
     let (kafka, controller) = (plan.kafka, plan.native);
     let data = plan.dir.join("data");
     let flush =
-        if plan.kind == Kind::KafkaFlushing { "log.flush.interval.messages=1\n" } else { "" };
+        if plan.kind == BrokerKind::KafkaFlushing { "log.flush.interval.messages=1\n" } else { "" };
     format!(
         "process.roles=broker,controller\nnode.id=1\n\
          controller.quorum.voters=1@127.0.0.1:{controller}\n\
@@ -97,10 +97,10 @@ fn settings_of(plan: &Plan) -> String {
 ///
 /// # Errors
 /// Fails if Kafka does not respond within `limit`.
-pub fn await_serving(plan: &Plan, limit: Duration) -> io::Result<()> {
+pub fn await_serving(plan: &LaunchPlan, limit: Duration) -> io::Result<()> {
     let deadline = Instant::now() + limit;
     while Instant::now() < deadline {
-        if answers(plan.kafka).unwrap_or(false) {
+        if responds(plan.kafka).unwrap_or(false) {
             return Ok(());
         }
         thread::sleep(Duration::from_millis(50));
@@ -108,7 +108,7 @@ pub fn await_serving(plan: &Plan, limit: Duration) -> io::Result<()> {
     Err(io::Error::other("the reference broker does not respond"))
 }
 
-fn answers(port: u16) -> io::Result<bool> {
+fn responds(port: u16) -> io::Result<bool> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(Duration::from_secs(2)))?;
     stream.write_all(&API_VERSIONS)?;

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_copies_pass_and_each_difference_is_found() {
+    fn equal_replicas_pass_and_each_difference_is_detected() {
         let wanted = [1, 2, 3];
         let whole = [replica(1), replica(2), replica(3)];
         assert_eq!(compare(&wanted, &whole), vec![]);

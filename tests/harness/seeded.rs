@@ -2,9 +2,9 @@
 
 /// The `SplitMix64` generator: small, fast, and the same on every machine.
 #[derive(Debug, Clone)]
-pub struct Seeded(u64);
+pub struct SeededRng(u64);
 
-impl Seeded {
+impl SeededRng {
     /// Creates a generator whose output is determined by `seed`.
     pub fn new(seed: u64) -> Self {
         Self(seed)

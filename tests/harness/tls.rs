@@ -17,10 +17,10 @@ use security::{names, provider};
 use crate::certificates::Certificate;
 
 /// Read and write timeout.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A TLS connection to a broker, usable as the stream of a [`Wire`](crate::wire::Wire).
-pub type Secured = StreamOwned<ClientConnection, TcpStream>;
+pub type TlsStream = StreamOwned<ClientConnection, TcpStream>;
 
 /// A TLS client configuration (trusted CA and optional client certificate), reusable across
 /// connections.
@@ -41,7 +41,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::trusting`].
-    pub fn showing(authority: &Path, own: &Certificate) -> io::Result<Self> {
+    pub fn with_certificate(authority: &Path, own: &Certificate) -> io::Result<Self> {
         Self::new(authority, Some(own))
     }
 
@@ -67,10 +67,10 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the connection fails or the server's certificate is not trusted.
-    pub fn connect(&self, port: u16) -> io::Result<Secured> {
+    pub fn connect(&self, port: u16) -> io::Result<TlsStream> {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-        stream.set_read_timeout(Some(ANSWER_WITHIN))?;
-        stream.set_write_timeout(Some(ANSWER_WITHIN))?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
         stream.set_nodelay(true)?;
         let name = ServerName::try_from("localhost").map_err(io::Error::other)?;
         let mut session =
@@ -83,7 +83,7 @@ impl Client {
 }
 
 /// Returns the subject of the peer's certificate, such as `CN=server,OU=tests`.
-pub fn shown(secured: &Secured) -> Option<String> {
+pub fn peer_subject(secured: &TlsStream) -> Option<String> {
     names::subject(secured.conn.peer_certificates()?.first()?)
 }
 

@@ -8,10 +8,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// Timeout for connecting, sending and receiving.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum response size in bytes.
-const ANSWER_MAX: usize = 200 << 20;
+const MAX_RESPONSE_BYTES: usize = 200 << 20;
 
 pub const PRODUCE: i16 = 0;
 pub const FETCH: i16 = 1;
@@ -83,12 +83,12 @@ impl Bytes {
 
 /// A response frame with a read cursor.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct RawResponse {
     bytes: Vec<u8>,
     at: usize,
 }
 
-impl Answer {
+impl RawResponse {
     fn take(&mut self, count: usize) -> io::Result<&[u8]> {
         let end = self.at.checked_add(count).filter(|end| *end <= self.bytes.len());
         let end = end.ok_or_else(|| io::Error::other("the response is too short"))?;
@@ -135,7 +135,7 @@ impl Answer {
     }
 
     /// Returns the unread bytes.
-    pub fn left(&self) -> &[u8] {
+    pub fn remaining(&self) -> &[u8] {
         &self.bytes[self.at..]
     }
 }
@@ -186,9 +186,9 @@ impl Wire {
     /// # Errors
     /// Fails if the connection cannot be established.
     pub fn connect_to(address: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, ANSWER_WITHIN)?;
-        stream.set_read_timeout(Some(ANSWER_WITHIN))?;
-        stream.set_write_timeout(Some(ANSWER_WITHIN))?;
+        let stream = TcpStream::connect_timeout(&address, RESPONSE_TIMEOUT)?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
         stream.set_nodelay(true)?;
         Ok(Self::over(stream))
     }
@@ -229,31 +229,33 @@ impl<S: Read + Write> Wire<S> {
     ///
     /// # Errors
     /// Fails if the connection closes or the correlation id does not match.
-    pub fn call(&mut self, api: i16, version: i16, body: &Bytes) -> io::Result<Answer> {
+    pub fn call(&mut self, api: i16, version: i16, body: &Bytes) -> io::Result<RawResponse> {
         self.correlation += 1;
         self.send(&request(api, version, self.correlation, &body.0))?;
-        let mut answer = self.answer()?;
-        let correlation = answer.i32()?;
+        let mut response = self.read_response()?;
+        let correlation = response.i32()?;
         if correlation != i64::from(self.correlation) {
-            return Err(io::Error::other(format!("response has unexpected correlation id {correlation}")));
+            return Err(io::Error::other(format!(
+                "response has unexpected correlation id {correlation}"
+            )));
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Reads one response frame.
     ///
     /// # Errors
     /// Fails if the connection closes or the read times out.
-    pub fn answer(&mut self) -> io::Result<Answer> {
+    pub fn read_response(&mut self) -> io::Result<RawResponse> {
         let mut head = [0; 4];
         self.stream.read_exact(&mut head)?;
         let length = u32::from_be_bytes(head) as usize;
-        if length > ANSWER_MAX {
+        if length > MAX_RESPONSE_BYTES {
             return Err(io::Error::other(format!("oversized response of {length} bytes")));
         }
         let mut bytes = vec![0; length];
         self.stream.read_exact(&mut bytes)?;
-        Ok(Answer { bytes, at: 0 })
+        Ok(RawResponse { bytes, at: 0 })
     }
 
     /// Sends `ApiVersions` to check that the broker and this connection are alive.
@@ -280,11 +282,11 @@ impl<S: Read + Write> Wire<S> {
         for (setting, value) in settings {
             body = body.text(setting).text(value);
         }
-        let mut answer = self.call(CREATE_TOPICS, 4, &body.i32(10_000).i8(0))?;
-        answer.i32()?;
-        answer.i32()?;
-        answer.text()?;
-        answer.i16()
+        let mut response = self.call(CREATE_TOPICS, 4, &body.i32(10_000).i8(0))?;
+        response.i32()?;
+        response.i32()?;
+        response.text()?;
+        response.i16()
     }
 
     /// Produces `records` with `acks=all`, and returns the error code and base offset.
@@ -297,12 +299,12 @@ impl<S: Read + Write> Wire<S> {
         partition: i32,
         records: &[u8],
     ) -> io::Result<(i64, i64)> {
-        let mut answer = self.call(PRODUCE, 7, &produce_body(topic, partition, records))?;
-        answer.i32()?;
-        answer.text()?;
-        answer.i32()?;
-        answer.i32()?;
-        Ok((answer.i16()?, answer.i64()?))
+        let mut response = self.call(PRODUCE, 7, &produce_body(topic, partition, records))?;
+        response.i32()?;
+        response.text()?;
+        response.i32()?;
+        response.i32()?;
+        Ok((response.i16()?, response.i64()?))
     }
 
     /// Fetches from one partition, and returns the error code, high watermark and records.
@@ -317,21 +319,21 @@ impl<S: Read + Write> Wire<S> {
     ) -> io::Result<(i64, i64, Vec<u8>)> {
         let body = Bytes::default().i32(-1).i32(100).i32(1).i32(50 << 20).i8(0).i32(1).text(topic);
         let body = body.i32(1).i32(partition).i64(offset).i32(10 << 20);
-        let mut answer = self.call(FETCH, 4, &body)?;
+        let mut response = self.call(FETCH, 4, &body)?;
         for _ in 0..2 {
-            answer.i32()?;
+            response.i32()?;
         }
-        answer.text()?;
+        response.text()?;
         for _ in 0..2 {
-            answer.i32()?;
+            response.i32()?;
         }
-        let error = answer.i16()?;
-        let high_watermark = answer.i64()?;
-        answer.i64()?;
-        for _ in 0..answer.i32()?.max(0) * 2 {
-            answer.i64()?;
+        let error = response.i16()?;
+        let high_watermark = response.i64()?;
+        response.i64()?;
+        for _ in 0..response.i32()?.max(0) * 2 {
+            response.i64()?;
         }
-        Ok((error, high_watermark, answer.block()?))
+        Ok((error, high_watermark, response.block()?))
     }
 }
 

@@ -11,7 +11,7 @@ use protocol::kafka::list_offsets::{
 use tests::batch::{batch, record};
 use tests::wire::{Bytes, PRODUCE, Wire, request};
 
-use crate::fixture::{Fixture, is_foreign, now_ms};
+use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 use crate::wire::Client;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -25,13 +25,13 @@ fn end_offset(client: &mut Client, partition_index: i32) -> i64 {
     let partition = ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
     let topics = vec![ListOffsetsTopic { name: "t", partitions: vec![partition] }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    let response = client.ask(Api::ListOffsets, 7, &request);
+    let response = client.call(Api::ListOffsets, 7, &request);
     response.read::<ListOffsetsResponse<'_>>().topics[0].partitions[0].offset
 }
 
 #[test]
 fn every_failure_closes_the_connection_and_is_counted_and_logged() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     let fixture = Fixture::start("acks-zero-failures");
@@ -65,7 +65,7 @@ fn every_failure_closes_the_connection_and_is_counted_and_logged() {
 fn producers_that_outrun_the_disk_of_another_shard_lose_nothing() {
     const CONNECTIONS: i32 = 8;
     const BATCHES: i32 = 60;
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     // The journal interval stands in for a slow volume. The small request limit leaves the store

@@ -44,8 +44,8 @@ fn metadata_of(
         allow_auto_topic_creation: version < 4 || may_create == Creation::Allowed,
         ..MetadataRequest::default()
     };
-    let answer = client.ask(Api::Metadata, version, &request);
-    let body = answer.read::<MetadataResponse<'_>>();
+    let response = client.call(Api::Metadata, version, &request);
+    let body = response.read::<MetadataResponse<'_>>();
     let seen = body.topics.iter().map(|topic| {
         let name = topic.name.unwrap_or_default().to_owned();
         (name, topic.error_code, topic.topic_id, topic.partitions.len())
@@ -77,8 +77,8 @@ fn topics_are_created_described_and_deleted_in_every_version() {
         let name = format!("created-by-{version}");
         let request =
             CreateTopicsRequest { topics: vec![topic(&name, 2, 1)], ..Default::default() };
-        let answer = client.ask(Api::CreateTopics, version, &request);
-        let created = &answer.read::<CreateTopicsResponse<'_>>().topics[0];
+        let response = client.call(Api::CreateTopics, version, &request);
+        let created = &response.read::<CreateTopicsResponse<'_>>().topics[0];
         assert_eq!((created.name, created.error_code), (name.as_str(), ErrorCode::None));
         assert_eq!(created.error_message, None);
         if version >= 5 {
@@ -105,15 +105,15 @@ fn topics_are_created_described_and_deleted_in_every_version() {
             topic_names: if version < 6 { vec![name] } else { vec![] },
             timeout_ms: 30_000,
         };
-        let answer = client.ask(Api::DeleteTopics, version, &request);
-        let deleted = &answer.read::<DeleteTopicsResponse<'_>>().responses[0];
+        let response = client.call(Api::DeleteTopics, version, &request);
+        let deleted = &response.read::<DeleteTopicsResponse<'_>>().responses[0];
         assert_eq!((deleted.name, deleted.error_code), (Some(name.as_str()), ErrorCode::None));
     }
     assert!(metadata_of(&mut client, 12, None, Creation::Forbidden).is_empty());
 }
 
 #[test]
-fn creation_is_refused_with_the_code_that_clients_know() {
+fn invalid_topic_creation_returns_kafka_error_codes() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("taken", 1, &[]), ErrorCode::None);
@@ -145,24 +145,24 @@ fn creation_is_refused_with_the_code_that_clients_know() {
     ];
     for (topic, code) in cases {
         let request = CreateTopicsRequest { topics: vec![topic.clone()], ..Default::default() };
-        let answer = client.ask(Api::CreateTopics, 7, &request);
-        let refused = &answer.read::<CreateTopicsResponse<'_>>().topics[0];
-        assert_eq!(refused.error_code, code, "{topic:?}");
-        assert!(refused.error_message.is_some(), "{topic:?}");
+        let response = client.call(Api::CreateTopics, 7, &request);
+        let rejected = &response.read::<CreateTopicsResponse<'_>>().topics[0];
+        assert_eq!(rejected.error_code, code, "{topic:?}");
+        assert!(rejected.error_message.is_some(), "{topic:?}");
     }
     let twice = vec![topic("twice", 1, 1), topic("twice", 1, 1)];
     let request = CreateTopicsRequest { topics: twice, ..Default::default() };
-    let answer = client.ask(Api::CreateTopics, 7, &request);
-    let refused = answer.read::<CreateTopicsResponse<'_>>();
-    assert!(refused.topics.iter().all(|topic| topic.error_code == ErrorCode::InvalidRequest));
+    let response = client.call(Api::CreateTopics, 7, &request);
+    let rejected = response.read::<CreateTopicsResponse<'_>>();
+    assert!(rejected.topics.iter().all(|topic| topic.error_code == ErrorCode::InvalidRequest));
 
     let request = CreateTopicsRequest {
         topics: vec![topic("only-tried", 3, -1)],
         validate_only: true,
         ..Default::default()
     };
-    let answer = client.ask(Api::CreateTopics, 7, &request);
-    assert_eq!(answer.read::<CreateTopicsResponse<'_>>().topics[0].error_code, ErrorCode::None);
+    let response = client.call(Api::CreateTopics, 7, &request);
+    assert_eq!(response.read::<CreateTopicsResponse<'_>>().topics[0].error_code, ErrorCode::None);
     let seen = metadata_of(&mut client, 12, Some(&["only-tried"]), Creation::Forbidden);
     assert_eq!(seen[0].1, ErrorCode::UnknownTopicOrPartition);
 }
@@ -189,10 +189,10 @@ fn metadata_creates_a_topic_only_if_the_client_allows_it() {
         topics: Some(vec![MetadataRequestTopic { topic_id: id, name: None }]),
         ..MetadataRequest::default()
     };
-    let answer = client.ask(Api::Metadata, 13, &by_id(id));
-    assert_eq!(answer.read::<MetadataResponse<'_>>().topics[0].name, Some("made"));
-    let answer = client.ask(Api::Metadata, 13, &by_id(TopicId::new([9; 16])));
-    let missing = answer.read::<MetadataResponse<'_>>();
+    let response = client.call(Api::Metadata, 13, &by_id(id));
+    assert_eq!(response.read::<MetadataResponse<'_>>().topics[0].name, Some("made"));
+    let response = client.call(Api::Metadata, 13, &by_id(TopicId::new([9; 16])));
+    let missing = response.read::<MetadataResponse<'_>>();
     assert_eq!(missing.topics[0].error_code, ErrorCode::UnknownTopicId);
     assert_eq!(missing.topics[0].name, None);
     assert!(metadata_of(&mut client, 12, Some(&[]), Creation::Allowed).is_empty());
@@ -207,8 +207,8 @@ fn the_cluster_is_described_in_every_version() {
             include_cluster_authorized_operations: true,
             ..Default::default()
         };
-        let answer = client.ask(Api::DescribeCluster, version, &request);
-        let body = answer.read::<DescribeClusterResponse<'_>>();
+        let response = client.call(Api::DescribeCluster, version, &request);
+        let body = response.read::<DescribeClusterResponse<'_>>();
         assert_eq!(body.error_code, ErrorCode::None);
         assert_eq!(body.brokers.len(), 1);
         assert_eq!(body.brokers[0].port, i32::from(server.plan.kafka));
@@ -216,13 +216,13 @@ fn the_cluster_is_described_in_every_version() {
         assert_eq!(body.cluster_authorized_operations, 8_096);
     }
     let controllers = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
-    let answer = client.ask(Api::DescribeCluster, 1, &controllers);
-    let refused = answer.read::<DescribeClusterResponse<'_>>();
-    assert_eq!(refused.error_code, ErrorCode::MismatchedEndpointType);
+    let response = client.call(Api::DescribeCluster, 1, &controllers);
+    let rejected = response.read::<DescribeClusterResponse<'_>>();
+    assert_eq!(rejected.error_code, ErrorCode::MismatchedEndpointType);
 }
 
 #[test]
-fn topics_grow_and_never_shrink() {
+fn partition_count_can_only_increase() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("grows", 1, &[]), ErrorCode::None);
@@ -232,8 +232,8 @@ fn topics_grow_and_never_shrink() {
         });
         let topics = vec![CreatePartitionsTopic { name: "grows", count, assignments }];
         let request = CreatePartitionsRequest { topics, timeout_ms: 9_000, validate_only: false };
-        let answer = client.ask(Api::CreatePartitions, version, &request);
-        answer.read::<CreatePartitionsResponse<'_>>().results[0].error_code
+        let response = client.call(Api::CreatePartitions, version, &request);
+        response.read::<CreatePartitionsResponse<'_>>().results[0].error_code
     };
     for (version, count) in Api::CreatePartitions.served().zip(2..) {
         assert_eq!(grow(version, count, None), ErrorCode::None, "version {version}");
@@ -247,14 +247,14 @@ fn topics_grow_and_never_shrink() {
 }
 
 #[test]
-fn topics_are_described_a_page_at_a_time() {
+fn describe_topic_partitions_is_paginated() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     for (name, partitions) in [("a", 3), ("b", 2), ("c", 4)] {
         assert_eq!(client.create(name, partitions, &[]), ErrorCode::None);
     }
-    let asked = ["a", "b", "c", "missing"];
-    for names in [&asked[..], &[]] {
+    let requested = ["a", "b", "c", "missing"];
+    for names in [&requested[..], &[]] {
         let (mut pages, mut seen) = (0, Vec::new());
         let mut cursor: Option<(String, i32)> = None;
         loop {
@@ -266,8 +266,8 @@ fn topics_are_described_a_page_at_a_time() {
                     partition_index: *partition_index,
                 }),
             };
-            let answer = client.ask(Api::DescribeTopicPartitions, 0, &request);
-            let page = answer.read::<DescribeTopicPartitionsResponse<'_>>();
+            let response = client.call(Api::DescribeTopicPartitions, 0, &request);
+            let page = response.read::<DescribeTopicPartitionsResponse<'_>>();
             for topic in &page.topics {
                 let name = topic.name.unwrap_or_default();
                 if name == "missing" {
@@ -290,14 +290,14 @@ fn topics_are_described_a_page_at_a_time() {
 }
 
 #[test]
-fn sizes_on_disk_are_told_in_every_version() {
+fn log_dir_sizes_are_reported_in_every_version() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("sized", 2, &[]), ErrorCode::None);
     for version in Api::DescribeLogDirs.served() {
-        let answer =
-            client.ask(Api::DescribeLogDirs, version, &DescribeLogDirsRequest { topics: None });
-        let body = answer.read::<DescribeLogDirsResponse<'_>>();
+        let response =
+            client.call(Api::DescribeLogDirs, version, &DescribeLogDirsRequest { topics: None });
+        let body = response.read::<DescribeLogDirsResponse<'_>>();
         assert_eq!(body.results.len(), 1);
         let sized = body.results[0].topics.iter().find(|topic| topic.name == "sized").unwrap();
         assert_eq!(sized.partitions.len(), 2);
@@ -310,12 +310,12 @@ fn sizes_on_disk_are_told_in_every_version() {
 /// A broker has a single log directory, so a replica is either already in the target directory or
 /// cannot be moved.
 #[test]
-fn replicas_stay_in_the_one_directory_there_is() {
+fn alter_replica_log_dirs_accepts_only_the_existing_directory() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 2, &[]), ErrorCode::None);
-    let answer = client.ask(Api::DescribeLogDirs, 4, &DescribeLogDirsRequest { topics: None });
-    let here = answer.read::<DescribeLogDirsResponse<'_>>().results[0].log_dir.to_owned();
+    let response = client.call(Api::DescribeLogDirs, 4, &DescribeLogDirsRequest { topics: None });
+    let here = response.read::<DescribeLogDirsResponse<'_>>().results[0].log_dir.to_owned();
     for version in Api::AlterReplicaLogDirs.served() {
         let mut move_to = |dirs: &[(&str, &str, &[i32])]| {
             let dirs = dirs.iter().map(|&(path, name, partitions)| AlterReplicaLogDir {
@@ -323,9 +323,9 @@ fn replicas_stay_in_the_one_directory_there_is() {
                 topics: vec![AlterReplicaLogDirTopic { name, partitions: partitions.to_vec() }],
             });
             let request = AlterReplicaLogDirsRequest { dirs: dirs.collect() };
-            let answer = client.ask(Api::AlterReplicaLogDirs, version, &request);
-            let told = answer.read::<AlterReplicaLogDirsResponse<'_>>();
-            let all = told.results.iter().flat_map(|topic| &topic.partitions);
+            let response = client.call(Api::AlterReplicaLogDirs, version, &request);
+            let reported = response.read::<AlterReplicaLogDirsResponse<'_>>();
+            let all = reported.results.iter().flat_map(|topic| &topic.partitions);
             let codes: BTreeMap<i32, ErrorCode> =
                 all.map(|partition| (partition.partition_index, partition.error_code)).collect();
             codes.into_iter().collect::<Vec<_>>()

@@ -2,10 +2,10 @@
 
 use tests::batch::{
     self, ATTRIBUTES, BASE_OFFSET, COUNT, CRC, LAST_OFFSET_DELTA, LENGTH, MAGIC, MAX_TIMESTAMP,
-    PRODUCER_EPOCH, PRODUCER_ID, put, record, sign, sized, varint, whole,
+    PRODUCER_EPOCH, PRODUCER_ID, put, record, sized, update_crc, varint, with_header,
 };
 
-use crate::fixture::{Fixture, GROWTH_MAX, is_foreign, now_ms};
+use crate::fixture::{Fixture, GROWTH_MAX, is_apache_kafka, now_ms};
 
 const CORRUPT: i64 = 2;
 const TOO_LARGE: i64 = 10;
@@ -18,61 +18,61 @@ const INVALID_RECORD: i64 = 87;
 /// The error codes that are acceptable for a malformed batch.
 type Codes = &'static [i64];
 
-fn honest() -> Vec<u8> {
+fn valid_batch() -> Vec<u8> {
     let records = [record(0, b"a", b"one"), record(1, b"b", b"two"), record(2, b"c", b"three")];
     batch::batch(&records, now_ms())
 }
 
 /// Returns a valid batch with one field overwritten and the checksum recomputed.
 fn with(at: usize, bytes: &[u8]) -> Vec<u8> {
-    let mut lie = honest();
-    put(&mut lie, at, bytes);
-    sign(&mut lie);
-    lie
+    let mut malformed = valid_batch();
+    put(&mut malformed, at, bytes);
+    update_crc(&mut malformed);
+    malformed
 }
 
 /// Wraps `section` in an uncompressed batch that claims `count` records.
 fn around(count: i32, section: &[u8]) -> Vec<u8> {
-    whole(0, count, now_ms(), section)
+    with_header(0, count, now_ms(), section)
 }
 
 /// Sends every malformed batch, then checks that a following valid batch gets offset 0.
-fn judge(name: &str, rows: &[(&str, Vec<u8>, Codes)]) {
+fn assert_rejected(name: &str, rows: &[(&str, Vec<u8>, Codes)]) {
     let mut fixture = Fixture::start(name);
     let mut wire = fixture.topic("lies", &[]);
     let before = fixture.resident();
     let mut wrong = Vec::new();
-    for (lie, bytes, codes) in rows {
+    for (malformed, bytes, codes) in rows {
         match wire.produce("lies", 0, bytes) {
             Ok((code, _)) if codes.contains(&code) => {}
-            Ok((code, _)) => wrong.push(format!("{lie}: error {code}, expected {codes:?}")),
+            Ok((code, _)) => wrong.push(format!("{malformed}: error {code}, expected {codes:?}")),
             Err(error) => {
-                wrong.push(format!("{lie}: {error}, expected {codes:?}"));
+                wrong.push(format!("{malformed}: {error}, expected {codes:?}"));
                 wire = fixture.connect();
             }
         }
     }
-    if is_foreign() {
+    if is_apache_kafka() {
         // Kafka accepts some batches that Corelog rejects; print its responses for comparison.
         println!("{name}:\n{}", wrong.join("\n"));
         return fixture.finish();
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    let (code, offset) = wire.produce("lies", 0, &honest()).unwrap();
+    let (code, offset) = wire.produce("lies", 0, &valid_batch()).unwrap();
     assert_eq!((code, offset), (0, 0), "a malformed batch was appended");
     assert!(fixture.resident().saturating_sub(before) < GROWTH_MAX);
     fixture.finish();
 }
 
 #[test]
-fn s11_a_checksum_that_does_not_hold() {
+fn s11_checksum_mismatch_is_rejected() {
     let flipped = |at: usize| {
-        let mut lie = honest();
-        lie[at] ^= 1;
-        lie
+        let mut malformed = valid_batch();
+        malformed[at] ^= 1;
+        malformed
     };
-    let last = honest().len() - 1;
-    judge(
+    let last = valid_batch().len() - 1;
+    assert_rejected(
         "s11",
         &[
             ("the checksum itself", flipped(CRC), &[CORRUPT]),
@@ -85,19 +85,19 @@ fn s11_a_checksum_that_does_not_hold() {
 }
 
 #[test]
-fn s12_headers_that_lie() {
-    let two = [honest(), honest()].concat();
-    let mut gap = honest();
+fn s12_invalid_batch_headers_are_rejected() {
+    let two = [valid_batch(), valid_batch()].concat();
+    let mut gap = valid_batch();
     put(&mut gap, LENGTH, &(1_000_000_i32).to_be_bytes());
-    let mut short = honest();
+    let mut short = valid_batch();
     put(&mut short, LENGTH, &(10_i32).to_be_bytes());
-    let mut negative = honest();
+    let mut negative = valid_batch();
     put(&mut negative, LENGTH, &(-1_i32).to_be_bytes());
-    let mut producer = honest();
+    let mut producer = valid_batch();
     put(&mut producer, PRODUCER_ID, &(77_i64).to_be_bytes());
     put(&mut producer, PRODUCER_EPOCH, &(0_i16).to_be_bytes());
-    sign(&mut producer);
-    let mut truncated = honest();
+    update_crc(&mut producer);
+    let mut truncated = valid_batch();
     truncated.truncate(40);
     let rows: Vec<(&str, Vec<u8>, Codes)> = vec![
         ("a base offset", with(BASE_OFFSET, &(5_i64).to_be_bytes()), &[INVALID_RECORD]),
@@ -139,11 +139,11 @@ fn s12_headers_that_lie() {
         ("cut short", truncated, &[INVALID_RECORD, CORRUPT]),
         ("one byte", vec![0], &[INVALID_RECORD, CORRUPT]),
     ];
-    judge("s12", &rows);
+    assert_rejected("s12", &rows);
 }
 
 #[test]
-fn s13_records_that_lie() {
+fn s13_malformed_records_are_rejected() {
     let mut headers = vec![0];
     for number in [0, 0, -1, -1, 1_000_000] {
         varint(number, &mut headers);
@@ -172,7 +172,7 @@ fn s13_records_that_lie() {
     let trailing = [record(0, b"k", b"v"), vec![0; 7]].concat();
     let twice = [record(0, b"k", b"v"), record(0, b"k", b"v")].concat();
     let skipping = [record(0, b"k", b"v"), record(2, b"k", b"v")].concat();
-    judge(
+    assert_rejected(
         "s13",
         &[
             ("more headers than bytes", around(1, &sized(&headers)), &[INVALID_RECORD]),
@@ -192,8 +192,8 @@ fn s13_records_that_lie() {
 }
 
 #[test]
-fn s14_bombs_are_not_unpacked_and_lies_of_the_codecs_do_no_harm() {
-    if is_foreign() {
+fn s14_decompression_bombs_and_corrupt_compressed_data_are_rejected() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::start("s14");
@@ -202,7 +202,7 @@ fn s14_bombs_are_not_unpacked_and_lies_of_the_codecs_do_no_harm() {
     let mut wire = fixture.topic("packed", &[("compression.type", "lz4")]);
     assert_eq!(wire.create_topic("tight", 1, &[("compression.type", "zstd")]).unwrap(), 0);
     for topic in ["packed", "tight"] {
-        assert_eq!(wire.produce(topic, 0, &honest()).unwrap(), (0, 0));
+        assert_eq!(wire.produce(topic, 0, &valid_batch()).unwrap(), (0, 0));
     }
     let before = fixture.resident();
     let zstd = zstd::encode_all(std::io::repeat(0).take_some(1 << 30), 3).unwrap();
@@ -226,17 +226,17 @@ fn s14_bombs_are_not_unpacked_and_lies_of_the_codecs_do_no_harm() {
         ("nothing at all", 4, Vec::new()),
     ];
     for (name, codec, section) in rows {
-        let lie = whole(codec, 1, now_ms(), &section);
+        let malformed = with_header(codec, 1, now_ms(), &section);
         // A batch that already uses the topic's codec is stored as is, so pick a topic with another
         // codec.
         let topic = if codec == 3 { "tight" } else { "packed" };
-        let (code, _) = wire.produce(topic, 0, &lie).unwrap();
+        let (code, _) = wire.produce(topic, 0, &malformed).unwrap();
         assert!([CORRUPT, TOO_LARGE, INVALID_RECORD].contains(&code), "{name}: error {code}");
         let grown = fixture.resident().saturating_sub(before);
         assert!(grown < GROWTH_MAX + (64 << 20), "{name}: grew by {grown} bytes");
     }
     for topic in ["packed", "tight"] {
-        assert_eq!(wire.produce(topic, 0, &honest()).unwrap(), (0, 3), "a bomb was appended");
+        assert_eq!(wire.produce(topic, 0, &valid_batch()).unwrap(), (0, 3), "a bomb was appended");
     }
     fixture.finish();
 }
@@ -261,7 +261,7 @@ fn gzip_of(zeros: usize) -> Vec<u8> {
 }
 
 #[test]
-fn s15_batches_above_the_limit() {
+fn s15_oversized_batches_are_rejected() {
     let fixture = Fixture::start("s15");
     let mut wire = fixture.topic("default", &[]);
     assert_eq!(wire.create_topic("small", 1, &[("max.message.bytes", "1000")]).unwrap(), 0);
@@ -276,14 +276,14 @@ fn s15_batches_above_the_limit() {
         ("small", 1_000, TOO_LARGE),
     ];
     for (topic, bytes, code) in rows {
-        let answered = wire.produce(topic, 0, &of(bytes)).unwrap();
-        assert_eq!(answered.0, code, "{bytes} bytes to {topic}");
+        let response = wire.produce(topic, 0, &of(bytes)).unwrap();
+        assert_eq!(response.0, code, "{bytes} bytes to {topic}");
     }
     fixture.finish();
 }
 
 #[test]
-fn s16_times_that_would_poison_the_index() {
+fn s16_out_of_range_timestamps_are_rejected() {
     let fixture = Fixture::start("s16");
     let mut wire = fixture.topic("timed", &[]);
     let settings =
@@ -307,8 +307,8 @@ fn s16_times_that_would_poison_the_index() {
     ];
     for (topic, ahead, code) in rows {
         let batch = batch::batch(&[record(0, b"k", b"v")], now_ms() + ahead);
-        let answered = wire.produce(topic, 0, &batch).unwrap();
-        assert_eq!(answered.0, code, "{ahead} ms ahead to {topic}");
+        let response = wire.produce(topic, 0, &batch).unwrap();
+        assert_eq!(response.0, code, "{ahead} ms ahead to {topic}");
     }
     fixture.finish();
 }

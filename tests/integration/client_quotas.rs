@@ -29,8 +29,8 @@ use protocol::kafka::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
 
-use crate::fixture::is_foreign;
-use crate::share_groups::find_home;
+use crate::fixture::is_apache_kafka;
+use crate::share_groups::find_group_coordinator;
 use crate::wire::{Client, Server};
 
 mod enforcement;
@@ -56,8 +56,8 @@ fn alter_for(
     let entity = EntityData { entity_type: kind, entity_name: name };
     let entry = EntryData { entity: vec![entity], ops: vec![op] };
     let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
-    let answer = client.ask(Api::AlterClientQuotas, 1, &request);
-    answer.read::<AlterClientQuotasResponse<'_>>().entries[0].error_code
+    let response = client.call(Api::AlterClientQuotas, 1, &request);
+    response.read::<AlterClientQuotasResponse<'_>>().entries[0].error_code
 }
 
 /// Sends one produce request and returns the throttle time in milliseconds.
@@ -71,8 +71,8 @@ fn produce(client: &mut Client, partition: i32, records: &[u8]) -> i32 {
         topic_data: vec![topic],
         ..ProduceRequest::default()
     };
-    let answer = client.ask(Api::Produce, 12, &request);
-    let body = answer.read::<ProduceResponse<'_>>();
+    let response = client.call(Api::Produce, 12, &request);
+    let body = response.read::<ProduceResponse<'_>>();
     assert_eq!(body.responses[0].partition_responses[0].error_code, ErrorCode::None);
     body.throttle_time_ms
 }
@@ -91,14 +91,14 @@ fn rate(server: &Server, connections: i32) -> f64 {
     let records = records();
     let mut first = server.connect();
     while produce(&mut first, 0, &records) == 0 {}
-    let began = Instant::now();
+    let started_at = Instant::now();
     let writers: Vec<_> = (0..connections)
         .map(|number| {
             let (port, records) = (server.plan.kafka, records.clone());
             thread::spawn(move || {
                 let mut client = Client::connect(port);
                 let mut requests = 0;
-                while began.elapsed() < Duration::from_secs(4) {
+                while started_at.elapsed() < Duration::from_secs(4) {
                     produce(&mut client, number % 4, &records);
                     requests += 1;
                 }
@@ -107,12 +107,12 @@ fn rate(server: &Server, connections: i32) -> f64 {
         })
         .collect();
     let requests: usize = writers.into_iter().map(|writer| writer.join().unwrap()).sum();
-    (requests * records.len()) as f64 / began.elapsed().as_secs_f64()
+    (requests * records.len()) as f64 / started_at.elapsed().as_secs_f64()
 }
 
 #[test]
-fn a_quota_holds_over_all_connections_and_shards_together() {
-    if is_foreign() {
+fn produce_quota_is_shared_by_all_connections_and_shards() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start(&["--shards", "2"]);
@@ -136,8 +136,8 @@ fn a_quota_holds_over_all_connections_and_shards_together() {
 }
 
 #[test]
-fn readers_and_those_who_change_the_cluster_have_quotas_too() {
-    if is_foreign() {
+fn fetch_and_controller_mutation_quotas_are_enforced() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start(&["--shards", "1"]);
@@ -152,10 +152,10 @@ fn readers_and_those_who_change_the_cluster_have_quotas_too() {
     let partition = FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() };
     let topic = FetchTopic { topic: TOPIC, partitions: vec![partition], ..FetchTopic::default() };
     let request = FetchRequest { topics: vec![topic], ..FetchRequest::default() };
-    let answer = server.connect().ask(Api::Fetch, 12, &request);
+    let response = server.connect().call(Api::Fetch, 12, &request);
     // 100,000 bytes at 1,000 bytes/s, less a burst allowance of ten seconds.
-    let told = answer.read::<FetchResponse<'_>>().throttle_time_ms;
-    assert!((85_000..95_000).contains(&told), "{told} ms");
+    let throttle_time = response.read::<FetchResponse<'_>>().throttle_time_ms;
+    assert!((85_000..95_000).contains(&throttle_time), "{throttle_time} ms");
 
     assert_eq!(alter(&mut client, "user", "controller_mutation_rate", Some(1.0)), ErrorCode::None);
     assert_eq!(client.create("large", 11, &[]), ErrorCode::None);
@@ -163,8 +163,8 @@ fn readers_and_those_who_change_the_cluster_have_quotas_too() {
 
     let any = ComponentData { entity_type: "user", match_type: 2, match_: None };
     let request = DescribeClientQuotasRequest { components: vec![any], strict: true };
-    let answer = client.ask(Api::DescribeClientQuotas, 1, &request);
-    let entries = answer.read::<DescribeClientQuotasResponse<'_>>().entries.unwrap();
+    let response = client.call(Api::DescribeClientQuotas, 1, &request);
+    let entries = response.read::<DescribeClientQuotasResponse<'_>>().entries.unwrap();
     let values: Vec<_> = entries[0].values.iter().map(|it| (it.key, it.value)).collect();
     assert_eq!(entries.len(), 1);
     assert_eq!(values, [("consumer_byte_rate", 1_000.0), ("controller_mutation_rate", 1.0)]);
@@ -173,31 +173,31 @@ fn readers_and_those_who_change_the_cluster_have_quotas_too() {
 /// Requests metadata for all topics and returns the throttle time.
 fn describe_all(client: &mut Client) -> Duration {
     let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
-    let answer = client.ask(Api::Metadata, 12, &request);
-    let told = answer.read::<MetadataResponse<'_>>().throttle_time_ms;
-    Duration::from_millis(told.try_into().unwrap())
+    let response = client.call(Api::Metadata, 12, &request);
+    let throttle_time = response.read::<MetadataResponse<'_>>().throttle_time_ms;
+    Duration::from_millis(throttle_time.try_into().unwrap())
 }
 
 /// Returns the number of Metadata requests that complete within `time`.
 fn count(client: &mut Client, time: Duration) -> usize {
-    let began = Instant::now();
-    std::iter::from_fn(|| (began.elapsed() < time).then(|| describe_all(client))).count()
+    let started_at = Instant::now();
+    std::iter::from_fn(|| (started_at.elapsed() < time).then(|| describe_all(client))).count()
 }
 
-fn ask_versions(client: &mut Client) -> i32 {
+fn api_versions(client: &mut Client) -> i32 {
     let request = ApiVersionsRequest {
         client_software_name: "tests",
         client_software_version: "1",
         ..Default::default()
     };
-    client.ask(Api::ApiVersions, 4, &request).read::<ApiVersionsResponse<'_>>().throttle_time_ms
+    client.call(Api::ApiVersions, 4, &request).read::<ApiVersionsResponse<'_>>().throttle_time_ms
 }
 
-fn forget_offset(client: &mut Client) -> i32 {
+fn delete_offset(client: &mut Client) -> i32 {
     let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
     let topics = vec![OffsetDeleteRequestTopic { name: "wide", partitions }];
     let request = OffsetDeleteRequest { group_id: "g", topics };
-    client.ask(Api::OffsetDelete, 0, &request).read::<OffsetDeleteResponse<'_>>().throttle_time_ms
+    client.call(Api::OffsetDelete, 0, &request).read::<OffsetDeleteResponse<'_>>().throttle_time_ms
 }
 
 fn commit_offset(client: &mut Client) -> (ErrorCode, i32) {
@@ -209,20 +209,20 @@ fn commit_offset(client: &mut Client) -> (ErrorCode, i32) {
         topics,
         ..OffsetCommitRequest::default()
     };
-    let answer = client.ask(Api::OffsetCommit, 9, &request);
-    let body = answer.read::<OffsetCommitResponse<'_>>();
+    let response = client.call(Api::OffsetCommit, 9, &request);
+    let body = response.read::<OffsetCommitResponse<'_>>();
     (body.topics[0].partitions[0].error_code, body.throttle_time_ms)
 }
 
 #[test]
-fn who_takes_too_much_of_a_core_is_told_and_held_back_and_nobody_else() {
-    if is_foreign() {
+fn request_quota_throttles_only_the_offending_client() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start(&["--shards", "1"]);
     let mut other = server.connect();
     assert_eq!(other.create("wide", 500, &[]), ErrorCode::None);
-    find_home(&mut other, "g");
+    find_group_coordinator(&mut other, "g");
     while commit_offset(&mut other).0 != ErrorCode::None {
         thread::sleep(Duration::from_millis(20));
     }
@@ -232,19 +232,23 @@ fn who_takes_too_much_of_a_core_is_told_and_held_back_and_nobody_else() {
 
     // The quota is 0.5% of a core, with a burst allowance of ten seconds.
     let mut greedy = server.connect().named("greedy");
-    let began = Instant::now();
-    let told = loop {
-        assert!(began.elapsed() < Duration::from_secs(20), "the client is never throttled");
+    let started_at = Instant::now();
+    let throttle_time = loop {
+        assert!(started_at.elapsed() < Duration::from_secs(20), "the client is never throttled");
         match describe_all(&mut greedy) {
             Duration::ZERO => {}
-            told => break told,
+            throttle_time => break throttle_time,
         }
     };
     // Kafka clients back off on their own. If a client does not, the broker mutes its connection.
-    assert!(told <= Duration::from_secs(1), "{told:?}");
-    let asked = Instant::now();
+    assert!(throttle_time <= Duration::from_secs(1), "{throttle_time:?}");
+    let sent_at = Instant::now();
     describe_all(&mut greedy);
-    assert!(asked.elapsed() + Duration::from_millis(20) >= told, "{:?}", asked.elapsed());
+    assert!(
+        sent_at.elapsed() + Duration::from_millis(20) >= throttle_time,
+        "{:?}",
+        sent_at.elapsed()
+    );
 
     // The throttle time must also be set where it is not the first field of the response, and where
     // the response waits for the disk. The quota is now so low that every request is still
@@ -252,14 +256,14 @@ fn who_takes_too_much_of_a_core_is_told_and_held_back_and_nobody_else() {
     let set = alter_for(&mut other, ("client-id", Some("greedy")), key, Some(0.01));
     assert_eq!(set, ErrorCode::None);
     while describe_all(&mut greedy) < Duration::from_millis(500) {}
-    let told =
-        [ask_versions(&mut greedy), forget_offset(&mut greedy), commit_offset(&mut greedy).1];
-    assert!(told.iter().all(|told_ms| *told_ms > 0), "{told:?}");
+    let throttle_time =
+        [api_versions(&mut greedy), delete_offset(&mut greedy), commit_offset(&mut greedy).1];
+    assert!(throttle_time.iter().all(|throttle_ms| *throttle_ms > 0), "{throttle_time:?}");
 
     let time = Duration::from_secs(2);
     let (many, few) = thread::scope(|scope| {
-        let held_back = scope.spawn(|| count(&mut greedy, time));
-        (count(&mut other, time), held_back.join().unwrap())
+        let throttled = scope.spawn(|| count(&mut greedy, time));
+        (count(&mut other, time), throttled.join().unwrap())
     });
     println!("{few} requests of the one, {many} of the other");
     assert!(many > 10 * few, "{few} and {many}");
@@ -267,8 +271,8 @@ fn who_takes_too_much_of_a_core_is_told_and_held_back_and_nobody_else() {
 }
 
 #[test]
-fn new_connections_of_an_address_have_a_quota() {
-    if is_foreign() {
+fn connection_creation_rate_is_limited_per_address() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start(&["--shards", "1"]);
@@ -277,27 +281,27 @@ fn new_connections_of_an_address_have_a_quota() {
     let key = "connection_creation_rate";
     assert_eq!(alter(&mut client, "ip", key, Some(1.0)), ErrorCode::None);
     let before = server.plan.metric("corelog_connections_rejected_total").unwrap();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let connected: Vec<_> =
         (0..40).map(|_| std::net::TcpStream::connect(("127.0.0.1", server.plan.kafka))).collect();
-    let refused = || server.plan.metric("corelog_connections_rejected_total").unwrap() - before;
+    let rejected = || server.plan.metric("corelog_connections_rejected_total").unwrap() - before;
     // The burst allowance is ten connections, and it refills at one per second.
-    while refused() < 25.0 {
-        assert!(begun.elapsed() < Duration::from_secs(10), "{} were rejected", refused());
+    while rejected() < 25.0 {
+        assert!(started_at.elapsed() < Duration::from_secs(10), "{} were rejected", rejected());
         thread::sleep(Duration::from_millis(20));
     }
     drop(connected);
 }
 
 #[test]
-fn partitions_that_are_made_by_the_native_protocol_count_too() {
-    if is_foreign() {
+fn native_topic_creation_counts_against_mutation_quota() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(alter(&mut client, "user", "controller_mutation_rate", Some(0.5)), ErrorCode::None);
-    let made = std::process::Command::new(tests::place::corelog().unwrap())
+    let made = std::process::Command::new(tests::paths::corelog().unwrap())
         .args(["topic", "create", "wide", "--partitions", "100", "--protocol", "native"])
         .args(["--bootstrap", &format!("127.0.0.1:{}", server.plan.native)])
         .output()
@@ -307,9 +311,9 @@ fn partitions_that_are_made_by_the_native_protocol_count_too() {
 }
 
 #[test]
-fn topics_that_are_made_on_first_use_count_too() {
+fn auto_created_topics_count_against_mutation_quota() {
     use protocol::kafka::metadata::MetadataRequestTopic;
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start(&[]);
@@ -317,8 +321,8 @@ fn topics_that_are_made_on_first_use_count_too() {
     let first_use = |client: &mut Client, name: &str| {
         let topic = MetadataRequestTopic { name: Some(name), ..MetadataRequestTopic::default() };
         let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
-        let answer = client.ask(Api::Metadata, 12, &request);
-        answer.read::<MetadataResponse<'_>>().topics[0].error_code
+        let response = client.call(Api::Metadata, 12, &request);
+        response.read::<MetadataResponse<'_>>().topics[0].error_code
     };
     // At this rate, one partition uses up 100 s of quota.
     let key = "controller_mutation_rate";

@@ -30,7 +30,7 @@ fn followers_describe_their_producers() {
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
     until("both brokers are registered and the topic is created", || {
-        let response = Client::connect(ports[0]).ask(Api::CreateTopics, 7, &request);
+        let response = Client::connect(ports[0]).call(Api::CreateTopics, 7, &request);
         response.read::<CreateTopicsResponse<'_>>().topics[0].error_code == ErrorCode::None
     });
     let producer = (ProducerId::new(7).unwrap(), ProducerEpoch::new(0).unwrap());
@@ -43,7 +43,7 @@ fn followers_describe_their_producers() {
     let request = DescribeProducersRequest { topics };
     for port in ports {
         until("the replica describes the producer", || {
-            let response = Client::connect(port).ask(Api::DescribeProducers, 0, &request);
+            let response = Client::connect(port).call(Api::DescribeProducers, 0, &request);
             let body = response.read::<DescribeProducersResponse<'_>>();
             let producers = body.topics[0].partitions[0].active_producers.iter();
             producers.map(|it| (it.producer_id, it.last_sequence)).eq([(7, 2)])
@@ -58,14 +58,14 @@ fn unregister_controller_does_not_remove_a_voter() {
     let mut client = Client::connect(cluster.brokers[0].plan.kafka);
     let partitions = vec![QuorumPartition::default()];
     let topics = vec![QuorumTopic { topic_name: "__cluster_metadata", partitions }];
-    let response = client.ask(Api::DescribeQuorum, 2, &DescribeQuorumRequest { topics });
+    let response = client.call(Api::DescribeQuorum, 2, &DescribeQuorumRequest { topics });
     let voter = response.read::<DescribeQuorumResponse<'_>>().topics[0].partitions[0].leader_id;
     let unknown = ErrorCode::ControllerIdNotRegistered;
     for (controller_id, expected) in
         [(voter, ErrorCode::InvalidRequest), (77, unknown), (-1, unknown)]
     {
         let request = UnregisterControllerRequest { controller_id };
-        let response = client.ask(Api::UnregisterController, 0, &request);
+        let response = client.call(Api::UnregisterController, 0, &request);
         assert_eq!(response.read::<UnregisterControllerResponse<'_>>().error_code, expected);
     }
     end_cluster(cluster);

@@ -14,14 +14,14 @@ use protocol::kafka::Api;
 use protocol::kafka::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 use tests::wire::Wire;
 
-use crate::fixture::{Fixture, is_foreign, now_ms};
+use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 use crate::wire::{Client, Server};
 
 /// Generous enough for a busy machine.
-const SOON: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The result for one partition in a Produce response.
 #[derive(Debug, PartialEq, Eq)]
@@ -44,14 +44,18 @@ fn produce(client: &mut Client, version: i16, topic: &str, records: &[u8]) -> Pr
         }],
         ..ProduceRequest::default()
     };
-    let answer = client.ask(Api::Produce, version, &request);
-    let body = answer.read::<ProduceResponse<'_>>();
-    let told = &body.responses[0].partition_responses[0];
-    let records = told
+    let response = client.call(Api::Produce, version, &request);
+    let body = response.read::<ProduceResponse<'_>>();
+    let partition_response = &body.responses[0].partition_responses[0];
+    let records = partition_response
         .record_errors
         .iter()
         .map(|it| (it.batch_index, it.batch_index_error_message.unwrap_or_default().to_owned()));
-    Produced { error: told.error_code, base_offset: told.base_offset, records: records.collect() }
+    Produced {
+        error: partition_response.error_code,
+        base_offset: partition_response.base_offset,
+        records: records.collect(),
+    }
 }
 
 /// Builds a batch with one record per key.
@@ -67,7 +71,7 @@ fn keyed(compression: Compression, keys: &[Option<&str>]) -> Vec<u8> {
 }
 
 #[test]
-fn records_without_a_key_are_refused_one_by_one() {
+fn keyless_records_are_rejected_with_per_record_errors() {
     let server = Server::start(&["--shards", "1", "--memory", "64MiB"]);
     let mut client = server.connect();
     assert_eq!(client.create("c", 1, &[("cleanup.policy", "compact")]), ErrorCode::None);
@@ -81,7 +85,7 @@ fn records_without_a_key_are_refused_one_by_one() {
             if codec == Compression::Zstd && version < 7 {
                 continue;
             }
-            let refused = produce(&mut client, version, "c", &mixed);
+            let rejected = produce(&mut client, version, "c", &mixed);
             let why = "Compacted topic cannot accept message without key.".to_owned();
             let blamed = vec![(1, why.clone()), (3, why)];
             let expected = Produced {
@@ -91,10 +95,10 @@ fn records_without_a_key_are_refused_one_by_one() {
             };
             if server.is_kafka() {
                 // Apache Kafka's message includes the partition name, so skip comparing it.
-                assert_eq!(refused.error, expected.error, "{codec:?} {version}");
-                assert_eq!(refused.records.len(), expected.records.len(), "{codec:?} {version}");
+                assert_eq!(rejected.error, expected.error, "{codec:?} {version}");
+                assert_eq!(rejected.records.len(), expected.records.len(), "{codec:?} {version}");
             } else {
-                assert_eq!(refused, expected, "{codec:?} {version}");
+                assert_eq!(rejected, expected, "{codec:?} {version}");
             }
             let taken = Produced { error: ErrorCode::None, base_offset: offset, records: vec![] };
             assert_eq!(produce(&mut client, version, "c", &whole), taken, "{codec:?} {version}");
@@ -108,10 +112,10 @@ fn metric(fixture: &Fixture, name: &str) -> f64 {
     fixture.plan.metric(name).expect("the broker exports the metric")
 }
 
-fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let started = Instant::now();
-    while !is_so() {
-        assert!(started.elapsed() < SOON, "{what}: not within {SOON:?}");
+    while !condition() {
+        assert!(started.elapsed() < TIMEOUT, "{what}: not within {TIMEOUT:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -121,7 +125,7 @@ fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
 type Newest = BTreeMap<String, (i64, Option<String>)>;
 
 /// Appends a batch of updates and tombstones with a random codec, and records them in `newest`.
-fn update(wire: &mut Wire, newest: &mut Newest, seeded: &mut Seeded) {
+fn update(wire: &mut Wire, newest: &mut Newest, seeded: &mut SeededRng) {
     let codec = Compression::ALL[seeded.below(5) as usize];
     let mut batch = BatchBuilder::new(codec);
     let mut records = Vec::new();
@@ -192,21 +196,21 @@ const COMPACTED: [(&str, &str); 4] = [
 
 /// Runs `corelog log verify` on the directory of a stopped broker.
 pub(crate) fn verify(dir: &Path) {
-    let program = tests::place::corelog().unwrap();
-    let told = Command::new(program).args(["log", "verify"]).arg(dir).output().unwrap();
-    let text = String::from_utf8_lossy(&told.stdout).into_owned();
-    assert!(told.status.success(), "{text}{}", String::from_utf8_lossy(&told.stderr));
+    let program = tests::paths::corelog().unwrap();
+    let output = Command::new(program).args(["log", "verify"]).arg(dir).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
-fn the_newest_record_of_each_key_stays_through_kills() {
-    if is_foreign() {
+fn newest_record_of_each_key_survives_kills_during_compaction() {
+    if is_apache_kafka() {
         return;
     }
     let config = "[defaults]\n\"log.cleaner.backoff.ms\" = 20\n";
     let mut fixture = Fixture::start_with("compaction", config);
     let mut wire = fixture.topic("c", &COMPACTED);
-    let (mut newest, seeded) = (Newest::new(), &mut Seeded::new(5));
+    let (mut newest, seeded) = (Newest::new(), &mut SeededRng::new(5));
     let mut appended = 0;
     for round in 0..4 {
         for _ in 0..60 {
@@ -236,8 +240,8 @@ fn the_newest_record_of_each_key_stays_through_kills() {
     compare(&found, &newest);
     assert!(found.len() < appended / 2, "{} of {appended} records left", found.len());
     // Both cleanup policies can be combined on a topic created while the broker runs.
-    let told = fixture.connect().create_topic("d", 1, &[("cleanup.policy", "compact,delete")]);
-    assert_eq!(told.unwrap(), 0, "both at once, after {passes} passes");
+    let created = fixture.connect().create_topic("d", 1, &[("cleanup.policy", "compact,delete")]);
+    assert_eq!(created.unwrap(), 0, "both at once, after {passes} passes");
     let dir = fixture.plan.dir.clone();
     fixture.kill();
     verify(&fixture.plan.dir);

@@ -23,14 +23,14 @@ pub(crate) const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 
 /// One described config: value, source, and synonyms as `name=value:source`.
-pub(crate) type Told = (Option<String>, i8, Vec<String>);
+pub(crate) type DescribedConfig = (Option<String>, i8, Vec<String>);
 
 pub(crate) fn describe(
     client: &mut Client,
     version: i16,
     kind: i8,
     name: &str,
-) -> Vec<(String, Told)> {
+) -> Vec<(String, DescribedConfig)> {
     let resource = DescribeConfigsResource {
         resource_type: kind,
         resource_name: name,
@@ -41,21 +41,26 @@ pub(crate) fn describe(
         include_synonyms: true,
         include_documentation: version >= 3,
     };
-    let answer = client.ask(Api::DescribeConfigs, version, &request);
-    let body = answer.read::<DescribeConfigsResponse<'_>>();
+    let response = client.call(Api::DescribeConfigs, version, &request);
+    let body = response.read::<DescribeConfigsResponse<'_>>();
     assert_eq!(body.results[0].error_code, ErrorCode::None);
-    let told = body.results[0].configs.iter().map(|config| {
+    let described = body.results[0].configs.iter().map(|config| {
         assert_eq!(config.documentation.is_some(), version >= 3, "{}", config.name);
         let synonyms = config.synonyms.iter().map(|synonym| {
             format!("{}={}:{}", synonym.name, synonym.value.unwrap_or("null"), synonym.source)
         });
-        let told = (config.value.map(str::to_owned), config.config_source, synonyms.collect());
-        (config.name.to_owned(), told)
+        let described = (config.value.map(str::to_owned), config.config_source, synonyms.collect());
+        (config.name.to_owned(), described)
     });
-    told.collect()
+    described.collect()
 }
 
-pub(crate) fn one(client: &mut Client, kind: i8, name: &str, key: &str) -> Told {
+pub(crate) fn describe_one(
+    client: &mut Client,
+    kind: i8,
+    name: &str,
+    key: &str,
+) -> DescribedConfig {
     let all = describe(client, 4, kind, name);
     all.into_iter().find(|(name, _)| name == key).expect("every config is listed").1
 }
@@ -74,12 +79,12 @@ pub(crate) fn change(
         AlterConfigsResource { resource_type: target.0, resource_name: target.1, configs };
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let answer = client.ask(Api::IncrementalAlterConfigs, version, &request);
-    answer.read::<IncrementalAlterConfigsResponse<'_>>().responses[0].error_code
+    let response = client.call(Api::IncrementalAlterConfigs, version, &request);
+    response.read::<IncrementalAlterConfigsResponse<'_>>().responses[0].error_code
 }
 
 #[test]
-fn a_topics_configs_are_all_listed_with_their_sources() {
+fn topic_configs_are_listed_with_their_sources() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[("segment.bytes", " 2097152 ")]), ErrorCode::None);
@@ -87,15 +92,15 @@ fn a_topics_configs_are_all_listed_with_their_sources() {
         let all = describe(&mut client, version, TOPIC, "t");
         assert_eq!(all.len(), 37, "version {version}");
     }
-    let own = one(&mut client, TOPIC, "t", "segment.bytes");
+    let own = describe_one(&mut client, TOPIC, "t", "segment.bytes");
     let synonyms = ["segment.bytes=2097152:1", "log.segment.bytes=1073741824:5"];
     assert_eq!(own, (Some("2097152".to_owned()), 1, synonyms.map(str::to_owned).to_vec()));
-    let (value, source, _) = one(&mut client, TOPIC, "t", "retention.ms");
+    let (value, source, _) = describe_one(&mut client, TOPIC, "t", "retention.ms");
     assert_eq!((value.as_deref(), source), (Some("604800000"), 5));
 }
 
 #[test]
-fn a_resource_named_often_is_described_once() {
+fn repeated_resource_is_described_once() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
@@ -109,14 +114,14 @@ fn a_resource_named_often_is_described_once() {
         include_synonyms: true,
         include_documentation: true,
     };
-    let answer = client.ask(Api::DescribeConfigs, 4, &request);
-    let body = answer.read::<DescribeConfigsResponse<'_>>();
+    let response = client.call(Api::DescribeConfigs, 4, &request);
+    let body = response.read::<DescribeConfigsResponse<'_>>();
     assert_eq!(body.results[0].configs.len(), 37);
     assert!(body.results[1..].iter().all(|one| one.error_code == ErrorCode::InvalidRequest));
 }
 
 #[test]
-fn configs_change_one_by_one_and_all_at_once() {
+fn configs_are_altered_incrementally_and_replaced() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
@@ -125,11 +130,11 @@ fn configs_change_one_by_one_and_all_at_once() {
         let value = format!("{}", 5_000 + i32::from(version));
         let set = [(SET, "retention.ms", Some(value.as_str()))];
         assert_eq!(change(&mut client, version, topic, &set), ErrorCode::None);
-        assert_eq!(one(&mut client, TOPIC, "t", "retention.ms").0, Some(value));
+        assert_eq!(describe_one(&mut client, TOPIC, "t", "retention.ms").0, Some(value));
     }
     let delete = [(DELETE, "retention.ms", None)];
     assert_eq!(change(&mut client, 1, topic, &delete), ErrorCode::None);
-    assert_eq!(one(&mut client, TOPIC, "t", "retention.ms").1, 5);
+    assert_eq!(describe_one(&mut client, TOPIC, "t", "retention.ms").1, 5);
 
     assert_eq!(change(&mut client, 1, topic, &[(SET, "retention.ms", Some("7"))]), ErrorCode::None);
     for version in Api::AlterConfigs.served() {
@@ -140,16 +145,19 @@ fn configs_change_one_by_one_and_all_at_once() {
             configs: vec![config],
         };
         let request = AlterConfigsRequest { resources: vec![resource], validate_only: false };
-        let answer = client.ask(Api::AlterConfigs, version, &request);
-        let body = answer.read::<AlterConfigsResponse<'_>>();
+        let response = client.call(Api::AlterConfigs, version, &request);
+        let body = response.read::<AlterConfigsResponse<'_>>();
         assert_eq!(body.responses[0].error_code, ErrorCode::None);
-        assert_eq!(one(&mut client, TOPIC, "t", "retention.ms").1, 5, "replaced");
-        assert_eq!(one(&mut client, TOPIC, "t", "retention.bytes").0.as_deref(), Some("9"));
+        assert_eq!(describe_one(&mut client, TOPIC, "t", "retention.ms").1, 5, "replaced");
+        assert_eq!(
+            describe_one(&mut client, TOPIC, "t", "retention.bytes").0.as_deref(),
+            Some("9")
+        );
     }
 }
 
 #[test]
-fn wrong_configs_are_refused_with_the_code_that_clients_know() {
+fn invalid_configs_return_kafka_error_codes() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
@@ -173,26 +181,26 @@ fn wrong_configs_are_refused_with_the_code_that_clients_know() {
     }
     let twice = [set("retention.ms", Some("1")), set("retention.ms", Some("2"))];
     assert_eq!(change(&mut client, 1, (TOPIC, "t"), &twice), ErrorCode::InvalidRequest);
-    assert_eq!(one(&mut client, TOPIC, "t", "retention.ms").1, 5, "nothing was set");
+    assert_eq!(describe_one(&mut client, TOPIC, "t", "retention.ms").1, 5, "nothing was set");
 }
 
 #[test]
-fn a_brokers_setting_counts_for_its_topics() {
+fn topics_inherit_broker_configs() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     let set = |value| [(SET, "log.segment.bytes", Some(value))];
     assert_eq!(change(&mut client, 1, (BROKER, ""), &set("3145728")), ErrorCode::None);
-    let (value, source, _) = one(&mut client, TOPIC, "t", "segment.bytes");
+    let (value, source, _) = describe_one(&mut client, TOPIC, "t", "segment.bytes");
     assert_eq!((value.as_deref(), source), (Some("3145728"), 3));
     assert_eq!(change(&mut client, 1, (BROKER, "1"), &set("4194304")), ErrorCode::None);
-    let (value, source, synonyms) = one(&mut client, TOPIC, "t", "segment.bytes");
+    let (value, source, synonyms) = describe_one(&mut client, TOPIC, "t", "segment.bytes");
     assert_eq!((value.as_deref(), source), (Some("4194304"), 2));
     assert_eq!(synonyms[1], "log.segment.bytes=3145728:3");
     let listed = describe(&mut client, 4, BROKER, "");
     assert!(listed.iter().any(|(name, _)| name == "log.segment.bytes"));
     let port = server.plan.kafka.to_string();
-    let (listeners, ..) = one(&mut client, BROKER, "1", "advertised.listeners");
+    let (listeners, ..) = describe_one(&mut client, BROKER, "1", "advertised.listeners");
     assert!(listeners.unwrap().contains(&port), "advertised.listeners must contain the port");
 }
 
@@ -203,8 +211,8 @@ fn resources_with_configs_are_listed() {
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     let mut list = |version, types: &[i8]| {
         let request = ListConfigResourcesRequest { resource_types: types.to_vec() };
-        let answer = client.ask(Api::ListConfigResources, version, &request);
-        let body = answer.read::<ListConfigResourcesResponse<'_>>();
+        let response = client.call(Api::ListConfigResources, version, &request);
+        let body = response.read::<ListConfigResourcesResponse<'_>>();
         let names = body.config_resources.iter();
         let names: Vec<_> =
             names.map(|one| (one.resource_type, one.resource_name.to_owned())).collect();

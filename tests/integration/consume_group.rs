@@ -7,12 +7,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use tests::batch::{batch, record};
-use tests::place;
+use tests::paths;
 use tests::wire::Wire;
 
-use crate::fixture::{Fixture, is_foreign, now_ms};
+use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Short heartbeat intervals and session timeouts, so that rebalances and expiries happen quickly.
 const SETTINGS: &str = "[defaults]\n\
     \"group.initial.rebalance.delay.ms\" = 0\n\
@@ -23,20 +23,20 @@ const SETTINGS: &str = "[defaults]\n\
     \"group.consumer.heartbeat.interval.ms\" = 200\n";
 
 /// A partition and an offset in it.
-type Place = (i32, i64);
+type PartitionOffset = (i32, i64);
 
 /// The member processes of one group, and the records they have printed.
 struct Readers {
     members: Vec<Child>,
-    sender: Sender<(usize, Place)>,
-    heard: Receiver<(usize, Place)>,
-    seen: BTreeSet<Place>,
+    sender: Sender<(usize, PartitionOffset)>,
+    receiver: Receiver<(usize, PartitionOffset)>,
+    seen: BTreeSet<PartitionOffset>,
 }
 
 impl Readers {
     fn new() -> Self {
-        let (sender, heard) = channel();
-        Self { members: Vec::new(), sender, heard, seen: BTreeSet::new() }
+        let (sender, receiver) = channel();
+        Self { members: Vec::new(), sender, receiver, seen: BTreeSet::new() }
     }
 
     /// Starts another member, which must print one line per record.
@@ -46,7 +46,7 @@ impl Readers {
         let (number, sender) = (self.members.len(), self.sender.clone());
         std::thread::spawn(move || {
             for line in output.lines().map_while(Result::ok) {
-                if sender.send((number, place_of(&line))).is_err() {
+                if sender.send((number, parse_position(&line))).is_err() {
                     break;
                 }
             }
@@ -57,17 +57,21 @@ impl Readers {
     /// Produces to four partitions until each of `members` has consumed a record, then waits until
     /// all records are consumed.
     fn all_read(&mut self, wire: &mut Wire, members: &[usize], sent: &mut usize) {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut silent: BTreeSet<usize> = members.iter().copied().collect();
         while !silent.is_empty() || self.seen.len() < 4 * *sent {
             let count = self.seen.len();
-            assert!(began.elapsed() < PATIENCE, "{silent:?} read nothing; {count} of 4 * {sent}");
+            assert!(
+                started_at.elapsed() < TIMEOUT,
+                "{silent:?} read nothing; {count} of 4 * {sent}"
+            );
             if !silent.is_empty() {
                 produce(wire, 4, 1, b"v");
                 *sent += 1;
             }
-            while let Ok((member, place)) = self.heard.recv_timeout(Duration::from_millis(20)) {
-                self.seen.insert(place);
+            while let Ok((member, position)) = self.receiver.recv_timeout(Duration::from_millis(20))
+            {
+                self.seen.insert(position);
                 silent.remove(&member);
             }
         }
@@ -84,7 +88,7 @@ impl Drop for Readers {
     }
 }
 
-fn place_of(line: &str) -> Place {
+fn parse_position(line: &str) -> PartitionOffset {
     let mut words = line.split(' ');
     let mut number = || words.next().expect("a word").parse::<i64>().expect("a number");
     (i32::try_from(number()).expect("a partition"), number())
@@ -94,19 +98,22 @@ fn place_of(line: &str) -> Place {
 pub(crate) fn interrupt(child: &mut Child) {
     let pid = child.id().to_string();
     assert!(Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
-    let began = Instant::now();
+    let started_at = Instant::now();
     let status = loop {
         if let Some(status) = child.try_wait().unwrap() {
             break status;
         }
-        assert!(began.elapsed() < Duration::from_secs(5), "the process did not exit after SIGINT");
+        assert!(
+            started_at.elapsed() < Duration::from_secs(5),
+            "the process did not exit after SIGINT"
+        );
         std::thread::sleep(Duration::from_millis(10));
     };
     assert!(status.success(), "{status}");
 }
 
 fn corelog(fixture: &Fixture, arguments: &[&str]) -> Command {
-    let mut command = Command::new(place::corelog().expect("it can be built"));
+    let mut command = Command::new(paths::corelog().expect("it can be built"));
     command.args(arguments).args(["--bootstrap", &fixture.plan.bootstrap()]);
     command
 }
@@ -117,11 +124,11 @@ fn consume(fixture: &Fixture, more: &[&str]) -> Command {
 }
 
 /// Runs `corelog consume` until it exits and returns the positions it printed.
-fn consumed(fixture: &Fixture, more: &[&str]) -> Vec<Place> {
+fn consumed(fixture: &Fixture, more: &[&str]) -> Vec<PartitionOffset> {
     let output = consume(fixture, more).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && errors.is_empty(), "{errors}");
-    String::from_utf8(output.stdout).unwrap().lines().map(place_of).collect()
+    String::from_utf8(output.stdout).unwrap().lines().map(parse_position).collect()
 }
 
 fn produce(wire: &mut Wire, partitions: i32, records: i32, value: &[u8]) {
@@ -140,16 +147,16 @@ fn described(fixture: &Fixture) -> (usize, i64) {
         // The group does not exist until its first member joins.
         return (0, 0);
     }
-    let told: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    (told["members"].as_array().map_or(0, Vec::len), told["lag"].as_i64().unwrap())
+    let description: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    (description["members"].as_array().map_or(0, Vec::len), description["lag"].as_i64().unwrap())
 }
 
 #[test]
 fn consume_shares_a_group_with_another_client() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
-    let Some(kcat) = place::program("kcat") else {
+    let Some(kcat) = paths::program("kcat") else {
         assert!(std::env::var_os("CI").is_none(), "there is no kcat; see ci/tools");
         return;
     };
@@ -182,8 +189,8 @@ fn consume_shares_a_group_with_another_client() {
 }
 
 #[test]
-fn consume_goes_on_where_its_group_stands() {
-    if is_foreign() {
+fn consume_resumes_from_committed_offsets() {
+    if is_apache_kafka() {
         return;
     }
     let fixture = Fixture::start_with("consume-group-exit", SETTINGS);
@@ -200,15 +207,15 @@ fn consume_goes_on_where_its_group_stands() {
     // A group without committed offsets starts at `--offset`.
     let late = ["consume", "events", "--group", "late", "--offset", "latest", "--exit"];
     assert!(corelog(&fixture, &late).output().unwrap().stdout.is_empty());
-    let refused = consume(&fixture, &["--offset", "5"]).output().unwrap();
-    let errors = String::from_utf8_lossy(&refused.stderr);
+    let rejected = consume(&fixture, &["--offset", "5"]).output().unwrap();
+    let errors = String::from_utf8_lossy(&rejected.stderr);
     assert!(errors.contains("earliest or latest") && errors.lines().count() == 1, "{errors}");
     fixture.finish();
 }
 
 #[test]
-fn a_member_whose_output_nobody_reads_stays_in_its_group() {
-    if is_foreign() {
+fn member_with_blocked_stdout_stays_in_its_group() {
+    if is_apache_kafka() {
         return;
     }
     let fixture = Fixture::start_with("consume-group-blocked", SETTINGS);
@@ -219,16 +226,21 @@ fn a_member_whose_output_nobody_reads_stays_in_its_group() {
     let start = || {
         let mut child = consume(&fixture, &[]).stdout(Stdio::piped()).spawn().unwrap();
         let mut output = BufReader::new(child.stdout.take().unwrap()).lines();
-        let first = place_of(&output.next().unwrap().unwrap());
+        let first = parse_position(&output.next().unwrap().unwrap());
         (child, first, output)
     };
     let (mut child, first, output) = start();
-    let began = Instant::now();
-    while began.elapsed() < Duration::from_secs(5) {
-        assert_eq!(described(&fixture).0, 1, "the member was removed after {:?}", began.elapsed());
+    let started_at = Instant::now();
+    while started_at.elapsed() < Duration::from_secs(5) {
+        assert_eq!(
+            described(&fixture).0,
+            1,
+            "the member was removed after {:?}",
+            started_at.elapsed()
+        );
     }
     let mut seen = vec![first.1];
-    seen.extend(output.take(29).map(|line| place_of(&line.unwrap()).1));
+    seen.extend(output.take(29).map(|line| parse_position(&line.unwrap()).1));
     assert!(seen.iter().copied().eq(0..30), "each once, in order: {seen:?}");
     interrupt(&mut child);
     assert_eq!(described(&fixture), (0, 0));
@@ -240,7 +252,7 @@ fn a_member_whose_output_nobody_reads_stays_in_its_group() {
     let mut seen = BTreeSet::from([first]);
     // The last line may be truncated.
     let whole = output.map_while(Result::ok).filter(|line| line.ends_with(&"v".repeat(10_000)));
-    seen.extend(whole.map(|line| place_of(&line)));
+    seen.extend(whole.map(|line| parse_position(&line)));
     assert!(seen.len() < 30, "stdout never blocked");
     seen.extend(consumed(&fixture, &["--exit"]));
     assert!(seen.into_iter().eq((30..60).map(|offset| (0, offset))), "records were skipped");

@@ -37,8 +37,8 @@ pub(crate) fn find(client: &mut Client, group: &str) {
             coordinator_keys: vec![group],
             ..FindCoordinatorRequest::default()
         };
-        let answer = client.ask(Api::FindCoordinator, 4, &request);
-        match answer.read::<FindCoordinatorResponse<'_>>().coordinators[0].error_code {
+        let response = client.call(Api::FindCoordinator, 4, &request);
+        match response.read::<FindCoordinatorResponse<'_>>().coordinators[0].error_code {
             ErrorCode::None => return,
             ErrorCode::CoordinatorNotAvailable => std::thread::yield_now(),
             code => assert_eq!(code, ErrorCode::None),
@@ -49,14 +49,14 @@ pub(crate) fn find(client: &mut Client, group: &str) {
 fn topic_id(client: &mut Client, name: &str) -> TopicId {
     let topic = MetadataRequestTopic { name: Some(name), ..MetadataRequestTopic::default() };
     let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
-    let answer = client.ask(Api::Metadata, 12, &request);
-    answer.read::<MetadataResponse<'_>>().topics[0].topic_id
+    let response = client.call(Api::Metadata, 12, &request);
+    response.read::<MetadataResponse<'_>>().topics[0].topic_id
 }
 
 /// A heartbeat response. `assignment` holds the partitions of one topic, if the response includes
 /// any.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Told {
+struct HeartbeatResult {
     code: ErrorCode,
     epoch: i32,
     assignment: Option<BTreeSet<i32>>,
@@ -64,27 +64,31 @@ struct Told {
 }
 
 /// Sends a heartbeat, retrying while the group coordinator is loading or unavailable.
-fn beat(client: &mut Client, version: i16, request: &ConsumerGroupHeartbeatRequest<'_>) -> Told {
+fn send_heartbeat(
+    client: &mut Client,
+    version: i16,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> HeartbeatResult {
     loop {
-        let answer = client.ask(Api::ConsumerGroupHeartbeat, version, request);
-        let told = answer.read::<ConsumerGroupHeartbeatResponse<'_>>();
-        let again = [
+        let response = client.call(Api::ConsumerGroupHeartbeat, version, request);
+        let reply = response.read::<ConsumerGroupHeartbeatResponse<'_>>();
+        let retriable = [
             ErrorCode::CoordinatorLoadInProgress,
             ErrorCode::NotCoordinator,
             ErrorCode::CoordinatorNotAvailable,
         ];
-        if again.contains(&told.error_code) {
+        if retriable.contains(&reply.error_code) {
             std::thread::yield_now();
             continue;
         }
-        let assignment = told.assignment.map(|given| {
+        let assignment = reply.assignment.map(|given| {
             given.topic_partitions.into_iter().flat_map(|topic| topic.partitions).collect()
         });
-        return Told {
-            code: told.error_code,
-            epoch: told.member_epoch,
+        return HeartbeatResult {
+            code: reply.error_code,
+            epoch: reply.member_epoch,
             assignment,
-            interval_ms: told.heartbeat_interval_ms,
+            interval_ms: reply.heartbeat_interval_ms,
         };
     }
 }
@@ -96,24 +100,30 @@ struct Member {
     id: &'static str,
     topic: TopicId,
     epoch: i32,
-    holds: BTreeSet<i32>,
+    assigned: BTreeSet<i32>,
 }
 
 impl Member {
     fn join(server: &Server, group: &'static str, id: &'static str, topic: TopicId) -> Self {
-        let mut member =
-            Self { client: server.connect(), group, id, topic, epoch: 0, holds: BTreeSet::new() };
-        let told = member.say(&[]);
-        assert_eq!((told.code, told.interval_ms), (ErrorCode::None, 5000));
+        let mut member = Self {
+            client: server.connect(),
+            group,
+            id,
+            topic,
+            epoch: 0,
+            assigned: BTreeSet::new(),
+        };
+        let reply = member.full_heartbeat(&[]);
+        assert_eq!((reply.code, reply.interval_ms), (ErrorCode::None, 5000));
         member
     }
 
     /// Sends a full heartbeat that reports these partitions as owned.
-    fn say(&mut self, holds: &[i32]) -> Told {
+    fn full_heartbeat(&mut self, assigned: &[i32]) -> HeartbeatResult {
         let mut owned = Vec::new();
-        if !holds.is_empty() {
+        if !assigned.is_empty() {
             let topic =
-                HeartbeatTopicPartitions { topic_id: self.topic, partitions: holds.to_vec() };
+                HeartbeatTopicPartitions { topic_id: self.topic, partitions: assigned.to_vec() };
             owned.push(topic);
         }
         let request = ConsumerGroupHeartbeatRequest {
@@ -125,23 +135,23 @@ impl Member {
             topic_partitions: Some(owned),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        let told = beat(&mut self.client, 1, &request);
-        if told.code == ErrorCode::None {
-            self.epoch = told.epoch;
-            if let Some(given) = &told.assignment {
-                self.holds.clone_from(given);
+        let reply = send_heartbeat(&mut self.client, 1, &request);
+        if reply.code == ErrorCode::None {
+            self.epoch = reply.epoch;
+            if let Some(given) = &reply.assignment {
+                self.assigned.clone_from(given);
             }
         }
-        told
+        reply
     }
 
     /// Heartbeats and acknowledges assignments until the epoch and assignment are stable.
     fn settle(&mut self) {
         loop {
-            let (epoch, before) = (self.epoch, self.holds.clone());
-            let told = self.say(&before.iter().copied().collect::<Vec<_>>());
-            assert_eq!(told.code, ErrorCode::None);
-            if (self.epoch, &self.holds) == (epoch, &before) {
+            let (epoch, before) = (self.epoch, self.assigned.clone());
+            let reply = self.full_heartbeat(&before.iter().copied().collect::<Vec<_>>());
+            assert_eq!(reply.code, ErrorCode::None);
+            if (self.epoch, &self.assigned) == (epoch, &before) {
                 return;
             }
         }
@@ -164,8 +174,8 @@ impl Member {
             topics: vec![topic],
             ..OffsetCommitRequest::default()
         };
-        let answer = self.client.ask(Api::OffsetCommit, 9, &request);
-        answer.read::<OffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
+        let response = self.client.call(Api::OffsetCommit, 9, &request);
+        response.read::<OffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
     }
 
     fn fetch(&mut self, member_id: Option<&str>, epoch: i32) -> Result<i64, ErrorCode> {
@@ -181,37 +191,41 @@ impl Member {
             topics: Some(vec![topic]),
         };
         let request = OffsetFetchRequest { groups: vec![group], ..OffsetFetchRequest::default() };
-        let answer = self.client.ask(Api::OffsetFetch, 9, &request);
-        let told = answer.read::<OffsetFetchResponse<'_>>();
-        match told.groups[0].error_code {
-            ErrorCode::None => Ok(told.groups[0].topics[0].partitions[0].committed_offset),
+        let response = self.client.call(Api::OffsetFetch, 9, &request);
+        let reply = response.read::<OffsetFetchResponse<'_>>();
+        match reply.groups[0].error_code {
+            ErrorCode::None => Ok(reply.groups[0].topics[0].partitions[0].committed_offset),
             code => Err(code),
         }
     }
 }
 
 /// A described member: its id, current assignment and target assignment.
-type Seen = (String, Vec<i32>, Vec<i32>);
+type DescribedMember = (String, Vec<i32>, Vec<i32>);
 
 /// Returns a group's error code, state and members.
-fn describe(client: &mut Client, version: i16, group: &str) -> (ErrorCode, String, Vec<Seen>) {
+fn describe(
+    client: &mut Client,
+    version: i16,
+    group: &str,
+) -> (ErrorCode, String, Vec<DescribedMember>) {
     let request = ConsumerGroupDescribeRequest { group_ids: vec![group], ..Default::default() };
-    let answer = client.ask(Api::ConsumerGroupDescribe, version, &request);
-    let told = answer.read::<ConsumerGroupDescribeResponse<'_>>();
-    let one = &told.groups[0];
+    let response = client.call(Api::ConsumerGroupDescribe, version, &request);
+    let reply = response.read::<ConsumerGroupDescribeResponse<'_>>();
+    let one = &reply.groups[0];
     let members = one.members.iter().map(|member| {
-        let mut holds = Vec::new();
-        let mut shall_hold = Vec::new();
+        let mut assigned = Vec::new();
+        let mut target = Vec::new();
         for topic in &member.assignment.topic_partitions {
             assert_eq!(topic.topic_name, "t");
-            holds.extend(&topic.partitions);
+            assigned.extend(&topic.partitions);
         }
         for topic in &member.target_assignment.topic_partitions {
-            shall_hold.extend(&topic.partitions);
+            target.extend(&topic.partitions);
         }
-        holds.sort_unstable();
-        shall_hold.sort_unstable();
-        (member.member_id.to_owned(), holds, shall_hold)
+        assigned.sort_unstable();
+        target.sort_unstable();
+        (member.member_id.to_owned(), assigned, target)
     });
     let mut members: Vec<_> = members.collect();
     members.sort();
@@ -219,38 +233,38 @@ fn describe(client: &mut Client, version: i16, group: &str) -> (ErrorCode, Strin
 }
 
 fn list(client: &mut Client, group: &str) -> Option<(String, String, String)> {
-    let answer = client.ask(Api::ListGroups, 5, &ListGroupsRequest::default());
-    let told = answer.read::<ListGroupsResponse<'_>>();
-    let found = told.groups.iter().find(|one| one.group_id == group)?;
+    let response = client.call(Api::ListGroups, 5, &ListGroupsRequest::default());
+    let reply = response.read::<ListGroupsResponse<'_>>();
+    let found = reply.groups.iter().find(|one| one.group_id == group)?;
     let [state, kind, protocol] =
         [found.group_state, found.group_type, found.protocol_type].map(str::to_owned);
     Some((state, kind, protocol))
 }
 
 /// Checks that `corelog group describe` reports the KIP-848 group correctly.
-fn told_by_corelog(server: &Server, one: &Member, two: &Member) {
-    let program = tests::place::corelog().expect("it is built");
+fn assert_cli_description(server: &Server, one: &Member, two: &Member) {
+    let program = tests::paths::corelog().expect("it is built");
     let bootstrap = server.plan.bootstrap();
     let arguments = ["group", "describe", "g", "--json", "--bootstrap", &bootstrap];
     let done = std::process::Command::new(program).args(arguments).output().expect("it runs");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-    let told: serde_json::Value = serde_json::from_slice(&done.stdout).expect("JSON");
+    let reply: serde_json::Value = serde_json::from_slice(&done.stdout).expect("JSON");
     assert_eq!(
-        (&told["state"], &told["protocol"]),
+        (&reply["state"], &reply["protocol"]),
         (&"Stable".into(), &"uniform".into()),
-        "{told}"
+        "{reply}"
     );
     let reader = |index: &i32| {
-        let partitions = told["partitions"].as_array().expect("a list");
+        let partitions = reply["partitions"].as_array().expect("a list");
         let found = partitions.iter().find(|partition| partition["partition"] == *index);
         found.and_then(|partition| partition["member"].as_str())
     };
-    assert!(one.holds.iter().all(|index| reader(index) == Some("one")), "{told}");
-    assert!(two.holds.iter().all(|index| reader(index) == Some("two")), "{told}");
+    assert!(one.assigned.iter().all(|index| reader(index) == Some("one")), "{reply}");
+    assert!(two.assigned.iter().all(|index| reader(index) == Some("two")), "{reply}");
 }
 
 #[test]
-fn a_member_takes_over_and_nobody_else_stops() {
+fn new_member_takes_over_partitions_incrementally() {
     let mut server = Server::start(&["--shards", "2"]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 6, &[]), ErrorCode::None);
@@ -258,32 +272,32 @@ fn a_member_takes_over_and_nobody_else_stops() {
     let topic = topic_id(&mut client, "t");
     let mut one = Member::join(&server, "g", "one", topic);
     one.settle();
-    assert_eq!(one.holds.len(), 6);
+    assert_eq!(one.assigned.len(), 6);
     let mut two = Member::join(&server, "g", "two", topic);
-    assert_eq!(two.holds.len(), 0, "got partitions that another member owns");
+    assert_eq!(two.assigned.len(), 0, "got partitions that another member owns");
     // The first member must revoke three partitions and keeps the other three.
-    let all: Vec<i32> = one.holds.iter().copied().collect();
-    let told = one.say(&all);
-    assert_eq!(told.assignment.map(|kept| kept.len()), Some(3));
+    let all: Vec<i32> = one.assigned.iter().copied().collect();
+    let reply = one.full_heartbeat(&all);
+    assert_eq!(reply.assignment.map(|kept| kept.len()), Some(3));
     two.settle();
-    assert_eq!(two.holds.len(), 0, "got partitions that are not yet revoked");
+    assert_eq!(two.assigned.len(), 0, "got partitions that are not yet revoked");
     one.settle();
     two.settle();
-    assert_eq!((one.holds.len(), two.holds.len()), (3, 3));
-    assert!(one.holds.is_disjoint(&two.holds));
+    assert_eq!((one.assigned.len(), two.assigned.len()), (3, 3));
+    assert!(one.assigned.is_disjoint(&two.assigned));
     assert_eq!(one.epoch, two.epoch);
-    let sorted = |holds: &BTreeSet<i32>| holds.iter().copied().collect::<Vec<_>>();
+    let sorted = |assigned: &BTreeSet<i32>| assigned.iter().copied().collect::<Vec<_>>();
     let expected = vec![
-        ("one".to_owned(), sorted(&one.holds), sorted(&one.holds)),
-        ("two".to_owned(), sorted(&two.holds), sorted(&two.holds)),
+        ("one".to_owned(), sorted(&one.assigned), sorted(&one.assigned)),
+        ("two".to_owned(), sorted(&two.assigned), sorted(&two.assigned)),
     ];
     for version in Api::ConsumerGroupDescribe.served() {
-        let told = describe(&mut client, version, "g");
-        assert_eq!(told, (ErrorCode::None, "Stable".to_owned(), expected.clone()));
+        let reply = describe(&mut client, version, "g");
+        assert_eq!(reply, (ErrorCode::None, "Stable".to_owned(), expected.clone()));
     }
     let words = ["Stable", "consumer", "consumer"].map(str::to_owned);
     assert_eq!(list(&mut client, "g"), Some(words.into()));
-    told_by_corelog(&server, &one, &two);
+    assert_cli_description(&server, &one, &two);
     // Offset commits and fetches are validated against the member epoch.
     let epoch = one.epoch;
     assert_eq!(one.commit("one", epoch, 17), ErrorCode::None);
@@ -299,22 +313,23 @@ fn a_member_takes_over_and_nobody_else_stops() {
     // The group's state survives a broker kill.
     server.kill_and_restart();
     (client, one.client, two.client) = (server.connect(), server.connect(), server.connect());
-    let before = (one.epoch, one.holds.clone(), two.epoch, two.holds.clone());
+    let before = (one.epoch, one.assigned.clone(), two.epoch, two.assigned.clone());
     one.settle();
     two.settle();
-    assert_eq!((one.epoch, one.holds.clone(), two.epoch, two.holds.clone()), before);
+    assert_eq!((one.epoch, one.assigned.clone(), two.epoch, two.assigned.clone()), before);
     assert_eq!(one.fetch(Some("one"), epoch), Ok(17));
     // One member leaves, and the other is assigned all partitions.
     one.epoch = -1;
-    assert_eq!(one.say(&[]).code, ErrorCode::None);
+    assert_eq!(one.full_heartbeat(&[]).code, ErrorCode::None);
     two.settle();
-    assert_eq!(two.holds.len(), 6);
+    assert_eq!(two.assigned.len(), 6);
     two.epoch = -1;
-    assert_eq!(two.say(&[]).code, ErrorCode::None);
-    let told = describe(&mut client, 1, "g");
-    assert_eq!(told, (ErrorCode::None, "Empty".to_owned(), vec![]));
-    let answer = client.ask(Api::DeleteGroups, 2, &DeleteGroupsRequest { groups_names: vec!["g"] });
-    assert_eq!(answer.read::<DeleteGroupsResponse<'_>>().results[0].error_code, ErrorCode::None);
+    assert_eq!(two.full_heartbeat(&[]).code, ErrorCode::None);
+    let reply = describe(&mut client, 1, "g");
+    assert_eq!(reply, (ErrorCode::None, "Empty".to_owned(), vec![]));
+    let response =
+        client.call(Api::DeleteGroups, 2, &DeleteGroupsRequest { groups_names: vec!["g"] });
+    assert_eq!(response.read::<DeleteGroupsResponse<'_>>().results[0].error_code, ErrorCode::None);
     assert_eq!(describe(&mut client, 1, "g").0, ErrorCode::GroupIdNotFound);
     server.kill_and_restart();
     client = server.connect();
@@ -326,7 +341,7 @@ fn a_member_takes_over_and_nobody_else_stops() {
 }
 
 #[test]
-fn what_members_of_the_new_protocol_do_wrong_is_said_in_kafkas_codes() {
+fn invalid_heartbeats_return_kafka_error_codes() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
@@ -339,11 +354,11 @@ fn what_members_of_the_new_protocol_do_wrong_is_said_in_kafkas_codes() {
         topic_partitions: Some(vec![]),
         ..ConsumerGroupHeartbeatRequest::default()
     };
-    let epoch = beat(&mut client, 1, &good).epoch;
+    let epoch = send_heartbeat(&mut client, 1, &good).epoch;
     let mut code = |version, change: &dyn Fn(&mut ConsumerGroupHeartbeatRequest<'_>)| {
         let mut request = good.clone();
         change(&mut request);
-        beat(&mut client, version, &request).code
+        send_heartbeat(&mut client, version, &request).code
     };
     let invalid = ErrorCode::InvalidRequest;
     assert_eq!(code(1, &|one| one.member_id = ""), invalid);
@@ -375,27 +390,27 @@ fn what_members_of_the_new_protocol_do_wrong_is_said_in_kafkas_codes() {
         (one.instance_id, one.member_id) = (Some("fixed"), "twin");
     };
     assert_eq!(code(1, &twice), ErrorCode::UnreleasedInstanceId);
-    let stranger = |one: &mut ConsumerGroupHeartbeatRequest<'_>| {
+    let fenced = |one: &mut ConsumerGroupHeartbeatRequest<'_>| {
         (one.instance_id, one.member_id, one.member_epoch) = (Some("fixed"), "twin", epoch);
     };
-    assert_eq!(code(1, &stranger), ErrorCode::FencedInstanceId);
+    assert_eq!(code(1, &fenced), ErrorCode::FencedInstanceId);
     // In version 0 the broker generates the member id.
     let request = ConsumerGroupHeartbeatRequest { member_id: "", ..good.clone() };
-    let answer = client.ask(Api::ConsumerGroupHeartbeat, 0, &request);
-    let told = answer.read::<ConsumerGroupHeartbeatResponse<'_>>();
-    assert_eq!(told.error_code, ErrorCode::None);
-    assert!(told.member_id.is_some_and(|id| id.len() >= 22));
+    let response = client.call(Api::ConsumerGroupHeartbeat, 0, &request);
+    let reply = response.read::<ConsumerGroupHeartbeatResponse<'_>>();
+    assert_eq!(reply.error_code, ErrorCode::None);
+    assert!(reply.member_id.is_some_and(|id| id.len() >= 22));
     // The classic `DescribeGroups` does not find a KIP-848 group, and neither API finds a missing
     // one.
     let request = DescribeGroupsRequest { groups: vec!["g"], ..DescribeGroupsRequest::default() };
-    let answer = client.ask(Api::DescribeGroups, 6, &request);
-    let told = answer.read::<DescribeGroupsResponse<'_>>();
-    assert_eq!(told.groups[0].error_code, ErrorCode::GroupIdNotFound);
+    let response = client.call(Api::DescribeGroups, 6, &request);
+    let reply = response.read::<DescribeGroupsResponse<'_>>();
+    assert_eq!(reply.groups[0].error_code, ErrorCode::GroupIdNotFound);
     assert_eq!(describe(&mut client, 1, "nowhere").0, ErrorCode::GroupIdNotFound);
 }
 
 #[test]
-fn a_group_without_members_goes_from_one_protocol_to_the_other() {
+fn empty_group_can_switch_protocol() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
@@ -412,13 +427,13 @@ fn a_group_without_members_goes_from_one_protocol_to_the_other() {
             protocols: vec![JoinGroupRequestProtocol { name: "range", metadata }],
             ..JoinGroupRequest::default()
         };
-        let answer = client.ask(Api::JoinGroup, 4, &request);
-        answer.read::<JoinGroupResponse<'_>>().error_code
+        let response = client.call(Api::JoinGroup, 4, &request);
+        response.read::<JoinGroupResponse<'_>>().error_code
     };
     assert_eq!(join("g", "connect"), ErrorCode::InconsistentGroupProtocol);
     assert_eq!(one.commit("one", one.epoch, 5), ErrorCode::None);
     one.epoch = -1;
-    assert_eq!(one.say(&[]).code, ErrorCode::None);
+    assert_eq!(one.full_heartbeat(&[]).code, ErrorCode::None);
     assert_eq!(join("g", "connect"), ErrorCode::MemberIdRequired);
     let words = ["Empty", "classic", ""].map(str::to_owned);
     assert_eq!(list(&mut one.client, "g"), Some(words.into()));

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use tests::batch::{batch, record};
 use tests::broker::Broker;
 use tests::device::Device;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 use tests::wire::Wire;
 
-use crate::fixture::{Fixture, is_foreign, now_ms};
+use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 
-const HEALED_WITHIN: Duration = Duration::from_secs(30);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Retriable error codes: leader not available, timed out, not enough replicas, storage error.
 const RETRIABLE: [i64; 4] = [5, 7, 19, 56];
@@ -30,7 +30,7 @@ struct OnDisk {
 
 /// Returns `None` if this machine cannot create such a disk. In CI that is a test failure.
 fn on_disk(name: &str, megabytes: u64) -> Option<OnDisk> {
-    if is_foreign() {
+    if is_apache_kafka() {
         return None;
     }
     if let Some(reason) = Device::missing() {
@@ -76,18 +76,18 @@ fn offsets(wire: &mut Wire, topic: &str) -> Vec<i64> {
 }
 
 #[test]
-fn a_full_disk_refuses_records_serves_fetches_and_heals() {
+fn full_disk_rejects_produce_serves_fetches_and_recovers() {
     let Some(OnDisk { mut fixture, device, .. }) = on_disk("disk-full", 128) else { return };
     let ballast = device.mount.join("ballast");
     File::create(&ballast).unwrap().write_all(&vec![1; 24 << 20]).unwrap();
-    a_full_disk_heals(&mut fixture, || fs::remove_file(&ballast).unwrap());
+    check_recovery_from_full_disk(&mut fixture, || fs::remove_file(&ballast).unwrap());
     drop(device);
-    fixture.leave();
+    fixture.clean_up();
 }
 
 #[test]
-fn a_full_volume_that_grows_takes_records_again() {
-    if is_foreign() {
+fn full_volume_accepts_records_after_it_grows() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::prepare("disk-grows", "");
@@ -96,9 +96,9 @@ fn a_full_volume_that_grows_takes_records_again() {
     let settings = fixture.dir.join("corelog.toml");
     fs::write(&settings, "any-file-system = true\nshards = 1\nmemory = \"64MiB\"\n").unwrap();
     fixture.plan.arguments = vec!["--config".into(), settings.display().to_string()];
-    a_full_disk_heals(&mut fixture, || assert!(volume.mount("remount,size=200m")));
+    check_recovery_from_full_disk(&mut fixture, || assert!(volume.mount("remount,size=200m")));
     drop(volume);
-    fixture.leave();
+    fixture.clean_up();
 }
 
 /// A tmpfs mount that can be resized while in use, like a pod's volume. Resizing ext4 would need
@@ -107,9 +107,9 @@ struct Volume(PathBuf);
 
 impl Volume {
     /// Returns `None` if mounting is not permitted on this machine. In CI that is a test failure.
-    fn of(place: &Path, megabytes: u64) -> Option<Self> {
-        fs::create_dir_all(place).unwrap();
-        let volume = Self(place.to_owned());
+    fn of(mount_point: &Path, megabytes: u64) -> Option<Self> {
+        fs::create_dir_all(mount_point).unwrap();
+        let volume = Self(mount_point.to_owned());
         let is_mounted = volume.mount(&format!("size={megabytes}m"));
         assert!(is_mounted || std::env::var("CI").as_deref() != Ok("true"), "no tmpfs");
         is_mounted.then_some(volume)
@@ -128,29 +128,26 @@ impl Drop for Volume {
     }
 }
 
-fn a_full_disk_heals(fixture: &mut Fixture, make_room: impl FnOnce()) {
+fn check_recovery_from_full_disk(fixture: &mut Fixture, free_space: impl FnOnce()) {
     fixture.launch();
     let mut wire = fixture.topic("filling", &[]);
     let value = vec![0xAB; 500_000];
     let mut acknowledged = Vec::new();
-    let mut refused = 0;
+    let mut rejected = 0;
     // 400 batches of this size exceed a 128 MiB disk.
     for _ in 0..400 {
         let (code, offset) = wire.produce("filling", 0, &one(&value)).unwrap();
         if code == 0 {
             acknowledged.push(offset);
         } else {
-            assert!(
-                RETRIABLE.contains(&code),
-                "error {code} is not retriable"
-            );
-            refused += 1;
+            assert!(RETRIABLE.contains(&code), "error {code} is not retriable");
+            rejected += 1;
         }
-        if refused >= 5 {
+        if rejected >= 5 {
             break;
         }
     }
-    assert!(refused > 0, "a full disk took {} records", acknowledged.len());
+    assert!(rejected > 0, "a full disk took {} records", acknowledged.len());
     assert!(acknowledged.len() > 10, "only {} records before it was full", acknowledged.len());
     assert_eq!(
         offsets(&mut wire, "filling"),
@@ -158,8 +155,8 @@ fn a_full_disk_heals(fixture: &mut Fixture, make_room: impl FnOnce()) {
         "the stored offsets differ from the acknowledged ones"
     );
 
-    make_room();
-    let deadline = Instant::now() + HEALED_WITHIN;
+    free_space();
+    let deadline = Instant::now() + RECOVERY_TIMEOUT;
     loop {
         let (code, offset) = wire.produce("filling", 0, &one(b"again")).unwrap();
         if code == 0 {
@@ -175,16 +172,16 @@ fn a_full_disk_heals(fixture: &mut Fixture, make_room: impl FnOnce()) {
 }
 
 #[test]
-fn a_failed_sync_fences_the_directory_and_nothing_more_is_acknowledged() {
-    a_failed_sync_fences("uring");
+fn failed_sync_fences_the_store_with_io_uring() {
+    check_failed_sync_fences("uring");
 }
 
 #[test]
-fn with_epoll_a_failed_sync_fences_as_well() {
-    a_failed_sync_fences("epoll");
+fn failed_sync_fences_the_store_with_epoll() {
+    check_failed_sync_fences("epoll");
 }
 
-fn a_failed_sync_fences(io: &str) {
+fn check_failed_sync_fences(io: &str) {
     let on_disk = on_disk(&format!("disk-sync-{io}"), 512);
     let Some(OnDisk { mut fixture, device, image }) = on_disk else { return };
     fixture.plan.environment.push(("CORELOG_IO".into(), io.into()));
@@ -199,7 +196,7 @@ fn a_failed_sync_fences(io: &str) {
     device.fail_next_flush().unwrap();
     // The failing flush may be one that no produce request waits for, so keep producing until it
     // has happened.
-    let deadline = Instant::now() + HEALED_WITHIN;
+    let deadline = Instant::now() + RECOVERY_TIMEOUT;
     while !device.flush_has_failed().unwrap() {
         match wire.produce("synced", 0, &one(b"during")) {
             Ok((0, offset)) => acknowledged.push(offset),
@@ -232,16 +229,16 @@ fn a_failed_sync_fences(io: &str) {
 
     let device = Device::mount(&image, &fixture.dir).unwrap();
     fixture.launch();
-    let there = offsets(&mut fixture.connect(), "synced");
-    assert!(there.starts_with(&acknowledged), "acknowledged {acknowledged:?}, found {there:?}");
+    let stored = offsets(&mut fixture.connect(), "synced");
+    assert!(stored.starts_with(&acknowledged), "acknowledged {acknowledged:?}, found {stored:?}");
     fixture.kill();
     drop(device);
-    fixture.leave();
+    fixture.clean_up();
 }
 
 /// A way to corrupt a file.
 #[derive(Debug, Clone, Copy)]
-enum Harm {
+enum Corruption {
     Flip,
     Zero,
     Noise,
@@ -250,11 +247,18 @@ enum Harm {
     Remove,
 }
 
-const HARMS: [Harm; 6] = [Harm::Flip, Harm::Zero, Harm::Noise, Harm::Cut, Harm::Grow, Harm::Remove];
+const CORRUPTIONS: [Corruption; 6] = [
+    Corruption::Flip,
+    Corruption::Zero,
+    Corruption::Noise,
+    Corruption::Cut,
+    Corruption::Grow,
+    Corruption::Remove,
+];
 
 #[test]
-fn s30_a_hostile_directory_is_served_or_refused_and_never_a_reason_to_fall() {
-    if is_foreign() {
+fn s30_corrupt_directory_is_served_or_rejected_without_panic() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::start("s30");
@@ -265,45 +269,45 @@ fn s30_a_hostile_directory_is_served_or_refused_and_never_a_reason_to_fall() {
         }
     }
     fixture.kill();
-    let sound = fixture.dir.join("sound");
-    copy(&fixture.plan.dir, &sound);
+    let pristine = fixture.dir.join("sound");
+    copy(&fixture.plan.dir, &pristine);
 
-    let mut seeded = Seeded::new(30);
-    let (mut served, mut refused) = (0, 0);
+    let mut seeded = SeededRng::new(30);
+    let (mut served, mut rejected) = (0, 0);
     for round in 0..40 {
         fs::remove_dir_all(&fixture.plan.dir).unwrap();
-        copy(&sound, &fixture.plan.dir);
+        copy(&pristine, &fixture.plan.dir);
         let files = files_of(&fixture.plan.dir);
         let file = files[usize::try_from(seeded.below(files.len() as u64)).unwrap()].clone();
-        let harm = HARMS[round % HARMS.len()];
-        spoil(&file, harm, &mut seeded);
+        let corruption = CORRUPTIONS[round % CORRUPTIONS.len()];
+        corrupt(&file, corruption, &mut seeded);
         match Broker::start(&fixture.plan) {
             Ok(broker) => {
                 served += 1;
                 // Fetching whatever data remains must get a response.
                 let mut wire = fixture.connect();
                 for name in ["one", "two"] {
-                    let answer = wire.fetch(name, 0, 0);
-                    assert!(answer.is_ok(), "{harm:?} of {}: {answer:?}", file.display());
+                    let response = wire.fetch(name, 0, 0);
+                    assert!(response.is_ok(), "{corruption:?} of {}: {response:?}", file.display());
                 }
                 broker.kill().unwrap();
             }
             Err(error) => {
-                refused += 1;
+                rejected += 1;
                 let text = error.to_string();
                 assert!(
                     text.contains("ended with exit status"),
-                    "{harm:?} of {}: {text}",
+                    "{corruption:?} of {}: {text}",
                     file.display()
                 );
             }
         }
         let log = fixture.log();
-        assert!(!log.contains("panicked"), "{harm:?} of {}:\n{log}", file.display());
+        assert!(!log.contains("panicked"), "{corruption:?} of {}:\n{log}", file.display());
     }
-    assert_eq!(served + refused, 40);
+    assert_eq!(served + rejected, 40);
     assert!(served > 0, "the broker never started with a corrupt file");
-    fixture.leave();
+    fixture.clean_up();
 }
 
 /// Returns the file offset and payload length of each journal group in a ring file.
@@ -323,8 +327,8 @@ const FIELDS: [u64; 15] = [0, 4, 6, 8, 12, 16, 32, 40, 48, 52, 56, 64, 72, 80, 8
 /// The coordinator's journal holds the metadata, so corruption may leave nothing to serve. The
 /// process must then exit with a one-line error.
 #[test]
-fn s30_a_flipped_bit_in_the_coordinators_journal_is_told_or_refused_in_one_line() {
-    if is_foreign() {
+fn s30_bit_flip_in_coordinator_journal_is_logged_or_fails_startup() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::start("s30-coordinator");
@@ -333,8 +337,8 @@ fn s30_a_flipped_bit_in_the_coordinators_journal_is_told_or_refused_in_one_line(
         assert_eq!(wire.produce(name, 0, &one(&[7; 500])).unwrap().0, 0);
     }
     fixture.kill();
-    let sound = fixture.dir.join("sound");
-    copy(&fixture.plan.dir, &sound);
+    let pristine = fixture.dir.join("sound");
+    copy(&fixture.plan.dir, &pristine);
     let ring = fixture.plan.dir.join("coordinator/log/shards/0/ring-0");
     let mut groups = groups_of(&ring);
     // Skip the newest groups: damage to them cannot be distinguished from a torn, unacknowledged
@@ -342,47 +346,50 @@ fn s30_a_flipped_bit_in_the_coordinators_journal_is_told_or_refused_in_one_line(
     groups.truncate(groups.len() - 2);
     assert!(groups.len() > 5, "{groups:?}");
 
-    let mut seeded = Seeded::new(31);
+    let mut seeded = SeededRng::new(31);
     let mut below = |bound: u64| seeded.below(bound);
-    let mut places: Vec<u64> =
+    let mut positions: Vec<u64> =
         FIELDS.iter().map(|field| groups[below(groups.len() as u64) as usize].0 + field).collect();
     // The first payloads create the log and its first entries.
-    places.extend(groups[..5].iter().map(|(at, payload)| at + 128 + payload / 2));
+    positions.extend(groups[..5].iter().map(|(at, payload)| at + 128 + payload / 2));
     for _ in 0..10 {
         let (at, payload) = groups[below(groups.len() as u64) as usize];
-        places.push(at + below(128 + payload));
+        positions.push(at + below(128 + payload));
     }
-    let (mut served, mut refused) = (0, 0);
-    for place in places {
+    let (mut served, mut rejected) = (0, 0);
+    for position in positions {
         fs::remove_dir_all(&fixture.plan.dir).unwrap();
-        copy(&sound, &fixture.plan.dir);
+        copy(&pristine, &fixture.plan.dir);
         let handle = File::options().read(true).write(true).open(&ring).unwrap();
         let mut byte = [0];
-        handle.read_exact_at(&mut byte, place).unwrap();
-        handle.write_all_at(&[byte[0] ^ 0x10], place).unwrap();
-        let said_before = fixture.log().len();
+        handle.read_exact_at(&mut byte, position).unwrap();
+        handle.write_all_at(&[byte[0] ^ 0x10], position).unwrap();
+        let log_len_before = fixture.log().len();
         let started = Broker::start(&fixture.plan);
-        let said = fixture.log()[said_before..].to_owned();
-        assert!(!said.contains("panicked"), "byte {place}:\n{said}");
+        let new_log = fixture.log()[log_len_before..].to_owned();
+        assert!(!new_log.contains("panicked"), "byte {position}:\n{new_log}");
         match started {
             Ok(broker) => {
                 served += 1;
-                assert!(said.contains("lost"), "byte {place}: the loss was not logged:\n{said}");
+                assert!(
+                    new_log.contains("lost"),
+                    "byte {position}: the loss was not logged:\n{new_log}"
+                );
                 fixture.connect().ping().unwrap();
                 broker.kill().unwrap();
             }
             Err(error) => {
-                refused += 1;
+                rejected += 1;
                 let text = error.to_string();
-                assert!(text.contains("ended with exit status"), "byte {place}: {text}");
-                let why = said.lines().filter(|line| line.starts_with("corelog: ")).count();
-                assert_eq!(why, 1, "byte {place}:\n{said}");
+                assert!(text.contains("ended with exit status"), "byte {position}: {text}");
+                let why = new_log.lines().filter(|line| line.starts_with("corelog: ")).count();
+                assert_eq!(why, 1, "byte {position}:\n{new_log}");
             }
         }
     }
     // A single coordinator must not guess lost metadata, so some starts must fail.
-    assert!(refused > 0, "{served} served");
-    fixture.leave();
+    assert!(rejected > 0, "{served} served");
+    fixture.clean_up();
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -404,20 +411,20 @@ fn files_of(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-fn spoil(file: &Path, harm: Harm, seeded: &mut Seeded) {
+fn corrupt(file: &Path, corruption: Corruption, seeded: &mut SeededRng) {
     let length = fs::metadata(file).unwrap().len();
     let at = seeded.below(length.min(256 << 10));
     let handle = File::options().read(true).write(true).open(file).unwrap();
-    match harm {
-        Harm::Remove => fs::remove_file(file).unwrap(),
-        Harm::Cut => handle.set_len(at).unwrap(),
-        Harm::Grow => handle.set_len(length + 1 + seeded.below(1 << 20)).unwrap(),
-        Harm::Zero => handle.write_all_at(&[0; 4_096], at).unwrap(),
-        Harm::Noise => {
+    match corruption {
+        Corruption::Remove => fs::remove_file(file).unwrap(),
+        Corruption::Cut => handle.set_len(at).unwrap(),
+        Corruption::Grow => handle.set_len(length + 1 + seeded.below(1 << 20)).unwrap(),
+        Corruption::Zero => handle.write_all_at(&[0; 4_096], at).unwrap(),
+        Corruption::Noise => {
             let noise: Vec<u8> = (0..512).flat_map(|_| seeded.bits().to_le_bytes()).collect();
             handle.write_all_at(&noise, at).unwrap();
         }
-        Harm::Flip => {
+        Corruption::Flip => {
             let mut byte = [0];
             if handle.read_at(&mut byte, at).unwrap() == 1 {
                 handle.write_all_at(&[byte[0] ^ 0x10], at).unwrap();

@@ -17,7 +17,7 @@ use crate::wire::{Client, Server};
 const GROUPS: &str = "group.version";
 
 /// A valid ApiVersions request.
-fn hello() -> ApiVersionsRequest<'static> {
+fn api_versions_request() -> ApiVersionsRequest<'static> {
     ApiVersionsRequest {
         client_software_name: "test",
         client_software_version: "1",
@@ -27,35 +27,35 @@ fn hello() -> ApiVersionsRequest<'static> {
 
 /// Returns the finalized level of `group.version` (KIP-848). Responses omit a feature at level 0.
 fn level(client: &mut Client) -> i16 {
-    let answer = client.ask(Api::ApiVersions, 4, &hello());
-    let told = answer.read::<ApiVersionsResponse<'_>>();
-    let finalized = told.finalized_features.iter().find(|one| one.name == GROUPS);
+    let response = client.call(Api::ApiVersions, 4, &api_versions_request());
+    let decoded = response.read::<ApiVersionsResponse<'_>>();
+    let finalized = decoded.finalized_features.iter().find(|one| one.name == GROUPS);
     finalized.map_or(0, |one| one.max_version_level)
 }
 
 #[test]
-fn the_cluster_has_agreed_on_the_new_protocol() {
+fn consumer_group_protocol_is_finalized_by_default() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     for version in 3..=5 {
-        let answer = client.ask(Api::ApiVersions, version, &hello());
-        let told = answer.read::<ApiVersionsResponse<'_>>();
-        let finalized = told.finalized_features.iter().find(|one| one.name == GROUPS);
+        let response = client.call(Api::ApiVersions, version, &api_versions_request());
+        let decoded = response.read::<ApiVersionsResponse<'_>>();
+        let finalized = decoded.finalized_features.iter().find(|one| one.name == GROUPS);
         assert_eq!(finalized.map(|one| one.max_version_level), Some(1));
-        assert!(told.finalized_features_epoch >= 0);
-        let supported = told.supported_features.iter().find(|one| one.name == GROUPS);
+        assert!(decoded.finalized_features_epoch >= 0);
+        let supported = decoded.supported_features.iter().find(|one| one.name == GROUPS);
         // The feature's minimum version is 0, which a version 3 response cannot represent.
         assert_eq!(supported.is_some(), version >= 4);
     }
 }
 
 #[test]
-fn a_client_that_means_another_broker_is_told_to_begin_anew() {
+fn wrong_cluster_or_node_id_requires_rebootstrap() {
     let server = Server::start(&[]);
     let mut client = server.connect();
-    let answer = client.ask(Api::Metadata, 12, &MetadataRequest::default());
-    let told = answer.read::<MetadataResponse<'_>>();
-    let (cluster, broker) = (told.cluster_id.unwrap().to_owned(), told.brokers[0].node_id);
+    let response = client.call(Api::Metadata, 12, &MetadataRequest::default());
+    let decoded = response.read::<MetadataResponse<'_>>();
+    let (cluster, broker) = (decoded.cluster_id.unwrap().to_owned(), decoded.brokers[0].node_id);
     let here = Some(cluster.as_str());
     for (cluster_id, node_id, code) in [
         (None, -1, ErrorCode::None),
@@ -70,12 +70,16 @@ fn a_client_that_means_another_broker_is_told_to_begin_anew() {
         (None, broker, ErrorCode::InvalidRequest),
     ] {
         // All cases share one connection, which must stay open.
-        let request = ApiVersionsRequest { cluster_id, node_id, ..hello() };
-        let answer = client.ask(Api::ApiVersions, 5, &request);
-        let told = answer.read::<ApiVersionsResponse<'_>>();
-        assert_eq!(told.error_code, code, "{cluster_id:?} {node_id}");
-        assert_eq!(told.api_keys.is_empty(), code.is_error(), "{cluster_id:?} {node_id}");
-        assert_eq!(told.finalized_features.is_empty(), code.is_error(), "{cluster_id:?} {node_id}");
+        let request = ApiVersionsRequest { cluster_id, node_id, ..api_versions_request() };
+        let response = client.call(Api::ApiVersions, 5, &request);
+        let decoded = response.read::<ApiVersionsResponse<'_>>();
+        assert_eq!(decoded.error_code, code, "{cluster_id:?} {node_id}");
+        assert_eq!(decoded.api_keys.is_empty(), code.is_error(), "{cluster_id:?} {node_id}");
+        assert_eq!(
+            decoded.finalized_features.is_empty(),
+            code.is_error(),
+            "{cluster_id:?} {node_id}"
+        );
     }
 }
 
@@ -90,9 +94,9 @@ fn update(
     });
     let feature_updates = updates.collect();
     let request = UpdateFeaturesRequest { feature_updates, validate_only, ..Default::default() };
-    let answer = client.ask(Api::UpdateFeatures, 2, &request);
-    let told = answer.read::<UpdateFeaturesResponse<'_>>();
-    (told.error_code, told.error_message.unwrap_or_default().to_owned())
+    let response = client.call(Api::UpdateFeatures, 2, &request);
+    let decoded = response.read::<UpdateFeaturesResponse<'_>>();
+    (decoded.error_code, decoded.error_message.unwrap_or_default().to_owned())
 }
 
 const UP: i8 = 1;
@@ -100,10 +104,10 @@ const SAFELY_DOWN: i8 = 2;
 const DOWN: i8 = 3;
 
 #[test]
-fn levels_change_as_the_request_allows_and_as_this_build_can() {
+fn feature_updates_respect_upgrade_type_and_supported_range() {
     let mut server = Server::start(&[]);
     let mut client = server.connect();
-    let refused = [
+    let rejected = [
         (GROUPS, 2, UP, "only supports versions 0-1"),
         (GROUPS, -1, SAFELY_DOWN, "A feature version cannot be less than 0."),
         (GROUPS, 0, UP, "Can't downgrade the version of this feature without"),
@@ -112,7 +116,7 @@ fn levels_change_as_the_request_allows_and_as_this_build_can() {
         ("no.such.version", 1, UP, "does not support this feature."),
         ("no.such.version", 0, SAFELY_DOWN, "Feature no.such.version not found."),
     ];
-    for (feature, to, kind, reason) in refused {
+    for (feature, to, kind, reason) in rejected {
         let (code, message) = update(&mut client, false, &[(feature, to, kind)]);
         assert_eq!(code, ErrorCode::InvalidUpdateVersion, "{feature} {to} {kind}");
         let begins = format!("Invalid update version {to} for feature {feature}. ");
@@ -154,8 +158,8 @@ fn levels_change_as_the_request_allows_and_as_this_build_can() {
 fn join(client: &mut Client) -> ErrorCode {
     let request = FindCoordinatorRequest { coordinator_keys: vec!["g"], ..Default::default() };
     loop {
-        let answer = client.ask(Api::FindCoordinator, 6, &request);
-        match answer.read::<FindCoordinatorResponse<'_>>().coordinators[0].error_code {
+        let response = client.call(Api::FindCoordinator, 6, &request);
+        match response.read::<FindCoordinatorResponse<'_>>().coordinators[0].error_code {
             ErrorCode::None => break,
             code => assert_eq!(code, ErrorCode::CoordinatorNotAvailable),
         }
@@ -169,8 +173,8 @@ fn join(client: &mut Client) -> ErrorCode {
         ..ConsumerGroupHeartbeatRequest::default()
     };
     loop {
-        let answer = client.ask(Api::ConsumerGroupHeartbeat, 1, &request);
-        let code = answer.read::<ConsumerGroupHeartbeatResponse<'_>>().error_code;
+        let response = client.call(Api::ConsumerGroupHeartbeat, 1, &request);
+        let code = response.read::<ConsumerGroupHeartbeatResponse<'_>>().error_code;
         // Apache Kafka may return a group coordinator that has not yet loaded the group's
         // partition.
         if !matches!(code, ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator) {
@@ -180,7 +184,7 @@ fn join(client: &mut Client) -> ErrorCode {
 }
 
 #[test]
-fn older_versions_say_what_became_of_each_feature() {
+fn older_versions_return_per_feature_results() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     for version in 0..=1 {
@@ -193,10 +197,10 @@ fn older_versions_say_what_became_of_each_feature() {
             };
             let request =
                 UpdateFeaturesRequest { feature_updates: vec![key], ..Default::default() };
-            let answer = client.ask(Api::UpdateFeatures, version, &request);
-            let told = answer.read::<UpdateFeaturesResponse<'_>>();
-            let each = told.results.iter().map(|one| (one.feature.to_owned(), one.error_code));
-            (told.error_code, each.collect::<Vec<_>>())
+            let response = client.call(Api::UpdateFeatures, version, &request);
+            let decoded = response.read::<UpdateFeaturesResponse<'_>>();
+            let each = decoded.results.iter().map(|one| (one.feature.to_owned(), one.error_code));
+            (decoded.error_code, each.collect::<Vec<_>>())
         };
         let done = (ErrorCode::None, vec![(GROUPS.to_owned(), ErrorCode::None)]);
         assert_eq!(update(0, false), (ErrorCode::InvalidUpdateVersion, vec![]));

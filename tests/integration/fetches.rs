@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tests::batch::{batch, record};
 use tests::wire::{Bytes, FETCH, Wire, request};
 
-use crate::fixture::{Fixture, is_foreign, now_ms};
+use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 
 const PARTITIONS: i32 = 40;
 const RESPONSE_MAX: usize = 17 << 20;
@@ -34,22 +34,22 @@ fn greedy(wait_ms: i32, least: i32, offset: i64) -> Bytes {
 }
 
 #[test]
-fn s21_a_greedy_fetch_is_answered_in_parts() {
-    if is_foreign() {
+fn s21_fetch_response_size_is_capped() {
+    if is_apache_kafka() {
         return;
     }
     let fixture = Fixture::start("s21");
     let mut wire = full(&fixture);
-    let answer = wire.call(FETCH, 4, &greedy(100, 1, 0)).unwrap();
-    let length = answer.left().len();
+    let response = wire.call(FETCH, 4, &greedy(100, 1, 0)).unwrap();
+    let length = response.remaining().len();
     assert!(length > 1 << 20, "only {length} bytes: nothing was read");
     assert!(length <= RESPONSE_MAX, "{length} bytes in one response");
     fixture.finish();
 }
 
 #[test]
-fn s21_many_greedy_fetches_at_once_stay_within_the_memory_for_them() {
-    if is_foreign() {
+fn s21_concurrent_large_fetches_respect_fetch_memory_limit() {
+    if is_apache_kafka() {
         return;
     }
     let config = "[limits]\nfetch-memory-bytes = 67108864\n";
@@ -58,21 +58,21 @@ fn s21_many_greedy_fetches_at_once_stay_within_the_memory_for_them() {
     let before = fixture.resident();
     let body = greedy(100, 1, 0);
     // The clients never read the responses, so the broker has to hold them in memory.
-    let asking: Vec<Wire> = (0..100)
+    let fetchers: Vec<Wire> = (0..100)
         .map(|_| {
             let mut wire = fixture.connect();
             wire.send(&request(FETCH, 4, 1, &body.0)).unwrap();
             wire
         })
         .collect();
-    let began = Instant::now();
-    while began.elapsed() < Duration::from_secs(2) {
+    let started_at = Instant::now();
+    while started_at.elapsed() < Duration::from_secs(2) {
         good.ping().unwrap();
     }
     // Allow 64 MiB for each of the two shards, and the same again for sockets and read-ahead.
     let grown = fixture.resident().saturating_sub(before);
     assert!(grown < 256 << 20, "grew by {grown} bytes");
-    drop(asking);
+    drop(fetchers);
     fixture.finish();
 }
 
@@ -91,17 +91,21 @@ fn s21_waiting_fetches_are_bounded_and_woken() {
         .collect();
     let (code, _) = wire.produce("events", 0, &batch(&[record(0, b"k", b"v")], now_ms())).unwrap();
     assert_eq!(code, 0);
-    let began = Instant::now();
+    let started_at = Instant::now();
     for wire in &mut waiting {
-        assert_eq!(wire.answer().unwrap().i32().unwrap(), 9);
+        assert_eq!(wire.read_response().unwrap().i32().unwrap(), 9);
     }
-    assert!(began.elapsed() < Duration::from_secs(10), "waking took {:?}", began.elapsed());
+    assert!(
+        started_at.elapsed() < Duration::from_secs(10),
+        "waking took {:?}",
+        started_at.elapsed()
+    );
     fixture.finish();
 }
 
 #[test]
-fn a_fetch_ends_when_its_client_has_gone() {
-    if is_foreign() {
+fn waiting_fetch_is_cancelled_when_client_disconnects() {
+    if is_apache_kafka() {
         return;
     }
     let fixture = Fixture::start_with("fetch-gone", "[limits]\nwaiting-fetches-max = 100\n");
@@ -119,10 +123,10 @@ fn a_fetch_ends_when_its_client_has_gone() {
         ["corelog_waiting_fetches", "corelog_waiting_cross_shard_fetches"]
             .map(|name| fixture.plan.metric(name).unwrap() as usize)
     };
-    let until = |what: &str, is_so: &dyn Fn([usize; 2]) -> bool| {
-        let began = Instant::now();
-        while !is_so(waiting()) {
-            assert!(began.elapsed() < Duration::from_secs(10), "{what}: {:?}", waiting());
+    let until = |what: &str, condition: &dyn Fn([usize; 2]) -> bool| {
+        let started_at = Instant::now();
+        while !condition(waiting()) {
+            assert!(started_at.elapsed() < Duration::from_secs(10), "{what}: {:?}", waiting());
         }
     };
     for round in 0..3 {
@@ -138,7 +142,7 @@ fn a_fetch_ends_when_its_client_has_gone() {
                 client
             })
             .collect();
-        until("all wait", &|[all, away]| all == 60 && away > 0);
+        until("all wait", &|[all, cross_shard]| all == 60 && cross_shard > 0);
         drop(clients);
         until("no fetch waits", &|counts| counts == [0, 0]);
     }
@@ -147,7 +151,7 @@ fn a_fetch_ends_when_its_client_has_gone() {
     half.send(&request(FETCH, 4, 11, &fetch(&[0]).0)).unwrap();
     until("it waits", &|[all, _]| all == 1);
     half.stream.shutdown(Shutdown::Write).unwrap();
-    assert_eq!(half.answer().unwrap().i32().unwrap(), 11);
+    assert_eq!(half.read_response().unwrap().i32().unwrap(), 11);
     drop(half);
     fixture.finish();
 }

@@ -5,35 +5,35 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use tests::broker::{Broker, Kind, Plan};
-use tests::cluster::{Cluster, Shape};
-use tests::place;
-use tests::seeded::Seeded;
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
+use tests::cluster::{Cluster, ClusterSpec};
+use tests::paths;
+use tests::seeded::SeededRng;
 use tests::wire::Wire;
 
 /// Maximum growth of the broker's resident memory under any attack, in bytes.
 pub(crate) const GROWTH_MAX: u64 = 64 << 20;
 
 /// Maximum time to wait for a log message.
-const LOGGED_WITHIN: Duration = Duration::from_secs(20);
+const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A broker process with its launch plan and scratch directory.
 pub(crate) struct Fixture {
-    pub(crate) plan: Plan,
+    pub(crate) plan: LaunchPlan,
     pub(crate) dir: PathBuf,
     broker: Option<Broker>,
 }
 
 /// Returns the broker kind selected by `BROKER`.
-pub(crate) fn kind() -> Kind {
+pub(crate) fn kind() -> BrokerKind {
     let name = std::env::var("BROKER").unwrap_or_else(|_unset| "corelog".into());
-    Kind::from_name(&name).expect("BROKER names a broker")
+    BrokerKind::from_name(&name).expect("BROKER names a broker")
 }
 
 /// Returns whether the tests run against Apache Kafka, in which case Corelog-specific tests are
 /// skipped.
-pub(crate) fn is_foreign() -> bool {
-    kind() != Kind::Corelog
+pub(crate) fn is_apache_kafka() -> bool {
+    kind() != BrokerKind::Corelog
 }
 
 impl Fixture {
@@ -51,12 +51,14 @@ impl Fixture {
 
     /// Sets up the directory and configuration without starting the broker.
     pub(crate) fn prepare(name: &str, config: &str) -> Self {
-        let dir = place::scratch(name).expect("scratch space");
+        let dir = paths::scratch(name).expect("scratch space");
         // Tests run concurrently, so seed each one's port search differently.
-        let place = name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) + u64::from(byte));
-        let mut seeded = Seeded::new(u64::from(std::process::id()) << 32 ^ place);
-        let mut plan = Plan::new(kind(), &dir.join("broker"), &mut seeded).expect("free ports");
-        if plan.kind == Kind::Corelog {
+        let name_hash =
+            name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) + u64::from(byte));
+        let mut seeded = SeededRng::new(u64::from(std::process::id()) << 32 ^ name_hash);
+        let mut plan =
+            LaunchPlan::new(kind(), &dir.join("broker"), &mut seeded).expect("free ports");
+        if plan.kind == BrokerKind::Corelog {
             plan.arguments = vec!["--shards".into(), "2".into(), "--memory".into(), "64MiB".into()];
         }
         if !config.is_empty() {
@@ -109,7 +111,7 @@ impl Fixture {
 
     /// Waits until the log contains `hint`, ignoring case. Log lines may be written with a delay.
     pub(crate) fn await_log(&self, hint: &str) {
-        let deadline = Instant::now() + LOGGED_WITHIN;
+        let deadline = Instant::now() + LOG_TIMEOUT;
         while !self.log().to_lowercase().contains(&hint.to_lowercase()) {
             assert!(Instant::now() < deadline, "nothing about {hint} in:\n{}", self.log());
             thread::sleep(Duration::from_millis(20));
@@ -121,14 +123,14 @@ impl Fixture {
         self.connect().ping().expect("a broker that still serves");
         let broker = self.broker.take().expect("a running broker");
         let status = broker.stop().expect("a broker that stops");
-        self.leave();
-        if self.plan.kind == Kind::Corelog {
+        self.clean_up();
+        if self.plan.kind == BrokerKind::Corelog {
             assert!(status.success(), "it stopped with {status}:\n{}", self.log());
         }
     }
 
     /// Like [`Fixture::finish`], for a test whose broker is no longer running.
-    pub(crate) fn leave(&mut self) {
+    pub(crate) fn clean_up(&mut self) {
         let log = self.log();
         assert!(!log.contains("panicked"), "it panicked:\n{log}");
         fs::remove_dir_all(&self.dir).expect("a directory of our own");
@@ -144,17 +146,22 @@ pub(crate) fn now_ms() -> i64 {
 /// Starts one coordinator and `brokers` small brokers with this configuration. Returns `None` when
 /// testing Apache Kafka.
 pub(crate) fn start_cluster(name: &str, brokers: u8, config: &str) -> Option<Cluster> {
-    if is_foreign() {
+    if is_apache_kafka() {
         return None;
     }
-    let dir = place::scratch(name).unwrap();
+    let dir = paths::scratch(name).unwrap();
     let file = dir.join("broker.toml");
     fs::write(&file, config).unwrap();
     let of_name = name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) ^ u64::from(byte));
-    let mut seeded = Seeded::new(u64::from(std::process::id()) << 32 ^ of_name);
+    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 32 ^ of_name);
     let arguments = ["--shards", "1", "--memory", "64MiB", "--config", &file.to_string_lossy()];
     let arguments = arguments.map(str::to_owned).to_vec();
-    let shape = Shape { coordinators: 1, brokers: brokers.into(), arguments, ..Shape::default() };
+    let shape = ClusterSpec {
+        coordinators: 1,
+        brokers: brokers.into(),
+        arguments,
+        ..ClusterSpec::default()
+    };
     Some(Cluster::start(&dir, shape, &mut seeded).unwrap())
 }
 

@@ -5,16 +5,16 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use tests::wire::{
-    API_VERSIONS, Answer, Bytes, CREATE_TOPICS, FETCH, LIST_OFFSETS, METADATA, PRODUCE, Wire,
+    API_VERSIONS, Bytes, CREATE_TOPICS, FETCH, LIST_OFFSETS, METADATA, PRODUCE, RawResponse, Wire,
     request,
 };
 
-use crate::fixture::{Fixture, GROWTH_MAX, is_foreign};
+use crate::fixture::{Fixture, GROWTH_MAX, is_apache_kafka};
 
-const SOON: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[test]
-fn s1_lengths_that_cannot_be_close_the_connection_and_cost_nothing() {
+fn s1_invalid_frame_length_closes_connection_without_allocating() {
     let mut fixture = Fixture::start("s1");
     fixture.connect().ping().unwrap();
     let before = fixture.resident();
@@ -30,7 +30,7 @@ fn s1_lengths_that_cannot_be_close_the_connection_and_cost_nothing() {
             let mut wire = fixture.connect();
             // Include a body, so that the frame with length 3 is complete.
             wire.send(&[&length[..], &[0; 3]].concat()).unwrap();
-            assert!(wire.is_closed_within(SOON).unwrap(), "{name} was not closed");
+            assert!(wire.is_closed_within(TIMEOUT).unwrap(), "{name} was not closed");
         }
     }
     let grown = fixture.resident().saturating_sub(before);
@@ -39,8 +39,8 @@ fn s1_lengths_that_cannot_be_close_the_connection_and_cost_nothing() {
 }
 
 #[test]
-fn s1_an_honest_length_reserves_nothing_before_its_bytes_arrive() {
-    if is_foreign() {
+fn s1_valid_frame_length_allocates_nothing_until_data_arrives() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::start("s1-reserve");
@@ -72,8 +72,8 @@ fn s2_other_protocols_are_closed_with_a_hint_in_the_log() {
     for (name, bytes, hint) in rows {
         let mut wire = fixture.connect();
         wire.send(bytes).unwrap();
-        assert!(wire.is_closed_within(SOON).unwrap(), "{name} was not closed");
-        if !is_foreign() {
+        assert!(wire.is_closed_within(TIMEOUT).unwrap(), "{name} was not closed");
+        if !is_apache_kafka() {
             fixture.await_log(hint);
         }
     }
@@ -81,8 +81,8 @@ fn s2_other_protocols_are_closed_with_a_hint_in_the_log() {
 }
 
 #[test]
-fn s3_a_body_that_drips_is_cut_off_and_others_are_served() {
-    if is_foreign() {
+fn s3_slow_sender_is_disconnected_while_others_are_served() {
+    if is_apache_kafka() {
         return;
     }
     let fixture = Fixture::start_with("s3", "[limits]\nframe-ms = 2000\n");
@@ -91,26 +91,26 @@ fn s3_a_body_that_drips_is_cut_off_and_others_are_served() {
         wire.send(&(1_i32 << 20).to_be_bytes()).unwrap();
     }
     let mut good = fixture.topic("good", &[]);
-    let began = Instant::now();
-    while began.elapsed() < Duration::from_secs(3) {
+    let started_at = Instant::now();
+    while started_at.elapsed() < Duration::from_secs(3) {
         for wire in &mut drips {
             // Some connections are already closed.
             let _sent = wire.stream.write(&[0]);
         }
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         good.ping().unwrap();
-        assert!(asked.elapsed() < Duration::from_secs(1), "a well-behaved client was delayed");
+        assert!(sent_at.elapsed() < Duration::from_secs(1), "a well-behaved client was delayed");
         thread::sleep(Duration::from_millis(100));
     }
     for wire in &mut drips {
-        assert!(wire.is_closed_within(SOON).unwrap(), "a slow connection was not closed");
+        assert!(wire.is_closed_within(TIMEOUT).unwrap(), "a slow connection was not closed");
     }
     fixture.finish();
 }
 
 #[test]
 fn s4_idle_connections_are_closed_and_busy_ones_are_not() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     let fixture = Fixture::start_with("s4", "[limits]\nidle-ms = 1000\n");
@@ -118,31 +118,32 @@ fn s4_idle_connections_are_closed_and_busy_ones_are_not() {
     let mut once = fixture.connect();
     let mut busy = fixture.connect();
     once.ping().unwrap();
-    let began = Instant::now();
-    while began.elapsed() < Duration::from_millis(2_500) {
+    let started_at = Instant::now();
+    while started_at.elapsed() < Duration::from_millis(2_500) {
         busy.ping().unwrap();
         thread::sleep(Duration::from_millis(200));
     }
-    assert!(silent.is_closed_within(SOON).unwrap(), "a silent connection was kept");
-    assert!(once.is_closed_within(SOON).unwrap(), "a connection that fell silent was kept");
+    assert!(silent.is_closed_within(TIMEOUT).unwrap(), "a silent connection was kept");
+    assert!(once.is_closed_within(TIMEOUT).unwrap(), "a connection that fell silent was kept");
     busy.ping().unwrap();
     fixture.finish();
 }
 
 #[test]
-fn s8_a_version_of_api_versions_that_is_unknown_is_answered_and_the_connection_kept() {
+fn s8_unknown_api_versions_version_gets_error_and_keeps_connection() {
     let fixture = Fixture::start("s8-versions");
     let mut wire = fixture.connect();
     for version in [6, 99, i16::MAX] {
         wire.send(&request(API_VERSIONS, version, 40, &[])).unwrap();
-        let mut answer = wire.answer().unwrap();
-        assert_eq!(answer.i32().unwrap(), 40);
-        assert_eq!(answer.i16().unwrap(), 35, "version {version}");
+        let mut response = wire.read_response().unwrap();
+        assert_eq!(response.i32().unwrap(), 40);
+        assert_eq!(response.i16().unwrap(), 35, "version {version}");
         // The body uses version 0: a count, then (key, min, max) triples, including one for
         // ApiVersions.
-        let count = answer.i32().unwrap();
-        let found = (0..count)
-            .any(|_| answer.i16().unwrap() == 18 && answer.i16().is_ok() | answer.i16().is_ok());
+        let count = response.i32().unwrap();
+        let found = (0..count).any(|_| {
+            response.i16().unwrap() == 18 && response.i16().is_ok() | response.i16().is_ok()
+        });
         assert!(found, "version {version}: ApiVersions is not in the list");
         wire.ping().unwrap();
     }
@@ -150,7 +151,7 @@ fn s8_a_version_of_api_versions_that_is_unknown_is_answered_and_the_connection_k
 }
 
 #[test]
-fn s8_unknown_apis_and_versions_close_the_connection_and_nothing_else() {
+fn s8_unknown_api_or_version_closes_only_that_connection() {
     let fixture = Fixture::start("s8");
     let rows = [
         ("unknown key", 9_999, 0),
@@ -165,13 +166,13 @@ fn s8_unknown_apis_and_versions_close_the_connection_and_nothing_else() {
     for (name, api, version) in rows {
         let mut wire = fixture.connect();
         wire.send(&request(api, version, 1, &[0; 64])).unwrap();
-        assert!(wire.is_closed_within(SOON).unwrap(), "{name} was not closed");
+        assert!(wire.is_closed_within(TIMEOUT).unwrap(), "{name} was not closed");
     }
     fixture.finish();
 }
 
 #[test]
-fn s8_every_version_that_is_advertised_is_answered() {
+fn s8_every_advertised_version_gets_a_response() {
     let fixture = Fixture::start("s8-all");
     let mut wire = fixture.topic("here", &[]);
     let mut versions = wire.call(API_VERSIONS, 0, &Bytes::default()).unwrap();
@@ -182,17 +183,17 @@ fn s8_every_version_that_is_advertised_is_answered() {
             (api, versions.i16().unwrap(), versions.i16().unwrap())
         })
         .collect();
-    let mut asked = 0;
+    let mut requested = 0;
     for (api, least, most) in served {
         for version in least..=most {
             let (api, version) = (i16::try_from(api).unwrap(), i16::try_from(version).unwrap());
             let Some(body) = body_of(api, version) else { continue };
-            let answer = wire.call(api, version, &body);
-            assert!(answer.is_ok(), "api {api} version {version}: {answer:?}");
-            asked += 1;
+            let response = wire.call(api, version, &body);
+            assert!(response.is_ok(), "api {api} version {version}: {response:?}");
+            requested += 1;
         }
     }
-    assert!(asked > 20, "only {asked} versions were tested");
+    assert!(requested > 20, "only {requested} versions were tested");
     fixture.finish();
 }
 
@@ -215,7 +216,7 @@ fn body_of(api: i16, version: i16) -> Option<Bytes> {
             Some(body.i64(-1))
         }
         (FETCH, 4..=11) => Some(fetch_body(version)),
-        (PRODUCE, 3..=8) => Some(tests::wire::produce_body("here", 0, &honest())),
+        (PRODUCE, 3..=8) => Some(tests::wire::produce_body("here", 0, &valid_batch())),
         (CREATE_TOPICS, 2..=4) => {
             let name = format!("made-{version}");
             Some(body.i32(1).text(&name).i32(1).i16(1).i32(0).i32(0).i32(5_000).i8(0))
@@ -247,12 +248,12 @@ fn fetch_body(version: i16) -> Bytes {
     body
 }
 
-fn honest() -> Vec<u8> {
+fn valid_batch() -> Vec<u8> {
     tests::batch::batch(&[tests::batch::record(0, b"k", b"v")], crate::fixture::now_ms())
 }
 
 #[test]
-fn s9_counts_that_the_frame_cannot_hold_are_refused_before_memory_is_reserved() {
+fn s9_oversized_counts_are_rejected_before_allocating() {
     let mut fixture = Fixture::start("s9");
     fixture.connect().ping().unwrap();
     let before = fixture.resident();
@@ -298,8 +299,8 @@ fn s9_counts_that_the_frame_cannot_hold_are_refused_before_memory_is_reserved() 
             let mut wire = fixture.connect();
             wire.send(&request(api, version, 1, &body.0)).unwrap();
             // The broker must close the connection or respond with an error; it must never hang.
-            let answered: std::io::Result<Answer> = wire.answer();
-            if let Err(error) = answered {
+            let response: std::io::Result<RawResponse> = wire.read_response();
+            if let Err(error) = response {
                 let ended = matches!(
                     error.kind(),
                     ErrorKind::UnexpectedEof
@@ -316,7 +317,7 @@ fn s9_counts_that_the_frame_cannot_hold_are_refused_before_memory_is_reserved() 
 }
 
 #[test]
-fn s22_who_does_not_read_is_not_read_from() {
+fn s22_client_that_does_not_read_gets_backpressure() {
     let mut fixture = Fixture::start("s22");
     let mut good = fixture.topic("wide", &[]);
     good.ping().unwrap();

@@ -12,7 +12,7 @@ use protocol::kafka::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
 };
 use protocol::kafka::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
-use protocol::kafka::group_log::home_of;
+use protocol::kafka::group_log::coordinator_partition_for;
 use protocol::kafka::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
 use protocol::kafka::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdentity};
 use protocol::kafka::offset_commit::{
@@ -31,21 +31,21 @@ use tests::wire::Wire as Raw;
 
 use crate::wire::{Client, Server};
 use member::{
-    Member, NEWEST_JOIN, commit, delete, delete_topic, describe, fetch, find, heartbeat, list,
-    look_up, settled, wanted,
+    Member, NEWEST_JOIN, commit, delete, delete_topic, describe, fetch, find, heartbeat,
+    join_request, list, look_up, retry_while_loading,
 };
 
 pub(crate) mod member;
-mod moments;
+mod stale_offsets;
 
 /// No initial rebalance delay, and short sessions allowed.
-const AT_ONCE: &str = "[defaults]\n\"group.initial.rebalance.delay.ms\" = 0\n\
+const FAST_REBALANCE: &str = "[defaults]\n\"group.initial.rebalance.delay.ms\" = 0\n\
                        \"group.min.session.timeout.ms\" = 100\n";
 const OFFSETS: &str = "__consumer_offsets";
 
 #[test]
-fn two_members_share_out_commit_and_outlive_a_kill() {
-    let mut server = Server::start_with(&["--shards", "2"], AT_ONCE);
+fn two_members_get_assignments_commit_and_survive_a_kill() {
+    let mut server = Server::start_with(&["--shards", "2"], FAST_REBALANCE);
     let mut client = server.connect();
     assert_eq!(client.create("t", 2, &[]), ErrorCode::None);
     for version in Api::FindCoordinator.served() {
@@ -57,19 +57,19 @@ fn two_members_share_out_commit_and_outlive_a_kill() {
     one.settle_alone();
     let first = one.generation;
     // A second member triggers a rebalance, so the first must rejoin.
-    let asked_two = two.ask_to_join();
+    let pending_two = two.send_join();
     while one.heartbeat() == ErrorCode::None {
         std::thread::yield_now();
     }
     assert_eq!(one.heartbeat(), ErrorCode::RebalanceInProgress);
-    let asked_one = one.ask_to_join();
-    let (told_one, told_two) = (one.hear(asked_one), two.hear(asked_two));
-    assert_eq!((told_one.generation, told_two.generation), (first + 1, first + 1));
-    assert_eq!((told_one.members.len(), told_two.members.len()), (2, 0));
-    let asked_two = two.ask_to_sync(&[]);
-    let asked_one = one.ask_to_sync(&[(one.id.clone(), "p0"), (two.id.clone(), "p1")]);
-    assert_eq!(one.share(asked_one), Ok("p0".to_owned()));
-    assert_eq!(two.share(asked_two), Ok("p1".to_owned()));
+    let pending_one = one.send_join();
+    let (joined_one, joined_two) = (one.receive_join(pending_one), two.receive_join(pending_two));
+    assert_eq!((joined_one.generation, joined_two.generation), (first + 1, first + 1));
+    assert_eq!((joined_one.members.len(), joined_two.members.len()), (2, 0));
+    let pending_two = two.send_sync(&[]);
+    let pending_one = one.send_sync(&[(one.id.clone(), "p0"), (two.id.clone(), "p1")]);
+    assert_eq!(one.receive_sync(pending_one), Ok("p0".to_owned()));
+    assert_eq!(two.receive_sync(pending_two), Ok("p1".to_owned()));
     let expected = (ErrorCode::None, "Stable".to_owned(), "consumer".to_owned(), 2);
     for version in Api::DescribeGroups.served() {
         assert_eq!(describe(&mut client, version, "g"), expected, "version {version}");
@@ -95,13 +95,13 @@ fn two_members_share_out_commit_and_outlive_a_kill() {
         topics: vec![topic],
         ..OffsetCommitRequest::default()
     };
-    let answer = client.ask(Api::OffsetCommit, 8, &request);
-    let told = answer.read::<OffsetCommitResponse<'_>>();
-    assert_eq!(told.topics[0].partitions[0].error_code, ErrorCode::None);
+    let response = client.call(Api::OffsetCommit, 8, &request);
+    let reply = response.read::<OffsetCommitResponse<'_>>();
+    assert_eq!(reply.topics[0].partitions[0].error_code, ErrorCode::None);
 
     server.kill_and_restart();
     let mut client = server.connect();
-    let found = settled(|| {
+    let found = retry_while_loading(|| {
         let (code, offset, text) = fetch(&mut client, 7, "g", id, 0);
         (code, (offset, text))
     });
@@ -111,8 +111,8 @@ fn two_members_share_out_commit_and_outlive_a_kill() {
         member.client = server.connect();
         assert_eq!(member.heartbeat(), ErrorCode::None);
     }
-    let asked = two.ask_to_sync(&[]);
-    assert_eq!(two.share(asked), Ok("p1".to_owned()));
+    let pending = two.send_sync(&[]);
+    assert_eq!(two.receive_sync(pending), Ok("p1".to_owned()));
     // After the members leave, the group can be deleted.
     assert_eq!(delete(&mut client, "g"), ErrorCode::NonEmptyGroup);
     let members =
@@ -122,10 +122,10 @@ fn two_members_share_out_commit_and_outlive_a_kill() {
         members: members.to_vec(),
         ..LeaveGroupRequest::default()
     };
-    let answer = client.ask(Api::LeaveGroup, 5, &request);
-    let told = answer.read::<LeaveGroupResponse<'_>>();
-    let codes: Vec<_> = told.members.iter().map(|member| member.error_code).collect();
-    assert_eq!((told.error_code, codes), (ErrorCode::None, vec![ErrorCode::None; 2]));
+    let response = client.call(Api::LeaveGroup, 5, &request);
+    let reply = response.read::<LeaveGroupResponse<'_>>();
+    let codes: Vec<_> = reply.members.iter().map(|member| member.error_code).collect();
+    assert_eq!((reply.error_code, codes), (ErrorCode::None, vec![ErrorCode::None; 2]));
     assert_eq!(describe(&mut client, 6, "g").1, "Empty");
     // The group counts as non-empty while the record of its last change is still being written.
     while delete(&mut client, "g") == ErrorCode::NonEmptyGroup {
@@ -136,7 +136,7 @@ fn two_members_share_out_commit_and_outlive_a_kill() {
 
     server.kill_and_restart();
     let mut client = server.connect();
-    let found = settled(|| {
+    let found = retry_while_loading(|| {
         let (code, offset, _) = fetch(&mut client, 7, "g", id, 0);
         (code, offset)
     });
@@ -145,7 +145,7 @@ fn two_members_share_out_commit_and_outlive_a_kill() {
 
 #[test]
 fn offsets_are_committed_and_fetched_in_every_version() {
-    let mut server = Server::start_with(&["--shards", "2"], AT_ONCE);
+    let mut server = Server::start_with(&["--shards", "2"], FAST_REBALANCE);
     let mut client = server.connect();
     assert_eq!(client.create("t", 3, &[]), ErrorCode::None);
     assert_eq!(find(&mut client, 3, "g").0, ErrorCode::None);
@@ -155,15 +155,15 @@ fn offsets_are_committed_and_fetched_in_every_version() {
         for (group, index) in [("g", 0), ("h", 1), ("😀", 2)] {
             let offset = i64::from(version) * 100 + i64::from(index);
             let text = format!("v{version}");
-            let place = (index, offset, text.as_str());
-            let code = commit(&mut client, version, group, id, place);
+            let entry = (index, offset, text.as_str());
+            let code = commit(&mut client, version, group, id, entry);
             assert_eq!(code, ErrorCode::None, "version {version}");
             expected.insert((group, index), (ErrorCode::None, offset, text));
         }
         for fetched in Api::OffsetFetch.served() {
-            for ((group, index), told) in &expected {
+            for ((group, index), reply) in &expected {
                 let found = fetch(&mut client, fetched, group, id, *index);
-                assert_eq!(found, *told, "committed in {version}, fetched in {fetched}");
+                assert_eq!(found, *reply, "committed in {version}, fetched in {fetched}");
             }
             // An offset that was never committed is returned as -1, whether or not the group
             // exists.
@@ -174,9 +174,9 @@ fn offsets_are_committed_and_fetched_in_every_version() {
     }
     // All topics at once.
     let request = OffsetFetchRequest { group_id: "h", ..OffsetFetchRequest::default() };
-    let answer = client.ask(Api::OffsetFetch, 7, &request);
-    let told = answer.read::<OffsetFetchResponse<'_>>();
-    assert_eq!((told.topics.len(), told.topics[0].partitions.len()), (1, 1));
+    let response = client.call(Api::OffsetFetch, 7, &request);
+    let reply = response.read::<OffsetFetchResponse<'_>>();
+    assert_eq!((reply.topics.len(), reply.topics[0].partitions.len()), (1, 1));
     let mut groups = list(&mut client, &[], &[]);
     groups.sort();
     let group = |id: &str| (id.to_owned(), "Empty".to_owned(), "classic".to_owned());
@@ -187,20 +187,20 @@ fn offsets_are_committed_and_fetched_in_every_version() {
 
     server.kill_and_restart();
     let mut client = server.connect();
-    for ((group, index), told) in &expected {
-        let found = settled(|| {
+    for ((group, index), reply) in &expected {
+        let found = retry_while_loading(|| {
             let (code, offset, text) = fetch(&mut client, 7, group, id, *index);
             (code, (ErrorCode::None, offset, text))
         });
-        assert_eq!(found, *told, "{group} after a kill");
+        assert_eq!(found, *reply, "{group} after a kill");
     }
     // Offsets are removed by OffsetDelete, or when their topic is deleted.
     let partitions = [1, 9].map(|partition_index| OffsetDeleteRequestPartition { partition_index });
     let topic = OffsetDeleteRequestTopic { name: "t", partitions: partitions.to_vec() };
     let request = OffsetDeleteRequest { group_id: "h", topics: vec![topic] };
-    let answer = client.ask(Api::OffsetDelete, 0, &request);
-    let told = answer.read::<OffsetDeleteResponse<'_>>();
-    let codes: Vec<_> = told.topics[0].partitions.iter().map(|one| one.error_code).collect();
+    let response = client.call(Api::OffsetDelete, 0, &request);
+    let reply = response.read::<OffsetDeleteResponse<'_>>();
+    let codes: Vec<_> = reply.topics[0].partitions.iter().map(|one| one.error_code).collect();
     assert_eq!(codes, [ErrorCode::None, ErrorCode::UnknownTopicOrPartition]);
     assert_eq!(fetch(&mut client, 7, "h", id, 1).1, -1);
     assert_eq!(delete_topic(&mut client, "t"), ErrorCode::None);
@@ -212,8 +212,8 @@ fn offsets_are_committed_and_fetched_in_every_version() {
 
 /// Commits may be pipelined, and a later fetch on the same connection sees them.
 #[test]
-fn commits_that_are_not_waited_for_keep_their_order() {
-    let mut server = Server::start_with(&["--shards", "2"], AT_ONCE);
+fn pipelined_commits_keep_their_order() {
+    let mut server = Server::start_with(&["--shards", "2"], FAST_REBALANCE);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     let commit_in = |group, member: Option<(&'static str, i32)>, offset| {
@@ -234,13 +234,13 @@ fn commits_that_are_not_waited_for_keep_their_order() {
             ..OffsetCommitRequest::default()
         }
     };
-    let code = |answer: crate::wire::Answer| {
-        answer.read::<OffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
+    let code = |response: crate::wire::ResponseBody| {
+        response.read::<OffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
     };
     // Use several groups so that both shards act as group coordinator.
     for group in ["a", "b", "c", "d"] {
         assert_eq!(find(&mut client, 3, group).0, ErrorCode::None);
-        let asked: Vec<_> = (1..=300)
+        let pending: Vec<_> = (1..=300)
             .map(|offset| client.send(Api::OffsetCommit, 8, &commit_in(group, None, offset)))
             .collect();
         let fetch = OffsetFetchRequest {
@@ -249,12 +249,12 @@ fn commits_that_are_not_waited_for_keep_their_order() {
             ..OffsetFetchRequest::default()
         };
         let fetched = client.send(Api::OffsetFetch, 7, &fetch);
-        for one in asked {
+        for one in pending {
             assert_eq!(code(client.receive(one)), ErrorCode::None, "{group}");
         }
-        let told = client.receive(fetched);
-        let told = told.read::<OffsetFetchResponse<'_>>();
-        assert_eq!(told.topics[0].partitions[0].committed_offset, 300, "{group}");
+        let reply = client.receive(fetched);
+        let reply = reply.read::<OffsetFetchResponse<'_>>();
+        assert_eq!(reply.topics[0].partitions[0].committed_offset, 300, "{group}");
     }
     // A member pipelines a commit and a LeaveGroup request.
     let mut member = Member::new(&server, "e");
@@ -271,22 +271,22 @@ fn commits_that_are_not_waited_for_keep_their_order() {
     };
     let left = member.client.send(Api::LeaveGroup, 4, &leave);
     assert_eq!(code(member.client.receive(committed)), ErrorCode::None);
-    let told = member.client.receive(left);
-    assert_eq!(told.read::<LeaveGroupResponse<'_>>().error_code, ErrorCode::None);
+    let reply = member.client.receive(left);
+    assert_eq!(reply.read::<LeaveGroupResponse<'_>>().error_code, ErrorCode::None);
     server.kill_and_restart();
     client = server.connect();
     for (group, expected) in [("a", 300), ("b", 300), ("c", 300), ("d", 300), ("e", 7)] {
-        let told = settled(|| {
+        let reply = retry_while_loading(|| {
             let (code, offset, _) = fetch(&mut client, 7, group, TopicId::ZERO, 0);
             (code, offset)
         });
-        assert_eq!(told, expected, "{group}");
+        assert_eq!(reply, expected, "{group}");
     }
 }
 
 #[test]
-fn the_topic_of_offsets_is_real_and_the_brokers_own() {
-    let server = Server::start_with(&[], AT_ONCE);
+fn offsets_topic_is_readable_and_protected_from_clients() {
+    let server = Server::start_with(&[], FAST_REBALANCE);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     assert_eq!(find(&mut client, 6, "lag").0, ErrorCode::None);
@@ -294,9 +294,9 @@ fn the_topic_of_offsets_is_real_and_the_brokers_own() {
     assert_eq!((partitions, is_internal), (50, true));
     assert_eq!(commit(&mut client, 8, "lag", TopicId::ZERO, (0, 258, "m")), ErrorCode::None);
     // The record has Kafka's format and partition, so that third-party tools can read it.
-    let home = i32::try_from(home_of("lag", 50)).unwrap();
+    let offsets_partition = i32::try_from(coordinator_partition_for("lag", 50)).unwrap();
     let mut raw = Raw::connect(server.plan.kafka).unwrap();
-    let (code, _, bytes) = raw.fetch(OFFSETS, home, 0).unwrap();
+    let (code, _, bytes) = raw.fetch(OFFSETS, offsets_partition, 0).unwrap();
     assert_eq!(code, 0);
     let (batch, rest) = RawBatch::split_first(&bytes).unwrap();
     assert!(rest.is_empty());
@@ -307,27 +307,27 @@ fn the_topic_of_offsets_is_real_and_the_brokers_own() {
     assert_eq!(value[..17], *b"\0\x03\0\0\0\0\0\0\x01\x02\xff\xff\xff\xff\0\x01m");
     assert_eq!(value.len(), 17 + 8);
     // Clients cannot produce to the topic, delete its records, delete it, or add partitions.
-    let (code, _) = raw.produce(OFFSETS, home, &crate::wire::batch(&[1])).unwrap();
+    let (code, _) = raw.produce(OFFSETS, offsets_partition, &crate::wire::batch(&[1])).unwrap();
     assert_eq!(code, i64::from(ErrorCode::InvalidTopicException.code()));
-    let partitions = vec![DeleteRecordsPartition { partition_index: home, offset: 1 }];
+    let partitions = vec![DeleteRecordsPartition { partition_index: offsets_partition, offset: 1 }];
     let topics = vec![DeleteRecordsTopic { name: OFFSETS, partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
-    let answer = client.ask(Api::DeleteRecords, 2, &request);
-    let told = answer.read::<DeleteRecordsResponse<'_>>();
-    assert_eq!(told.topics[0].partitions[0].error_code, ErrorCode::InvalidTopicException);
+    let response = client.call(Api::DeleteRecords, 2, &request);
+    let reply = response.read::<DeleteRecordsResponse<'_>>();
+    assert_eq!(reply.topics[0].partitions[0].error_code, ErrorCode::InvalidTopicException);
     assert_eq!(delete_topic(&mut client, OFFSETS), ErrorCode::InvalidTopicException);
     let topic =
         CreatePartitionsTopic { name: OFFSETS, count: 60, ..CreatePartitionsTopic::default() };
     let request =
         CreatePartitionsRequest { topics: vec![topic], ..CreatePartitionsRequest::default() };
-    let answer = client.ask(Api::CreatePartitions, 3, &request);
-    let told = answer.read::<CreatePartitionsResponse<'_>>();
-    assert_eq!(told.results[0].error_code, ErrorCode::InvalidPartitions);
+    let response = client.call(Api::CreatePartitions, 3, &request);
+    let reply = response.read::<CreatePartitionsResponse<'_>>();
+    assert_eq!(reply.results[0].error_code, ErrorCode::InvalidPartitions);
 }
 
 #[test]
-fn what_members_do_wrong_is_said_in_kafkas_codes() {
-    let server = Server::start_with(&[], AT_ONCE);
+fn invalid_group_requests_return_kafka_error_codes() {
+    let server = Server::start_with(&[], FAST_REBALANCE);
     let mut client = server.connect();
     // No broker is the group coordinator until the first FindCoordinator request.
     assert_eq!(heartbeat(&mut client, "g", "m", 1), ErrorCode::NotCoordinator);
@@ -348,36 +348,36 @@ fn what_members_do_wrong_is_said_in_kafkas_codes() {
         assert_eq!(heartbeat(&mut client, group, id, generation), code, "{group} {id}");
     }
     let join = |client: &mut Client, request: &JoinGroupRequest<'_>| {
-        let answer = client.ask(Api::JoinGroup, NEWEST_JOIN, request);
-        answer.read::<JoinGroupResponse<'_>>().error_code
+        let response = client.call(Api::JoinGroup, NEWEST_JOIN, request);
+        response.read::<JoinGroupResponse<'_>>().error_code
     };
     let other = vec![JoinGroupRequestProtocol { name: "other", metadata: b"" }];
     let cases = [
-        (wanted("", ""), ErrorCode::InvalidGroupId),
-        (wanted("unknown", "m"), ErrorCode::UnknownMemberId),
-        (wanted("g", "m"), ErrorCode::UnknownMemberId),
+        (join_request("", ""), ErrorCode::InvalidGroupId),
+        (join_request("unknown", "m"), ErrorCode::UnknownMemberId),
+        (join_request("g", "m"), ErrorCode::UnknownMemberId),
         (
-            JoinGroupRequest { session_timeout_ms: 99, ..wanted("g", "") },
+            JoinGroupRequest { session_timeout_ms: 99, ..join_request("g", "") },
             ErrorCode::InvalidSessionTimeout,
         ),
         (
-            JoinGroupRequest { session_timeout_ms: 1_800_001, ..wanted("g", "") },
+            JoinGroupRequest { session_timeout_ms: 1_800_001, ..join_request("g", "") },
             ErrorCode::InvalidSessionTimeout,
         ),
         (
-            JoinGroupRequest { protocol_type: "connect", ..wanted("g", "") },
+            JoinGroupRequest { protocol_type: "connect", ..join_request("g", "") },
             ErrorCode::InconsistentGroupProtocol,
         ),
         (
-            JoinGroupRequest { protocols: other, ..wanted("g", "") },
+            JoinGroupRequest { protocols: other, ..join_request("g", "") },
             ErrorCode::InconsistentGroupProtocol,
         ),
         (
-            JoinGroupRequest { protocols: vec![], ..wanted("x", "") },
+            JoinGroupRequest { protocols: vec![], ..join_request("x", "") },
             ErrorCode::InconsistentGroupProtocol,
         ),
         (
-            JoinGroupRequest { group_instance_id: Some("i"), ..wanted("g", &id) },
+            JoinGroupRequest { group_instance_id: Some("i"), ..join_request("g", &id) },
             ErrorCode::UnknownMemberId,
         ),
     ];
@@ -386,22 +386,22 @@ fn what_members_do_wrong_is_said_in_kafkas_codes() {
     }
     // The generated member id is truncated, however long the instance id is.
     let name = "i".repeat(32_767);
-    let request = JoinGroupRequest { group_instance_id: Some(&name), ..wanted("long", "") };
-    let answer = client.ask(Api::JoinGroup, NEWEST_JOIN, &request);
-    let told = answer.read::<JoinGroupResponse<'_>>();
-    assert_eq!((told.error_code, told.member_id.len()), (ErrorCode::None, 200 + 1 + 36));
+    let request = JoinGroupRequest { group_instance_id: Some(&name), ..join_request("long", "") };
+    let response = client.call(Api::JoinGroup, NEWEST_JOIN, &request);
+    let reply = response.read::<JoinGroupResponse<'_>>();
+    assert_eq!((reply.error_code, reply.member_id.len()), (ErrorCode::None, 200 + 1 + 36));
     // An unknown member id, in every version of LeaveGroup.
     for version in Api::LeaveGroup.served() {
         let many = version >= 3;
-        let stranger = MemberIdentity { member_id: "m", ..MemberIdentity::default() };
+        let unknown_member = MemberIdentity { member_id: "m", ..MemberIdentity::default() };
         let request = LeaveGroupRequest {
             group_id: "g",
             member_id: if many { "" } else { "m" },
-            members: if many { vec![stranger] } else { vec![] },
+            members: if many { vec![unknown_member] } else { vec![] },
         };
-        let answer = client.ask(Api::LeaveGroup, version, &request);
-        let told = answer.read::<LeaveGroupResponse<'_>>();
-        let code = told.members.first().map_or(told.error_code, |member| member.error_code);
+        let response = client.call(Api::LeaveGroup, version, &request);
+        let reply = response.read::<LeaveGroupResponse<'_>>();
+        let code = reply.members.first().map_or(reply.error_code, |member| member.error_code);
         assert_eq!(code, ErrorCode::UnknownMemberId, "version {version}");
     }
     // Groups that do not exist.
@@ -429,60 +429,60 @@ fn what_members_do_wrong_is_said_in_kafkas_codes() {
             partitions: vec![OffsetDeleteRequestPartition { partition_index: 0 }],
         }],
     };
-    let answer = client.ask(Api::OffsetDelete, 0, &request);
-    let told = answer.read::<OffsetDeleteResponse<'_>>();
-    assert_eq!(told.topics[0].partitions[0].error_code, ErrorCode::GroupSubscribedToTopic);
+    let response = client.call(Api::OffsetDelete, 0, &request);
+    let reply = response.read::<OffsetDeleteResponse<'_>>();
+    assert_eq!(reply.topics[0].partitions[0].error_code, ErrorCode::GroupSubscribedToTopic);
     let request = FindCoordinatorRequest {
         key_type: 9,
         coordinator_keys: vec!["g"],
         ..FindCoordinatorRequest::default()
     };
-    let answer = client.ask(Api::FindCoordinator, 6, &request);
-    let told = answer.read::<FindCoordinatorResponse<'_>>();
-    assert_eq!(told.coordinators[0].error_code, ErrorCode::InvalidRequest);
+    let response = client.call(Api::FindCoordinator, 6, &request);
+    let reply = response.read::<FindCoordinatorResponse<'_>>();
+    assert_eq!(reply.coordinators[0].error_code, ErrorCode::InvalidRequest);
 }
 
 /// Case S18: the numbers of groups and members are limited.
 #[test]
 fn s18_groups_and_members_are_limited() {
-    let limits = format!("{AT_ONCE}\"group.max.size\" = 2\n[limits]\ngroups-max = 20\n");
+    let limits = format!("{FAST_REBALANCE}\"group.max.size\" = 2\n[limits]\ngroups-max = 20\n");
     let server = Server::start_with(&[], &limits);
     let mut client = server.connect();
     assert_eq!(find(&mut client, 6, "g").0, ErrorCode::None);
     let join = |client: &mut Client, version, request: &JoinGroupRequest<'_>| {
-        let answer = client.ask(Api::JoinGroup, version, request);
-        answer.read::<JoinGroupResponse<'_>>().error_code
+        let response = client.call(Api::JoinGroup, version, request);
+        response.read::<JoinGroupResponse<'_>>().error_code
     };
     // Pending member ids count against the group's maximum size.
-    let codes = [0; 3].map(|_| join(&mut client, 4, &wanted("g", "")));
+    let codes = [0; 3].map(|_| join(&mut client, 4, &join_request("g", "")));
     let required = ErrorCode::MemberIdRequired;
     assert_eq!(codes, [required, required, ErrorCode::GroupMaxSizeReached]);
     let names: Vec<String> = (0..1_000).map(|number| format!("random-{number}")).collect();
-    let mut told = BTreeMap::new();
+    let mut reply = BTreeMap::new();
     for name in &names {
-        *told.entry(join(&mut client, 9, &wanted(name, "")).code()).or_insert(0) += 1;
+        *reply.entry(join(&mut client, 9, &join_request(name, "")).code()).or_insert(0) += 1;
     }
     let full = ErrorCode::GroupMaxSizeReached;
     let expected = BTreeMap::from([(required.code(), 19), (full.code(), 981)]);
-    assert_eq!(told, expected);
+    assert_eq!(reply, expected);
     assert_eq!(server.limit("reached_total", "groups-max"), 981);
     assert_eq!(server.limit("reached_total", "group.max.size"), 1);
     // A subscription to thousands of topics passes the size check.
     let metadata = vec![0; 300 * 1024];
     let protocols = vec![JoinGroupRequestProtocol { name: "range", metadata: &metadata }];
-    let code = join(&mut client, 9, &JoinGroupRequest { protocols, ..wanted("g", "") });
+    let code = join(&mut client, 9, &JoinGroupRequest { protocols, ..join_request("g", "") });
     assert!(code == full || code == required, "{code:?}");
     // A member whose metadata is too large.
     let large = vec![0; 513 * 1024];
     let protocols = vec![JoinGroupRequestProtocol { name: "range", metadata: &large }];
-    let request = JoinGroupRequest { protocols, ..wanted("g", "") };
+    let request = JoinGroupRequest { protocols, ..join_request("g", "") };
     assert_eq!(join(&mut client, 9, &request), ErrorCode::InvalidRequest);
 }
 
 /// Case S19: the size of an offset's metadata is limited.
 #[test]
-fn s19_the_text_of_an_offset_is_limited() {
-    let server = Server::start_with(&[], AT_ONCE);
+fn s19_offset_metadata_size_is_limited() {
+    let server = Server::start_with(&[], FAST_REBALANCE);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     assert_eq!(find(&mut client, 6, "g").0, ErrorCode::None);
@@ -495,32 +495,32 @@ fn s19_the_text_of_an_offset_is_limited() {
 /// A member that disconnects during a pending join blocks neither its group nor the broker's
 /// shutdown.
 #[test]
-fn a_member_that_waits_and_goes_leaks_nothing() {
-    let short = format!("{AT_ONCE}[limits]\nidle-ms = 60000\n");
+fn member_that_disconnects_during_join_blocks_nothing() {
+    let short = format!("{FAST_REBALANCE}[limits]\nidle-ms = 60000\n");
     let mut fixture = crate::fixture::Fixture::start_with("waiting_member", &short);
     let port = fixture.plan.kafka;
     let connect = || Client::connect(port);
     assert_eq!(find(&mut connect(), 6, "g").0, ErrorCode::None);
     let join = |id: &str, session_timeout_ms| {
         let mut client = connect();
-        let request = JoinGroupRequest { session_timeout_ms, ..wanted("g", id) };
-        let asked = client.send(Api::JoinGroup, 3, &request);
-        (client, asked)
+        let request = JoinGroupRequest { session_timeout_ms, ..join_request("g", id) };
+        let pending = client.send(Api::JoinGroup, 3, &request);
+        (client, pending)
     };
     // The first member joins and goes silent. The second waits for it to rejoin, then disconnects.
-    let (mut one, asked) = join("", 500);
-    let answer = one.receive(asked);
-    let first = answer.read::<JoinGroupResponse<'_>>().member_id.to_owned();
-    let (two, _asked) = join("", 500);
+    let (mut one, pending) = join("", 500);
+    let response = one.receive(pending);
+    let first = response.read::<JoinGroupResponse<'_>>().member_id.to_owned();
+    let (two, _pending) = join("", 500);
     drop(two);
     // Once the first member expires, the second is a member that never syncs, and soon expires too.
-    let (mut three, asked) = join("", 10_000);
-    let answer = three.receive(asked);
-    let told = answer.read::<JoinGroupResponse<'_>>();
-    assert_eq!(told.error_code, ErrorCode::None);
-    assert_ne!(told.member_id, first);
+    let (mut three, pending) = join("", 10_000);
+    let response = three.receive(pending);
+    let reply = response.read::<JoinGroupResponse<'_>>();
+    assert_eq!(reply.error_code, ErrorCode::None);
+    assert_ne!(reply.member_id, first);
     // Shutdown must not wait for a pending join.
-    let (_four, _asked) = join("", 10_000);
+    let (_four, _pending) = join("", 10_000);
     assert!(fixture.broker().is_running());
     fixture.finish();
 }

@@ -10,11 +10,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use tests::place;
-use tests::seeded::Seeded;
+use tests::paths;
+use tests::seeded::SeededRng;
 use tests::wire::{Bytes, LIST_OFFSETS};
 
-use crate::fixture::{Fixture, is_foreign};
+use crate::fixture::{Fixture, is_apache_kafka};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const OFFSET_COMMIT: i16 = 8;
@@ -23,7 +23,7 @@ const NO_REBALANCE_DELAY: &str = "[defaults]\n\"group.initial.rebalance.delay.ms
 
 /// The path of an installed file. If it is missing the test is skipped, except in CI.
 fn installed(path: &str) -> Option<PathBuf> {
-    let path = place::tools().join("legacy").join(path);
+    let path = paths::tools().join("legacy").join(path);
     if !path.exists() {
         assert!(
             std::env::var("CI").as_deref() != Ok("true"),
@@ -32,7 +32,7 @@ fn installed(path: &str) -> Option<PathBuf> {
         );
         println!("not run: no {}; see ci/tools", path.display());
     }
-    (path.exists() && !is_foreign()).then_some(path)
+    (path.exists() && !is_apache_kafka()).then_some(path)
 }
 
 /// A process that is killed when the test ends.
@@ -68,7 +68,7 @@ impl Drop for Daemon {
 }
 
 fn free_port(fixture: &Fixture) -> u16 {
-    place::free_port(&mut Seeded::new(fixture.plan.kafka.into())).unwrap()
+    paths::free_port(&mut SeededRng::new(fixture.plan.kafka.into())).unwrap()
 }
 
 /// Sends `request` and reads until the server closes the connection.
@@ -101,9 +101,9 @@ fn shopify_sarama_commits_and_its_batches_are_found_by_time() {
     let partition = Bytes::default().i32(1).text("t").i32(1).i32(0);
     let request = Bytes::default().text("g").raw(&partition.0);
     let committed = wire.call(OFFSET_FETCH, 1, &request).unwrap();
-    assert_eq!(committed.left(), partition.clone().i64(7).text("").i16(0).0);
+    assert_eq!(committed.remaining(), partition.clone().i64(7).text("").i16(0).0);
     let since_1970 = Bytes::default().i32(-1).raw(&partition.0).i64(0);
-    assert!(wire.call(LIST_OFFSETS, 1, &since_1970).unwrap().left().ends_with(&[0; 8]));
+    assert!(wire.call(LIST_OFFSETS, 1, &since_1970).unwrap().remaining().ends_with(&[0; 8]));
     fixture.finish();
 }
 

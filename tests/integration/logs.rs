@@ -2,19 +2,19 @@
 
 use protocol::ErrorCode;
 
-use crate::fixture::{Fixture, is_foreign};
-use crate::transactions::{Dialect, Producer};
+use crate::fixture::{Fixture, is_apache_kafka};
+use crate::transactions::{Producer, TxnVersion};
 use crate::wire::Client;
 
 #[test]
 fn a_transactional_id_cannot_forge_a_log_line() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     let fixture = Fixture::start("forged-line");
     fixture.topic("t", &[]);
     let client = Client::connect(fixture.plan.kafka);
-    let mut producer = Producer::over(client, "x\nFORGED", Dialect::Classic, 1);
+    let mut producer = Producer::over(client, "x\nFORGED", TxnVersion::V1, 1);
     // The transaction may time out before the record arrives.
     producer.send("x");
     fixture.await_log("FORGED");
@@ -25,7 +25,7 @@ fn a_transactional_id_cannot_forge_a_log_line() {
 
 #[test]
 fn audit_lines_are_written_at_every_log_level_unless_they_are_turned_off() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     for (directives, is_written) in [("warn", true), ("info,audit=off", false)] {

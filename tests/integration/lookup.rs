@@ -42,8 +42,8 @@ fn send(client: &mut Client, topic: &str, records: &[u8]) {
         }],
         ..ProduceRequest::default()
     };
-    let answer = client.ask(Api::Produce, 11, &request);
-    let body = answer.read::<ProduceResponse<'_>>();
+    let response = client.call(Api::Produce, 11, &request);
+    let body = response.read::<ProduceResponse<'_>>();
     assert_eq!(body.responses[0].partition_responses[0].error_code, ErrorCode::None);
 }
 
@@ -62,8 +62,8 @@ fn offset(
     };
     let topics = vec![ListOffsetsTopic { name: "t", partitions: vec![partition] }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    let answer = client.ask(Api::ListOffsets, version, &request);
-    let body = answer.read::<ListOffsetsResponse<'_>>();
+    let response = client.call(Api::ListOffsets, version, &request);
+    let body = response.read::<ListOffsetsResponse<'_>>();
     let found = &body.topics[0].partitions[0];
     (found.error_code, found.offset, found.timestamp, found.leader_epoch)
 }
@@ -71,7 +71,7 @@ fn offset(
 const NOW: i64 = 1_795_000_000_000;
 
 #[test]
-fn offsets_are_found_by_time_and_place_in_every_version() {
+fn list_offsets_by_time_and_position_in_every_version() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
@@ -87,7 +87,7 @@ fn offsets_are_found_by_time_and_place_in_every_version() {
         assert_eq!(at(NOW + 31), (ErrorCode::None, 4, NOW + 50, epoch));
         assert_eq!(at(NOW + 51), (ErrorCode::None, -1, -1, -1));
     }
-    let refused = (ErrorCode::UnsupportedVersion, -1, -1, -1);
+    let rejected = (ErrorCode::UnsupportedVersion, -1, -1, -1);
     for (timestamp, since, found) in [
         (-3, 7, (ErrorCode::None, 4, NOW + 50, 0)),
         (-4, 8, (ErrorCode::None, 0, -1, 0)),
@@ -95,7 +95,7 @@ fn offsets_are_found_by_time_and_place_in_every_version() {
         (-6, 11, (ErrorCode::None, -1, -1, -1)),
     ] {
         assert_eq!(offset(&mut client, since, timestamp, -1), found, "{timestamp}");
-        assert_eq!(offset(&mut client, since - 1, timestamp, -1), refused, "{timestamp}");
+        assert_eq!(offset(&mut client, since - 1, timestamp, -1), rejected, "{timestamp}");
     }
     assert_eq!(offset(&mut client, 11, -1, 5).0, ErrorCode::UnknownLeaderEpoch);
     assert_eq!(offset(&mut client, 11, -1, 0).0, ErrorCode::None);
@@ -109,7 +109,7 @@ fn misstated(codec: Compression, stated_max: i64, timestamps: &[i64], value: &[u
     }
     builder.build(&mut bytes).unwrap();
     tests::batch::put(&mut bytes, tests::batch::MAX_TIMESTAMP, &stated_max.to_be_bytes());
-    tests::batch::sign(&mut bytes);
+    tests::batch::update_crc(&mut bytes);
     bytes
 }
 
@@ -155,7 +155,7 @@ fn an_unset_max_timestamp_does_not_bypass_timestamp_validation() {
 }
 
 #[test]
-fn an_epoch_ends_where_its_leader_stopped_writing() {
+fn offset_for_leader_epoch_returns_end_of_epoch() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
@@ -166,8 +166,8 @@ fn an_epoch_ends_where_its_leader_stopped_writing() {
                 OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch };
             let topics = vec![OffsetForLeaderTopic { topic: "t", partitions: vec![partition] }];
             let request = OffsetForLeaderEpochRequest { topics, replica_id: -1 };
-            let answer = client.ask(Api::OffsetForLeaderEpoch, version, &request);
-            let body = answer.read::<OffsetForLeaderEpochResponse<'_>>();
+            let response = client.call(Api::OffsetForLeaderEpoch, version, &request);
+            let body = response.read::<OffsetForLeaderEpochResponse<'_>>();
             let end = &body.topics[0].partitions[0];
             (end.error_code, end.leader_epoch, end.end_offset)
         };
@@ -189,8 +189,8 @@ fn records_are_deleted_from_the_front_in_every_version() {
         let partitions = vec![DeleteRecordsPartition { partition_index, offset }];
         let topics = vec![DeleteRecordsTopic { name: "t", partitions }];
         let request = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
-        let answer = client.ask(Api::DeleteRecords, version, &request);
-        let body = answer.read::<DeleteRecordsResponse<'_>>();
+        let response = client.call(Api::DeleteRecords, version, &request);
+        let body = response.read::<DeleteRecordsResponse<'_>>();
         let done = &body.topics[0].partitions[0];
         (done.error_code, done.low_watermark)
     };
@@ -207,7 +207,7 @@ fn records_are_deleted_from_the_front_in_every_version() {
 }
 
 #[test]
-fn producers_that_a_partition_remembers_are_listed() {
+fn describe_producers_lists_active_producers() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
@@ -217,15 +217,15 @@ fn producers_that_a_partition_remembers_are_listed() {
     send(&mut client, "t", &idempotent(producer, 2, &[NOW + 2]));
     let mut list = |index: &[i32]| {
         let topics = vec![TopicRequest { name: "t", partition_indexes: index.to_vec() }];
-        let answer = client.ask(Api::DescribeProducers, 0, &DescribeProducersRequest { topics });
-        let body = answer.read::<DescribeProducersResponse<'_>>();
-        let told = body.topics[0].partitions.iter().map(|partition| {
+        let response = client.call(Api::DescribeProducers, 0, &DescribeProducersRequest { topics });
+        let body = response.read::<DescribeProducersResponse<'_>>();
+        let reported = body.topics[0].partitions.iter().map(|partition| {
             let known = partition.active_producers.iter().map(|one| {
                 (one.producer_id, one.producer_epoch, one.last_sequence, one.last_timestamp)
             });
             (partition.error_code, known.collect::<Vec<_>>())
         });
-        told.collect::<Vec<_>>()
+        reported.collect::<Vec<_>>()
     };
     assert_eq!(list(&[0]), [(ErrorCode::None, vec![(id, 0, 2, NOW + 2)])]);
     assert_eq!(list(&[7]), [(ErrorCode::UnknownTopicOrPartition, vec![])]);
@@ -241,13 +241,13 @@ fn producer_id(
         transaction_timeout_ms: 1_000,
         ..InitProducerIdRequest::default()
     };
-    let answer = client.ask(Api::InitProducerId, version, &request);
-    let body = answer.read::<InitProducerIdResponse>();
+    let response = client.call(Api::InitProducerId, version, &request);
+    let body = response.read::<InitProducerIdResponse>();
     (body.error_code, body.producer_id, body.producer_epoch)
 }
 
 #[test]
-fn every_producer_gets_an_id_of_its_own_also_after_a_crash() {
+fn producer_ids_are_unique_across_crashes() {
     let mut server = Server::start(&[]);
     let mut seen = BTreeSet::new();
     for _ in 0..3 {

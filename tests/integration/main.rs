@@ -2,10 +2,16 @@
 //!
 //! Each row of the table of limits has a test here, prefixed with the row's id (such as `s21`).
 //! `BROKER=kafka` runs the protocol tests against Apache Kafka.
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print like tests")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "test helpers may panic and print like tests"
+)]
 
 mod acks_zero;
+mod acls;
 mod admin;
+mod authentication;
 mod batches;
 mod client_quotas;
 mod cluster_admin;
@@ -14,7 +20,6 @@ mod configs;
 mod consume_group;
 mod consumer_groups;
 mod disk;
-mod doors;
 mod features;
 mod fetches;
 mod first_use;
@@ -22,11 +27,11 @@ mod fixture;
 mod frames;
 mod groups;
 mod health;
+mod inter_node_tls;
 mod legacy_clients;
-mod logins;
+mod listeners;
 mod logs;
 mod lookup;
-mod members;
 mod native;
 mod old_versions;
 mod outages;
@@ -35,7 +40,6 @@ mod quotas;
 mod renewals;
 mod repeats;
 mod retention;
-mod rights;
 mod secrets;
 mod settings;
 mod shards;

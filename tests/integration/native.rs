@@ -4,12 +4,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use tests::batch::crc32c;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 use tests::wire::Wire;
 
-use crate::fixture::{Fixture, GROWTH_MAX, is_foreign};
+use crate::fixture::{Fixture, GROWTH_MAX, is_apache_kafka};
 
-const SOON: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Builds a frame whose prefix has a valid checksum.
 fn frame(kind: u16, flags: u16, header: &[u8], payload: &[u8]) -> Vec<u8> {
@@ -32,8 +32,8 @@ fn connect(fixture: &Fixture) -> Wire {
 }
 
 #[test]
-fn s10_frames_that_cannot_be_trusted_end_the_connection() {
-    if is_foreign() {
+fn s10_malformed_frames_close_the_connection() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::start("s10");
@@ -62,7 +62,7 @@ fn s10_frames_that_cannot_be_trusted_end_the_connection() {
         for _ in 0..10 {
             let mut wire = connect(&fixture);
             wire.send(&bytes).unwrap();
-            assert!(wire.is_closed_within(SOON).unwrap(), "{name} was not closed");
+            assert!(wire.is_closed_within(TIMEOUT).unwrap(), "{name} was not closed");
         }
     }
     let grown = fixture.resident().saturating_sub(before);
@@ -71,14 +71,14 @@ fn s10_frames_that_cannot_be_trusted_end_the_connection() {
 }
 
 #[test]
-fn s10_headers_of_random_bytes_never_harm() {
-    if is_foreign() {
+fn s10_random_headers_do_not_crash_the_broker() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::start("s10-random");
     fixture.connect().ping().unwrap();
     let before = fixture.resident();
-    let mut seeded = Seeded::new(10);
+    let mut seeded = SeededRng::new(10);
     let kinds = [0, 1, 16, 32, 33, 34, 35, 36, 48, 49, 50, 51, 52, 200, 65_535];
     for _ in 0..300 {
         let words = 1 + seeded.below(40);

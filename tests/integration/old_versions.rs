@@ -7,7 +7,7 @@ use protocol::batch::records::Records;
 use protocol::batch::{Compression, RawBatch};
 use tests::wire::{Bytes, CREATE_TOPICS, FETCH, FIND_COORDINATOR, LIST_OFFSETS, PRODUCE, Wire};
 
-use crate::fixture::{Fixture, is_foreign, now_ms};
+use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 use crate::retention::until;
 
 const OFFSET_COMMIT: i16 = 8;
@@ -25,7 +25,7 @@ fn partition(index: i32) -> Bytes {
 }
 
 fn call(wire: &mut Wire, api: i16, version: i16, body: &Bytes) -> Vec<u8> {
-    wire.call(api, version, body).unwrap().left().to_vec()
+    wire.call(api, version, body).unwrap().remaining().to_vec()
 }
 
 fn message(magic: i8, codec: Compression, timestamp: i64, value: &[u8]) -> Vec<u8> {
@@ -55,7 +55,7 @@ fn produce(wire: &mut Wire, version: i16, index: i32, messages: &[u8]) -> Vec<u8
 
 #[test]
 fn message_sets_are_converted_in_every_version_format_and_codec() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     let fixture = Fixture::start("old-produce");
@@ -97,7 +97,7 @@ fn message_sets_are_converted_in_every_version_format_and_codec() {
 
 #[test]
 fn offsets_are_listed_in_version_0_and_committed_in_version_1() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     let fixture = Fixture::start("old-offsets");
@@ -127,7 +127,7 @@ fn offsets_are_listed_in_version_0_and_committed_in_version_1() {
 
 #[test]
 fn topics_are_administered_in_the_oldest_versions() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     let fixture = Fixture::start("old-admin");
@@ -153,7 +153,7 @@ fn topics_are_administered_in_the_oldest_versions() {
 
 #[test]
 fn an_unsupported_version_is_logged_once_per_client_id() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     let fixture = Fixture::start("old-unsupported");

@@ -8,31 +8,31 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use protocol::{ProducerEpoch, ProducerId};
-use tests::cluster::{Cluster, Shape};
+use tests::cluster::{Cluster, ClusterSpec};
 use tests::layout::{self, Partition};
-use tests::place;
-use tests::seeded::Seeded;
+use tests::paths;
+use tests::seeded::SeededRng;
 use tests::wire::{Bytes, METADATA, Wire};
 
-use crate::fixture::{Fixture, is_foreign, now_ms};
+use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 use crate::wire::{batch, idempotent};
 
 const NOT_ENOUGH_REPLICAS: i64 = 19;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i64 = 45;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts two brokers, each in a rack named after its id, and a topic with two replicas and
 /// `min.insync.replicas=2`.
-fn two(name: &str) -> Option<Cluster> {
-    if is_foreign() {
+fn two_brokers(name: &str) -> Option<Cluster> {
+    if is_apache_kafka() {
         return None;
     }
-    let dir = place::scratch(name).unwrap();
+    let dir = paths::scratch(name).unwrap();
     // Tests run concurrently, so seed each one's port search differently.
-    let place = name.bytes().fold(0_u64, |sum, byte| sum * 31 + u64::from(byte));
-    let mut seeded = Seeded::new(u64::from(std::process::id()) << 32 ^ place);
+    let name_hash = name.bytes().fold(0_u64, |sum, byte| sum * 31 + u64::from(byte));
+    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 32 ^ name_hash);
     let arguments = ["--shards", "1", "--memory", "64MiB"].map(str::to_owned).to_vec();
-    let shape = Shape { coordinators: 1, arguments, ..Shape::default() };
+    let shape = ClusterSpec { coordinators: 1, arguments, ..ClusterSpec::default() };
     let mut cluster = Cluster::start(&dir, shape, &mut seeded).unwrap();
     for _ in 0..2 {
         let broker = cluster.add_broker(&mut seeded).unwrap();
@@ -43,22 +43,22 @@ fn two(name: &str) -> Option<Cluster> {
     let both = ["--replication-factor", "2", "--partitions", "1"];
     let create = [&["topic", "create", "t", "--set", "min.insync.replicas=2"], &both[..]].concat();
     cluster.corelog(&create).unwrap();
-    cluster.await_layout(PATIENCE, Partition::is_whole).unwrap();
+    cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
     Some(cluster)
 }
 
 /// Returns the indices of the leader and the follower in `cluster.brokers`.
-fn places(cluster: &Cluster) -> (usize, usize) {
+fn leader_and_follower(cluster: &Cluster) -> (usize, usize) {
     let leader = cluster.layout().unwrap()[0].leader;
     if leader == i64::from(cluster.brokers[0].id) { (0, 1) } else { (1, 0) }
 }
 
 /// Kills the follower and waits until it is fenced. Returns the leader's index.
 fn lose_the_follower(cluster: &mut Cluster) -> usize {
-    let (lead, follow) = places(cluster);
+    let (lead, follow) = leader_and_follower(cluster);
     let leader = i64::from(cluster.brokers[lead].id);
     cluster.brokers[follow].kill().unwrap();
-    cluster.await_layout(PATIENCE, |it| it.in_sync == [leader]).unwrap();
+    cluster.await_layout(TIMEOUT, |it| it.in_sync == [leader]).unwrap();
     lead
 }
 
@@ -71,33 +71,35 @@ fn finish(mut cluster: Cluster, lead: usize) {
 /// franz-go fails its records if a connection is closed gracefully before the first response, but
 /// not if it is reset.
 #[test]
-fn a_broker_that_is_cut_off_or_stops_resets_new_connections() {
-    let Some(mut cluster) = two("resets") else { return };
-    let (lead, follow) = places(&cluster);
+fn isolated_or_stopping_broker_resets_new_connections() {
+    let Some(mut cluster) = two_brokers("resets") else { return };
+    let (lead, follow) = leader_and_follower(&cluster);
     let port = cluster.brokers[lead].plan.kafka;
     let greeted = || {
         let mut wire = Wire::connect(port).unwrap();
         wire.ping().unwrap();
         wire
     };
-    let ask = |wire: &mut Wire| {
+    let request_metadata = |wire: &mut Wire| {
         wire.call(METADATA, 1, &Bytes::default().i32(0)).err().map(|it| it.kind())
     };
     let (mut used, mut unused) = (greeted(), greeted());
-    assert_eq!(ask(&mut used), None);
+    assert_eq!(request_metadata(&mut used), None);
     // Kill the coordinator first; otherwise it would remove the follower from the ISR.
     cluster.coordinators[0].kill().unwrap();
     cluster.brokers[follow].kill().unwrap();
     let mut ended = None;
     crate::retention::until("the broker detects that it is isolated", || {
-        ended = ask(&mut greeted());
+        ended = request_metadata(&mut greeted());
         ended.is_some()
     });
     assert_eq!(ended, Some(ErrorKind::ConnectionReset));
     cluster.coordinators[0].start().unwrap();
-    crate::retention::until("the broker serves again", || ask(&mut greeted()).is_none());
+    crate::retention::until("the broker serves again", || {
+        request_metadata(&mut greeted()).is_none()
+    });
     finish(cluster, lead);
-    let end = |wire: &mut Wire| wire.answer().err().map(|it| it.kind());
+    let end = |wire: &mut Wire| wire.read_response().err().map(|it| it.kind());
     assert_eq!(end(&mut unused), Some(ErrorKind::ConnectionReset));
     assert_eq!(end(&mut used), Some(ErrorKind::UnexpectedEof));
 }
@@ -105,9 +107,9 @@ fn a_broker_that_is_cut_off_or_stops_resets_new_connections() {
 /// Metadata lists the same brokers as Apache Kafka would: a stopped broker is omitted until it is
 /// ready again, and a killed broker stays listed for a few more seconds.
 #[test]
-fn a_stopped_broker_is_named_no_more_and_a_killed_one_for_a_while() {
-    let Some(mut cluster) = two("listed") else { return };
-    let (lead, follow) = places(&cluster);
+fn metadata_omits_stopped_broker_at_once_and_killed_broker_later() {
+    let Some(mut cluster) = two_brokers("listed") else { return };
+    let (lead, follow) = leader_and_follower(&cluster);
     let leader = i64::from(cluster.brokers[lead].id);
     let address = ([127, 0, 0, 1], cluster.brokers[lead].plan.kafka).into();
     let until_named = |wanted: &[i64], limit: Duration| {
@@ -120,12 +122,12 @@ fn a_stopped_broker_is_named_no_more_and_a_killed_one_for_a_while() {
     cluster.brokers[follow].stop().unwrap();
     until_named(&[leader], Duration::from_secs(5));
     cluster.brokers[follow].start().unwrap();
-    until_named(&[1, 2], PATIENCE);
-    cluster.await_layout(PATIENCE, Partition::is_whole).unwrap();
+    until_named(&[1, 2], TIMEOUT);
+    cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
 
     lose_the_follower(&mut cluster);
     assert_eq!(layout::brokers(address).unwrap(), [1, 2]);
-    until_named(&[leader], PATIENCE);
+    until_named(&[leader], TIMEOUT);
     finish(cluster, lead);
 }
 
@@ -141,15 +143,15 @@ impl Drop for Reader {
 
 /// sarama keeps fetching from its preferred read replica for as long as Metadata lists that broker.
 #[test]
-fn a_reader_goes_back_to_the_leader_when_its_nearest_replica_stops() {
-    let program = place::tools().join("go/clients");
+fn consumer_returns_to_leader_when_preferred_replica_stops() {
+    let program = paths::tools().join("go/clients");
     if !program.is_file() {
         assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "no Go clients: see ci/tools");
         println!("not run: no Go clients; see ci/tools");
         return;
     }
-    let Some(mut cluster) = two("nearest") else { return };
-    let (lead, follow) = places(&cluster);
+    let Some(mut cluster) = two_brokers("nearest") else { return };
+    let (lead, follow) = leader_and_follower(&cluster);
     let rack = cluster.brokers[follow].id.to_string();
     let mut command = Command::new(program);
     command.args(["reader", &cluster.bootstrap(), "t", &rack]).stdout(Stdio::piped());
@@ -168,7 +170,7 @@ fn a_reader_goes_back_to_the_leader_when_its_nearest_replica_stops() {
     cluster.brokers[follow].stop().unwrap();
     let since = Instant::now();
     pass_on();
-    assert!(since.elapsed() < PATIENCE / 2, "nothing was read for {:?}", since.elapsed());
+    assert!(since.elapsed() < TIMEOUT / 2, "nothing was read for {:?}", since.elapsed());
     finish(cluster, lead);
 }
 
@@ -176,8 +178,8 @@ fn a_reader_goes_back_to_the_leader_when_its_nearest_replica_stops() {
 /// partitions, which duplicates records on some of them. The broker must therefore not return that
 /// error for a gap caused by its own retriable rejection.
 #[test]
-fn a_batch_behind_one_that_was_put_off_is_put_off_too() {
-    let Some(mut cluster) = two("retriable-rejection") else { return };
+fn batch_after_retriable_rejection_gets_the_same_error() {
+    let Some(mut cluster) = two_brokers("retriable-rejection") else { return };
     let lead = lose_the_follower(&mut cluster);
     let mut wire = Wire::connect(cluster.brokers[lead].plan.kafka).unwrap();
     let producer = (ProducerId::new(4_000).unwrap(), ProducerEpoch::new(0).unwrap());
@@ -187,7 +189,7 @@ fn a_batch_behind_one_that_was_put_off_is_put_off_too() {
     assert_eq!(send(0), NOT_ENOUGH_REPLICAS);
     cluster.corelog(&["topic", "alter", "t", "--set", "min.insync.replicas=1"]).unwrap();
     let mut other = Wire::connect(cluster.brokers[lead].plan.kafka).unwrap();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while other.produce("t", 0, &batch(&[now_ms()])).unwrap().0 != 0 {
         assert!(Instant::now() < deadline, "the setting is not in force");
     }
@@ -198,17 +200,18 @@ fn a_batch_behind_one_that_was_put_off_is_put_off_too() {
 
     // For an unknown producer the broker cannot detect a gap, so it takes the retried batch as the
     // first.
-    let stranger = (ProducerId::new(4_001).unwrap(), ProducerEpoch::new(0).unwrap());
-    let mut send_other =
-        |sequence| other.produce("t", 0, &idempotent(stranger, sequence, &[now_ms()])).unwrap().0;
+    let unknown_producer = (ProducerId::new(4_001).unwrap(), ProducerEpoch::new(0).unwrap());
+    let mut send_other = |sequence| {
+        other.produce("t", 0, &idempotent(unknown_producer, sequence, &[now_ms()])).unwrap().0
+    };
     assert_eq!([send_other(7), send_other(8)], [NOT_ENOUGH_REPLICAS; 2]);
     assert_eq!([send_other(7), send_other(8)], [0, 0]);
 
     // A real gap in the sequence is eventually reported.
-    let mut said = 0;
-    while said != OUT_OF_ORDER_SEQUENCE_NUMBER {
-        assert!(Instant::now() < deadline, "a sequence gap keeps returning error {said}");
-        said = send(3);
+    let mut code = 0;
+    while code != OUT_OF_ORDER_SEQUENCE_NUMBER {
+        assert!(Instant::now() < deadline, "a sequence gap keeps returning error {code}");
+        code = send(3);
     }
 
     finish(cluster, lead);
@@ -216,20 +219,20 @@ fn a_batch_behind_one_that_was_put_off_is_put_off_too() {
 
 /// A producer retries for two minutes, but must report the cause after a few seconds.
 #[test]
-fn a_producer_says_that_it_cannot_reach_the_leader() {
-    if is_foreign() {
+fn produce_command_reports_unreachable_leader() {
+    if is_apache_kafka() {
         return;
     }
     // Advertise an address on which nothing listens.
     let fixture = Fixture::start_with("unreachable", "advertise = \"127.0.0.1:1\"\n");
-    let mut command = Command::new(place::corelog().unwrap());
+    let mut command = Command::new(paths::corelog().unwrap());
     command.args(["produce", "t", "--bootstrap", &fixture.plan.bootstrap()]);
     let mut producer = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     producer.stdin.take().unwrap().write_all(b"hello\n").unwrap();
     let since = Instant::now();
-    let said = BufReader::new(producer.stderr.take().unwrap()).lines().next().unwrap().unwrap();
-    assert!(said.contains("cannot be reached") && said.contains("127.0.0.1:1"), "{said}");
-    assert!(since.elapsed() < PATIENCE, "{:?}", since.elapsed());
+    let printed = BufReader::new(producer.stderr.take().unwrap()).lines().next().unwrap().unwrap();
+    assert!(printed.contains("cannot be reached") && printed.contains("127.0.0.1:1"), "{printed}");
+    assert!(since.elapsed() < TIMEOUT, "{:?}", since.elapsed());
     producer.kill().unwrap();
     producer.wait().unwrap();
     fixture.finish();

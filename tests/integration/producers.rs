@@ -17,18 +17,18 @@ use protocol::kafka::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
-use tests::cluster::{Cluster, Shape};
+use tests::cluster::{Cluster, ClusterSpec};
 use tests::layout::Partition;
-use tests::place;
-use tests::seeded::Seeded;
+use tests::paths;
+use tests::seeded::SeededRng;
 
 use crate::configs::{SET, change};
-use crate::fixture::{Fixture, is_foreign, now_ms};
+use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 use crate::wire::{Client, Server, idempotent};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Metric that counts batches from unknown producers.
-const TRUSTED: &str = "corelog_unknown_producer_batches_total";
+const UNKNOWN_PRODUCER_BATCHES: &str = "corelog_unknown_producer_batches_total";
 
 /// A producer's id and epoch.
 type Producer = (i64, i16);
@@ -51,8 +51,8 @@ fn send(
         topic_data: vec![topic],
         ..ProduceRequest::default()
     };
-    let answer = client.ask(Api::Produce, 11, &request);
-    let body = answer.read::<ProduceResponse<'_>>();
+    let response = client.call(Api::Produce, 11, &request);
+    let body = response.read::<ProduceResponse<'_>>();
     let outcome = &body.responses[0].partition_responses[0];
     (outcome.error_code, outcome.base_offset)
 }
@@ -60,8 +60,8 @@ fn send(
 /// Returns the ids of the producers that the partition has state for.
 fn known(client: &mut Client) -> Vec<i64> {
     let topics = vec![TopicRequest { name: "t", partition_indexes: vec![0] }];
-    let answer = client.ask(Api::DescribeProducers, 0, &DescribeProducersRequest { topics });
-    let body = answer.read::<DescribeProducersResponse<'_>>();
+    let response = client.call(Api::DescribeProducers, 0, &DescribeProducersRequest { topics });
+    let body = response.read::<DescribeProducersResponse<'_>>();
     body.topics[0].partitions[0].active_producers.iter().map(|it| it.producer_id).collect()
 }
 
@@ -70,8 +70,8 @@ fn delete_all(client: &mut Client) {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: -1 }];
     let topics = vec![DeleteRecordsTopic { name: "t", partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
-    let answer = client.ask(Api::DeleteRecords, 2, &request);
-    let body = answer.read::<DeleteRecordsResponse<'_>>();
+    let response = client.call(Api::DeleteRecords, 2, &request);
+    let body = response.read::<DeleteRecordsResponse<'_>>();
     assert_eq!(body.topics[0].partitions[0].error_code, ErrorCode::None);
 }
 
@@ -83,12 +83,16 @@ fn topic(server: &Server) -> Client {
 }
 
 #[test]
-fn a_producer_that_was_never_seen_goes_on_with_any_number_and_is_known_from_there() {
+fn unknown_producer_may_start_at_any_sequence() {
     let server = Server::start(&["--shards", "1"]);
     let mut client = topic(&server);
     let mut send = |producer, sequence, count| send(&mut client, producer, sequence, count);
     assert_eq!(send((7, 3), 10, 2), (ErrorCode::None, 0));
-    assert_eq!(send((7, 3), 10, 2), (ErrorCode::None, 0), "a duplicate returns the original offset");
+    assert_eq!(
+        send((7, 3), 10, 2),
+        (ErrorCode::None, 0),
+        "a duplicate returns the original offset"
+    );
     assert_eq!(send((7, 3), 13, 1).0, ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(send((7, 3), 12, 1), (ErrorCode::None, 2));
     assert_eq!(send((7, 2), 0, 1).0, ErrorCode::InvalidProducerEpoch);
@@ -100,13 +104,13 @@ fn a_producer_that_was_never_seen_goes_on_with_any_number_and_is_known_from_ther
     assert_eq!(send((8, 0), 1, 1).0, ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(send((8, 0), 0, 1), (ErrorCode::None, 6));
     if !server.is_kafka() {
-        assert_eq!(server.plan.metric(TRUSTED).unwrap(), 2.0);
+        assert_eq!(server.plan.metric(UNKNOWN_PRODUCER_BATCHES).unwrap(), 2.0);
     }
 }
 
 #[test]
-fn a_producer_that_was_silent_for_too_long_goes_on() {
-    if is_foreign() {
+fn expired_producer_can_continue() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start(&["--shards", "1"]);
@@ -115,18 +119,18 @@ fn a_producer_that_was_silent_for_too_long_goes_on() {
     assert_eq!(known(&mut client), [7]);
     let expiry = [(SET, "producer.id.expiration.ms", Some("1"))];
     assert_eq!(change(&mut client, 1, (4, ""), &expiry), ErrorCode::None);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !known(&mut client).is_empty() {
         assert!(Instant::now() < deadline, "the producer never expires");
         std::thread::sleep(Duration::from_millis(20));
     }
     assert_eq!(send(&mut client, (7, 0), 5, 1), (ErrorCode::None, 5));
-    assert_eq!(server.plan.metric(TRUSTED).unwrap(), 1.0);
+    assert_eq!(server.plan.metric(UNKNOWN_PRODUCER_BATCHES).unwrap(), 1.0);
 }
 
 #[test]
-fn s17_the_producer_that_was_silent_longest_is_forgotten_and_goes_on() {
-    if is_foreign() {
+fn s17_least_recently_active_producer_is_evicted_and_can_continue() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start_with(&["--shards", "1"], "[limits]\nproducers-max = 10\n");
@@ -137,21 +141,28 @@ fn s17_the_producer_that_was_silent_longest_is_forgotten_and_goes_on() {
     let left = known(&mut client);
     assert!(left.len() <= 10 && left.contains(&10) && !left.contains(&0), "{left:?}");
     assert_eq!(send(&mut client, (0, 0), 1, 1), (ErrorCode::None, 11));
-    assert_eq!(send(&mut client, (10, 0), 0, 1), (ErrorCode::None, 10), "a duplicate returns the original offset");
+    assert_eq!(
+        send(&mut client, (10, 0), 0, 1),
+        (ErrorCode::None, 10),
+        "a duplicate returns the original offset"
+    );
 }
 
 #[test]
-fn a_producer_goes_on_in_a_topic_that_was_made_anew() {
+fn producer_continues_in_recreated_topic() {
     let server = Server::start(&["--shards", "1"]);
     let mut client = topic(&server);
     assert_eq!(send(&mut client, (7, 0), 0, 5), (ErrorCode::None, 0));
     let state = DeleteTopicState { name: Some("t"), ..DeleteTopicState::default() };
     let request =
         DeleteTopicsRequest { topics: vec![state], timeout_ms: 30_000, ..Default::default() };
-    let answer = client.ask(Api::DeleteTopics, 6, &request);
-    assert_eq!(answer.read::<DeleteTopicsResponse<'_>>().responses[0].error_code, ErrorCode::None);
+    let response = client.call(Api::DeleteTopics, 6, &request);
+    assert_eq!(
+        response.read::<DeleteTopicsResponse<'_>>().responses[0].error_code,
+        ErrorCode::None
+    );
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut first = send(&mut client, (7, 0), 5, 5);
     // Apache Kafka makes the topic available slightly later.
     while server.is_kafka() && first.0.retriable() && Instant::now() < deadline {
@@ -163,8 +174,8 @@ fn a_producer_goes_on_in_a_topic_that_was_made_anew() {
 }
 
 #[test]
-fn a_producer_goes_on_after_a_backup_was_restored_that_is_older_than_it() {
-    if is_foreign() {
+fn producer_continues_after_restore_of_older_backup() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::start("restored");
@@ -183,7 +194,11 @@ fn a_producer_goes_on_after_a_backup_was_restored_that_is_older_than_it() {
     fixture.launch();
     let mut client = connect(&fixture);
     assert_eq!(send(&mut client, (8, 0), 5, 5), (ErrorCode::None, 5));
-    assert_eq!(send(&mut client, (7, 0), 0, 5), (ErrorCode::None, 0), "a duplicate returns the original offset");
+    assert_eq!(
+        send(&mut client, (7, 0), 0, 5),
+        (ErrorCode::None, 0),
+        "a duplicate returns the original offset"
+    );
     assert_eq!(send(&mut client, (7, 0), 5, 1), (ErrorCode::None, 10));
     fixture.finish();
 }
@@ -191,17 +206,17 @@ fn a_producer_goes_on_after_a_backup_was_restored_that_is_older_than_it() {
 /// All the producer's records are deleted, and then the partition moves to a broker that never had
 /// them. The producer state must be transferred to that broker.
 #[test]
-fn a_producer_is_known_where_its_partition_moved_without_its_records() {
-    if is_foreign() {
+fn producer_state_moves_with_partition_after_records_are_deleted() {
+    if is_apache_kafka() {
         return;
     }
-    let dir = place::scratch("producer-moved").unwrap();
-    let mut seeded = Seeded::new(u64::from(std::process::id()) << 32 | 17);
+    let dir = paths::scratch("producer-moved").unwrap();
+    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 32 | 17);
     let arguments = ["--shards", "1", "--memory", "64MiB"].map(str::to_owned).to_vec();
-    let shape = Shape { coordinators: 1, brokers: 2, arguments, ..Shape::default() };
+    let shape = ClusterSpec { coordinators: 1, brokers: 2, arguments, ..ClusterSpec::default() };
     let mut cluster = Cluster::start(&dir, shape, &mut seeded).unwrap();
     cluster.corelog(&["topic", "create", "t", "--partitions", "1"]).unwrap();
-    cluster.await_layout(PATIENCE, Partition::is_whole).unwrap();
+    cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
     let leader = cluster.layout().unwrap()[0].leader;
     let port = |id: i64| {
         let broker = cluster.brokers.iter().find(|it| i64::from(it.id) == id).unwrap();
@@ -213,8 +228,8 @@ fn a_producer_is_known_where_its_partition_moved_without_its_records() {
         assert_eq!(send(&mut client, (7, 0), sequence, 1), (ErrorCode::None, sequence.into()));
     }
     delete_all(&mut client);
-    cluster.prefer(PATIENCE, |_| vec![other]).unwrap();
-    cluster.await_layout(PATIENCE, |it| it.replicas == [other] && it.is_whole()).unwrap();
+    cluster.prefer(TIMEOUT, |_| vec![other]).unwrap();
+    cluster.await_layout(TIMEOUT, |it| it.replicas == [other] && it.is_healthy()).unwrap();
 
     let mut client = Client::connect(port(other));
     assert_eq!(known(&mut client), [7]);
@@ -224,7 +239,7 @@ fn a_producer_is_known_where_its_partition_moved_without_its_records() {
     }
     assert_eq!(send(&mut client, (7, 0), 7, 1), (ErrorCode::None, 7));
     let moved = &cluster.brokers[usize::try_from(other - 1).unwrap()].plan;
-    assert_eq!(moved.metric(TRUSTED).unwrap(), 0.0);
+    assert_eq!(moved.metric(UNKNOWN_PRODUCER_BATCHES).unwrap(), 0.0);
 
     for broker in &mut cluster.brokers {
         broker.stop().unwrap();
@@ -233,7 +248,7 @@ fn a_producer_is_known_where_its_partition_moved_without_its_records() {
     // The transferred state is stored in the journal in a format that the independent verifier
     // accepts.
     let moved = &cluster.brokers[usize::try_from(other - 1).unwrap()].plan;
-    let mut verify = Command::new(place::corelog().unwrap());
+    let mut verify = Command::new(paths::corelog().unwrap());
     let verified = verify.args(["log", "verify"]).arg(&moved.dir).output().unwrap();
     assert!(verified.status.success(), "{}", String::from_utf8_lossy(&verified.stdout));
     fs::remove_dir_all(&cluster.dir).unwrap();

@@ -26,24 +26,24 @@ fn start(limits: &str) -> Option<Server> {
 }
 
 #[test]
-fn s17_producer_ids_are_not_given_out_without_end() {
+fn s17_producer_id_allocation_is_rate_limited() {
     let Some(server) = start("producer-ids-per-minute = 600") else { return };
     let mut client = server.connect();
-    let mut ask = || {
+    let mut init_producer_id = || {
         let request = InitProducerIdRequest::default();
-        let answer = client.ask(Api::InitProducerId, 4, &request);
-        answer.read::<InitProducerIdResponse>().error_code
+        let response = client.call(Api::InitProducerId, 4, &request);
+        response.read::<InitProducerIdResponse>().error_code
     };
-    let begun = Instant::now();
-    let given = (0..).take_while(|_| ask() == ErrorCode::None).count();
+    let started_at = Instant::now();
+    let given = (0..).take_while(|_| init_producer_id() == ErrorCode::None).count();
     // The allowance refills by ten ids for each elapsed second.
-    let more = begun.elapsed().as_secs() as usize * 10 + 10;
+    let more = started_at.elapsed().as_secs() as usize * 10 + 10;
     assert!((600..=600 + more).contains(&given), "{given} ids");
-    assert_eq!(ask(), ErrorCode::ThrottlingQuotaExceeded);
+    assert_eq!(init_producer_id(), ErrorCode::ThrottlingQuotaExceeded);
     // Requests succeed again once the allowance has refilled.
-    let begun = Instant::now();
-    while ask() == ErrorCode::ThrottlingQuotaExceeded {
-        assert!(begun.elapsed() < Duration::from_secs(10), "it is never served again");
+    let started_at = Instant::now();
+    while init_producer_id() == ErrorCode::ThrottlingQuotaExceeded {
+        assert!(started_at.elapsed() < Duration::from_secs(10), "it is never served again");
     }
 }
 
@@ -62,35 +62,35 @@ fn commit(client: &mut Client, group: &str, offset: i64) -> (ErrorCode, i32) {
         topics: vec![topic],
         ..OffsetCommitRequest::default()
     };
-    let answer = client.ask(Api::OffsetCommit, 8, &request);
-    let told = answer.read::<OffsetCommitResponse<'_>>();
-    (told.topics[0].partitions[0].error_code, told.throttle_time_ms)
+    let response = client.call(Api::OffsetCommit, 8, &request);
+    let reply = response.read::<OffsetCommitResponse<'_>>();
+    (reply.topics[0].partitions[0].error_code, reply.throttle_time_ms)
 }
 
 #[test]
-fn s19_a_group_that_commits_too_often_is_answered_later() {
+fn s19_frequent_commits_are_throttled() {
     let Some(server) = start("group-commits-per-second = 2") else { return };
     let (mut client, mut other) = (server.connect(), server.connect());
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     for group in ["g", "h"] {
         let request = FindCoordinatorRequest { key: group, ..FindCoordinatorRequest::default() };
-        let answer = client.ask(Api::FindCoordinator, 3, &request);
-        assert_eq!(answer.read::<FindCoordinatorResponse<'_>>().error_code, ErrorCode::None);
+        let response = client.call(Api::FindCoordinator, 3, &request);
+        assert_eq!(response.read::<FindCoordinatorResponse<'_>>().error_code, ErrorCode::None);
     }
-    let begun = Instant::now();
-    let told: Vec<_> = (0..24).map(|offset| commit(&mut client, "g", offset)).collect();
-    let took = begun.elapsed();
+    let started_at = Instant::now();
+    let reply: Vec<_> = (0..24).map(|offset| commit(&mut client, "g", offset)).collect();
+    let took = started_at.elapsed();
     // The burst allowance is twenty commits; after that, two per second.
     assert!(took >= Duration::from_secs(1), "{took:?}");
-    assert!(told.iter().all(|(code, _)| *code == ErrorCode::None));
-    assert_eq!(told[..15].iter().map(|(_, held_back_ms)| held_back_ms).max(), Some(&0));
-    assert!(told[23].1 > 0, "{:?}", told[23]);
+    assert!(reply.iter().all(|(code, _)| *code == ErrorCode::None));
+    assert_eq!(reply[..15].iter().map(|(_, throttle_ms)| throttle_ms).max(), Some(&0));
+    assert!(reply[23].1 > 0, "{:?}", reply[23]);
     // Another group has a quota of its own.
     assert_eq!(commit(&mut other, "h", 1), (ErrorCode::None, 0));
 }
 
 #[test]
-fn s20_partitions_are_not_created_and_deleted_without_end() {
+fn s20_partition_creation_and_deletion_are_rate_limited() {
     let Some(server) = start("partition-changes-per-second = 1") else { return };
     let mut client = server.connect();
     // A request rejected for another reason uses no quota, however large it is.
@@ -102,8 +102,8 @@ fn s20_partitions_are_not_created_and_deleted_without_end() {
     assert_eq!(client.create("c", 1, &[]), full);
     let topic = DeleteTopicState { name: Some("a"), ..DeleteTopicState::default() };
     let request = DeleteTopicsRequest { topics: vec![topic], ..DeleteTopicsRequest::default() };
-    let answer = client.ask(Api::DeleteTopics, 6, &request);
-    assert_eq!(answer.read::<DeleteTopicsResponse<'_>>().responses[0].error_code, full);
+    let response = client.call(Api::DeleteTopics, 6, &request);
+    assert_eq!(response.read::<DeleteTopicsResponse<'_>>().responses[0].error_code, full);
     let more = |validate_only| CreatePartitionsRequest {
         topics: vec![CreatePartitionsTopic {
             name: "a",
@@ -114,20 +114,20 @@ fn s20_partitions_are_not_created_and_deleted_without_end() {
         validate_only,
     };
     for (validate_only, expected) in [(false, full), (true, ErrorCode::None)] {
-        let answer = client.ask(Api::CreatePartitions, 3, &more(validate_only));
-        let told = answer.read::<CreatePartitionsResponse<'_>>();
-        assert_eq!(told.results[0].error_code, expected);
+        let response = client.call(Api::CreatePartitions, 3, &more(validate_only));
+        let reply = response.read::<CreatePartitionsResponse<'_>>();
+        assert_eq!(reply.results[0].error_code, expected);
     }
     // A throttled auto-creation returns UNKNOWN_TOPIC_OR_PARTITION, which clients retry.
     let mut made = || {
         let topic = MetadataRequestTopic { name: Some("new"), ..MetadataRequestTopic::default() };
         let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
-        let answer = client.ask(Api::Metadata, 12, &request);
-        answer.read::<MetadataResponse<'_>>().topics[0].error_code
+        let response = client.call(Api::Metadata, 12, &request);
+        response.read::<MetadataResponse<'_>>().topics[0].error_code
     };
     assert_eq!(made(), ErrorCode::UnknownTopicOrPartition);
     // Internal topics are exempt from the quota.
     let request = FindCoordinatorRequest { key: "g", ..FindCoordinatorRequest::default() };
-    let answer = client.ask(Api::FindCoordinator, 3, &request);
-    assert_eq!(answer.read::<FindCoordinatorResponse<'_>>().error_code, ErrorCode::None);
+    let response = client.call(Api::FindCoordinator, 3, &request);
+    assert_eq!(response.read::<FindCoordinatorResponse<'_>>().error_code, ErrorCode::None);
 }

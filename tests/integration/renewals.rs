@@ -9,28 +9,28 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tests::certificates::{Authority, Certificate};
-use tests::place;
-use tests::seeded::Seeded;
-use tests::tls::{Client, shown};
+use tests::certificates::{Certificate, CertificateAuthority};
+use tests::paths;
+use tests::seeded::SeededRng;
+use tests::tls::{Client, peer_subject};
 use tests::wire::Wire;
 
-use crate::fixture::{Fixture, is_foreign};
+use crate::fixture::{Fixture, is_apache_kafka};
 use crate::storm::cpu_time;
 
 const STALE: &str = "corelog_listeners_stale";
 /// Time until new connections get a new certificate according to `docs/security.md`, plus slack for
 /// a busy machine.
-const RENEWED_WITHIN: Duration = Duration::from_secs(4);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(4);
 /// The reload timeout for a key store that takes a second of CPU time to open.
-const OPENED_WITHIN: Duration = Duration::from_secs(20);
+const KEY_STORE_TIMEOUT: Duration = Duration::from_secs(20);
 const STORE_PASSWORD: &str = "open, store";
 
 /// Prepares a broker with one TLS listener; `certificate` holds that listener's certificate
 /// settings.
 fn prepare(name: &str, certificate: &str) -> (Fixture, u16) {
-    let mut seeded = Seeded::new(u64::from(std::process::id()) << 8 | name.len() as u64);
-    let port = place::free_port(&mut seeded).unwrap();
+    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 8 | name.len() as u64);
+    let port = paths::free_port(&mut seeded).unwrap();
     let config = format!(
         "[[listeners]]\nname = \"TLS\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"SSL\"\n{certificate}\n"
     );
@@ -38,72 +38,74 @@ fn prepare(name: &str, certificate: &str) -> (Fixture, u16) {
 }
 
 /// Returns the common name in the certificate that a new connection receives, such as `first`.
-fn met(client: &Client, port: u16) -> String {
-    let name = shown(&client.connect(port).unwrap()).unwrap();
+fn server_name(client: &Client, port: u16) -> String {
+    let name = peer_subject(&client.connect(port).unwrap()).unwrap();
     name.trim_start_matches("OU=tests,CN=").to_owned()
 }
 
-fn until(holds: impl FnMut() -> bool) {
-    until_within(RENEWED_WITHIN, holds);
+fn until(condition: impl FnMut() -> bool) {
+    until_within(RELOAD_TIMEOUT, condition);
 }
 
-fn until_within(time: Duration, mut holds: impl FnMut() -> bool) {
+fn until_within(time: Duration, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + time;
-    while !holds() {
+    while !condition() {
         assert!(Instant::now() < deadline, "condition not met within {time:?}");
         thread::sleep(Duration::from_millis(20));
     }
 }
 
 #[test]
-fn s26_a_certificate_is_exchanged_under_load() {
-    if is_foreign() {
+fn s26_certificate_is_reloaded_under_load() {
+    if is_apache_kafka() {
         return;
     }
     let (mut fixture, port) =
         prepare("renewals", "certificate = \"server.crt\"\nkey = \"server.key\"");
     let dir = fixture.dir.clone();
-    let ours = Authority::new(&dir, "ours").unwrap();
+    let ours = CertificateAuthority::new(&dir, "ours").unwrap();
     for name in ["first", "second", "third"] {
         ours.certificate(name).unwrap();
     }
     // Copy one file at a time, as an operator would, so that certificate and key briefly mismatch.
-    let give = |name: &str| {
+    let install = |name: &str| {
         for kind in ["crt", "key"] {
             fs::copy(dir.join(format!("{name}.{kind}")), dir.join(format!("server.{kind}")))
                 .unwrap();
         }
     };
-    give("first");
+    install("first");
     fixture.launch();
     drop(fixture.topic("load", &[]));
     let client = Client::trusting(&ours.file("ours")).unwrap();
-    let (is_over, asked, entered) =
+    let (is_over, requests, connections) =
         (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
-    let goes_on = || !is_over.load(Ordering::Relaxed);
+    let is_running = || !is_over.load(Ordering::Relaxed);
     thread::scope(|scope| {
         for _ in 0..3 {
             scope.spawn(|| {
                 let mut wire = Wire::over(client.connect(port).unwrap());
-                while goes_on() {
+                while is_running() {
                     let record = tests::batch::record(0, b"k", &[7; 1_000]);
                     let batch = tests::batch::batch(&[record], crate::fixture::now_ms());
                     assert_eq!(wire.produce("load", 0, &batch).unwrap().0, 0);
-                    asked.fetch_add(1, Ordering::Relaxed);
+                    requests.fetch_add(1, Ordering::Relaxed);
                 }
             });
         }
         scope.spawn(|| {
-            while goes_on() {
-                Wire::over(client.connect(port).expect("no connection is rejected")).ping().unwrap();
-                entered.fetch_add(1, Ordering::Relaxed);
+            while is_running() {
+                Wire::over(client.connect(port).expect("no connection is rejected"))
+                    .ping()
+                    .unwrap();
+                connections.fetch_add(1, Ordering::Relaxed);
             }
         });
         // Catch a panic here so that the load threads can be stopped.
         let exchanged = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            assert_eq!(met(&client, port), "first");
-            give("second");
-            until(|| met(&client, port) == "second");
+            assert_eq!(server_name(&client, port), "first");
+            install("second");
+            until(|| server_name(&client, port) == "second");
             until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
             for (wrong, hint) in [
                 ("garbage", "there is no certificate in pem in it"),
@@ -116,17 +118,17 @@ fn s26_a_certificate_is_exchanged_under_load() {
                 fixture.await_log(hint);
                 fixture.await_log("failed to reload the certificate");
                 assert_eq!(fixture.plan.metric(STALE).unwrap(), 1.0, "{hint}");
-                assert_eq!(met(&client, port), "second");
+                assert_eq!(server_name(&client, port), "second");
             }
-            give("third");
-            until(|| met(&client, port) == "third");
+            install("third");
+            until(|| server_name(&client, port) == "third");
             until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
             // Each change comes just after the broker polled the files, which is the worst case. A
             // busy machine may delay some of them.
             let took = ["first", "second", "third"].map(|name| {
-                give(name);
+                install(name);
                 let given = Instant::now();
-                until(|| met(&client, port) == name);
+                until(|| server_name(&client, port) == name);
                 given.elapsed()
             });
             assert!(took.iter().any(|it| *it < Duration::from_secs(1)), "{took:?}");
@@ -134,9 +136,9 @@ fn s26_a_certificate_is_exchanged_under_load() {
         is_over.store(true, Ordering::Relaxed);
         exchanged.unwrap();
     });
-    let (asked, entered) = (asked.into_inner(), entered.into_inner());
-    println!("{asked} requests and {entered} connections meanwhile");
-    assert!(asked > 100 && entered > 10, "{asked} requests, {entered} connections");
+    let (requests, connections) = (requests.into_inner(), connections.into_inner());
+    println!("{requests} requests and {connections} connections meanwhile");
+    assert!(requests > 100 && connections > 10, "{requests} requests, {connections} connections");
     fixture.finish();
 }
 
@@ -145,7 +147,7 @@ const GOOD_CIPHER: [u8; 2] = [0xc0, 0x2b];
 const OLD_CIPHER: [u8; 2] = [0xc0, 0x13];
 
 /// Builds a ClientHello with maximum version 3.`version` and a single cipher suite.
-fn hello(version: u8, cipher: [u8; 2]) -> Vec<u8> {
+fn client_hello(version: u8, cipher: [u8; 2]) -> Vec<u8> {
     // The P-256 curve, uncompressed points, and ECDSA signatures with P-256.
     let extensions =
         [&[0, 10, 0, 4, 0, 2, 0, 23][..], &[0, 11, 0, 2, 1, 0], &[0, 13, 0, 4, 0, 2, 4, 3]];
@@ -167,14 +169,14 @@ fn hello(version: u8, cipher: [u8; 2]) -> Vec<u8> {
 }
 
 #[test]
-fn s26_old_versions_and_certificates_that_have_run_out_are_refused() {
-    if is_foreign() {
+fn s26_old_tls_versions_and_expired_certificates_are_rejected() {
+    if is_apache_kafka() {
         return;
     }
     let lines = "certificate = \"server.crt\"\nkey = \"server.key\"\n\
                  client-auth = \"required\"\nclient-ca = \"ours.pem\"";
     let (mut fixture, port) = prepare("versions", lines);
-    let ours = Authority::new(&fixture.dir, "ours").unwrap();
+    let ours = CertificateAuthority::new(&fixture.dir, "ours").unwrap();
     ours.certificate("server").unwrap();
     fixture.launch();
     // SSL 3 and TLS 1.0, 1.1 and 1.2. Record type 22 is a handshake; 21 is an alert, whose last
@@ -187,32 +189,32 @@ fn s26_old_versions_and_certificates_that_have_run_out_are_refused() {
         (3, OLD_CIPHER, 21, Some(40)),
     ] {
         let mut wire = Wire::connect(port).unwrap();
-        wire.send(&hello(version, cipher)).unwrap();
-        let mut answer = [0; 7];
-        wire.stream.read_exact(&mut answer).unwrap();
-        assert_eq!(answer[0], begins, "version 3.{version}: {answer:?}");
-        assert!(ends.is_none_or(|it| it == answer[6]), "version 3.{version}: {answer:?}");
+        wire.send(&client_hello(version, cipher)).unwrap();
+        let mut response = [0; 7];
+        wire.stream.read_exact(&mut response).unwrap();
+        assert_eq!(response[0], begins, "version 3.{version}: {response:?}");
+        assert!(ends.is_none_or(|it| it == response[6]), "version 3.{version}: {response:?}");
     }
     let ping = |client: Client| Wire::over(client.connect(port)?).ping();
-    let by = |own: &Certificate| ping(Client::showing(&ours.file("ours"), own).unwrap());
+    let by = |own: &Certificate| ping(Client::with_certificate(&ours.file("ours"), own).unwrap());
     by(&ours.certificate("alice").unwrap()).expect("a good certificate");
     assert!(by(&ours.expired("bob").unwrap()).is_err(), "the certificate has expired");
     assert!(ping(Client::trusting(&ours.file("ours")).unwrap()).is_err(), "no client certificate");
-    let theirs = Authority::new(&fixture.dir, "theirs").unwrap();
+    let theirs = CertificateAuthority::new(&fixture.dir, "theirs").unwrap();
     assert!(by(&theirs.certificate("mallory").unwrap()).is_err(), "signed by an untrusted CA");
     fixture.await_log("certificate expired");
     fixture.finish();
 }
 
 #[test]
-fn s26_a_listener_chooses_among_the_cipher_suites_that_it_names() {
-    if is_foreign() {
+fn s26_listener_uses_only_configured_cipher_suites() {
+    if is_apache_kafka() {
         return;
     }
     let lines = "certificate = \"server.crt\"\nkey = \"server.key\"\n\
                  cipher-suites = [\"TLS_AES_128_GCM_SHA256\", \"TLS_AES_256_GCM_SHA384\"]";
     let (mut fixture, port) = prepare("ciphers", lines);
-    let ours = Authority::new(&fixture.dir, "ours").unwrap();
+    let ours = CertificateAuthority::new(&fixture.dir, "ours").unwrap();
     ours.certificate("server").unwrap();
     fixture.launch();
     // The client prefers AES-256, but the listener's order wins.
@@ -221,41 +223,41 @@ fn s26_a_listener_chooses_among_the_cipher_suites_that_it_names() {
     assert_eq!(agreed.as_str(), Some("TLS13_AES_128_GCM_SHA256"));
     Wire::over(stream).ping().unwrap();
     let mut older = Wire::connect(port).unwrap();
-    older.send(&hello(3, GOOD_CIPHER)).unwrap();
-    let mut answer = [0];
-    older.stream.read_exact(&mut answer).unwrap();
-    assert_eq!(answer, [21], "TLS 1.2 gets an alert");
+    older.send(&client_hello(3, GOOD_CIPHER)).unwrap();
+    let mut response = [0];
+    older.stream.read_exact(&mut response).unwrap();
+    assert_eq!(response, [21], "TLS 1.2 gets an alert");
     fixture.finish();
 }
 
 #[test]
-fn s26_a_certificate_that_is_revoked_is_refused_without_a_restart() {
-    if is_foreign() {
+fn s26_revoked_certificate_is_rejected_without_restart() {
+    if is_apache_kafka() {
         return;
     }
     let lines = "certificate = \"server.crt\"\nkey = \"server.key\"\n\
                  client-auth = \"required\"\nclient-ca = \"ours.pem\"\nclient-crl = \"ours.crl\"";
     let (mut fixture, port) = prepare("revoked", lines);
-    let ours = Authority::new(&fixture.dir, "ours").unwrap();
+    let ours = CertificateAuthority::new(&fixture.dir, "ours").unwrap();
     let [_, alice, bob] = ["server", "alice", "bob"].map(|name| ours.certificate(name).unwrap());
     let list = fixture.dir.join("ours.crl");
     fs::write(&list, ours.revocation_list(&[]).unwrap()).unwrap();
     fixture.launch();
-    let gets_in = |own: &Certificate| {
-        let client = Client::showing(&ours.file("ours"), own).unwrap();
+    let can_connect = |own: &Certificate| {
+        let client = Client::with_certificate(&ours.file("ours"), own).unwrap();
         client.connect(port).and_then(|stream| Wire::over(stream).ping()).is_ok()
     };
-    assert!(gets_in(&alice) && gets_in(&bob));
+    assert!(can_connect(&alice) && can_connect(&bob));
     fs::write(&list, ours.revocation_list(&["bob"]).unwrap()).unwrap();
-    until(|| !gets_in(&bob));
-    assert!(gets_in(&alice));
+    until(|| !can_connect(&bob));
+    assert!(can_connect(&alice));
     fixture.await_log("Revoked");
     // An empty or invalid CRL file must not undo a revocation.
     fs::write(&list, "").unwrap();
     until(|| fixture.plan.metric(STALE).unwrap() > 0.0);
     fs::write(&list, ours.revocation_list(&["bob"]).unwrap().repeat(2)).unwrap();
     fixture.await_log("two lists of one authority");
-    assert!(gets_in(&alice) && !gets_in(&bob));
+    assert!(can_connect(&alice) && !can_connect(&bob));
     fixture.finish();
 }
 
@@ -267,8 +269,8 @@ fn run(program: &str, arguments: &[&str], dir: &Path) {
 
 /// Returns whether these programs are installed. A missing program is reported, and fails the test
 /// in CI.
-fn are_here(programs: &[&str]) -> bool {
-    let Some(missing) = programs.iter().find(|it| place::program(it).is_none()) else {
+fn are_installed(programs: &[&str]) -> bool {
+    let Some(missing) = programs.iter().find(|it| paths::program(it).is_none()) else {
         return true;
     };
     assert!(std::env::var_os("CI").is_none(), "there is no {missing}; see ci/tools");
@@ -278,13 +280,13 @@ fn are_here(programs: &[&str]) -> bool {
 
 #[test]
 fn key_stores_of_openssl_and_java_are_read() {
-    if is_foreign() || !are_here(&["openssl", "keytool"]) {
+    if is_apache_kafka() || !are_installed(&["openssl", "keytool"]) {
         return;
     }
     let lines = "keystore = \"server.p12\"\nkeystore-password-file = \"store.password\"";
     let (mut fixture, port) = prepare("stores", lines);
     let dir = fixture.dir.clone();
-    let ours = Authority::new(&dir, "ours").unwrap();
+    let ours = CertificateAuthority::new(&dir, "ours").unwrap();
     let (password, pass) = (dir.join("store.password"), format!("pass:{STORE_PASSWORD}"));
     fs::write(&password, format!("{STORE_PASSWORD}\n")).unwrap();
     let export = |name: &str, more: &[&str]| {
@@ -295,33 +297,33 @@ fn key_stores_of_openssl_and_java_are_read() {
             ["pkcs12", "-export", "-in", &certificate, "-inkey", &key, "-certfile", "ours.pem"];
         run("openssl", &[&own[..], &["-passout", &pass, "-out", &store], more].concat(), &dir);
     };
-    let give = |name: &str| fs::copy(dir.join(name), dir.join("server.p12")).unwrap();
+    let install = |name: &str| fs::copy(dir.join(name), dir.join("server.p12")).unwrap();
     export("openssl", &[]);
-    give("openssl.p12");
+    install("openssl.p12");
     fixture.launch();
     let client = Client::trusting(&ours.file("ours")).unwrap();
-    assert_eq!(met(&client, port), "openssl");
+    assert_eq!(server_name(&client, port), "openssl");
 
     export("java", &[]);
     let (from, to) = (["-srckeystore", "java.p12"], ["-destkeystore", "of-java.p12"]);
     let passwords = ["-srcstorepass", STORE_PASSWORD, "-deststorepass", STORE_PASSWORD];
     let import = ["-importkeystore", "-noprompt", "-deststoretype", "PKCS12"];
     run("keytool", &[&import[..], &from, &to, &passwords].concat(), &dir);
-    give("of-java.p12");
-    until(|| met(&client, port) == "java");
+    install("of-java.p12");
+    until(|| server_name(&client, port) == "java");
 
     // A legacy key store, encrypted with Triple DES.
     let old = ["-certpbe", "PBE-SHA1-3DES", "-keypbe", "PBE-SHA1-3DES"];
     export("old", &old);
-    give("old.p12");
+    install("old.p12");
     fixture.await_log("it is not encrypted by aes and pbkdf2");
     fs::write(dir.join("server.p12"), "garbage").unwrap();
     fixture.await_log("it is not a key store in pkcs#12");
-    give("openssl.p12");
-    until(|| met(&client, port) == "openssl");
+    install("openssl.p12");
+    until(|| server_name(&client, port) == "openssl");
     fs::write(&password, "a guess").unwrap();
     fixture.await_log("the password is wrong");
-    assert_eq!(met(&client, port), "openssl");
+    assert_eq!(server_name(&client, port), "openssl");
     let log = fixture.log();
     assert!(!log.contains(STORE_PASSWORD) && !log.contains("a guess"), "a password is in the log");
 
@@ -339,8 +341,8 @@ fn key_stores_of_openssl_and_java_are_read() {
 }
 
 #[test]
-fn a_key_store_that_takes_long_to_open_holds_nobody_up() {
-    if is_foreign() || !are_here(&["openssl"]) {
+fn slow_key_store_reload_does_not_block_clients() {
+    if is_apache_kafka() || !are_installed(&["openssl"]) {
         return;
     }
     let lines = "keystore = \"server.p12\"\nkeystore-password-file = \"store.password\"";
@@ -348,7 +350,7 @@ fn a_key_store_that_takes_long_to_open_holds_nobody_up() {
     // Use one shard, so that clients are served by the shard that reloads the files.
     fixture.plan.arguments[1] = "1".into();
     let dir = fixture.dir.clone();
-    let ours = Authority::new(&dir, "ours").unwrap();
+    let ours = CertificateAuthority::new(&dir, "ours").unwrap();
     let (password, pass) = (dir.join("store.password"), format!("pass:{STORE_PASSWORD}"));
     fs::write(&password, STORE_PASSWORD).unwrap();
     // The most expensive store accepted: two keys derived from the password with a million
@@ -361,19 +363,19 @@ fn a_key_store_that_takes_long_to_open_holds_nobody_up() {
         let own = ["pkcs12", "-export", "-in", &certificate, "-inkey", &key, "-out", &store];
         run("openssl", &[&own[..], &["-passout", &pass, "-iter", "1000000"]].concat(), &dir);
     }
-    let give = |name: &str| fs::copy(dir.join(format!("{name}.p12")), dir.join("server.p12"));
-    give(names[0]).unwrap();
+    let install = |name: &str| fs::copy(dir.join(format!("{name}.p12")), dir.join("server.p12"));
+    install(names[0]).unwrap();
     fixture.launch();
     let client = Client::trusting(&ours.file("ours")).unwrap();
     // The longest connection delay while a store is being opened. The machine may be busy, so allow
     // several attempts.
     let slowest = |name: &&str| {
-        give(name).unwrap();
+        install(name).unwrap();
         let mut slowest = Duration::ZERO;
-        until_within(OPENED_WITHIN, || {
-            let asked = Instant::now();
-            let is_new = met(&client, port) == **name;
-            slowest = slowest.max(asked.elapsed());
+        until_within(KEY_STORE_TIMEOUT, || {
+            let connected_at = Instant::now();
+            let is_new = server_name(&client, port) == **name;
+            slowest = slowest.max(connected_at.elapsed());
             is_new
         });
         slowest
@@ -393,6 +395,6 @@ fn a_key_store_that_takes_long_to_open_holds_nobody_up() {
     assert!(used < Duration::from_millis(150), "{used:?} of a core for a wrong password");
     assert_eq!(fixture.plan.metric(STALE).unwrap(), 1.0);
     fs::write(&password, STORE_PASSWORD).unwrap();
-    until_within(OPENED_WITHIN, || fixture.plan.metric(STALE).unwrap() == 0.0);
+    until_within(KEY_STORE_TIMEOUT, || fixture.plan.metric(STALE).unwrap() == 0.0);
     fixture.finish();
 }

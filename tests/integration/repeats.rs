@@ -14,12 +14,12 @@ use protocol::kafka::offset_fetch::{
 };
 
 use crate::consumer_groups::find;
-use crate::fixture::is_foreign;
+use crate::fixture::is_apache_kafka;
 use crate::wire::Server;
 
 #[test]
-fn repeated_names_make_no_answer_larger() {
-    if is_foreign() {
+fn repeated_names_do_not_enlarge_the_response() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start(&[]);
@@ -28,28 +28,28 @@ fn repeated_names_make_no_answer_larger() {
     let names = || vec!["a", "b", "a"];
 
     let request = DescribeGroupsRequest { groups: names(), ..Default::default() };
-    let answer = client.ask(Api::DescribeGroups, 5, &request);
-    assert_eq!(answer.read::<DescribeGroupsResponse<'_>>().groups.len(), 2);
+    let response = client.call(Api::DescribeGroups, 5, &request);
+    assert_eq!(response.read::<DescribeGroupsResponse<'_>>().groups.len(), 2);
 
     let request = ConsumerGroupDescribeRequest { group_ids: names(), ..Default::default() };
-    let answer = client.ask(Api::ConsumerGroupDescribe, 0, &request);
-    assert_eq!(answer.read::<ConsumerGroupDescribeResponse<'_>>().groups.len(), 2);
+    let response = client.call(Api::ConsumerGroupDescribe, 0, &request);
+    assert_eq!(response.read::<ConsumerGroupDescribeResponse<'_>>().groups.len(), 2);
 
     let request = DescribeTransactionsRequest { transactional_ids: names() };
-    let answer = client.ask(Api::DescribeTransactions, 0, &request);
-    assert_eq!(answer.read::<DescribeTransactionsResponse<'_>>().transaction_states.len(), 2);
+    let response = client.call(Api::DescribeTransactions, 0, &request);
+    assert_eq!(response.read::<DescribeTransactionsResponse<'_>>().transaction_states.len(), 2);
 
     let topics =
         Some(vec![OffsetFetchRequestTopic { name: "t", partition_indexes: vec![0, 1, 0] }; 2]);
     let request = OffsetFetchRequest { group_id: "a", topics, ..Default::default() };
-    let answer = client.ask(Api::OffsetFetch, 7, &request);
-    let topics = answer.read::<OffsetFetchResponse<'_>>().topics;
+    let response = client.call(Api::OffsetFetch, 7, &request);
+    let topics = response.read::<OffsetFetchResponse<'_>>().topics;
     assert_eq!(topics.iter().flat_map(|it| &it.partitions).count(), 2);
 
     let groups = vec![OffsetFetchRequestGroup { group_id: "a", ..Default::default() }; 2];
-    let answer =
-        client.ask(Api::OffsetFetch, 8, &OffsetFetchRequest { groups, ..Default::default() });
-    let groups = answer.read::<OffsetFetchResponse<'_>>().groups;
+    let response =
+        client.call(Api::OffsetFetch, 8, &OffsetFetchRequest { groups, ..Default::default() });
+    let groups = response.read::<OffsetFetchResponse<'_>>().groups;
     assert_eq!(
         [groups[0].error_code, groups[1].error_code],
         [ErrorCode::None, ErrorCode::InvalidRequest]

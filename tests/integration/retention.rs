@@ -26,22 +26,22 @@ pub(crate) fn first_offset(client: &mut Client, topic: &str) -> i64 {
     let partition = ListOffsetsPartition { timestamp: EARLIEST, ..ListOffsetsPartition::default() };
     let topics = vec![ListOffsetsTopic { name: topic, partitions: vec![partition] }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..ListOffsetsRequest::default() };
-    let answer = client.ask(Api::ListOffsets, 7, &request);
-    answer.read::<ListOffsetsResponse<'_>>().topics[0].partitions[0].offset
+    let response = client.call(Api::ListOffsets, 7, &request);
+    response.read::<ListOffsetsResponse<'_>>().topics[0].partitions[0].offset
 }
 
 /// Returns the size on disk of a topic's only partition, in bytes.
 fn size(client: &mut Client, topic: &str) -> i64 {
-    let answer = client.ask(Api::DescribeLogDirs, 4, &DescribeLogDirsRequest { topics: None });
-    let body = answer.read::<DescribeLogDirsResponse<'_>>();
+    let response = client.call(Api::DescribeLogDirs, 4, &DescribeLogDirsRequest { topics: None });
+    let body = response.read::<DescribeLogDirsResponse<'_>>();
     let found = body.results[0].topics.iter().find(|it| it.name == topic).expect("it is there");
     found.partitions[0].partition_size
 }
 
 pub(crate) fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     while !done() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "timed out waiting until {what}");
+        assert!(started_at.elapsed() < Duration::from_secs(20), "timed out waiting until {what}");
         std::thread::yield_now();
     }
 }
@@ -63,8 +63,8 @@ fn filled(interval_ms: Option<u32>) -> (Server, Client) {
 }
 
 #[test]
-fn old_records_go_at_the_next_look_and_not_before() {
-    if crate::fixture::is_foreign() {
+fn expired_records_are_deleted_at_next_retention_check() {
+    if crate::fixture::is_apache_kafka() {
         return;
     }
     let (_often, mut quick) = filled(Some(500));
@@ -83,8 +83,8 @@ fn old_records_go_at_the_next_look_and_not_before() {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: -1 }];
     let topics = vec![DeleteRecordsTopic { name: "deleted", partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
-    let answer = client.ask(Api::DeleteRecords, 2, &request);
-    let done = answer.read::<DeleteRecordsResponse<'_>>();
+    let response = client.call(Api::DeleteRecords, 2, &request);
+    let done = response.read::<DeleteRecordsResponse<'_>>();
     assert_eq!(done.topics[0].partitions[0].error_code, ErrorCode::None);
     until("deleted records free disk space", || size(&mut client, "deleted") < before / 2);
     assert_eq!(first_offset(&mut client, "old"), 0, "the default check interval has not elapsed");

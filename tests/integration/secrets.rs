@@ -13,13 +13,13 @@ use security::base64;
 use security::scram::Client as Scram;
 use security::secret::Secret;
 use serde_json::json;
-use tests::certificates::Authority;
-use tests::place;
-use tests::seeded::Seeded;
+use tests::certificates::CertificateAuthority;
+use tests::paths;
+use tests::seeded::SeededRng;
 use tests::wire::Wire;
 
-use crate::fixture::{Fixture, is_foreign, now_ms};
-use crate::logins::{choose, say};
+use crate::authentication::{sasl_authenticate, sasl_handshake};
+use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 use crate::wire::Client;
 
 /// The broker resource type in DescribeConfigs.
@@ -30,37 +30,39 @@ type Planted = Vec<(&'static str, String)>;
 
 fn plain(port: u16, password: &str) -> i64 {
     let mut wire = Wire::connect(port).unwrap();
-    choose(&mut wire, "PLAIN");
-    say(&mut wire, format!("\0alice\0{password}").as_bytes()).0
+    sasl_handshake(&mut wire, "PLAIN");
+    sasl_authenticate(&mut wire, format!("\0alice\0{password}").as_bytes()).0
 }
 
 fn scram(port: u16, password: &str) -> i64 {
     let mut wire = Wire::connect(port).unwrap();
-    choose(&mut wire, "SCRAM-SHA-256");
+    sasl_handshake(&mut wire, "SCRAM-SHA-256");
     let password = Secret::new(password.to_owned());
     let (client, first) = Scram::begin(ScramMechanism::Sha256, "alice", &password);
-    let challenge = say(&mut wire, first.as_bytes()).1;
-    say(&mut wire, client.prove(&challenge).unwrap().0.as_bytes()).0
+    let challenge = sasl_authenticate(&mut wire, first.as_bytes()).1;
+    sasl_authenticate(&mut wire, client.prove(&challenge).unwrap().0.as_bytes()).0
 }
 
 fn token(port: u16, token: &str) -> bool {
     let mut wire = Wire::connect(port).unwrap();
-    choose(&mut wire, "OAUTHBEARER");
-    say(&mut wire, format!("n,,\x01auth=Bearer {token}\x01\x01").as_bytes()).1.is_empty()
+    sasl_handshake(&mut wire, "OAUTHBEARER");
+    sasl_authenticate(&mut wire, format!("n,,\x01auth=Bearer {token}\x01\x01").as_bytes())
+        .1
+        .is_empty()
 }
 
 /// Makes the broker process each kind of secret, and returns the secrets.
-fn tell_all(fixture: &Fixture, ours: &Authority, port: u16) -> Planted {
+fn submit_secrets(fixture: &Fixture, ours: &CertificateAuthority, port: u16) -> Planted {
     let (password, guess, second) = ("first-4f1d90ab", "guess-77c0e1d2", "second-b3528cc1");
     assert_eq!((plain(port, password), plain(port, guess)), (0, 58));
     assert_eq!((scram(port, password), scram(port, guess)), (0, 58));
     let claims = json!({ "sub": "alice", "iss": "t", "aud": "t", "exp": now_ms() / 1000 + 600 });
-    let believed = ours.token("1", &claims).unwrap();
-    let refused = ours.token("1", &json!({ "sub": "mallory" })).unwrap();
-    assert!(token(port, &believed) && !token(port, &refused));
+    let accepted = ours.token("1", &claims).unwrap();
+    let rejected = ours.token("1", &json!({ "sub": "mallory" })).unwrap();
+    assert!(token(port, &accepted) && !token(port, &rejected));
     // Change the password with the CLI.
     fs::write(fixture.dir.join("second.password"), second).unwrap();
-    let output = Command::new(place::corelog().unwrap())
+    let output = Command::new(paths::corelog().unwrap())
         .args(["user", "add", "alice", "--bootstrap", &fixture.plan.bootstrap()])
         .arg("--password-file")
         .arg(fixture.dir.join("second.password"))
@@ -75,20 +77,20 @@ fn tell_all(fixture: &Fixture, ours: &Authority, port: u16) -> Planted {
         ("a wrong password", guess.to_owned()),
         ("the second password", second.to_owned()),
         ("a password in base 64", base64::encode(password.as_bytes())),
-        ("a token", signature(&believed)),
-        ("a rejected token", signature(&refused)),
+        ("a token", signature(&accepted)),
+        ("a rejected token", signature(&rejected)),
         ("a private key", key.lines().nth(1).unwrap().to_owned()),
     ]
 }
 
 #[test]
 fn s28_no_secret_is_in_the_log_the_metrics_the_settings_or_on_disk() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
-    let mut seeded = Seeded::new(u64::from(std::process::id()) << 8 | 28);
+    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 8 | 28);
     let (port, tls) =
-        (place::free_port(&mut seeded).unwrap(), place::free_port(&mut seeded).unwrap());
+        (paths::free_port(&mut seeded).unwrap(), paths::free_port(&mut seeded).unwrap());
     let config = format!(
         "[users.alice]\npassword-file = \"first.password\"\n\
          [[listeners]]\nname = \"TLS\"\naddress = \"127.0.0.1:{tls}\"\nprotocol = \"SSL\"\n\
@@ -98,14 +100,14 @@ fn s28_no_secret_is_in_the_log_the_metrics_the_settings_or_on_disk() {
          [listeners.oauth]\njwks = \"keys.json\"\nissuer = \"t\"\naudience = [\"t\"]\n"
     );
     let mut fixture = Fixture::prepare("secrets", &config);
-    let ours = Authority::new(&fixture.dir, "ours").unwrap();
+    let ours = CertificateAuthority::new(&fixture.dir, "ours").unwrap();
     ours.certificate("server").unwrap();
     let keys = json!({ "keys": [ours.public_key("1")] });
     fs::write(fixture.dir.join("keys.json"), keys.to_string()).unwrap();
     fs::write(fixture.dir.join("first.password"), "first-4f1d90ab\n").unwrap();
     fixture.plan.environment.push(("CORELOG_LOG".into(), "trace".into()));
     fixture.launch();
-    let planted = tell_all(&fixture, &ours, port);
+    let planted = submit_secrets(&fixture, &ours, port);
     assert!(
         fixture.log().contains("TRACE") || fixture.log().contains("DEBUG"),
         "verbose logging is not enabled"
@@ -121,8 +123,8 @@ fn s28_no_secret_is_in_the_log_the_metrics_the_settings_or_on_disk() {
         include_synonyms: true,
         include_documentation: true,
     };
-    let answer = Client::connect(fixture.plan.kafka).ask(Api::DescribeConfigs, 4, &request);
-    let settings = format!("{:?}", answer.read::<DescribeConfigsResponse<'_>>());
+    let response = Client::connect(fixture.plan.kafka).call(Api::DescribeConfigs, 4, &request);
+    let settings = format!("{:?}", response.read::<DescribeConfigsResponse<'_>>());
     assert!(settings.contains("log.retention"), "{settings}");
     let metrics = fixture.plan.get("/metrics").unwrap() + &fixture.plan.get("/health").unwrap();
     for (what, secret) in &planted {
@@ -138,7 +140,7 @@ fn s28_no_secret_is_in_the_log_the_metrics_the_settings_or_on_disk() {
 
 #[test]
 fn s28_no_memory_goes_into_a_core_dump() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::start("core-dumps");

@@ -15,7 +15,7 @@ use protocol::kafka::incremental_alter_configs::{
 };
 use tests::wire::Wire;
 
-use crate::configs::{DELETE, SET, change, one};
+use crate::configs::{DELETE, SET, change, describe_one};
 use crate::fixture::now_ms;
 use crate::wire::{Client, Server};
 
@@ -27,13 +27,13 @@ const THIS: (i8, &str) = (BROKER, "1");
 const ALL: (i8, &str) = (BROKER, "");
 
 /// Attempts a config change that must fail, and returns the error message.
-fn refusal(client: &mut Client, target: (i8, &str), name: &str, value: &str) -> String {
+fn error_message_for(client: &mut Client, target: (i8, &str), name: &str, value: &str) -> String {
     let configs = vec![AlterableConfig { name, config_operation: SET, value: Some(value) }];
     let resource =
         AlterConfigsResource { resource_type: target.0, resource_name: target.1, configs };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: true };
-    let answer = client.ask(Api::IncrementalAlterConfigs, 1, &request);
-    let body = answer.read::<IncrementalAlterConfigsResponse<'_>>();
+    let response = client.call(Api::IncrementalAlterConfigs, 1, &request);
+    let body = response.read::<IncrementalAlterConfigsResponse<'_>>();
     assert_ne!(body.responses[0].error_code, ErrorCode::None, "{name}={value} was accepted");
     body.responses[0].error_message.unwrap_or_default().to_owned()
 }
@@ -47,7 +47,7 @@ fn set(client: &mut Client, target: (i8, &str), name: &str, value: &str) {
 }
 
 #[test]
-fn what_does_nothing_is_kept_and_says_so() {
+fn configs_without_effect_are_stored_and_documented() {
     let mut server = Server::start(&["--shards", "1"]);
     let mut client = server.connect();
     let relogin = "sasl.kerberos.min.time.before.relogin";
@@ -67,8 +67,8 @@ fn what_does_nothing_is_kept_and_says_so() {
         include_synonyms: true,
         include_documentation: true,
     };
-    let answer = client.ask(Api::DescribeConfigs, 4, &request);
-    let body = answer.read::<DescribeConfigsResponse<'_>>();
+    let response = client.call(Api::DescribeConfigs, 4, &request);
+    let body = response.read::<DescribeConfigsResponse<'_>>();
     let find = |name: &str| body.results[0].configs.iter().find(|it| it.name == name).unwrap();
     let kept = find(relogin);
     assert_eq!((kept.value, kept.config_source, kept.read_only), (Some("58000"), 2, false));
@@ -76,14 +76,17 @@ fn what_does_nothing_is_kept_and_says_so() {
     assert_eq!(synonyms, [("58000", 2), ("60000", 5)]);
     let secret = find("sasl.jaas.config");
     assert_eq!((secret.value, secret.is_sensitive, secret.config_type), (None, true, 9));
-    assert!(secret.synonyms.iter().all(|it| it.value.is_none()), "synonyms must hide the secret too");
+    assert!(
+        secret.synonyms.iter().all(|it| it.value.is_none()),
+        "synonyms must hide the secret too"
+    );
     assert_eq!(
         (find("background.threads").value, find("background.threads").config_source),
         (Some("7"), 3)
     );
     assert!(find("num.partitions").read_only);
     assert_eq!(
-        one(&mut client, GROUP, "g", "share.auto.offset.reset").0.as_deref(),
+        describe_one(&mut client, GROUP, "g", "share.auto.offset.reset").0.as_deref(),
         Some("earliest")
     );
     if !server.is_kafka() {
@@ -102,7 +105,7 @@ fn what_does_nothing_is_kept_and_says_so() {
 }
 
 #[test]
-fn what_cannot_be_changed_is_refused_in_kafkas_words() {
+fn invalid_config_changes_return_kafka_error_messages() {
     let server = Server::start(&["--shards", "1"]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
@@ -137,7 +140,7 @@ fn what_cannot_be_changed_is_refused_in_kafkas_words() {
             "Unknown topic config name: message.downconversion.enable",
         ),
     ] {
-        assert_eq!(refusal(&mut client, target, name, value), message);
+        assert_eq!(error_message_for(&mut client, target, name, value), message);
     }
     assert_eq!(
         client.create("u", 1, &[("message.format.version", "3.0")]),
@@ -146,13 +149,13 @@ fn what_cannot_be_changed_is_refused_in_kafkas_words() {
 }
 
 #[test]
-fn values_are_shown_as_kafka_shows_them() {
+fn config_values_are_normalized_like_kafka() {
     let server = Server::start(&["--shards", "1"]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[("min.cleanable.dirty.ratio", ".5")]), ErrorCode::None);
     let topic = (TOPIC, "t");
     let ratio = "min.cleanable.dirty.ratio";
-    assert_eq!(one(&mut client, TOPIC, "t", ratio).0.as_deref(), Some("0.5"));
+    assert_eq!(describe_one(&mut client, TOPIC, "t", ratio).0.as_deref(), Some("0.5"));
     for (target, name, given, shown) in [
         (topic, ratio, "1", "1.0"),
         (topic, ratio, " 1e-4 ", "1.0E-4"),
@@ -169,7 +172,7 @@ fn values_are_shown_as_kafka_shows_them() {
     ] {
         set(&mut client, target, name, given);
         assert_eq!(
-            one(&mut client, target.0, target.1, name).0.as_deref(),
+            describe_one(&mut client, target.0, target.1, name).0.as_deref(),
             Some(shown),
             "{name}={given}"
         );
@@ -182,7 +185,7 @@ fn serves(server: &Server) -> bool {
 }
 
 #[test]
-fn connections_are_limited_while_the_broker_runs() {
+fn connection_limits_can_be_changed_dynamically() {
     let server = Server::start(&["--shards", "1"]);
     let mut client = server.connect();
     if server.is_kafka() {
@@ -200,14 +203,14 @@ fn connections_are_limited_while_the_broker_runs() {
         assert_eq!(change(&mut client, 1, THIS, &[(DELETE, name, None)]), ErrorCode::None);
     }
     set(&mut client, ALL, "max.connection.creation.rate", "2");
-    let begun = Instant::now();
+    let started_at = Instant::now();
     // Two connections are accepted at once, then two more per second.
     assert!((0..5).all(|_| serves(&server)));
-    assert!(begun.elapsed() > Duration::from_secs(1), "{:?}", begun.elapsed());
+    assert!(started_at.elapsed() > Duration::from_secs(1), "{:?}", started_at.elapsed());
 }
 
 #[test]
-fn a_record_may_be_too_large_once_it_is_decompressed() {
+fn decompressed_record_size_is_limited() {
     let server = Server::start(&["--shards", "1"]);
     let mut client = server.connect();
     let limit = "max.decompressed.message.bytes";

@@ -5,23 +5,23 @@ use std::fs;
 use std::time::Duration;
 
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
-use tests::cluster::{Cluster, Shape};
+use tests::cluster::{Cluster, ClusterSpec};
 use tests::layout::Partition;
-use tests::place;
-use tests::seeded::Seeded;
+use tests::paths;
+use tests::seeded::SeededRng;
 use tests::wire::Wire;
 
 use crate::compaction::verify;
-use crate::fixture::{is_foreign, now_ms};
-use crate::groups::member::{commit, fetch, find, look_up, settled};
+use crate::fixture::{is_apache_kafka, now_ms};
+use crate::groups::member::{commit, fetch, find, look_up, retry_while_loading};
 use crate::wire::{Server, batch, idempotent};
 
 const PARTITIONS: i32 = 7;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i64 = 45;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
-fn records_offsets_and_producers_outlive_kills_with_other_numbers_of_shards() {
+fn records_offsets_and_producers_survive_shard_count_changes() {
     let mut server = Server::start(&["--shards", "2", "--memory", "64MiB"]);
     if server.is_kafka() {
         return;
@@ -61,19 +61,19 @@ fn records_offsets_and_producers_outlive_kills_with_other_numbers_of_shards() {
         let mut client = server.connect();
         for (group, index) in [("a", 0), ("b", 3), ("c", 6)] {
             let before = i64::from(round) - 1;
-            let found = settled(|| {
+            let found = retry_while_loading(|| {
                 let (code, offset, _) = fetch(&mut client, 7, group, id, index);
                 (code, offset)
             });
             assert_eq!(found, before, "what group {group} committed before round {round}");
-            let place = (index, i64::from(round), "");
-            assert_eq!(commit(&mut client, 8, group, id, place), ErrorCode::None);
+            let entry = (index, i64::from(round), "");
+            assert_eq!(commit(&mut client, 8, group, id, entry), ErrorCode::None);
         }
         server.plan.arguments[1] = shards.to_owned();
         server.kill_and_restart();
         let log = fs::read_to_string(&server.plan.log).unwrap();
-        let told = log.lines().rfind(|line| line.contains("the number of shards has changed"));
-        assert!(told.is_some_and(|it| it.contains(&format!("now={shards}"))), "{log}");
+        let message = log.lines().rfind(|line| line.contains("the number of shards has changed"));
+        assert!(message.is_some_and(|it| it.contains(&format!("now={shards}"))), "{log}");
     }
     let mut wire = Wire::connect(server.plan.kafka).unwrap();
     for (index, kept) in (0..).zip(&kept) {
@@ -84,23 +84,23 @@ fn records_offsets_and_producers_outlive_kills_with_other_numbers_of_shards() {
 }
 
 #[test]
-fn brokers_of_a_cluster_come_back_with_other_numbers_of_shards() {
-    if is_foreign() {
+fn cluster_brokers_restart_with_different_shard_counts() {
+    if is_apache_kafka() {
         return;
     }
-    let dir = place::scratch("shards").unwrap();
-    let mut seeded = Seeded::new(u64::from(std::process::id()) << 32 | 77);
+    let dir = paths::scratch("shards").unwrap();
+    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 32 | 77);
     let arguments = ["--shards", "2", "--memory", "64MiB"].map(str::to_owned).to_vec();
-    let shape = Shape { coordinators: 1, brokers: 2, arguments, ..Shape::default() };
+    let shape = ClusterSpec { coordinators: 1, brokers: 2, arguments, ..ClusterSpec::default() };
     let mut cluster = Cluster::start(&dir, shape, &mut seeded).unwrap();
     let both = ["--replication-factor", "2", "--partitions", "4"];
     cluster.corelog(&[&["topic", "create", "t"], &both[..]].concat()).unwrap();
-    cluster.await_layout(PATIENCE, Partition::is_whole).unwrap();
+    cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
 
     let changes = [Some((0, "3")), Some((1, "1")), Some((0, "1")), None];
     for (round, change) in (0..).zip(changes) {
         // Swap the leaders each round, and produce to each partition's leader.
-        cluster.prefer(PATIENCE, |it| it.replicas.iter().rev().copied().collect()).unwrap();
+        cluster.prefer(TIMEOUT, |it| it.replicas.iter().rev().copied().collect()).unwrap();
         for partition in cluster.layout().unwrap() {
             let leader = cluster.brokers.iter().find(|it| i64::from(it.id) == partition.leader);
             let mut wire = Wire::connect(leader.unwrap().plan.kafka).unwrap();
@@ -114,7 +114,7 @@ fn brokers_of_a_cluster_come_back_with_other_numbers_of_shards() {
         broker.kill().unwrap();
         broker.plan.arguments[1] = shards.to_owned();
         broker.start().unwrap();
-        cluster.await_layout(PATIENCE, Partition::is_whole).unwrap();
+        cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
     }
     for broker in &mut cluster.brokers {
         broker.stop().unwrap();

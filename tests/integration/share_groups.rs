@@ -24,22 +24,22 @@ use protocol::kafka::share_group_heartbeat::{
 };
 use protocol::{ErrorCode, TopicId};
 
-use crate::fixture::{is_foreign, now_ms};
-use crate::wire::{Asked, Client, Server, batch};
+use crate::fixture::{is_apache_kafka, now_ms};
+use crate::wire::{Client, PendingRequest, Server, batch};
 
+mod acknowledgements;
 mod added_partitions;
-mod apart;
-mod beneath;
 mod commands;
+mod errors;
 mod extras;
-mod fates;
+mod log_changes;
 mod offsets;
+mod outages;
 mod records;
-mod refusals;
 mod sessions;
 mod waiting;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Sets configs of group `g`.
 fn set(client: &mut Client, settings: &[(&str, &str)]) {
@@ -56,9 +56,9 @@ fn set(client: &mut Client, settings: &[(&str, &str)]) {
     };
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let answer = client.ask(Api::IncrementalAlterConfigs, 1, &request);
-    let told = answer.read::<IncrementalAlterConfigsResponse<'_>>();
-    assert_eq!(told.responses[0].error_code, ErrorCode::None, "{:?}", told.responses[0]);
+    let response = client.call(Api::IncrementalAlterConfigs, 1, &request);
+    let decoded = response.read::<IncrementalAlterConfigsResponse<'_>>();
+    assert_eq!(decoded.responses[0].error_code, ErrorCode::None, "{:?}", decoded.responses[0]);
 }
 
 /// Produces one batch of `records` records to topic `t`.
@@ -82,8 +82,8 @@ fn write_to(client: &mut Client, index: i32, bytes: &[u8]) {
         topic_data: vec![topic],
         ..ProduceRequest::default()
     };
-    let answer = client.ask(Api::Produce, 12, &request);
-    let body = answer.read::<ProduceResponse<'_>>();
+    let response = client.call(Api::Produce, 12, &request);
+    let body = response.read::<ProduceResponse<'_>>();
     assert_eq!(body.responses[0].partition_responses[0].error_code, ErrorCode::None);
 }
 
@@ -98,7 +98,7 @@ fn begin(settings: &[(&str, &str)]) -> (Server, Client) {
 }
 
 /// Ranges of acquired records: first offset, last offset and delivery count.
-type Got = Vec<(i64, i64, i16)>;
+type AcquiredRanges = Vec<(i64, i64, i16)>;
 
 /// A member of group `g`, subscribed to topic `t`, with its own connection.
 struct Member {
@@ -112,9 +112,9 @@ struct Member {
     epoch: i32,
     wait_ms: i32,
     /// Whether to acquire at most the requested number of records instead of whole batches.
-    exactly: bool,
+    strict_limit: bool,
     /// The throttle time in the last fetch response.
-    held_back_ms: i32,
+    throttle_ms: i32,
 }
 
 /// Acknowledgement types on the wire.
@@ -140,19 +140,23 @@ impl Member {
             min_bytes: 1,
             epoch: 0,
             wait_ms: 0,
-            exactly: false,
-            held_back_ms: 0,
+            strict_limit: false,
+            throttle_ms: 0,
         }
     }
 
     /// Fetches up to `records` records, piggybacking the acknowledgements `acks`.
-    fn fetch_and(&mut self, records: i32, acks: &[(i64, i64, i8)]) -> Result<Got, ErrorCode> {
-        let asked = self.ask(records, acks);
-        self.hear(asked)
+    fn fetch_and(
+        &mut self,
+        records: i32,
+        acks: &[(i64, i64, i8)],
+    ) -> Result<AcquiredRanges, ErrorCode> {
+        let pending = self.send_fetch(records, acks);
+        self.receive_fetch(pending)
     }
 
     /// Sends a ShareFetch request without waiting for the response.
-    fn ask(&mut self, records: i32, acks: &[(i64, i64, i8)]) -> Asked {
+    fn send_fetch(&mut self, records: i32, acks: &[(i64, i64, i8)]) -> PendingRequest {
         let partition = ShareFetchPartition {
             partition_index: self.partition,
             acknowledgement_batches: batches(acks),
@@ -168,7 +172,7 @@ impl Member {
             min_bytes: self.min_bytes,
             max_records: records,
             batch_size: records,
-            share_acquire_mode: i8::from(self.exactly),
+            share_acquire_mode: i8::from(self.strict_limit),
             topics: if names { vec![topic] } else { vec![] },
             ..ShareFetchRequest::default()
         };
@@ -176,20 +180,20 @@ impl Member {
         self.client.send(Api::ShareFetch, 2, &request)
     }
 
-    fn hear(&mut self, asked: Asked) -> Result<Got, ErrorCode> {
-        let answer = self.client.receive(asked);
-        let body = answer.read::<ShareFetchResponse<'_>>();
-        self.held_back_ms = body.throttle_time_ms;
+    fn receive_fetch(&mut self, pending: PendingRequest) -> Result<AcquiredRanges, ErrorCode> {
+        let response = self.client.receive(pending);
+        let body = response.read::<ShareFetchResponse<'_>>();
+        self.throttle_ms = body.throttle_time_ms;
         read(&body)
     }
 
-    fn fetch(&mut self, records: i32) -> Got {
+    fn fetch(&mut self, records: i32) -> AcquiredRanges {
         self.fetch_and(records, &[]).expect("no error")
     }
 
     /// Fetches until some records are acquired.
-    fn wait_for_some(&mut self, records: i32) -> Got {
-        let deadline = Instant::now() + PATIENCE;
+    fn wait_for_some(&mut self, records: i32) -> AcquiredRanges {
+        let deadline = Instant::now() + TIMEOUT;
         self.wait_ms = 500;
         loop {
             let got = self.fetch(records);
@@ -197,7 +201,7 @@ impl Member {
                 self.wait_ms = 0;
                 return got;
             }
-            assert!(Instant::now() < deadline, "no records in {PATIENCE:?}");
+            assert!(Instant::now() < deadline, "no records in {TIMEOUT:?}");
         }
     }
 
@@ -213,8 +217,8 @@ impl Member {
             is_renew_ack: acks.iter().any(|ack| ack.2 == RENEW),
             topics: if acks.is_empty() { vec![] } else { vec![topic] },
         };
-        let answer = self.client.ask(Api::ShareAcknowledge, 2, &request);
-        let body = answer.read::<ShareAcknowledgeResponse<'_>>();
+        let response = self.client.call(Api::ShareAcknowledge, 2, &request);
+        let body = response.read::<ShareAcknowledgeResponse<'_>>();
         match body.responses.first() {
             _ if body.error_code.is_error() => body.error_code,
             Some(topic) => topic.partitions[0].error_code,
@@ -230,7 +234,7 @@ impl Member {
 
 /// Joins a share group subscribed to topic `t`, and returns the topic's id.
 fn join(client: &mut Client, group_id: &str, member_id: &str) -> TopicId {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut member_epoch = 0;
     loop {
         let request = ShareGroupHeartbeatRequest {
@@ -240,34 +244,37 @@ fn join(client: &mut Client, group_id: &str, member_id: &str) -> TopicId {
             subscribed_topic_names: Some(vec!["t"]),
             ..ShareGroupHeartbeatRequest::default()
         };
-        find_home(client, group_id);
-        let answer = client.ask(Api::ShareGroupHeartbeat, 1, &request);
-        let told = answer.read::<ShareGroupHeartbeatResponse<'_>>();
-        assert!(Instant::now() < deadline, "{told:?}");
-        if told.error_code == ErrorCode::None {
-            let assigned = told.assignment.as_ref().and_then(|it| it.topic_partitions.first());
+        find_group_coordinator(client, group_id);
+        let response = client.call(Api::ShareGroupHeartbeat, 1, &request);
+        let decoded = response.read::<ShareGroupHeartbeatResponse<'_>>();
+        assert!(Instant::now() < deadline, "{decoded:?}");
+        if decoded.error_code == ErrorCode::None {
+            let assigned = decoded.assignment.as_ref().and_then(|it| it.topic_partitions.first());
             if let Some(first) = assigned {
                 return first.topic_id;
             }
             // Apache Kafka assigns partitions slightly later.
-            assert!(is_foreign(), "the first heartbeat must return an assignment: {told:?}");
-            member_epoch = told.member_epoch;
+            assert!(
+                is_apache_kafka(),
+                "the first heartbeat must return an assignment: {decoded:?}"
+            );
+            member_epoch = decoded.member_epoch;
             std::thread::sleep(Duration::from_millis(200));
             continue;
         }
-        assert!(told.error_code.retriable(), "{told:?}");
+        assert!(decoded.error_code.retriable(), "{decoded:?}");
     }
 }
 
 /// Sends FindCoordinator, which creates the offsets topic if needed.
-pub(crate) fn find_home(client: &mut Client, group_id: &str) {
+pub(crate) fn find_group_coordinator(client: &mut Client, group_id: &str) {
     let request = FindCoordinatorRequest {
         coordinator_keys: vec![group_id],
         ..FindCoordinatorRequest::default()
     };
-    let answer = client.ask(Api::FindCoordinator, 4, &request);
-    let told = answer.read::<FindCoordinatorResponse<'_>>();
-    assert_eq!(told.coordinators.len(), 1);
+    let response = client.call(Api::FindCoordinator, 4, &request);
+    let decoded = response.read::<FindCoordinatorResponse<'_>>();
+    assert_eq!(decoded.coordinators.len(), 1);
 }
 
 fn batches(acks: &[(i64, i64, i8)]) -> Vec<AcknowledgementBatch> {
@@ -279,7 +286,7 @@ fn batches(acks: &[(i64, i64, i8)]) -> Vec<AcknowledgementBatch> {
     acks.iter().map(one).collect()
 }
 
-fn read(body: &ShareFetchResponse<'_>) -> Result<Got, ErrorCode> {
+fn read(body: &ShareFetchResponse<'_>) -> Result<AcquiredRanges, ErrorCode> {
     if body.error_code.is_error() {
         return Err(body.error_code);
     }

@@ -9,61 +9,64 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use tests::broker::Broker;
-use tests::place;
+use tests::paths;
 use tests::wire::{Bytes, METADATA, Wire};
 
 use crate::disk::one;
-use crate::fixture::{Fixture, end_cluster, is_foreign, start_cluster};
+use crate::fixture::{Fixture, end_cluster, is_apache_kafka, start_cluster};
 
 /// Maximum time for a failing start, in seconds.
-const REFUSED_WITHIN_S: &str = "20";
+const FAILURE_TIMEOUT_S: &str = "20";
 
 /// Maximum time for a broker with an empty directory to become ready. The target is one second; the
 /// rest is slack for busy machines.
-const READY_WITHIN: Duration = Duration::from_secs(5);
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a broker that is expected to fail, with `before` as a wrapper command.
-fn refusal(fixture: &Fixture, before: &[&str]) -> Output {
+fn run_failing(fixture: &Fixture, before: &[&str]) -> Output {
     let broker = fixture.plan.command().expect("a command line");
     let mut words = before.iter().map(|word| (*word).into()).collect::<Vec<std::ffi::OsString>>();
     words.push(broker.get_program().to_owned());
     words.extend(broker.get_args().map(ToOwned::to_owned));
     let mut command = Command::new("timeout");
-    command.args(["--signal=KILL", REFUSED_WITHIN_S]).args(words).stdin(Stdio::null());
+    command.args(["--signal=KILL", FAILURE_TIMEOUT_S]).args(words).stdin(Stdio::null());
     // Only the configuration file may select the I/O backend.
     command.env_remove("CORELOG_IO");
     command.output().expect("timeout is part of every system")
 }
 
 /// Asserts that the start failed with a short message that contains one of `hints`.
-fn judge(output: &Output, hints: &[&str]) {
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+fn assert_clear_error(output: &Output, hints: &[&str]) {
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     let code = output.status.code();
-    assert!(code.is_some_and(|code| code != 0 && code != 137), "it ended with {code:?}:\n{said}");
-    assert!(!said.contains("panicked"), "it panicked:\n{said}");
-    assert!(!String::from_utf8_lossy(&output.stdout).contains("ready"), "the broker reported ready");
-    let clear = said.lines().any(|line| {
+    assert!(code.is_some_and(|code| code != 0 && code != 137), "it ended with {code:?}:\n{stderr}");
+    assert!(!stderr.contains("panicked"), "it panicked:\n{stderr}");
+    assert!(
+        !String::from_utf8_lossy(&output.stdout).contains("ready"),
+        "the broker reported ready"
+    );
+    let clear = stderr.lines().any(|line| {
         let line = line.to_lowercase();
         hints.iter().any(|hint| line.contains(&hint.to_lowercase()))
     });
-    assert!(clear, "no line says any of {hints:?}:\n{said}");
-    assert!(said.lines().count() <= 12, "more than a clear line:\n{said}");
+    assert!(clear, "no line says any of {hints:?}:\n{stderr}");
+    assert!(stderr.lines().count() <= 12, "more than a clear line:\n{stderr}");
 }
 
 #[test]
-fn an_empty_directory_is_served_at_once() {
-    if is_foreign() {
+fn empty_directory_is_served_quickly() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::start("start-empty");
     let after = fixture.broker().ready_after;
-    assert!(after < READY_WITHIN, "ready after {after:?}");
+    assert!(after < READY_TIMEOUT, "ready after {after:?}");
     fixture.finish();
 }
 
 #[test]
-fn a_port_that_is_taken() {
-    if is_foreign() {
+fn start_fails_if_port_is_in_use() {
+    if is_apache_kafka() {
         return;
     }
     for which in 0..3 {
@@ -71,7 +74,7 @@ fn a_port_that_is_taken() {
         let port = [fixture.plan.kafka, fixture.plan.native, fixture.plan.admin][which];
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
         let holder = format!("process {} ", std::process::id());
-        judge(&refusal(&fixture, &[]), &[&port.to_string(), &holder]);
+        assert_clear_error(&run_failing(&fixture, &[]), &[&port.to_string(), &holder]);
         drop(taken);
         // The failed start must leave nothing behind that prevents a later start.
         fixture.launch();
@@ -80,15 +83,15 @@ fn a_port_that_is_taken() {
 }
 
 #[test]
-fn a_directory_that_another_broker_holds() {
-    if is_foreign() {
+fn start_fails_if_directory_is_locked() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::start("start-locked");
     let mut second = Fixture::prepare("start-locked-second", "");
     second.plan.dir = fixture.plan.dir.clone();
-    judge(&refusal(&second, &[]), &["lock", "in use", "another"]);
-    second.leave();
+    assert_clear_error(&run_failing(&second, &[]), &["lock", "in use", "another"]);
+    second.clean_up();
     // The running broker is unaffected, and killing it releases the lock.
     fixture.connect().ping().unwrap();
     fixture.kill();
@@ -97,8 +100,8 @@ fn a_directory_that_another_broker_holds() {
 }
 
 #[test]
-fn a_directory_whose_manifest_is_of_another_cluster() {
-    if is_foreign() {
+fn start_fails_if_manifest_is_from_another_cluster() {
+    if is_apache_kafka() {
         return;
     }
     let mut mine = Fixture::start("start-mine");
@@ -119,7 +122,7 @@ fn a_directory_whose_manifest_is_of_another_cluster() {
     for (ours, theirs) in ours.iter().zip(&theirs) {
         fs::copy(theirs, ours).unwrap();
     }
-    judge(&refusal(&mine, &[]), &["cluster", "manifest", "directory"]);
+    assert_clear_error(&run_failing(&mine, &[]), &["cluster", "manifest", "directory"]);
     // The failed start changed nothing: with its own manifest the broker serves again.
     for (file, bytes) in ours.iter().zip(&originals) {
         fs::write(file, bytes).unwrap();
@@ -133,26 +136,26 @@ fn a_directory_whose_manifest_is_of_another_cluster() {
 /// Returns a wrapper command that blocks io_uring as a container's seccomp profile does: the system
 /// call `call` fails with `error`. It also unsets `CORELOG_IO`. Returns `None` if Python is
 /// missing.
-fn forbidding(call: &str, error: &str) -> Option<Vec<String>> {
-    if place::program("python3").is_none() {
+fn io_uring_blocker(call: &str, error: &str) -> Option<Vec<String>> {
+    if paths::program("python3").is_none() {
         assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "no python3");
         return None;
     }
-    let script = place::root().join("tests/integration/without_io_uring.py");
+    let script = paths::root().join("tests/integration/without_io_uring.py");
     let words = ["env", "--unset=CORELOG_IO", "python3", &script.to_string_lossy(), call, error];
     Some(words.map(ToOwned::to_owned).into())
 }
 
 #[test]
-fn where_io_uring_is_forbidden_epoll_serves_and_says_so() {
-    if is_foreign() {
+fn falls_back_to_epoll_with_warning_if_io_uring_is_blocked() {
+    if is_apache_kafka() {
         return;
     }
     // Docker and Podman return different errors, and a profile may allow only the setup call.
     for (call, error) in [("setup", "EPERM"), ("setup", "ENOSYS"), ("enter", "EPERM")] {
         let mut fixture = Fixture::prepare(&format!("start-{call}-{error}"), "");
-        let Some(under) = forbidding(call, error) else { return };
-        fixture.plan.under = under;
+        let Some(under) = io_uring_blocker(call, error) else { return };
+        fixture.plan.wrapper = under;
         fixture.launch();
         let mut wire = fixture.topic("kept", &[]);
         assert_eq!(wire.produce("kept", 0, &one(b"before")).unwrap(), (0, 0));
@@ -170,20 +173,20 @@ fn where_io_uring_is_forbidden_epoll_serves_and_says_so() {
 }
 
 #[test]
-fn io_uring_that_was_asked_for_and_is_forbidden() {
-    if is_foreign() {
+fn start_fails_if_configured_io_uring_is_blocked() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::prepare("start-uring", "io = \"uring\"\n");
-    let Some(under) = forbidding("setup", "EPERM") else { return };
+    let Some(under) = io_uring_blocker("setup", "EPERM") else { return };
     let under = under.iter().map(String::as_str).collect::<Vec<_>>();
-    judge(&refusal(&fixture, &under), &["seccomp"]);
-    fixture.leave();
+    assert_clear_error(&run_failing(&fixture, &under), &["seccomp"]);
+    fixture.clean_up();
 }
 
 #[test]
-fn a_limit_of_locked_memory_that_is_too_low_for_io_uring() {
-    if is_foreign() {
+fn start_fails_if_memlock_limit_is_too_low_for_io_uring() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::prepare("start-memlock", "io = \"uring\"\n");
@@ -196,17 +199,20 @@ fn a_limit_of_locked_memory_that_is_too_low_for_io_uring() {
     let probe = probe.args(&before[1..]).args(["python3", "-c", setup]).output().unwrap();
     assert!(probe.status.success(), "{probe:?}");
     if probe.stdout == b"True\n" {
-        fixture.plan.under = before.iter().map(ToString::to_string).collect();
+        fixture.plan.wrapper = before.iter().map(ToString::to_string).collect();
         fixture.launch();
         return fixture.finish();
     }
-    judge(&refusal(&fixture, before), &["memlock", "locked", "lockable", "ulimit"]);
-    fixture.leave();
+    assert_clear_error(
+        &run_failing(&fixture, before),
+        &["memlock", "locked", "lockable", "ulimit"],
+    );
+    fixture.clean_up();
 }
 
 #[test]
-fn a_file_system_in_memory_is_refused_or_warned_about() -> io::Result<()> {
-    if is_foreign() || !Path::new("/dev/shm").is_dir() {
+fn tmpfs_directory_is_rejected_or_warned_about() -> io::Result<()> {
+    if is_apache_kafka() || !Path::new("/dev/shm").is_dir() {
         return Ok(());
     }
     let mut fixture = Fixture::prepare("start-tmpfs", "");
@@ -227,13 +233,13 @@ fn a_file_system_in_memory_is_refused_or_warned_about() -> io::Result<()> {
         }
     }
     fs::remove_dir_all(&dir)?;
-    fixture.leave();
+    fixture.clean_up();
     Ok(())
 }
 
 #[test]
-fn settings_that_nobody_knows_or_that_cannot_be() {
-    if is_foreign() {
+fn start_fails_on_unknown_or_invalid_settings() {
+    if is_apache_kafka() {
         return;
     }
     let rows = [
@@ -260,13 +266,13 @@ fn settings_that_nobody_knows_or_that_cannot_be() {
             .stdin(Stdio::null())
             .output()
             .unwrap();
-        judge(&output, &[hint]);
-        fixture.leave();
+        assert_clear_error(&output, &[hint]);
+        fixture.clean_up();
     }
 }
 
 #[test]
-fn the_first_answers_of_a_broker_that_starts_name_a_broker() {
+fn first_metadata_response_after_start_lists_a_broker() {
     let Some(mut cluster) = start_cluster("first-answers", 2, "") else { return };
     // Use two brokers, since a cluster's only broker would be considered alive immediately.
     cluster.brokers[1].stop().unwrap();
@@ -276,14 +282,14 @@ fn the_first_answers_of_a_broker_that_starts_name_a_broker() {
         cluster.brokers[0].launch().unwrap();
         let deadline = Instant::now() + Duration::from_secs(60);
         // The killed process's port may stay open a little longer.
-        let ask = || Wire::connect(port)?.call(METADATA, 1, &Bytes::default().i32(0));
-        let mut answer = loop {
-            match ask() {
-                Ok(answer) => break answer,
+        let request_metadata = || Wire::connect(port)?.call(METADATA, 1, &Bytes::default().i32(0));
+        let mut response = loop {
+            match request_metadata() {
+                Ok(response) => break response,
                 Err(error) => assert!(Instant::now() < deadline, "{error}"),
             }
         };
-        assert_ne!(answer.i32().unwrap(), 0);
+        assert_ne!(response.i32().unwrap(), 0);
     }
     cluster.brokers[1].start().unwrap();
     end_cluster(cluster);
@@ -291,7 +297,7 @@ fn the_first_answers_of_a_broker_that_starts_name_a_broker() {
 
 /// The kernel frees the port of a killed process some time after the process has exited.
 #[test]
-fn a_coordinator_waits_for_its_port() {
+fn coordinator_retries_binding_its_port() {
     let Some(mut cluster) = start_cluster("coordinators-port", 1, "") else { return };
     let coordinator = &mut cluster.coordinators[0];
     coordinator.stop().unwrap();
@@ -313,8 +319,8 @@ fn a_coordinator_waits_for_its_port() {
 }
 
 #[test]
-fn a_listener_that_admits_anybody_from_elsewhere_must_be_asked_for() {
-    if is_foreign() {
+fn anonymous_non_loopback_listener_requires_opt_in() {
+    if is_apache_kafka() {
         return;
     }
     for protocol in ["\"PLAINTEXT\"", "\"SSL\"\ncertificate = \"a.crt\"\nkey = \"a.key\""] {
@@ -322,8 +328,8 @@ fn a_listener_that_admits_anybody_from_elsewhere_must_be_asked_for() {
             "[[listeners]]\nname = \"OPEN\"\naddress = \"192.0.2.1:9093\"\nprotocol = {protocol}\n"
         );
         let mut fixture = Fixture::prepare("anonymous", &config);
-        let refusal = Broker::start(&fixture.plan).unwrap_err().to_string();
-        assert!(refusal.contains("allow-anonymous = true"), "{refusal}");
-        fixture.leave();
+        let rejection = Broker::start(&fixture.plan).unwrap_err().to_string();
+        assert!(rejection.contains("allow-anonymous = true"), "{rejection}");
+        fixture.clean_up();
     }
 }

@@ -7,19 +7,19 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
-use tests::certificates::Authority;
-use tests::place;
-use tests::seeded::Seeded;
-use tests::tls::{Client, Secured};
+use tests::certificates::CertificateAuthority;
+use tests::paths;
+use tests::seeded::SeededRng;
+use tests::tls::{Client, TlsStream};
 use tests::wire::Wire;
 
-use crate::fixture::{Fixture, is_foreign};
+use crate::fixture::{Fixture, is_apache_kafka};
 
-const SOON: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[test]
-fn s5_more_connections_than_allowed_are_closed_and_the_others_served() {
-    if is_foreign() {
+fn s5_connections_over_the_limit_are_closed() {
+    if is_apache_kafka() {
         return;
     }
     let config = "[limits]\nconnections-max = 60\nconnections-per-ip-max = 50\nconnections-per-second = 100000\n";
@@ -30,19 +30,19 @@ fn s5_more_connections_than_allowed_are_closed_and_the_others_served() {
     }
     for _ in 0..20 {
         let mut beyond = fixture.connect();
-        assert!(beyond.is_closed_within(SOON).unwrap(), "one address has more than its share");
+        assert!(beyond.is_closed_within(TIMEOUT).unwrap(), "one address has more than its share");
     }
     for wire in &mut within {
         wire.ping().expect("a connection within the limit");
     }
     // Closing connections frees capacity for new ones.
     within.truncate(40);
-    await_room(&fixture);
+    await_capacity(&fixture);
     fixture.finish();
 }
 
-fn await_room(fixture: &Fixture) {
-    let deadline = Instant::now() + SOON;
+fn await_capacity(fixture: &Fixture) {
+    let deadline = Instant::now() + TIMEOUT;
     while fixture.connect().ping().is_err() {
         assert!(Instant::now() < deadline, "still at the limit after ten connections closed");
         thread::sleep(Duration::from_millis(20));
@@ -50,21 +50,21 @@ fn await_room(fixture: &Fixture) {
 }
 
 #[test]
-fn s5_a_storm_slows_newcomers_down_and_nobody_else() {
+fn s5_connection_storm_does_not_slow_established_clients() {
     let fixture = Fixture::start("s5-storm");
     let mut good = fixture.connect();
     good.ping().unwrap();
-    let began = Instant::now();
+    let started_at = Instant::now();
     let mut opened = 0;
     let mut slowest = Duration::ZERO;
-    while began.elapsed() < Duration::from_secs(3) {
+    while started_at.elapsed() < Duration::from_secs(3) {
         for _ in 0..50 {
             // The broker may legitimately reject connections during a storm.
             opened += usize::from(Wire::connect(fixture.plan.kafka).is_ok());
         }
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         good.ping().unwrap();
-        slowest = slowest.max(asked.elapsed());
+        slowest = slowest.max(sent_at.elapsed());
     }
     assert!(opened > 100, "only {opened} connections were opened");
     assert!(slowest < Duration::from_secs(1), "an established client waited {slowest:?}");
@@ -72,16 +72,16 @@ fn s5_a_storm_slows_newcomers_down_and_nobody_else() {
 }
 
 /// Returns the lowest p99 request latency of three runs, since the machine may be busy.
-fn p99(wire: &mut Wire<Secured>) -> Duration {
+fn p99(wire: &mut Wire<TlsStream>) -> Duration {
     (0..3).map(|_| p99_once(wire)).min().unwrap()
 }
 
-fn p99_once(wire: &mut Wire<Secured>) -> Duration {
+fn p99_once(wire: &mut Wire<TlsStream>) -> Duration {
     let mut took: Vec<Duration> = (0..1_000)
         .map(|_| {
-            let asked = Instant::now();
+            let sent_at = Instant::now();
             wire.ping().unwrap();
-            asked.elapsed()
+            sent_at.elapsed()
         })
         .collect();
     took.sort_unstable();
@@ -110,20 +110,20 @@ pub(crate) fn cpu_time(pid: u32) -> Duration {
 }
 
 #[test]
-fn s3_handshakes_that_never_end_hold_nobody_up() {
-    if is_foreign() {
+fn s3_stalled_handshakes_do_not_block_other_clients() {
+    if is_apache_kafka() {
         return;
     }
     let stalled = if std::env::var_os("CORELOG_LONG").is_some() { 5_000 } else { 1_000 };
-    let mut seeded = Seeded::new(u64::from(std::process::id()) << 8 | 3);
-    let port = place::free_port(&mut seeded).unwrap();
+    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 8 | 3);
+    let port = paths::free_port(&mut seeded).unwrap();
     // At most a quarter of all connections may be unauthenticated.
     let config = format!(
         "[limits]\nconnections-max = 40000\nconnections-per-second = 100000\n[[listeners]]\nname = \"TLS\"\n\
          address = \"127.0.0.1:{port}\"\nprotocol = \"SSL\"\ncertificate = \"server.crt\"\nkey = \"server.key\"\n"
     );
     let mut fixture = Fixture::prepare("stalled", &config);
-    let ours = Authority::new(&fixture.dir, "ours").unwrap();
+    let ours = CertificateAuthority::new(&fixture.dir, "ours").unwrap();
     ours.certificate("server").unwrap();
     fixture.launch();
     let client = Client::trusting(&ours.file("ours")).unwrap();
@@ -135,15 +135,17 @@ fn s3_handshakes_that_never_end_hold_nobody_up() {
     let meanwhile = p99(&mut good);
     let slow = fixture.plan.metric("corelog_authentication_timeouts_total").unwrap();
     assert_eq!(slow, 0.0, "{slow} stalled connections timed out before the measurement");
-    println!("p99 of an established client: {before:?}, beside {stalled} stalled handshakes {meanwhile:?}");
+    println!(
+        "p99 of an established client: {before:?}, beside {stalled} stalled handshakes {meanwhile:?}"
+    );
     assert!(meanwhile < 2 * before + Duration::from_millis(5), "{before:?}, then {meanwhile:?}");
     // Well-behaved clients can still connect.
     let pid = fixture.broker().pid();
-    let (began, used) = (Instant::now(), cpu_time(pid));
+    let (started_at, used) = (Instant::now(), cpu_time(pid));
     for _ in 0..200 {
         client.connect(port).expect("the broker accepts new connections");
     }
-    let (took, used) = (began.elapsed() / 200, (cpu_time(pid) - used) / 200);
+    let (took, used) = (started_at.elapsed() / 200, (cpu_time(pid) - used) / 200);
     println!("a handshake takes {took:?}, and {used:?} of a core");
     drop(held);
     fixture.finish();

@@ -25,10 +25,10 @@ use protocol::kafka::streams_group_heartbeat::{
     StreamsTopology, Subtopology, TaskIds,
 };
 
-use crate::fixture::is_foreign;
+use crate::fixture::is_apache_kafka;
 use crate::wire::{Client, Server};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause between heartbeats; much shorter than the broker's interval, which is sized for many
 /// members.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -80,7 +80,7 @@ impl Member {
     }
 
     /// Sends a heartbeat and applies the returned assignment immediately.
-    fn beat(&mut self) -> ErrorCode {
+    fn send_heartbeat(&mut self) -> ErrorCode {
         let joins = self.epoch == 0;
         let owned: Vec<TaskIds<'_>> = self
             .active
@@ -101,31 +101,31 @@ impl Member {
             client_tags: joins.then(Vec::new),
             ..StreamsGroupHeartbeatRequest::default()
         };
-        let answer = self.client.ask(Api::StreamsGroupHeartbeat, 1, &request);
-        let told = answer.read::<StreamsGroupHeartbeatResponse<'_>>();
-        if told.error_code != ErrorCode::None {
-            return told.error_code;
+        let response = self.client.call(Api::StreamsGroupHeartbeat, 1, &request);
+        let reply = response.read::<StreamsGroupHeartbeatResponse<'_>>();
+        if reply.error_code != ErrorCode::None {
+            return reply.error_code;
         }
-        self.epoch = told.member_epoch;
-        let statuses = told.status.iter().flatten();
+        self.epoch = reply.member_epoch;
+        let statuses = reply.status.iter().flatten();
         self.statuses = statuses.map(|status| status.status_code).collect();
-        if let Some(active) = told.active_tasks {
+        if let Some(active) = reply.active_tasks {
             let one = |ids: TaskIds<'_>| {
                 let part = ids.subtopology_id.to_owned();
                 ids.partitions.into_iter().map(move |at| (part.clone(), at))
             };
             self.active = active.into_iter().flat_map(one).collect();
         }
-        told.error_code
+        reply.error_code
     }
 
     /// Sends heartbeats until one succeeds.
-    fn be_heard(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+    fn heartbeat_until_ok(&mut self) {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            match self.beat() {
+            match self.send_heartbeat() {
                 ErrorCode::None => return,
-                told => assert!(told.retriable() && Instant::now() < deadline, "{told:?}"),
+                reply => assert!(reply.retriable() && Instant::now() < deadline, "{reply:?}"),
             }
             std::thread::sleep(PAUSE);
         }
@@ -139,9 +139,9 @@ impl Member {
             member_epoch: -1,
             ..StreamsGroupHeartbeatRequest::default()
         };
-        let answer = self.client.ask(Api::StreamsGroupHeartbeat, 1, &request);
-        let told = answer.read::<StreamsGroupHeartbeatResponse<'_>>();
-        assert_eq!(told.error_code, ErrorCode::None, "{told:?}");
+        let response = self.client.call(Api::StreamsGroupHeartbeat, 1, &request);
+        let reply = response.read::<StreamsGroupHeartbeatResponse<'_>>();
+        assert_eq!(reply.error_code, ErrorCode::None, "{reply:?}");
     }
 
     fn commit(&mut self, epoch: i32) -> ErrorCode {
@@ -158,21 +158,22 @@ impl Member {
             topics: vec![topic],
             ..OffsetCommitRequest::default()
         };
-        let answer = self.client.ask(Api::OffsetCommit, 9, &request);
-        answer.read::<OffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
+        let response = self.client.call(Api::OffsetCommit, 9, &request);
+        response.read::<OffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
     }
 }
 
 /// Sends heartbeats from all members until `condition` holds.
-fn until(members: &mut [&mut Member], what: &str, is_so: impl Fn(&[&mut Member]) -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so(members) {
+fn until(members: &mut [&mut Member], what: &str, condition: impl Fn(&[&mut Member]) -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition(members) {
         for member in members.iter_mut() {
-            let told = member.beat();
-            assert!(told == ErrorCode::None || told.retriable(), "{}: {told:?}", member.id);
+            let reply = member.send_heartbeat();
+            assert!(reply == ErrorCode::None || reply.retriable(), "{}: {reply:?}", member.id);
         }
-        let said: Vec<_> = members.iter().map(|it| (it.epoch, &it.active, &it.statuses)).collect();
-        assert!(Instant::now() < deadline, "not {what}: {said:?}");
+        let states: Vec<_> =
+            members.iter().map(|it| (it.epoch, &it.active, &it.statuses)).collect();
+        assert!(Instant::now() < deadline, "not {what}: {states:?}");
         // Members are not notified when others revoke tasks, so poll.
         std::thread::sleep(PAUSE);
     }
@@ -180,14 +181,14 @@ fn until(members: &mut [&mut Member], what: &str, is_so: impl Fn(&[&mut Member])
 
 /// Waits until the group coordinator is available.
 fn find(client: &mut Client) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let request = FindCoordinatorRequest {
             coordinator_keys: vec!["g"],
             ..FindCoordinatorRequest::default()
         };
-        let answer = client.ask(Api::FindCoordinator, 4, &request);
-        let code = answer.read::<FindCoordinatorResponse<'_>>().coordinators[0].error_code;
+        let response = client.call(Api::FindCoordinator, 4, &request);
+        let code = response.read::<FindCoordinatorResponse<'_>>().coordinators[0].error_code;
         if code == ErrorCode::None {
             return;
         }
@@ -204,26 +205,27 @@ fn config(client: &mut Client, topic: &str, name: &str) -> String {
         configuration_keys: Some(vec![name]),
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let answer = client.ask(Api::DescribeConfigs, 4, &request);
-    let told = answer.read::<DescribeConfigsResponse<'_>>();
-    told.results[0].configs[0].value.unwrap_or_default().to_owned()
+    let response = client.call(Api::DescribeConfigs, 4, &request);
+    let reply = response.read::<DescribeConfigsResponse<'_>>();
+    reply.results[0].configs[0].value.unwrap_or_default().to_owned()
 }
 
 fn state(client: &mut Client) -> (ErrorCode, String, usize) {
     let request = StreamsGroupDescribeRequest { group_ids: vec!["g"], ..Default::default() };
-    let answer = client.ask(Api::StreamsGroupDescribe, 1, &request);
-    let told = answer.read::<StreamsGroupDescribeResponse<'_>>();
-    let group = &told.groups[0];
+    let response = client.call(Api::StreamsGroupDescribe, 1, &request);
+    let reply = response.read::<StreamsGroupDescribeResponse<'_>>();
+    let group = &reply.groups[0];
     (group.error_code, group.group_state.to_owned(), group.members.len())
 }
 
 fn delete(client: &mut Client) -> ErrorCode {
-    let answer = client.ask(Api::DeleteGroups, 2, &DeleteGroupsRequest { groups_names: vec!["g"] });
-    answer.read::<DeleteGroupsResponse<'_>>().results[0].error_code
+    let response =
+        client.call(Api::DeleteGroups, 2, &DeleteGroupsRequest { groups_names: vec!["g"] });
+    response.read::<DeleteGroupsResponse<'_>>().results[0].error_code
 }
 
 #[test]
-fn an_application_gets_its_topics_and_shares_its_tasks_out() {
+fn application_gets_internal_topics_and_task_assignments() {
     let mut server = Server::start(&["--shards", "2"]);
     let mut one = Member::new(&server, "one");
     // The source topic does not exist yet.
@@ -254,7 +256,7 @@ fn an_application_gets_its_topics_and_shares_its_tasks_out() {
     let (epoch, active) = (one.epoch, one.active.clone());
     server.kill_and_restart();
     let mut again = Member { epoch, active: active.clone(), ..Member::new(&server, "one") };
-    again.be_heard();
+    again.heartbeat_until_ok();
     assert_eq!((again.epoch, &again.active), (epoch, &active));
     two.client = server.connect();
     two.leave();
@@ -263,16 +265,16 @@ fn an_application_gets_its_topics_and_shares_its_tasks_out() {
     let mut client = server.connect();
     assert_eq!(state(&mut client), (ErrorCode::None, "Empty".to_owned(), 0));
     let request = ListGroupsRequest { types_filter: vec!["streams"], ..Default::default() };
-    let answer = client.ask(Api::ListGroups, 5, &request);
-    let listed = answer.read::<ListGroupsResponse<'_>>();
+    let response = client.call(Api::ListGroups, 5, &request);
+    let listed = response.read::<ListGroupsResponse<'_>>();
     assert_eq!((listed.groups.len(), listed.groups[0].group_type), (1, "streams"));
     assert_eq!(delete(&mut client), ErrorCode::None);
     assert_eq!(state(&mut client).0, ErrorCode::GroupIdNotFound);
 }
 
 #[test]
-fn a_process_that_was_killed_has_its_tasks_back_at_once() {
-    if is_foreign() {
+fn restarted_process_gets_its_tasks_back_immediately() {
+    if is_apache_kafka() {
         // Apache Kafka waits for the old member's session to expire.
         return;
     }
@@ -291,11 +293,11 @@ fn a_process_that_was_killed_has_its_tasks_back_at_once() {
         process_id: Some("one"),
         ..StreamsGroupHeartbeatRequest::default()
     };
-    let answer = server.connect().ask(Api::StreamsGroupHeartbeat, 1, &request);
-    let told = answer.read::<StreamsGroupHeartbeatResponse<'_>>();
-    let tasks = told.active_tasks.iter().flatten().map(|ids| ids.partitions.len());
-    assert_eq!((told.error_code, tasks.sum::<usize>()), (ErrorCode::None, 4), "{told:?}");
-    assert_eq!(one.beat(), ErrorCode::UnknownMemberId);
+    let response = server.connect().call(Api::StreamsGroupHeartbeat, 1, &request);
+    let reply = response.read::<StreamsGroupHeartbeatResponse<'_>>();
+    let tasks = reply.active_tasks.iter().flatten().map(|ids| ids.partitions.len());
+    assert_eq!((reply.error_code, tasks.sum::<usize>()), (ErrorCode::None, 4), "{reply:?}");
+    assert_eq!(one.send_heartbeat(), ErrorCode::UnknownMemberId);
 }
 
 /// Joins group `g` with this topology and `tags` client tags, and returns the error code.
@@ -313,13 +315,13 @@ fn join(client: &mut Client, topology: StreamsTopology<'_>, tags: usize) -> Erro
         client_tags: Some(vec![tag; tags]),
         ..StreamsGroupHeartbeatRequest::default()
     };
-    let answer = client.ask(Api::StreamsGroupHeartbeat, 1, &request);
-    answer.read::<StreamsGroupHeartbeatResponse<'_>>().error_code
+    let response = client.call(Api::StreamsGroupHeartbeat, 1, &request);
+    response.read::<StreamsGroupHeartbeatResponse<'_>>().error_code
 }
 
 #[test]
-fn an_application_may_have_many_parts_and_a_member_not_too_many_tags() {
-    if is_foreign() {
+fn large_topology_is_accepted_and_too_many_tags_are_rejected() {
+    if is_apache_kafka() {
         return;
     }
     // `message.max.bytes` must not apply to a group's internal records.
@@ -347,16 +349,16 @@ fn an_application_may_have_many_parts_and_a_member_not_too_many_tags() {
 }
 
 #[test]
-fn members_of_groups_that_are_gone_join_again_and_those_of_other_protocols_do_not() {
-    if is_foreign() {
+fn unknown_group_requires_rejoin_and_classic_members_are_rejected() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start(&["--shards", "1"]);
     let mut one = Member::new(&server, "one");
     one.epoch = 3;
-    assert_eq!(one.beat(), ErrorCode::UnknownMemberId);
+    assert_eq!(one.send_heartbeat(), ErrorCode::UnknownMemberId);
     one.epoch = 0;
-    one.be_heard();
+    one.heartbeat_until_ok();
     let request = JoinGroupRequest {
         group_id: "g",
         session_timeout_ms: 10_000,
@@ -365,7 +367,7 @@ fn members_of_groups_that_are_gone_join_again_and_those_of_other_protocols_do_no
         protocols: vec![JoinGroupRequestProtocol { name: "range", metadata: b"" }],
         ..JoinGroupRequest::default()
     };
-    let answer = one.client.ask(Api::JoinGroup, 3, &request);
-    let told = answer.read::<JoinGroupResponse<'_>>().error_code;
-    assert_eq!(told, ErrorCode::InconsistentGroupProtocol);
+    let response = one.client.call(Api::JoinGroup, 3, &request);
+    let reply = response.read::<JoinGroupResponse<'_>>().error_code;
+    assert_eq!(reply, ErrorCode::InconsistentGroupProtocol);
 }

@@ -12,12 +12,12 @@ use protocol::kafka::alter_partition_reassignments::{
 };
 use serde_json::json;
 use tests::batch::{batch, record};
-use tests::cluster::{Cluster, Shape};
-use tests::place;
-use tests::seeded::Seeded;
+use tests::cluster::{Cluster, ClusterSpec};
+use tests::paths;
+use tests::seeded::SeededRng;
 use tests::wire::Wire;
 
-use crate::fixture::{is_foreign, now_ms};
+use crate::fixture::{is_apache_kafka, now_ms};
 use crate::wire::Client;
 
 const MIB: usize = 1 << 20;
@@ -33,18 +33,19 @@ fn move_to(cluster: &Cluster, to: i64, more: &[&str]) -> (Duration, String) {
     let moves = json!([{"topic": "big", "partition": 0, "replicas": [to]}]);
     fs::write(&file, json!({"version": 1, "partitions": moves}).to_string()).unwrap();
     let name = file.to_string_lossy();
-    let began = Instant::now();
-    let said = cluster.command(&[&["reassign", "--plan", &name], more].concat()).unwrap();
-    (began.elapsed(), said)
+    let started_at = Instant::now();
+    let printed = cluster.command(&[&["reassign", "--plan", &name], more].concat()).unwrap();
+    (started_at.elapsed(), printed)
 }
 
 /// Starts two brokers with a default replication factor of 1.
-fn two(name: &str) -> Cluster {
-    let dir = place::scratch(name).unwrap();
-    let mut seeded = Seeded::new(u64::from(std::process::id()) << 32 | name.len() as u64);
+fn two_brokers(name: &str) -> Cluster {
+    let dir = paths::scratch(name).unwrap();
+    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 32 | name.len() as u64);
     let arguments = ["--shards", "2", "--memory", "64MiB"].map(str::to_owned).to_vec();
     let defaults = vec![("default.replication.factor", 1)];
-    let shape = Shape { coordinators: 1, brokers: 2, arguments, defaults, ..Shape::default() };
+    let shape =
+        ClusterSpec { coordinators: 1, brokers: 2, arguments, defaults, ..ClusterSpec::default() };
     Cluster::start(&dir, shape, &mut seeded).unwrap()
 }
 
@@ -57,11 +58,11 @@ fn end(mut cluster: Cluster) {
 
 /// The other broker may not have the topic's metadata yet, but the controller does.
 #[test]
-fn a_topic_can_be_moved_by_any_broker_as_soon_as_it_is_there() {
-    if is_foreign() {
+fn new_topic_can_be_reassigned_through_any_broker() {
+    if is_apache_kafka() {
         return;
     }
-    let cluster = two("move-at-once");
+    let cluster = two_brokers("move-at-once");
     let [mut one, mut other] = [0, 1].map(|at| Client::connect(cluster.brokers[at].plan.kafka));
     for number in 0..50 {
         let name = format!("t{number}");
@@ -70,20 +71,20 @@ fn a_topic_can_be_moved_by_any_broker_as_soon_as_it_is_there() {
         let partitions = vec![ReassignablePartition { partition_index: 0, replicas: None }];
         let topics = vec![ReassignableTopic { name: &name, partitions }];
         let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-        let answer = other.ask(Api::AlterPartitionReassignments, 0, &request);
-        let told = answer.read::<AlterPartitionReassignmentsResponse<'_>>();
-        let code = told.responses[0].partitions[0].error_code;
+        let response = other.call(Api::AlterPartitionReassignments, 0, &request);
+        let decoded = response.read::<AlterPartitionReassignmentsResponse<'_>>();
+        let code = decoded.responses[0].partitions[0].error_code;
         assert_eq!(code, ErrorCode::NoReassignmentInProgress, "{name}");
     }
     end(cluster);
 }
 
 #[test]
-fn a_partition_moves_no_faster_than_it_may() {
-    if is_foreign() {
+fn reassignment_respects_replication_throttle() {
+    if is_apache_kafka() {
         return;
     }
-    let cluster = two("throttle");
+    let cluster = two_brokers("throttle");
     let mut wire = Wire::connect(cluster.brokers[0].plan.kafka).unwrap();
     assert_eq!(wire.create_topic("big", 1, &[]).unwrap(), 0);
     let placed = cluster.layout().unwrap();
@@ -96,13 +97,13 @@ fn a_partition_moves_no_faster_than_it_may() {
         assert_eq!(wire.produce("big", 0, &filled).unwrap().0, 0);
     }
 
-    let (took, said) = move_to(&cluster, to, &["--throttle", "4MiB"]);
-    assert!(took >= LEAST, "{BATCHES} MiB at 4 MiB/s came within {took:?}: {said}");
-    assert!(said.contains("replication is throttled to 4.0 MiB/s"), "{said}");
+    let (took, printed) = move_to(&cluster, to, &["--throttle", "4MiB"]);
+    assert!(took >= LEAST, "{BATCHES} MiB at 4 MiB/s came within {took:?}: {printed}");
+    assert!(printed.contains("replication is throttled to 4.0 MiB/s"), "{printed}");
     // The throttle was removed when the move finished.
-    let (back, said) = move_to(&cluster, from, &[]);
+    let (back, printed) = move_to(&cluster, from, &[]);
     println!("with a limit {took:?}, without {back:?}");
-    assert!(back < took, "{back:?}: {said}");
+    assert!(back < took, "{back:?}: {printed}");
     assert!(cluster.command(&["unthrottle"]).unwrap().contains("replication throttles removed"));
     end(cluster);
 }

@@ -3,22 +3,22 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use tests::certificates::Authority;
-use tests::place;
-use tests::seeded::Seeded;
-use tests::web::Web;
+use tests::certificates::CertificateAuthority;
+use tests::paths;
+use tests::seeded::SeededRng;
+use tests::web::WebServer;
 use tests::wire::Wire;
 
-use crate::fixture::{Fixture, is_foreign, now_ms};
-use crate::logins::{choose, say};
+use crate::authentication::{sasl_authenticate, sasl_handshake};
+use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 
 const STALE: &str = "corelog_listeners_stale";
-const SOON: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Signs tokens with the key that has this id.
 struct Issuer {
     id: &'static str,
-    authority: Authority,
+    authority: CertificateAuthority,
 }
 
 impl Issuer {
@@ -36,36 +36,36 @@ fn keys(issuers: &[&Issuer]) -> String {
 }
 
 /// Authenticates with a token. Returns `None` if the token is rejected.
-fn enter(port: u16, token: &str) -> Option<Wire> {
+fn authenticate(port: u16, token: &str) -> Option<Wire> {
     let mut wire = Wire::connect(port).unwrap();
-    assert_eq!(choose(&mut wire, "OAUTHBEARER").0, 0);
+    assert_eq!(sasl_handshake(&mut wire, "OAUTHBEARER").0, 0);
     let message = format!("n,,\x01auth=Bearer {token}\x01\x01");
-    let (code, answer, lifetime) = say(&mut wire, message.as_bytes());
+    let (code, response, lifetime) = sasl_authenticate(&mut wire, message.as_bytes());
     assert_eq!(code, 0, "OAUTHBEARER reports a rejection in its own challenge first");
-    if answer.is_empty() {
+    if response.is_empty() {
         assert!((1..=600_000).contains(&lifetime), "{lifetime}");
         return Some(wire);
     }
-    assert_eq!(answer, br#"{"status":"invalid_token"}"#);
+    assert_eq!(response, br#"{"status":"invalid_token"}"#);
     None
 }
 
-fn until(mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + SOON;
-    while !holds() {
+fn until(mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
         assert!(Instant::now() < deadline, "timed out waiting for the condition");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
 #[test]
-fn keys_at_an_address_change_and_go_away_while_clients_go_on() {
-    if is_foreign() {
+fn jwks_rotation_and_outages_do_not_disrupt_clients() {
+    if is_apache_kafka() {
         return;
     }
-    let mut seeded = Seeded::new(u64::from(std::process::id()) << 8 | 0x6a77);
+    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 8 | 0x6a77);
     let (port, web_port) =
-        (place::free_port(&mut seeded).unwrap(), place::free_port(&mut seeded).unwrap());
+        (paths::free_port(&mut seeded).unwrap(), paths::free_port(&mut seeded).unwrap());
     let config = format!(
         "[[listeners]]\nname = \"TOKENS\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"SASL_PLAINTEXT\"\n\
          mechanisms = [\"OAUTHBEARER\"]\n\
@@ -73,33 +73,35 @@ fn keys_at_an_address_change_and_go_away_while_clients_go_on() {
          issuer = \"tests\"\naudience = [\"corelog\"]\n"
     );
     let mut fixture = Fixture::prepare("tokens", &config);
-    let issuer = |id| Issuer { id, authority: Authority::new(&fixture.dir, id).unwrap() };
+    let issuer =
+        |id| Issuer { id, authority: CertificateAuthority::new(&fixture.dir, id).unwrap() };
     let (old, new) = (issuer("old"), issuer("new"));
-    let web = Web::start(web_port, None, &keys(&[&old])).unwrap();
+    let web = WebServer::start(web_port, None, &keys(&[&old])).unwrap();
     fixture.launch();
 
-    let mut first = enter(port, &old.token("alice")).expect("a key that was there from the start");
+    let mut first =
+        authenticate(port, &old.token("alice")).expect("a key that was there from the start");
     let early = new.token("alice");
-    assert!(enter(port, &early).is_none(), "the key is not in the JWKS yet");
+    assert!(authenticate(port, &early).is_none(), "the key is not in the JWKS yet");
     fixture.await_log("authentication failed");
     assert!(!fixture.log().contains(&early), "the token is in the log");
-    web.say(&keys(&[&old, &new]));
-    until(|| enter(port, &new.token("alice")).is_some());
-    assert!(enter(port, &old.token("alice")).is_some(), "both keys are valid");
-    web.say(&keys(&[&new]));
-    until(|| enter(port, &old.token("alice")).is_none());
+    web.set_body(&keys(&[&old, &new]));
+    until(|| authenticate(port, &new.token("alice")).is_some());
+    assert!(authenticate(port, &old.token("alice")).is_some(), "both keys are valid");
+    web.set_body(&keys(&[&new]));
+    until(|| authenticate(port, &old.token("alice")).is_none());
     first.ping().expect("existing sessions last until their token expires");
 
     // Whatever the endpoint does, the previously loaded keys stay in use.
-    let goes_on = |fixture: &Fixture, hint: &str| {
+    let assert_keys_retained = |fixture: &Fixture, hint: &str| {
         fixture.await_log(hint);
         assert_eq!(fixture.plan.metric(STALE).unwrap(), 1.0, "{hint}");
-        assert!(enter(port, &new.token("alice")).is_some(), "{hint}");
-        assert!(enter(port, &old.token("alice")).is_none(), "{hint}");
+        assert!(authenticate(port, &new.token("alice")).is_some(), "{hint}");
+        assert!(authenticate(port, &old.token("alice")).is_none(), "{hint}");
     };
     drop(web);
-    goes_on(&fixture, "keeping the previous keys");
-    let web = Web::start(web_port, None, &keys(&[&new])).unwrap();
+    assert_keys_retained(&fixture, "keeping the previous keys");
+    let web = WebServer::start(web_port, None, &keys(&[&new])).unwrap();
     until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
     let mut cut = keys(&[&old, &new]);
     cut.truncate(40);
@@ -112,20 +114,20 @@ fn keys_at_an_address_change_and_go_away_while_clients_go_on() {
         ("invalid jwks: eof", format!("{head}{cut}")),
         ("no key in it can be used", format!("{head}{{\"keys\":[]}}")),
     ];
-    for (hint, answer) in rows {
-        web.say_exactly(answer.into_bytes());
-        goes_on(&fixture, hint);
+    for (hint, response) in rows {
+        web.set_raw_response(response.into_bytes());
+        assert_keys_retained(&fixture, hint);
     }
     // Chunked encoding, as used by servers that generate the response on the fly.
     let all = keys(&[&old, &new]);
     let (first_half, rest) = all.split_at(all.len() / 2);
     let chunk = |text: &str| format!("{:x}\r\n{text}\r\n", text.len());
     let (first_half, rest) = (chunk(first_half), chunk(rest));
-    web.say_exactly(
+    web.set_raw_response(
         format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{first_half}{rest}0\r\n\r\n")
             .into_bytes(),
     );
-    until(|| enter(port, &old.token("alice")).is_some());
+    until(|| authenticate(port, &old.token("alice")).is_some());
     until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
     first.ping().expect("the first session survived throughout");
     fixture.finish();

@@ -29,8 +29,8 @@ use protocol::kafka::txn_offset_commit::{
 };
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 
-use crate::fixture::{is_foreign, now_ms};
-use crate::share_groups::find_home;
+use crate::fixture::{is_apache_kafka, now_ms};
+use crate::share_groups::find_group_coordinator;
 use crate::wire::{Client, Server};
 
 mod deleted_offsets;
@@ -41,24 +41,24 @@ mod members;
 mod random;
 mod tools;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The transaction protocol version that a client uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Dialect {
+pub(crate) enum TxnVersion {
     /// Version 1, as used by librdkafka.
-    Classic,
+    V1,
     /// Version 2, which bumps the producer epoch for each transaction (KIP-890).
-    EpochEach,
+    V2,
 }
 
-const DIALECTS: [Dialect; 2] = [Dialect::Classic, Dialect::EpochEach];
+const TXN_VERSIONS: [TxnVersion; 2] = [TxnVersion::V1, TxnVersion::V2];
 
 /// A transactional producer with its own connection.
 pub(crate) struct Producer {
     pub(crate) client: Client,
     id: String,
-    dialect: Dialect,
+    txn_version: TxnVersion,
     pub(crate) producer: i64,
     pub(crate) epoch: i16,
     /// Its partition of topic `t`; `sequence` is the next sequence number there.
@@ -67,10 +67,10 @@ pub(crate) struct Producer {
 }
 
 /// Retries a request while it fails with a transient error, such as `ConcurrentTransactions`.
-fn patiently(mut ask: impl FnMut() -> ErrorCode) -> ErrorCode {
-    let deadline = Instant::now() + PATIENCE;
+fn with_retries(mut request: impl FnMut() -> ErrorCode) -> ErrorCode {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        let code = ask();
+        let code = request();
         let must_wait = matches!(
             code,
             ErrorCode::ConcurrentTransactions
@@ -90,31 +90,41 @@ fn patiently(mut ask: impl FnMut() -> ErrorCode) -> ErrorCode {
 fn find_coordinator(client: &mut Client, id: &str) {
     let request =
         FindCoordinatorRequest { key_type: 1, coordinator_keys: vec![id], ..Default::default() };
-    let found = patiently(|| {
-        let answer = client.ask(Api::FindCoordinator, 4, &request);
-        answer.read::<FindCoordinatorResponse<'_>>().coordinators[0].error_code
+    let found = with_retries(|| {
+        let response = client.call(Api::FindCoordinator, 4, &request);
+        response.read::<FindCoordinatorResponse<'_>>().coordinators[0].error_code
     });
     assert_eq!(found, ErrorCode::None);
 }
 
 impl Producer {
     /// Connects and initializes a producer with the transactional id `id`.
-    pub(crate) fn begin(server: &Server, id: &str, dialect: Dialect, timeout_ms: i32) -> Self {
-        Self::over(server.connect(), id, dialect, timeout_ms)
+    pub(crate) fn begin(
+        server: &Server,
+        id: &str,
+        txn_version: TxnVersion,
+        timeout_ms: i32,
+    ) -> Self {
+        Self::over(server.connect(), id, txn_version, timeout_ms)
     }
 
-    pub(crate) fn over(mut client: Client, id: &str, dialect: Dialect, timeout_ms: i32) -> Self {
+    pub(crate) fn over(
+        mut client: Client,
+        id: &str,
+        txn_version: TxnVersion,
+        timeout_ms: i32,
+    ) -> Self {
         find_coordinator(&mut client, id);
         let mut this = Self {
             client,
             id: id.to_owned(),
-            dialect,
+            txn_version,
             producer: -1,
             epoch: -1,
             partition: 0,
             sequence: 0,
         };
-        assert_eq!(patiently(|| this.init(timeout_ms)), ErrorCode::None);
+        assert_eq!(with_retries(|| this.init(timeout_ms)), ErrorCode::None);
         this
     }
 
@@ -124,8 +134,8 @@ impl Producer {
             transaction_timeout_ms: timeout_ms,
             ..InitProducerIdRequest::default()
         };
-        let answer = self.client.ask(Api::InitProducerId, 4, &request);
-        let body = answer.read::<InitProducerIdResponse>();
+        let response = self.client.call(Api::InitProducerId, 4, &request);
+        let body = response.read::<InitProducerIdResponse>();
         (self.producer, self.epoch) = (body.producer_id, body.producer_epoch);
         body.error_code
     }
@@ -133,13 +143,13 @@ impl Producer {
     /// Sends one record, first adding its partition to the transaction if the protocol version
     /// requires that.
     pub(crate) fn send(&mut self, value: &str) -> ErrorCode {
-        if self.dialect == Dialect::Classic {
-            let code = patiently(|| self.add());
+        if self.txn_version == TxnVersion::V1 {
+            let code = with_retries(|| self.add());
             if code.is_error() {
                 return code;
             }
         }
-        patiently(|| self.produce(value))
+        with_retries(|| self.produce(value))
     }
 
     fn add(&mut self) -> ErrorCode {
@@ -151,8 +161,8 @@ impl Producer {
             v3_and_below_topics: topics,
             ..AddPartitionsToTxnRequest::default()
         };
-        let answer = self.client.ask(Api::AddPartitionsToTxn, 0, &request);
-        let body = answer.read::<AddPartitionsToTxnResponse<'_>>();
+        let response = self.client.call(Api::AddPartitionsToTxn, 0, &request);
+        let body = response.read::<AddPartitionsToTxnResponse<'_>>();
         body.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
     }
 
@@ -181,11 +191,11 @@ impl Producer {
             timeout_ms: 10_000,
             topic_data: vec![topic],
         };
-        let version = if self.dialect == Dialect::Classic { 10 } else { 12 };
-        let answer = self.client.ask(Api::Produce, version, &request);
-        let body = answer.read::<ProduceResponse<'_>>();
+        let version = if self.txn_version == TxnVersion::V1 { 10 } else { 12 };
+        let response = self.client.call(Api::Produce, version, &request);
+        let body = response.read::<ProduceResponse<'_>>();
         let code = body.responses[0].partition_responses[0].error_code;
-        if code == ErrorCode::InvalidProducerEpoch && !is_foreign() {
+        if code == ErrorCode::InvalidProducerEpoch && !is_apache_kafka() {
             let why = body.responses[0].partition_responses[0].error_message;
             assert!(why.is_some_and(|why| why.contains("transaction.timeout.ms")), "{why:?}");
         }
@@ -195,20 +205,20 @@ impl Producer {
 
     /// Commits or aborts the transaction, and adopts the producer id and epoch from the response.
     pub(crate) fn end(&mut self, committed: bool) -> ErrorCode {
-        patiently(|| self.end_as(self.producer, self.epoch, committed))
+        with_retries(|| self.end_as(self.producer, self.epoch, committed))
     }
 
     fn end_as(&mut self, producer_id: i64, producer_epoch: i16, committed: bool) -> ErrorCode {
         let transactional_id = &self.id;
         let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
-        let version = if self.dialect == Dialect::Classic { 1 } else { 5 };
-        let asked = self.client.send(Api::EndTxn, version, &request);
+        let version = if self.txn_version == TxnVersion::V1 { 1 } else { 5 };
+        let requested = self.client.send(Api::EndTxn, version, &request);
         if self.client.is_closed() {
             return ErrorCode::NetworkException;
         }
-        let answer = self.client.receive(asked);
-        let body = answer.read::<EndTxnResponse>();
-        if !body.error_code.is_error() && self.dialect == Dialect::EpochEach {
+        let response = self.client.receive(requested);
+        let body = response.read::<EndTxnResponse>();
+        if !body.error_code.is_error() && self.txn_version == TxnVersion::V2 {
             (self.producer, self.epoch, self.sequence) = (body.producer_id, body.producer_epoch, 0);
         }
         body.error_code
@@ -221,22 +231,22 @@ impl Producer {
 
     /// Commits an offset on behalf of a member with the given generation or epoch.
     fn commit_offset_as(&mut self, (member_id, epoch): (&str, i32), offset: i64) -> ErrorCode {
-        if self.dialect == Dialect::Classic {
-            let added = patiently(|| {
+        if self.txn_version == TxnVersion::V1 {
+            let added = with_retries(|| {
                 let request = AddOffsetsToTxnRequest {
                     transactional_id: &self.id,
                     producer_id: self.producer,
                     producer_epoch: self.epoch,
                     group_id: "g",
                 };
-                let answer = self.client.ask(Api::AddOffsetsToTxn, 0, &request);
-                answer.read::<AddOffsetsToTxnResponse>().error_code
+                let response = self.client.call(Api::AddOffsetsToTxn, 0, &request);
+                response.read::<AddOffsetsToTxnResponse>().error_code
             });
             if added.is_error() {
                 return added;
             }
         }
-        patiently(|| {
+        with_retries(|| {
             let partition = TxnOffsetCommitRequestPartition {
                 committed_offset: offset,
                 ..TxnOffsetCommitRequestPartition::default()
@@ -256,27 +266,27 @@ impl Producer {
                 topics,
                 ..TxnOffsetCommitRequest::default()
             };
-            let version = if self.dialect == Dialect::Classic { 3 } else { 5 };
-            let answer = self.client.ask(Api::TxnOffsetCommit, version, &request);
-            answer.read::<TxnOffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
+            let version = if self.txn_version == TxnVersion::V1 { 3 } else { 5 };
+            let response = self.client.call(Api::TxnOffsetCommit, version, &request);
+            response.read::<TxnOffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
         })
     }
 }
 
 /// The result of reading topic `t` from the beginning.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct ReadResult {
     /// The values visible at the reader's isolation level.
     pub(crate) values: Vec<String>,
     /// The last stable offset and the high watermark.
     pub(crate) ends: (i64, i64),
 }
 
-pub(crate) fn read(client: &mut Client, is_committed: bool) -> Seen {
+pub(crate) fn read(client: &mut Client, is_committed: bool) -> ReadResult {
     read_partition(client, 0, is_committed)
 }
 
-fn read_partition(client: &mut Client, partition: i32, is_committed: bool) -> Seen {
+fn read_partition(client: &mut Client, partition: i32, is_committed: bool) -> ReadResult {
     let (mut values, mut offset, mut aborting) = (Vec::new(), 0, Vec::new());
     loop {
         let partition = FetchPartition {
@@ -295,18 +305,18 @@ fn read_partition(client: &mut Client, partition: i32, is_committed: bool) -> Se
             topics,
             ..FetchRequest::default()
         };
-        let answer = client.ask(Api::Fetch, 11, &request);
-        let body = answer.read::<FetchResponse<'_>>();
+        let response = client.call(Api::Fetch, 11, &request);
+        let body = response.read::<FetchResponse<'_>>();
         let part = &body.responses[0].partitions[0];
         assert_eq!(part.error_code, ErrorCode::None);
-        let told = part.aborted_transactions.as_ref();
-        assert_eq!(told.is_some(), is_committed);
-        let mut aborted: Vec<_> = told.into_iter().flatten().collect();
+        let listed = part.aborted_transactions.as_ref();
+        assert_eq!(listed.is_some(), is_committed);
+        let mut aborted: Vec<_> = listed.into_iter().flatten().collect();
         assert!(aborted.is_sorted_by_key(|it| it.first_offset));
         aborted.retain(|it| !aborting.contains(&(it.producer_id, it.first_offset)));
         let mut rest = part.records.unwrap_or_default();
         if rest.is_empty() {
-            return Seen { values, ends: (part.last_stable_offset, part.high_watermark) };
+            return ReadResult { values, ends: (part.last_stable_offset, part.high_watermark) };
         }
         // Like real clients, skip an aborted transaction from its first offset to its marker.
         let mut passed_over = Vec::new();
@@ -337,8 +347,8 @@ fn latest(client: &mut Client, isolation_level: i8) -> i64 {
     let topics = vec![ListOffsetsTopic { name: "t", partitions: vec![partition] }];
     let request =
         ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..Default::default() };
-    let answer = client.ask(Api::ListOffsets, 5, &request);
-    answer.read::<ListOffsetsResponse<'_>>().topics[0].partitions[0].offset
+    let response = client.call(Api::ListOffsets, 5, &request);
+    response.read::<ListOffsetsResponse<'_>>().topics[0].partitions[0].offset
 }
 
 /// Returns group `g`'s committed offset for topic `t`, and the error code.
@@ -350,8 +360,8 @@ fn offset_of(client: &mut Client, require_stable: bool) -> (i64, ErrorCode) {
         require_stable,
         ..OffsetFetchRequest::default()
     };
-    let answer = client.ask(Api::OffsetFetch, 7, &request);
-    let body = answer.read::<OffsetFetchResponse<'_>>();
+    let response = client.call(Api::OffsetFetch, 7, &request);
+    let body = response.read::<OffsetFetchResponse<'_>>();
     if body.error_code.is_error() {
         return (-1, body.error_code);
     }
@@ -361,8 +371,8 @@ fn offset_of(client: &mut Client, require_stable: bool) -> (i64, ErrorCode) {
 
 /// Waits until the last stable offset reaches the high watermark, and returns the committed
 /// records.
-pub(crate) fn settled(client: &mut Client) -> Seen {
-    let deadline = Instant::now() + PATIENCE;
+pub(crate) fn settled(client: &mut Client) -> ReadResult {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let seen = read(client, true);
         if seen.ends.0 == seen.ends.1 || Instant::now() > deadline {
@@ -379,22 +389,22 @@ pub(crate) fn server() -> Server {
 }
 
 #[test]
-fn readers_see_what_was_committed_whole_and_nothing_else_also_after_kills() {
-    for dialect in DIALECTS {
+fn read_committed_sees_only_committed_transactions_across_kills() {
+    for txn_version in TXN_VERSIONS {
         let mut server = server();
         let mut reader = server.connect();
-        let mut producer = Producer::begin(&server, "a", dialect, 60_000);
-        let mut other = Producer::begin(&server, "b", dialect, 60_000);
+        let mut producer = Producer::begin(&server, "a", txn_version, 60_000);
+        let mut other = Producer::begin(&server, "b", txn_version, 60_000);
         for value in ["1", "2"] {
-            assert_eq!(producer.send(value), ErrorCode::None, "{dialect:?}");
+            assert_eq!(producer.send(value), ErrorCode::None, "{txn_version:?}");
         }
-        assert_eq!(read(&mut reader, true), Seen { values: vec![], ends: (0, 2) });
+        assert_eq!(read(&mut reader, true), ReadResult { values: vec![], ends: (0, 2) });
         assert_eq!(read(&mut reader, false).values, ["1", "2"]);
         assert_eq!((latest(&mut reader, 1), latest(&mut reader, 0)), (0, 2));
         assert_eq!(producer.end(true), ErrorCode::None);
         assert_eq!(
             settled(&mut reader),
-            Seen { values: vec!["1".into(), "2".into()], ends: (3, 3) }
+            ReadResult { values: vec!["1".into(), "2".into()], ends: (3, 3) }
         );
 
         assert_eq!(other.send("no"), ErrorCode::None);
@@ -406,29 +416,29 @@ fn readers_see_what_was_committed_whole_and_nothing_else_also_after_kills() {
         server.kill_and_restart();
         let mut reader = server.connect();
         producer.client = server.connect();
-        assert_eq!(producer.send("5"), ErrorCode::None, "{dialect:?}");
+        assert_eq!(producer.send("5"), ErrorCode::None, "{txn_version:?}");
         assert_eq!(read(&mut reader, true).values, ["1", "2"]);
         assert_eq!(producer.end(true), ErrorCode::None);
         // The commit markers may not have been written yet.
         server.kill_and_restart();
         let seen = settled(&mut server.connect());
-        assert_eq!(seen.values, ["1", "2", "3", "4", "5"], "{dialect:?}");
+        assert_eq!(seen.values, ["1", "2", "3", "4", "5"], "{txn_version:?}");
         assert_eq!(seen.ends.0, seen.ends.1);
     }
 }
 
 #[test]
-fn a_second_producer_of_an_id_fences_the_first_and_aborts_what_it_began() {
-    for dialect in DIALECTS {
+fn new_producer_fences_the_old_one_and_aborts_its_transaction() {
+    for txn_version in TXN_VERSIONS {
         let server = server();
-        let mut first = Producer::begin(&server, "a", dialect, 60_000);
+        let mut first = Producer::begin(&server, "a", txn_version, 60_000);
         assert_eq!(first.send("no"), ErrorCode::None);
-        let mut second = Producer::begin(&server, "a", dialect, 60_000);
-        assert_eq!((second.producer, second.epoch), (first.producer, 2), "{dialect:?}");
+        let mut second = Producer::begin(&server, "a", txn_version, 60_000);
+        assert_eq!((second.producer, second.epoch), (first.producer, 2), "{txn_version:?}");
         assert_eq!(first.produce("late"), ErrorCode::InvalidProducerEpoch);
-        let fenced = match dialect {
-            Dialect::Classic => ErrorCode::InvalidProducerEpoch,
-            Dialect::EpochEach => ErrorCode::ProducerFenced,
+        let fenced = match txn_version {
+            TxnVersion::V1 => ErrorCode::InvalidProducerEpoch,
+            TxnVersion::V2 => ErrorCode::ProducerFenced,
         };
         assert_eq!(first.end(true), fenced);
         assert_eq!(second.send("yes"), ErrorCode::None);
@@ -438,16 +448,16 @@ fn a_second_producer_of_an_id_fences_the_first_and_aborts_what_it_began() {
 }
 
 #[test]
-fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_may_go_on() {
+fn timed_out_transaction_is_aborted_and_producer_can_continue() {
     let server = server();
     let mut reader = server.connect();
-    let mut producer = Producer::begin(&server, "a", Dialect::EpochEach, 500);
-    let mut classic = Producer::begin(&server, "b", Dialect::Classic, 500);
+    let mut producer = Producer::begin(&server, "a", TxnVersion::V2, 500);
+    let mut classic = Producer::begin(&server, "b", TxnVersion::V1, 500);
     assert_eq!(producer.send("no"), ErrorCode::None);
     assert_eq!(classic.send("no"), ErrorCode::None);
-    let began = Instant::now();
+    let started_at = Instant::now();
     assert_eq!(settled(&mut reader).values, [""; 0]);
-    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+    assert!(started_at.elapsed() < Duration::from_secs(10), "{:?}", started_at.elapsed());
     assert_eq!(producer.end(true), ErrorCode::InvalidTxnState);
     assert_eq!(producer.end(false), ErrorCode::None);
     assert_eq!(producer.epoch, 1);
@@ -462,8 +472,8 @@ fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_may_go_on() {
         producer_id: classic.producer,
         producer_epoch: classic.epoch,
     };
-    let code = patiently(|| {
-        let response = classic.client.ask(Api::InitProducerId, 4, &request);
+    let code = with_retries(|| {
+        let response = classic.client.call(Api::InitProducerId, 4, &request);
         let body = response.read::<InitProducerIdResponse>();
         (classic.epoch, classic.sequence) = (body.producer_epoch, 0);
         body.error_code
@@ -476,9 +486,9 @@ fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_may_go_on() {
 /// Without a new epoch per transaction, a delayed EndTxn could end the next transaction
 /// (KAFKA-17754).
 #[test]
-fn a_late_end_does_not_decide_about_the_next_transaction() {
+fn delayed_end_txn_does_not_end_the_next_transaction() {
     let server = server();
-    let mut producer = Producer::begin(&server, "a", Dialect::EpochEach, 60_000);
+    let mut producer = Producer::begin(&server, "a", TxnVersion::V2, 60_000);
     assert_eq!(producer.send("1"), ErrorCode::None);
     let (id, epoch) = (producer.producer, producer.epoch);
     assert_eq!(producer.end(true), ErrorCode::None);
@@ -486,22 +496,22 @@ fn a_late_end_does_not_decide_about_the_next_transaction() {
     let mut late = Producer { client: server.connect(), id: "a".to_owned(), ..producer };
     let (producer, newest) = (late.producer, late.epoch);
     for committed in [true, false] {
-        let code = patiently(|| late.end_as(id, epoch, committed));
+        let code = with_retries(|| late.end_as(id, epoch, committed));
         assert_eq!(code, ErrorCode::ProducerFenced);
     }
     assert_eq!(settled_values(&server), ["1"], "2 is open");
-    assert_eq!(patiently(|| late.end_as(producer, newest, true)), ErrorCode::None);
+    assert_eq!(with_retries(|| late.end_as(producer, newest, true)), ErrorCode::None);
     assert_eq!(settled(&mut server.connect()).values, ["1", "2"]);
 }
 
 /// For clients that keep one epoch, the broker detects a delayed EndTxn by its connection instead.
 #[test]
-fn a_late_end_by_an_old_connection_does_not_decide_either() {
+fn end_txn_on_old_connection_does_not_end_the_next_transaction() {
     let server = server();
     if server.is_kafka() {
         return;
     }
-    let mut producer = Producer::begin(&server, "a", Dialect::Classic, 60_000);
+    let mut producer = Producer::begin(&server, "a", TxnVersion::V1, 60_000);
     assert_eq!(producer.send("1"), ErrorCode::None);
     let (id, epoch) = (producer.producer, producer.epoch);
     // The client abandons its connection, retries EndTxn on a new one, and continues.
@@ -533,27 +543,27 @@ fn settled_values(server: &Server) -> Vec<String> {
 }
 
 #[test]
-fn a_groups_offsets_count_with_the_transaction() {
-    for dialect in DIALECTS {
+fn group_offsets_are_committed_with_the_transaction() {
+    for txn_version in TXN_VERSIONS {
         let mut server = server();
-        let mut producer = Producer::begin(&server, "a", dialect, 60_000);
-        find_home(&mut producer.client, "g");
+        let mut producer = Producer::begin(&server, "a", txn_version, 60_000);
+        find_group_coordinator(&mut producer.client, "g");
         let unstable = ErrorCode::UnstableOffsetCommit;
-        assert_eq!(producer.commit_offset(5), ErrorCode::None, "{dialect:?}");
+        assert_eq!(producer.commit_offset(5), ErrorCode::None, "{txn_version:?}");
         let mut reader = server.connect();
         assert_eq!(offset_of(&mut reader, false), (-1, ErrorCode::None));
         assert_eq!(offset_of(&mut reader, true), (-1, unstable));
         assert_eq!(producer.end(true), ErrorCode::None);
         let stable = |reader: &mut Client| {
             let mut found = -1;
-            let code = patiently_stable(|| {
+            let code = retry_until_stable(|| {
                 let (offset, code) = offset_of(reader, true);
                 found = offset;
                 code
             });
             (found, code)
         };
-        assert_eq!(stable(&mut reader), (5, ErrorCode::None), "{dialect:?}");
+        assert_eq!(stable(&mut reader), (5, ErrorCode::None), "{txn_version:?}");
 
         assert_eq!(producer.commit_offset(7), ErrorCode::None);
         assert_eq!(producer.end(false), ErrorCode::None);
@@ -566,28 +576,28 @@ fn a_groups_offsets_count_with_the_transaction() {
         let mut reader = server.connect();
         producer.client = server.connect();
         let mut found = (0, ErrorCode::None);
-        let code = patiently(|| {
+        let code = with_retries(|| {
             found = offset_of(&mut reader, true);
             found.1
         });
-        assert_eq!((found, code), ((-1, unstable), unstable), "{dialect:?}");
+        assert_eq!((found, code), ((-1, unstable), unstable), "{txn_version:?}");
         assert_eq!(producer.end(true), ErrorCode::None);
-        assert_eq!(stable(&mut reader), (9, ErrorCode::None), "{dialect:?}");
+        assert_eq!(stable(&mut reader), (9, ErrorCode::None), "{txn_version:?}");
     }
 }
 
 /// Retries while an open transaction makes the offset unstable.
-fn patiently_stable(mut ask: impl FnMut() -> ErrorCode) -> ErrorCode {
-    patiently(|| match ask() {
+fn retry_until_stable(mut request: impl FnMut() -> ErrorCode) -> ErrorCode {
+    with_retries(|| match request() {
         ErrorCode::UnstableOffsetCommit => ErrorCode::ConcurrentTransactions,
         code => code,
     })
 }
 
 #[test]
-fn what_does_not_belong_to_a_transaction_is_refused() {
+fn requests_outside_the_transaction_are_rejected() {
     let server = server();
-    let mut producer = Producer::begin(&server, "a", Dialect::Classic, 60_000);
+    let mut producer = Producer::begin(&server, "a", TxnVersion::V1, 60_000);
     assert_eq!(producer.produce("never added"), ErrorCode::InvalidTxnState);
     let unnamed = producer.produce_as(None, true, "without an id");
     assert_eq!(unnamed, ErrorCode::TransactionalIdAuthorizationFailed);
@@ -607,25 +617,25 @@ fn what_does_not_belong_to_a_transaction_is_refused() {
 /// The broker must hold the next transaction only until the previous markers are written; an error
 /// would make clients back off.
 #[test]
-fn the_next_transaction_begins_as_soon_as_it_may() {
+fn next_transaction_starts_without_backoff() {
     let backoff = Duration::from_secs(30);
     let settings: String =
         ["add.partitions.to.txn.retry.backoff.ms", "add.partitions.to.txn.retry.backoff.max.ms"]
             .map(|name| format!("\"{name}\" = {}\n", backoff.as_millis()))
             .concat();
-    for dialect in DIALECTS {
+    for txn_version in TXN_VERSIONS {
         let server = Server::start_with(&[], &format!("[defaults]\n{settings}"));
         assert_eq!(server.connect().create("t", 1, &[]), ErrorCode::None);
-        let mut producer = Producer::begin(&server, "a", dialect, 60_000);
+        let mut producer = Producer::begin(&server, "a", txn_version, 60_000);
         assert_eq!(producer.send("first"), ErrorCode::None);
-        let began = Instant::now();
+        let started_at = Instant::now();
         for number in 0..20 {
             assert_eq!(producer.end(true), ErrorCode::None);
-            if dialect == Dialect::Classic {
+            if txn_version == TxnVersion::V1 {
                 assert_eq!(producer.add(), ErrorCode::None, "{number}");
             }
             assert_eq!(producer.produce("next"), ErrorCode::None, "{number}");
         }
-        assert!(began.elapsed() < backoff, "{dialect:?}: {:?}", began.elapsed());
+        assert!(started_at.elapsed() < backoff, "{txn_version:?}: {:?}", started_at.elapsed());
     }
 }

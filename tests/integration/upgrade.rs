@@ -3,10 +3,10 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use tests::place;
+use tests::paths;
 
 use crate::compaction::verify;
-use crate::fixture::{Fixture, is_foreign};
+use crate::fixture::{Fixture, is_apache_kafka};
 
 /// The `retention.ms` of `bills`.
 const RETENTION: &str = "777777";
@@ -16,12 +16,12 @@ const RETENTION: &str = "777777";
 /// 50, topic `bills` with a config, the deleted topic `gone`, and offset 17 committed for group
 /// `g1` in partition 2 of `orders`.
 #[test]
-fn a_broker_that_was_its_own_cluster_goes_over_to_a_coordinator() {
-    if is_foreign() {
+fn standalone_metadata_is_migrated_to_a_coordinator() {
+    if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::prepare("upgrade", "");
-    let packed = fs::read(place::root().join("tests/integration/own-metadata.tar.zst")).unwrap();
+    let packed = fs::read(paths::root().join("tests/integration/own-metadata.tar.zst")).unwrap();
     let unpacked = fixture.dir.join("d.tar");
     fs::write(&unpacked, zstd::decode_all(&packed[..]).unwrap()).unwrap();
     let tar = Command::new("tar").arg("-C").arg(&fixture.dir).arg("-xSf").arg(&unpacked).status();
@@ -29,11 +29,11 @@ fn a_broker_that_was_its_own_cluster_goes_over_to_a_coordinator() {
     fixture.plan.dir = fixture.dir.join("d");
     let bootstrap = fixture.plan.bootstrap();
     let corelog = |arguments: &[&str]| {
-        let mut command = Command::new(place::corelog().unwrap());
+        let mut command = Command::new(paths::corelog().unwrap());
         command.args(arguments).args(["--bootstrap", &bootstrap]).stdin(Stdio::null());
         let output = command.output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{arguments:?}: {said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{arguments:?}: {printed}");
         String::from_utf8(output.stdout).unwrap()
     };
     // The second start has nothing left to migrate.
@@ -54,5 +54,5 @@ fn a_broker_that_was_its_own_cluster_goes_over_to_a_coordinator() {
     assert!(!fixture.plan.dir.join(".stray").exists(), "no files should be moved to .stray");
     assert!(!fixture.log().contains("ERROR"), "{}", fixture.log());
     verify(&fixture.plan.dir);
-    fixture.leave();
+    fixture.clean_up();
 }

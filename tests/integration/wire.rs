@@ -17,18 +17,18 @@ use protocol::wire::{Version, Wire};
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
-use tests::broker::{Broker, Kind, Plan};
-use tests::seeded::Seeded;
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
+use tests::seeded::SeededRng;
 
 /// Number of servers started by this process; gives each a different seed for its port search.
 static STARTED: AtomicU64 = AtomicU64::new(0);
 
 /// Maximum time to wait for a response before the test fails.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A broker with its own temporary directory. Both are removed on drop.
 pub(crate) struct Server {
-    pub(crate) plan: Plan,
+    pub(crate) plan: LaunchPlan,
     /// `None` after the broker has been killed.
     broker: Option<Broker>,
     _dir: TempDir,
@@ -48,16 +48,16 @@ impl Server {
 
     /// Starts the broker with `settings` if it is Corelog, or with the extra properties
     /// `kafka_settings` if it is Apache Kafka.
-    pub(crate) fn start_either(arguments: &[&str], settings: &str, kafkas: &str) -> Self {
-        let dir = TempDir::new_in(tests::place::target()).unwrap();
+    pub(crate) fn start_either(arguments: &[&str], settings: &str, kafka_settings: &str) -> Self {
+        let dir = TempDir::new_in(tests::paths::target()).unwrap();
         let name = std::env::var("BROKER").unwrap_or_else(|_| "corelog".to_owned());
-        let kind = Kind::from_name(&name).expect("BROKER names a kind of broker");
+        let kind = BrokerKind::from_name(&name).expect("BROKER names a kind of broker");
         let started = STARTED.fetch_add(1, Ordering::Relaxed);
-        let mut seeded = Seeded::new(u64::from(std::process::id()) << 16 | started);
-        let mut plan = Plan::new(kind, &dir.path().join("data"), &mut seeded).unwrap();
-        plan.settings = kafkas.to_owned();
+        let mut seeded = SeededRng::new(u64::from(std::process::id()) << 16 | started);
+        let mut plan = LaunchPlan::new(kind, &dir.path().join("data"), &mut seeded).unwrap();
+        plan.settings = kafka_settings.to_owned();
         plan.arguments = arguments.iter().map(|&argument| argument.to_owned()).collect();
-        if !settings.is_empty() && kind == Kind::Corelog {
+        if !settings.is_empty() && kind == BrokerKind::Corelog {
             let file = dir.path().join("corelog.toml");
             std::fs::write(&file, settings).unwrap();
             plan.arguments.extend(["--config".to_owned(), file.display().to_string()]);
@@ -92,7 +92,7 @@ impl Server {
     /// Returns whether the broker is Apache Kafka, for tests that expect different behavior from
     /// it.
     pub(crate) fn is_kafka(&self) -> bool {
-        self.plan.kind != Kind::Corelog
+        self.plan.kind != BrokerKind::Corelog
     }
 }
 
@@ -106,22 +106,22 @@ pub(crate) struct Client {
 
 /// A request that has been sent but whose response has not been read.
 #[derive(Clone, Copy)]
-pub(crate) struct Asked {
+pub(crate) struct PendingRequest {
     api: Api,
     version: Version,
     correlation_id: i32,
 }
 
 /// The undecoded body of a response.
-pub(crate) struct Answer {
+pub(crate) struct ResponseBody {
     bytes: Vec<u8>,
     version: Version,
 }
 
-impl Answer {
+impl ResponseBody {
     /// Decodes the body, and panics if any bytes are left over.
     pub(crate) fn read<'a, T: Wire<'a>>(&'a self) -> T {
-        let mut reader = Reader::response(&self.bytes).roomy();
+        let mut reader = Reader::response(&self.bytes).with_relaxed_budget();
         let body = T::decode(&mut reader, self.version).unwrap();
         reader.finish().unwrap();
         body
@@ -140,7 +140,7 @@ impl Client {
         socket.bind(&SocketAddr::from((source, 0)).into()).unwrap();
         socket.connect(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into()).unwrap();
         let stream = TcpStream::from(socket);
-        stream.set_read_timeout(Some(ANSWER_WITHIN)).unwrap();
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
         Self { stream, correlation_id: 0, id: "test" }
     }
@@ -151,13 +151,23 @@ impl Client {
     }
 
     /// Sends a request and waits for its response.
-    pub(crate) fn ask<'q, Q: Wire<'q>>(&mut self, api: Api, version: i16, request: &Q) -> Answer {
-        let asked = self.send(api, version, request);
-        self.receive(asked)
+    pub(crate) fn call<'q, Q: Wire<'q>>(
+        &mut self,
+        api: Api,
+        version: i16,
+        request: &Q,
+    ) -> ResponseBody {
+        let pending = self.send(api, version, request);
+        self.receive(pending)
     }
 
     /// Sends a request without waiting for its response.
-    pub(crate) fn send<'q, Q: Wire<'q>>(&mut self, api: Api, version: i16, request: &Q) -> Asked {
+    pub(crate) fn send<'q, Q: Wire<'q>>(
+        &mut self,
+        api: Api,
+        version: i16,
+        request: &Q,
+    ) -> PendingRequest {
         let version = api.version(version).expect("a version that is served");
         self.correlation_id += 1;
         let header = RequestHeader {
@@ -172,19 +182,19 @@ impl Client {
         let length = u32::try_from(frame.len() - 4).unwrap();
         frame[..4].copy_from_slice(&length.to_be_bytes());
         self.stream.write_all(&frame).unwrap();
-        Asked { api, version, correlation_id: self.correlation_id }
+        PendingRequest { api, version, correlation_id: self.correlation_id }
     }
 
     /// Reads the response to a pending request. Responses arrive in request order.
-    pub(crate) fn receive(&mut self, asked: Asked) -> Answer {
-        let Asked { api, version, correlation_id } = asked;
+    pub(crate) fn receive(&mut self, pending: PendingRequest) -> ResponseBody {
+        let PendingRequest { api, version, correlation_id } = pending;
         let mut length = [0; 4];
         self.stream.read_exact(&mut length).unwrap();
         let mut bytes = vec![0; u32::from_be_bytes(length) as usize];
         self.stream.read_exact(&mut bytes).unwrap();
         assert_eq!(bytes[..4], correlation_id.to_be_bytes(), "correlation id mismatch");
         let header_bytes = if version.flexible && api != Api::ApiVersions { 5 } else { 4 };
-        Answer { bytes: bytes.split_off(header_bytes), version }
+        ResponseBody { bytes: bytes.split_off(header_bytes), version }
     }
 
     /// Waits for the next byte and returns whether the broker closed the connection instead.
@@ -214,8 +224,8 @@ impl Client {
             ..CreatableTopic::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-        let answer = self.ask(Api::CreateTopics, 7, &request);
-        answer.read::<CreateTopicsResponse<'_>>().topics[0].error_code
+        let response = self.call(Api::CreateTopics, 7, &request);
+        response.read::<CreateTopicsResponse<'_>>().topics[0].error_code
     }
 }
 

@@ -12,21 +12,21 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use tests::broker::{Broker, Kind, Plan};
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
 use tests::checker::{self, Rules};
 use tests::history::{Entry, Outcome};
-use tests::load::{Load, Spec};
-use tests::place;
-use tests::seeded::Seeded;
+use tests::load::{Load, LoadSpec};
+use tests::paths;
+use tests::seeded::SeededRng;
 
 /// Number of sends that must be acknowledged before each kill.
-const PROGRESS: u64 = 200;
+const MIN_PROGRESS: u64 = 200;
 
 /// The broker must acknowledge sends again within this time after a kill.
-const PROGRESS_WITHIN: Duration = Duration::from_secs(30);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Upper bound of the random delay between reaching the required progress and the kill.
-const MOMENT_MS: u64 = 1_000;
+const MAX_FAULT_DELAY_MS: u64 = 1_000;
 
 /// Probability, in percent, of killing the broker again during recovery.
 const KILLS_IN_RECOVERY: u64 = 25;
@@ -65,37 +65,37 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            say(&format!("kills: {error}"));
+            print_line(&format!("kills: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
 fn run(options: &Options) -> io::Result<bool> {
-    let kind = Kind::from_name(&options.broker)
+    let kind = BrokerKind::from_name(&options.broker)
         .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
     let seed = options.seed.unwrap_or_else(|| u64::from(std::process::id()));
-    say(&format!("kills: {} rounds, seed {seed}", options.rounds));
-    let mut seeded = Seeded::new(seed);
-    let dir = place::scratch("kills")?;
-    let mut plan = Plan::new(kind, &dir.join("broker"), &mut seeded)?;
-    if kind == Kind::Corelog {
+    print_line(&format!("kills: {} rounds, seed {seed}", options.rounds));
+    let mut seeded = SeededRng::new(seed);
+    let dir = paths::scratch("kills")?;
+    let mut plan = LaunchPlan::new(kind, &dir.join("broker"), &mut seeded)?;
+    if kind == BrokerKind::Corelog {
         plan.arguments = vec!["--shards".into(), options.shards.to_string()];
     }
     if let Some(mutation) = &options.mutation {
-        plan.program = Some(place::corelog_with_mutations()?);
+        plan.program = Some(paths::corelog_with_mutations()?);
         plan.environment.push(("CORELOG_MUTATION".into(), mutation.clone()));
     }
 
     // Start with the older binary, so that the cluster uses formats which that binary can read.
     plan.program = options.older.clone().or(plan.program);
     let mut broker = Broker::start(&plan)?;
-    let spec = Spec::mixed(plan.bootstrap(), &dir);
+    let spec = LoadSpec::mixed(plan.bootstrap(), &dir);
     let writers = spec.writers.len();
     let mut load = Load::start(spec, &dir)?;
     let mut slowest = Duration::ZERO;
@@ -106,58 +106,61 @@ fn run(options: &Options) -> io::Result<bool> {
         broker = one_round(broker, &plan, &mut load, &mut seeded)?;
         slowest = slowest.max(broker.ready_after);
         let acknowledged = load.acknowledged()?;
-        say(&format!("  {round}: {acknowledged} acknowledged, ready {:?}", broker.ready_after));
+        print_line(&format!(
+            "  {round}: {acknowledged} acknowledged, ready {:?}",
+            broker.ready_after
+        ));
     }
-    load.await_progress(PROGRESS, PROGRESS_WITHIN)?;
+    load.await_progress(MIN_PROGRESS, PROGRESS_TIMEOUT)?;
     let history = load.finish()?;
     let stopped = broker.stop()?;
 
-    let least = options.rounds * PROGRESS;
+    let least = options.rounds * MIN_PROGRESS;
     let rules = Rules { acknowledged_min: usize::try_from(least).unwrap_or(usize::MAX) };
     let report = checker::check(&history, rules);
-    say(&format!("slowest start {slowest:?}\n{report}"));
-    let mut complaints = idle_or_unsure(&history, writers);
-    if kind == Kind::Corelog && !stopped.success() {
-        complaints.push(format!("the broker stopped with {stopped}"));
+    print_line(&format!("slowest start {slowest:?}\n{report}"));
+    let mut problems = check_producers(&history, writers);
+    if kind == BrokerKind::Corelog && !stopped.success() {
+        problems.push(format!("the broker stopped with {stopped}"));
     }
-    for complaint in &complaints {
-        say(complaint);
+    for problem in &problems {
+        print_line(problem);
     }
-    let sound = report.passed() && complaints.is_empty();
+    let sound = report.passed() && problems.is_empty();
     let passed = sound == options.mutation.is_none();
     if options.keep || !passed {
-        say(&format!("kept {}", dir.display()));
+        print_line(&format!("kept {}", dir.display()));
     } else {
         fs::remove_dir_all(&dir)?;
     }
-    say(&format!("kills: seed {seed} {}", if passed { "passed" } else { "FAILED" }));
+    print_line(&format!("kills: seed {seed} {}", if passed { "passed" } else { "FAILED" }));
     Ok(passed)
 }
 
 /// Waits for progress and a random delay, kills or stops the broker, and restarts it.
 fn one_round(
     broker: Broker,
-    plan: &Plan,
+    plan: &LaunchPlan,
     load: &mut Load,
-    seeded: &mut Seeded,
+    seeded: &mut SeededRng,
 ) -> io::Result<Broker> {
-    load.await_progress(PROGRESS, PROGRESS_WITHIN)?;
-    wait_ms(seeded.below(MOMENT_MS));
+    load.await_progress(MIN_PROGRESS, PROGRESS_TIMEOUT)?;
+    wait_ms(seeded.below(MAX_FAULT_DELAY_MS));
     if seeded.chance(STOPS) {
         let status = broker.stop()?;
-        if plan.kind == Kind::Corelog && !status.success() {
+        if plan.kind == BrokerKind::Corelog && !status.success() {
             return Err(io::Error::other(format!("after SIGTERM the broker exited with {status}")));
         }
     } else {
         broker.kill()?;
     }
     while seeded.chance(KILLS_IN_RECOVERY) {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let again = Broker::launch(plan)?;
         wait_ms(
             seeded
                 .below(300)
-                .saturating_sub(u64::try_from(began.elapsed().as_millis()).unwrap_or(0)),
+                .saturating_sub(u64::try_from(started_at.elapsed().as_millis()).unwrap_or(0)),
         );
         again.kill()?;
     }
@@ -172,8 +175,8 @@ fn wait_ms(milliseconds: u64) {
 /// Reports producers that had no send acknowledged, and idempotent producers with an unacknowledged
 /// send. The broker always comes back, so an idempotent client gives up only if the broker has lost
 /// its producer state.
-fn idle_or_unsure(history: &[Entry], writers: usize) -> Vec<String> {
-    let mut complaints = Vec::new();
+fn check_producers(history: &[Entry], writers: usize) -> Vec<String> {
+    let mut problems = Vec::new();
     let mut busy = std::collections::BTreeSet::new();
     let mut idempotent = std::collections::BTreeSet::new();
     let mut unsure: Vec<&Entry> = Vec::new();
@@ -190,10 +193,11 @@ fn idle_or_unsure(history: &[Entry], writers: usize) -> Vec<String> {
         }
     }
     if busy.len() != writers {
-        complaints.push(format!("only {} of {writers} writers were acknowledged", busy.len()));
+        problems.push(format!("only {} of {writers} writers were acknowledged", busy.len()));
     }
     if let Some(first) = unsure.first() {
-        complaints.push(format!("{} idempotent sends were not acknowledged: {first:?}", unsure.len()));
+        problems
+            .push(format!("{} idempotent sends were not acknowledged: {first:?}", unsure.len()));
     }
-    complaints
+    problems
 }

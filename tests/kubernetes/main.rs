@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use tests::checker::{self, Rules};
 use tests::history::{Entry, Outcome};
-use tests::load::{Load, Spec};
-use tests::place;
+use tests::load::{Load, LoadSpec};
+use tests::paths;
 
 /// Number of sends that must be acknowledged after each disruption.
 const PROGRESS: u64 = 500;
@@ -29,13 +29,13 @@ fn main() -> ExitCode {
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(&format!("kubernetes: {error}"));
+            print_line(&format!("kubernetes: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Keep testing even if standard output is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
@@ -51,27 +51,27 @@ fn kubectl(words: &str) -> io::Result<String> {
 }
 
 fn kubectl_with(words: &str, input: &str) -> io::Result<String> {
-    say(&format!("$ kubectl {words}"));
+    print_line(&format!("$ kubectl {words}"));
     let mut command = Command::new("kubectl");
-    command.current_dir(place::root()).args(words.split_whitespace());
+    command.current_dir(paths::root()).args(words.split_whitespace());
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn()?;
     if let Some(mut pipe) = child.stdin.take() {
         pipe.write_all(input.as_bytes())?;
     }
     let output = child.wait_with_output()?;
-    let said = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-    let complaint = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    for line in [&said, &complaint].into_iter().filter(|text| !text.is_empty()) {
-        say(line);
+    let stdout = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    for line in [&stdout, &stderr].into_iter().filter(|text| !text.is_empty()) {
+        print_line(line);
     }
-    if complaint.contains("Warning:") {
+    if stderr.contains("Warning:") {
         return Err(io::Error::other("kubectl printed a warning that users would see"));
     }
     if output.status.success() {
-        Ok(said)
+        Ok(stdout)
     } else {
-        Err(io::Error::other(format!("kubectl {words}: {} {complaint}", output.status)))
+        Err(io::Error::other(format!("kubectl {words}: {} {stderr}", output.status)))
     }
 }
 
@@ -97,10 +97,10 @@ fn one_broker() -> io::Result<()> {
 fn cluster() -> io::Result<()> {
     kubectl(&format!("apply --server-side -k {CLUSTER}"))?;
     all_ready()?;
-    let dir = place::scratch("kubernetes")?;
+    let dir = paths::scratch("kubernetes")?;
     // The service name from the guide, as used from the same namespace and from other namespaces.
     let bootstrap = "corelog:9092,corelog.default.svc:9092".to_owned();
-    let spec = Spec::mixed(bootstrap, &dir).acks_all().replicated(3, 2);
+    let spec = LoadSpec::mixed(bootstrap, &dir).acks_all().replicated(3, 2);
     let mut load = Load::start(spec, &dir)?;
     load.await_everywhere(WITHIN)?;
 
@@ -115,12 +115,12 @@ fn cluster() -> io::Result<()> {
     load.await_everywhere(WITHIN)?;
     let history = load.finish()?;
     let report = checker::check(&history, Rules { acknowledged_min: ACKNOWLEDGED_MIN });
-    say(&report.to_string());
-    let refused = history
+    print_line(&report.to_string());
+    let failed = history
         .iter()
         .find(|entry| matches!(entry, Entry::Send { outcome: Outcome::Fail | Outcome::Info, .. }));
-    if let Some(refused) = refused {
-        return Err(io::Error::other(format!("a client saw an error: {refused:?}")));
+    if let Some(failed) = failed {
+        return Err(io::Error::other(format!("a client saw an error: {failed:?}")));
     }
     expect("the records are those that were written", report.passed())?;
     fs::remove_dir_all(&dir)
@@ -137,8 +137,8 @@ fn drain(load: &mut Load) -> io::Result<()> {
     kubectl(&format!("{drain} 90s node-2"))?;
     load.await_progress(PROGRESS, WITHIN)?;
     let second = kubectl(&format!("{drain} 10s node-3"));
-    let refused = second.is_err_and(|error| error.to_string().contains("disruption budget"));
-    expect("the disruption budget blocks the second drain", refused)?;
+    let blocked = second.is_err_and(|error| error.to_string().contains("disruption budget"));
+    expect("the disruption budget blocks the second drain", blocked)?;
     load.await_progress(PROGRESS, WITHIN)?;
     kubectl("uncordon node-2")?;
     kubectl("uncordon node-3")?;
@@ -147,7 +147,7 @@ fn drain(load: &mut Load) -> io::Result<()> {
 
 /// Kills the third node with all its processes. This test and its clients run on the first node.
 fn lose_a_node() -> io::Result<()> {
-    say("$ ip netns pids kubernetes-3 | xargs kill -KILL");
+    print_line("$ ip netns pids kubernetes-3 | xargs kill -KILL");
     let pids = Command::new("ip").args(["netns", "pids", "kubernetes-3"]).output()?;
     let pids = String::from_utf8_lossy(&pids.stdout).into_owned();
     expect("the third node runs", !pids.trim().is_empty())?;

@@ -6,19 +6,19 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tests::records::{self, Row};
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 
 use crate::client::Client;
 use crate::job::{self, Job, Role, TopicJob};
-use crate::{PARTITIONS, Run, now_ms, say};
+use crate::{PARTITIONS, Run, now_ms, print_line};
 
 /// A few records suffice to contain one fault.
 const RECORDS: usize = 30;
 
 /// Corrupts one record, the record order, or the record count.
-type Spoil = fn(&mut Vec<Row>);
+type Corruption = fn(&mut Vec<Row>);
 
-const FAULTS: [(&str, Spoil); 7] = [
+const FAULTS: [(&str, Corruption); 7] = [
     ("value", |rows| rows[17].value.push('!')),
     ("key", |rows| rows[11].key = "another".into()),
     ("time", |rows| rows[20].time += 1),
@@ -33,18 +33,18 @@ const FAULTS: [(&str, Spoil); 7] = [
 ];
 
 /// Writes the corrupted topics and one intact topic; every consumer must distinguish them.
-pub(crate) fn fly(run: &mut Run, clients: &[Arc<Client>]) -> io::Result<()> {
+pub(crate) fn check(run: &mut Run, clients: &[Arc<Client>]) -> io::Result<()> {
     let Some(writer) = job::topic_maker(clients) else {
-        say("no canary: it needs franz-go");
+        print_line("no canary: it needs franz-go");
         return Ok(());
     };
-    let truth = run.dir.join("canary.jsonl");
-    let mut seeded = Seeded::new(run.options.seed);
+    let expected_file = run.dir.join("canary.jsonl");
+    let mut seeded = SeededRng::new(run.options.seed);
     let rows = records::generate(RECORDS, PARTITIONS, now_ms() - 1_000_000, &mut seeded);
-    records::write(&truth, &rows)?;
-    let mut topics = vec![spoil(run, writer, &truth, "sound", &rows, |_| {})?];
+    records::write(&expected_file, &rows)?;
+    let mut topics = vec![write_corrupted(run, writer, &expected_file, "sound", &rows, |_| {})?];
     for (name, fault) in FAULTS {
-        topics.push(spoil(run, writer, &truth, name, &rows, fault)?);
+        topics.push(write_corrupted(run, writer, &expected_file, name, &rows, fault)?);
     }
 
     let readers = clients.iter().filter(|client| client.runs() && client.consumes);
@@ -52,40 +52,40 @@ pub(crate) fn fly(run: &mut Run, clients: &[Arc<Client>]) -> io::Result<()> {
         .map(|client| (Arc::clone(client), Job::new(Role::Consume, run, client, topics.clone())))
         .collect();
     for (client, job, outcome) in job::run_all(jobs, run.options.jobs, run.limit()) {
-        let blind: Vec<&str> = job
+        let misjudged: Vec<&str> = job
             .topics
             .iter()
             .filter(|topic| outcome.of(&topic.topic, RECORDS).is_ok() != (topic.codec == "sound"))
             .map(|topic| topic.codec.as_str())
             .collect();
-        let text = if blind.is_empty() {
+        let text = if misjudged.is_empty() {
             format!("{} detects every injected fault", client.name)
         } else {
-            format!("{} misjudged injected faults: {}", client.name, blind.join(", "))
+            format!("{} misjudged injected faults: {}", client.name, misjudged.join(", "))
         };
-        run.table.note(blind.is_empty(), text);
+        run.table.note(misjudged.is_empty(), text);
     }
     Ok(())
 }
 
-fn spoil(
+fn write_corrupted(
     run: &Run,
     writer: &Arc<Client>,
-    truth: &Path,
+    expected_file: &Path,
     name: &str,
     rows: &[Row],
-    fault: Spoil,
+    fault: Corruption,
 ) -> io::Result<TopicJob> {
-    let mut spoilt = rows.to_vec();
-    fault(&mut spoilt);
+    let mut corrupted = rows.to_vec();
+    fault(&mut corrupted);
     let file = run.dir.join(format!("canary-{name}.jsonl"));
-    records::write(&file, &spoilt)?;
-    let mut topic = TopicJob::of(writer, "none", truth, 0);
+    records::write(&file, &corrupted)?;
+    let mut topic = TopicJob::of(writer, "none", expected_file, 0);
     topic.topic = format!("canary.{name}");
     let job = Job::new(Role::Produce, run, writer, vec![topic.clone()]).sending(&file);
     let jobs = vec![(Arc::clone(writer), job)];
     for (_, _, outcome) in job::run_all(jobs, 1, run.limit()) {
-        outcome.of(&topic.topic, spoilt.len()).map_err(io::Error::other)?;
+        outcome.of(&topic.topic, corrupted.len()).map_err(io::Error::other)?;
     }
     topic.codec = name.into();
     Ok(topic)

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use tests::broker::Kind;
-use tests::place;
+use tests::broker::BrokerKind;
+use tests::paths;
 use tests::reference;
 
 /// All compression codecs of record batches.
@@ -93,7 +93,7 @@ impl Client {
 }
 
 /// Returns the clients named in `only`, or all clients if it is empty.
-pub(crate) fn all(kind: Kind, only: &[String]) -> Vec<Client> {
+pub(crate) fn all(kind: BrokerKind, only: &[String]) -> Vec<Client> {
     let mut clients = vec![kcat()];
     clients.extend(
         [("confluent-kafka", "confluent_client.py"), ("aiokafka", "aiokafka_client.py")]
@@ -105,7 +105,7 @@ pub(crate) fn all(kind: Kind, only: &[String]) -> Vec<Client> {
     clients.push(go("franz-go"));
     clients.push(go("sarama"));
     clients.push(kafkajs());
-    if kind == Kind::Corelog {
+    if kind == BrokerKind::Corelog {
         clients.extend(ours());
     }
     for (number, client) in clients.iter_mut().enumerate() {
@@ -116,11 +116,11 @@ pub(crate) fn all(kind: Kind, only: &[String]) -> Vec<Client> {
 }
 
 fn interpreter() -> PathBuf {
-    place::tools().join("venv/bin/python")
+    paths::tools().join("venv/bin/python")
 }
 
 fn python(name: &str, file: &str) -> Client {
-    let script = place::clients().join("python").join(file);
+    let script = paths::clients().join("python").join(file);
     let client = Client::new(name, interpreter(), &[&script.to_string_lossy()]);
     client.needing(&[("Python environment", interpreter().is_file())])
 }
@@ -129,14 +129,14 @@ fn python(name: &str, file: &str) -> Client {
 fn kcat() -> Client {
     let client = python("kcat", "kcat_client.py");
     let client = client.needing(&[
-        ("kcat", place::program("kcat").is_some()),
+        ("kcat", paths::program("kcat").is_some()),
         ("Python environment", interpreter().is_file()),
     ]);
     Client { creates_topics: false, given_time: false, seq_header: false, ..client }
 }
 
 fn java(name: &str, jars: &str, class: &str) -> Client {
-    let tools = place::tools().join("java");
+    let tools = paths::tools().join("java");
     let path = [tools.join("classes"), tools.join(jars).join("*"), tools.join("json/*")]
         .map(|place| place.to_string_lossy().into_owned())
         .join(":");
@@ -144,7 +144,7 @@ fn java(name: &str, jars: &str, class: &str) -> Client {
     let arguments = [heap, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", &path, class];
     let client = Client::new(name, "java", &arguments);
     client.needing(&[
-        ("java", place::program("java").is_some()),
+        ("java", paths::program("java").is_some()),
         ("Kafka's jars", tools.join("classes").join(format!("{class}.class")).is_file()),
     ])
 }
@@ -157,16 +157,16 @@ fn console() -> Client {
 }
 
 fn go(name: &str) -> Client {
-    let program = place::tools().join("go/clients");
+    let program = paths::tools().join("go/clients");
     let there = program.is_file();
     Client::new(name, program, &[name]).needing(&[("Go client (Go 1.21 or newer)", there)])
 }
 
 fn kafkajs() -> Client {
-    let modules = place::tools().join("node/node_modules");
-    let script = place::clients().join("node/kafkajs_client.js");
+    let modules = paths::tools().join("node/node_modules");
+    let script = paths::clients().join("node/kafkajs_client.js");
     let client = Client::new("kafkajs", "node", &[&script.to_string_lossy()]).needing(&[
-        ("node", place::program("node").is_some()),
+        ("node", paths::program("node").is_some()),
         ("kafkajs", modules.join("kafkajs").is_dir()),
     ]);
     let reason = "not built in";
@@ -180,7 +180,7 @@ fn kafkajs() -> Client {
 
 /// Corelog's own client, once for each of its two protocols.
 fn ours() -> Vec<Client> {
-    let Ok(program) = place::corelog() else { return Vec::new() };
+    let Ok(program) = paths::corelog() else { return Vec::new() };
     ["kafka", "native"]
         .map(|protocol| {
             let client = python(&format!("corelog-{protocol}"), "corelog_client.py");

@@ -100,7 +100,7 @@ impl Job {
 
 /// A client program's result for one topic.
 #[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct TopicResult {
     topic: String,
     ok: bool,
     detail: String,
@@ -110,7 +110,7 @@ pub(crate) struct Answer {
 #[derive(Debug, Deserialize)]
 struct File {
     version: String,
-    results: Vec<Answer>,
+    results: Vec<TopicResult>,
 }
 
 /// The outcome of a job.
@@ -118,7 +118,7 @@ struct File {
 pub(crate) struct Outcome {
     pub(crate) took: Duration,
     pub(crate) version: String,
-    answers: Vec<Answer>,
+    results: Vec<TopicResult>,
     /// The reason if the program failed without results.
     failure: Option<String>,
 }
@@ -129,13 +129,13 @@ impl Outcome {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }
-        let answer = self.answers.iter().find(|answer| answer.topic == topic);
-        let answer = answer.ok_or_else(|| "the program left this topic out".to_owned())?;
-        if !answer.ok {
-            return Err(answer.detail.clone());
+        let result = self.results.iter().find(|result| result.topic == topic);
+        let result = result.ok_or_else(|| "the program left this topic out".to_owned())?;
+        if !result.ok {
+            return Err(result.detail.clone());
         }
-        if answer.records != records {
-            return Err(format!("{} records, not {records}", answer.records));
+        if result.records != records {
+            return Err(format!("{} records, not {records}", result.records));
         }
         Ok(())
     }
@@ -175,7 +175,7 @@ pub(crate) fn run_all(
                 let outcome = perform(&client, &job, limit).unwrap_or_else(|error| Outcome {
                     took: Duration::ZERO,
                     version: String::new(),
-                    answers: Vec::new(),
+                    results: Vec::new(),
                     failure: Some(error.to_string()),
                 });
                 if sender.send((client, job, outcome)).is_err() {
@@ -213,8 +213,8 @@ fn perform(client: &Client, job: &Job, limit: Duration) -> io::Result<Outcome> {
         let tail: Vec<&str> = text.lines().rev().take(5).collect();
         let tail = tail.into_iter().rev().collect::<Vec<_>>().join(" | ");
         let failure = Some(format!("{status} after {took:?}: {tail}"));
-        return Ok(Outcome { took, version: String::new(), answers: Vec::new(), failure });
+        return Ok(Outcome { took, version: String::new(), results: Vec::new(), failure });
     }
     let file: File = serde_json::from_slice(&fs::read(output)?)?;
-    Ok(Outcome { took, version: file.version, answers: file.results, failure: None })
+    Ok(Outcome { took, version: file.version, results: file.results, failure: None })
 }

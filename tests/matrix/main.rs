@@ -19,14 +19,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
-use tests::broker::Kind;
-use tests::place;
+use tests::broker::BrokerKind;
+use tests::paths;
 use tests::records;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 
 use client::Client;
 use job::{Job, Role, TopicJob};
-use served::Served;
+use served::Deployment;
 use table::Table;
 
 const PARTITIONS: u32 = 3;
@@ -68,7 +68,7 @@ struct Options {
 struct Run {
     options: Options,
     dir: PathBuf,
-    served: Served,
+    served: Deployment,
     records: PathBuf,
     table: Table,
 }
@@ -79,32 +79,32 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            say(&format!("matrix: {error}"));
+            print_line(&format!("matrix: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     use std::io::Write;
     // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
 fn run(options: Options) -> io::Result<bool> {
-    let kind = Kind::from_name(&options.broker)
+    let kind = BrokerKind::from_name(&options.broker)
         .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
-    let mut seeded = Seeded::new(options.seed);
-    let dir = place::scratch("matrix")?;
+    let mut seeded = SeededRng::new(options.seed);
+    let dir = paths::scratch("matrix")?;
     let records = dir.join("records.jsonl");
     let rows = records::generate(options.records, PARTITIONS, now_ms() - 3_600_000, &mut seeded);
     records::write(&records, &rows)?;
 
-    let mut ports = Seeded::new(u64::from(std::process::id()));
+    let mut ports = SeededRng::new(u64::from(std::process::id()));
     let served = if options.cluster {
-        Served::cluster(kind, &dir, &mut ports)?
+        Deployment::cluster(kind, &dir, &mut ports)?
     } else {
-        Served::alone(kind, &dir, &mut ports)?
+        Deployment::alone(kind, &dir, &mut ports)?
     };
     let clients = client::all(kind, &options.only);
     let table = Table::new(&clients);
@@ -112,14 +112,14 @@ fn run(options: Options) -> io::Result<bool> {
     let clients: Vec<Arc<Client>> = clients.into_iter().map(Arc::new).collect();
     let topics = run.produce(&clients)?;
     run.consume(&clients, &topics)?;
-    canary::fly(&mut run, &clients)?;
+    canary::check(&mut run, &clients)?;
 
     for (passed, text) in run.served.stop()? {
         run.table.note(passed, text);
     }
-    run.table.print(say);
+    run.table.print(print_line);
     if run.options.keep {
-        say(&format!("kept {}", run.dir.display()));
+        print_line(&format!("kept {}", run.dir.display()));
     } else {
         fs::remove_dir_all(&run.dir)?;
     }
@@ -139,7 +139,7 @@ impl Run {
     /// Has every client produce one topic per codec. Returns the topic descriptions that consumers
     /// need.
     fn produce(&mut self, clients: &[Arc<Client>]) -> io::Result<Vec<TopicJob>> {
-        let began = Instant::now();
+        let timer = Instant::now();
         let started = now_ms() - 1_000;
         let mut jobs = Vec::new();
         for client in clients.iter().filter(|client| client.runs() && client.produces()) {
@@ -155,13 +155,13 @@ impl Run {
         }
         let mut written = Vec::new();
         for (client, job, outcome) in job::run_all(jobs, self.options.jobs, self.limit()) {
-            say(&format!("  {} wrote in {:?}", client.name, outcome.took));
+            print_line(&format!("  {} wrote in {:?}", client.name, outcome.took));
             self.table.version(&client.name, &outcome.version);
             for topic in job.topics {
-                let answer = outcome.of(&topic.topic, self.options.records);
+                let result = outcome.of(&topic.topic, self.options.records);
                 // Skip consuming topics that were not produced completely.
-                let whole = answer.is_ok();
-                self.table.wrote(&topic.client, &topic.codec, answer);
+                let whole = result.is_ok();
+                self.table.wrote(&topic.client, &topic.codec, result);
                 written.extend(whole.then_some(topic));
             }
         }
@@ -169,13 +169,13 @@ impl Run {
         for topic in &mut written {
             topic.window[1] = ended;
         }
-        say(&format!("producing took {:?}", began.elapsed()));
+        print_line(&format!("producing took {:?}", timer.elapsed()));
         Ok(written)
     }
 
     /// Every client reads every topic.
     fn consume(&mut self, clients: &[Arc<Client>], topics: &[TopicJob]) -> io::Result<()> {
-        let began = Instant::now();
+        let timer = Instant::now();
         let readers = clients.iter().filter(|client| client.runs() && client.consumes);
         let jobs: Vec<_> = readers
             .map(|client| {
@@ -183,14 +183,14 @@ impl Run {
             })
             .collect();
         for (client, job, outcome) in job::run_all(jobs, self.options.jobs, self.limit()) {
-            say(&format!("  {} read in {:?}", client.name, outcome.took));
+            print_line(&format!("  {} read in {:?}", client.name, outcome.took));
             for topic in &job.topics {
-                let answer = outcome.of(&topic.topic, self.options.records);
-                self.table.read(&topic.client, &topic.codec, &client.name, answer);
+                let result = outcome.of(&topic.topic, self.options.records);
+                self.table.read(&topic.client, &topic.codec, &client.name, result);
             }
             self.table.version(&client.name, &outcome.version);
         }
-        say(&format!("consuming took {:?}", began.elapsed()));
+        print_line(&format!("consuming took {:?}", timer.elapsed()));
         Ok(())
     }
 }

@@ -3,40 +3,50 @@
 use std::io;
 use std::path::Path;
 
-use tests::broker::{Broker, Kind, Plan};
-use tests::cluster::{Cluster, Member, Shape};
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
+use tests::cluster::{Cluster, ClusterNode, ClusterSpec};
 use tests::layout::Partition;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 
-use crate::say;
+use crate::print_line;
 
 const BROKERS: u16 = 3;
 /// Metric for the bytes that a broker has served to consumers as a follower.
-const NEAR_BYTES: &str = "corelog_fetch_follower_bytes_total";
+const FOLLOWER_FETCH_BYTES: &str = "corelog_fetch_follower_bytes_total";
 
-pub(crate) enum Served {
-    Alone(Box<Plan>, Option<Broker>),
+pub(crate) enum Deployment {
+    Alone(Box<LaunchPlan>, Option<Broker>),
     Many(Cluster),
 }
 
-impl Served {
-    pub(crate) fn alone(kind: Kind, dir: &Path, ports: &mut Seeded) -> io::Result<Self> {
-        let plan = Plan::new(kind, &dir.join("broker"), ports)?;
+impl Deployment {
+    pub(crate) fn alone(kind: BrokerKind, dir: &Path, ports: &mut SeededRng) -> io::Result<Self> {
+        let plan = LaunchPlan::new(kind, &dir.join("broker"), ports)?;
         let broker = Broker::start(&plan)?;
-        say(&format!("{kind:?} serves on {} after {:?}", plan.bootstrap(), broker.ready_after));
+        print_line(&format!(
+            "{kind:?} serves on {} after {:?}",
+            plan.bootstrap(),
+            broker.ready_after
+        ));
         Ok(Self::Alone(Box::new(plan), Some(broker)))
     }
 
     /// Starts a cluster in which two of three replicas must have a record before it is
     /// acknowledged.
-    pub(crate) fn cluster(kind: Kind, dir: &Path, ports: &mut Seeded) -> io::Result<Self> {
-        if kind != Kind::Corelog {
+    pub(crate) fn cluster(kind: BrokerKind, dir: &Path, ports: &mut SeededRng) -> io::Result<Self> {
+        if kind != BrokerKind::Corelog {
             return Err(io::Error::other("only corelog is started as a cluster"));
         }
         let defaults =
             vec![("default.replication.factor", BROKERS.into()), ("min.insync.replicas", 2)];
         let arguments = vec!["--shards".into(), "2".into()];
-        let shape = Shape { coordinators: 3, brokers: 0, arguments, defaults, ..Shape::default() };
+        let shape = ClusterSpec {
+            coordinators: 3,
+            brokers: 0,
+            arguments,
+            defaults,
+            ..ClusterSpec::default()
+        };
         let mut cluster = Cluster::start(dir, shape, ports)?;
         for number in 0..BROKERS {
             let broker = cluster.add_broker(ports)?;
@@ -44,7 +54,7 @@ impl Served {
             broker.launch()?;
         }
         cluster.await_all()?;
-        say(&format!("{BROKERS} brokers serve on {}", cluster.bootstrap()));
+        print_line(&format!("{BROKERS} brokers serve on {}", cluster.bootstrap()));
         Ok(Self::Many(cluster))
     }
 
@@ -79,21 +89,28 @@ impl Served {
             Self::Alone(plan, broker) => {
                 let Some(broker) = broker.take() else { return Ok(Vec::new()) };
                 let status = broker.stop()?;
-                let is_well = plan.kind != Kind::Corelog || status.success();
-                let complaint = (false, format!("the broker stopped with {status}"));
-                return Ok(if is_well { Vec::new() } else { vec![complaint] });
+                let is_clean = plan.kind != BrokerKind::Corelog || status.success();
+                let problem = (false, format!("the broker stopped with {status}"));
+                return Ok(if is_clean { Vec::new() } else { vec![problem] });
             }
             Self::Many(cluster) => cluster,
         };
-        let near = cluster.brokers.iter().map(|broker| broker.plan.metric(NEAR_BYTES));
-        let near = near.sum::<io::Result<f64>>()?;
-        let by_followers = format!("followers sent {near} bytes to consumers in their racks");
+        let follower_bytes =
+            cluster.brokers.iter().map(|broker| broker.plan.metric(FOLLOWER_FETCH_BYTES));
+        let follower_bytes = follower_bytes.sum::<io::Result<f64>>()?;
+        let by_followers =
+            format!("followers sent {follower_bytes} bytes to consumers in their racks");
         let partitions = cluster.layout()?;
-        let is_whole = |it: &&Partition| it.is_whole() && it.replicas.len() == usize::from(BROKERS);
+        let is_whole =
+            |it: &&Partition| it.is_healthy() && it.replicas.len() == usize::from(BROKERS);
         let whole = partitions.iter().filter(is_whole).count();
         let text = format!("{whole} of {} partitions have {BROKERS} replicas", partitions.len());
-        cluster.brokers.iter_mut().chain(&mut cluster.coordinators).try_for_each(Member::stop)?;
-        Ok(vec![(whole == partitions.len(), text), (near > 0.0, by_followers)])
+        cluster
+            .brokers
+            .iter_mut()
+            .chain(&mut cluster.coordinators)
+            .try_for_each(ClusterNode::stop)?;
+        Ok(vec![(whole == partitions.len(), text), (follower_bytes > 0.0, by_followers)])
     }
 }
 

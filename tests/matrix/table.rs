@@ -36,8 +36,8 @@ impl Table {
         }
     }
 
-    pub(crate) fn wrote(&mut self, writer: &str, codec: &str, answer: Result<(), String>) {
-        self.wrote.insert((writer.into(), codec.into()), answer);
+    pub(crate) fn wrote(&mut self, writer: &str, codec: &str, result: Result<(), String>) {
+        self.wrote.insert((writer.into(), codec.into()), result);
     }
 
     pub(crate) fn read(
@@ -45,9 +45,9 @@ impl Table {
         writer: &str,
         codec: &str,
         reader: &str,
-        answer: Result<(), String>,
+        result: Result<(), String>,
     ) {
-        self.read.insert((writer.into(), codec.into(), reader.into()), answer);
+        self.read.insert((writer.into(), codec.into(), reader.into()), result);
     }
 
     /// Records a check that does not belong to a cell.
@@ -61,49 +61,49 @@ impl Table {
     }
 
     fn passes(&self) -> usize {
-        self.wrote.values().filter(|answer| answer.is_ok()).count()
-            + self.read.values().filter(|answer| answer.is_ok()).count()
+        self.wrote.values().filter(|result| result.is_ok()).count()
+            + self.read.values().filter(|result| result.is_ok()).count()
             + self.notes.iter().filter(|(passed, _)| *passed).count()
     }
 
     fn failed(&self) -> usize {
         let under_ci = std::env::var("CI").is_ok_and(|value| value == "true");
         let missing = self.clients.iter().filter(|client| !client.runs()).count();
-        self.wrote.values().filter(|answer| answer.is_err()).count()
-            + self.read.values().filter(|answer| answer.is_err()).count()
+        self.wrote.values().filter(|result| result.is_err()).count()
+            + self.read.values().filter(|result| result.is_err()).count()
             + self.notes.iter().filter(|(passed, _)| !passed).count()
             + if under_ci { missing } else { 0 }
     }
 
-    pub(crate) fn print(&self, say: fn(&str)) {
+    pub(crate) fn print(&self, print_line: fn(&str)) {
         let readers: Vec<&Client> = self.clients.iter().filter(|client| client.consumes).collect();
-        say("");
+        print_line("");
         for client in &self.clients {
             let version = self.versions.get(&client.name).map_or("", String::as_str);
             match &client.missing {
-                Some(reason) => say(&format!("{:<16} not run: {reason}", client.name)),
-                None => say(&format!("{:<16} {version}", client.name)),
+                Some(reason) => print_line(&format!("{:<16} not run: {reason}", client.name)),
+                None => print_line(&format!("{:<16} {version}", client.name)),
             }
         }
-        say("");
+        print_line("");
         let mut head = format!("{:<24}{:>7}", "written by", "wrote");
         for reader in &readers {
             head.push_str(&format!("{:>16}", reader.name));
         }
-        say(&head);
+        print_line(&head);
         for client in &self.clients {
             for codec in CODECS {
-                say(&self.row(client, codec, &readers));
+                print_line(&self.row(client, codec, &readers));
             }
         }
-        say("");
+        print_line("");
         for (passed, text) in &self.notes {
-            say(&format!("{} {text}", if *passed { "ok  " } else { "FAIL" }));
+            print_line(&format!("{} {text}", if *passed { "ok  " } else { "FAIL" }));
         }
         for line in self.failures().iter().take(DETAILS) {
-            say(line);
+            print_line(line);
         }
-        say(&format!("{} passed, {} failed", self.passes(), self.failed()));
+        print_line(&format!("{} passed, {} failed", self.passes(), self.failed()));
     }
 
     fn row(&self, client: &Client, codec: &str, readers: &[&Client]) -> String {
@@ -125,13 +125,13 @@ impl Table {
 
     fn failures(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        for ((writer, codec), answer) in &self.wrote {
-            if let Err(detail) = answer {
+        for ((writer, codec), result) in &self.wrote {
+            if let Err(detail) = result {
                 lines.push(format!("FAIL {writer} writing {codec}: {detail}"));
             }
         }
-        for ((writer, codec, reader), answer) in &self.read {
-            if let Err(detail) = answer {
+        for ((writer, codec, reader), result) in &self.read {
+            if let Err(detail) = result {
                 lines.push(format!("FAIL {reader} reading {writer} {codec}: {detail}"));
             }
         }
@@ -139,8 +139,8 @@ impl Table {
     }
 }
 
-fn mark(answer: Option<&Result<(), String>>) -> &'static str {
-    match answer {
+fn mark(result: Option<&Result<(), String>>) -> &'static str {
+    match result {
         None => "-",
         Some(Ok(())) => "ok",
         Some(Err(_)) => "FAIL",

@@ -1,14 +1,14 @@
 //! Tests topic and config administration over the native protocol.
 
 use protocol::native::configs::{
-    AlterConfigs, Change, Changes, DescribeAnswerView, DescribeConfigs, DescribedView, Query,
-    Resource,
+    AlterConfigs, Change, Changes, ConfigQuery, DescribeConfigs, DescribeConfigsResponseView,
+    Resource, ResourceConfigsView,
 };
 use protocol::native::topics::{CreatePartitions, CreateTopics, DeleteTopics, NewTopic, TopicRef};
 use protocol::native::{Encoder, FrameError, Kind, metadata, outcomes};
 use protocol::{ErrorCode, TopicId};
 
-use super::peer::{Peer, frame, refusal};
+use super::peer::{Peer, error_code_of, frame};
 use super::serving;
 
 /// Sends an admin request and returns the error code and topic id of each outcome.
@@ -17,19 +17,19 @@ fn outcomes(
     kind: Kind,
     encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
 ) -> Vec<(ErrorCode, Option<TopicId>)> {
-    let answer = peer.ask(&[], encode);
-    let frame = frame(&answer);
-    let view = outcomes::AnswerView::read(&frame, kind).unwrap();
+    let response = peer.round_trip(&[], encode);
+    let frame = frame(&response);
+    let view = outcomes::AdminResponseView::read(&frame, kind).unwrap();
     view.outcomes().map(|it| (it.error, it.topic)).collect()
 }
 
-fn metadata(peer: &mut Peer, request: &metadata::Request<'_>) -> Vec<u8> {
-    peer.ask(&[], |id, encoder| request.encode(id, encoder))
+fn metadata(peer: &mut Peer, request: &metadata::MetadataRequest<'_>) -> Vec<u8> {
+    peer.round_trip(&[], |id, encoder| request.encode(id, encoder))
 }
 
 #[test]
 fn topics_are_created_described_grown_and_deleted() {
-    let mut peer = Peer::greeted();
+    let mut peer = Peer::with_handshake();
     let id = peer.create("admin-life", 3);
     let again = [
         NewTopic { name: "admin-life", partitions: 1, replicas: 1, configs: &[] },
@@ -37,13 +37,13 @@ fn topics_are_created_described_grown_and_deleted() {
         NewTopic { name: "admin-checked", partitions: 2, replicas: -1, configs: &[] },
     ];
     let request = CreateTopics { topics: &again, timeout_ms: 5_000, dry_run: true };
-    let told = outcomes(&mut peer, Kind::CreateTopics, |id, out| request.encode(id, out));
+    let results = outcomes(&mut peer, Kind::CreateTopics, |id, out| request.encode(id, out));
     let expected = [
         (ErrorCode::TopicAlreadyExists, None),
         (ErrorCode::InvalidTopicException, None),
         (ErrorCode::None, None),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(results, expected);
 
     let refs = [
         TopicRef::Name("admin-life"),
@@ -52,9 +52,9 @@ fn topics_are_created_described_grown_and_deleted() {
         TopicRef::Id(TopicId::new([7; 16])),
         TopicRef::Name("admin/life"),
     ];
-    let answer = metadata(&mut peer, &metadata::Request::describe(&refs));
-    let answered = frame(&answer);
-    let view = metadata::AnswerView::read(&answered).unwrap();
+    let response = metadata(&mut peer, &metadata::MetadataRequest::describe(&refs));
+    let response_frame = frame(&response);
+    let view = metadata::MetadataResponseView::read(&response_frame).unwrap();
     assert_eq!((view.cluster_id(), view.controller()), (&*serving().cluster_id, 1));
     let brokers: Vec<_> = view.brokers().collect();
     assert_eq!(brokers.len(), 1);
@@ -83,31 +83,32 @@ fn topics_are_created_described_grown_and_deleted() {
 
     let topics = [("admin-life", 5), ("admin-nowhere", 5)];
     let request = CreatePartitions { topics: &topics, timeout_ms: 5_000, dry_run: false };
-    let told = outcomes(&mut peer, Kind::CreatePartitions, |id, out| request.encode(id, out));
-    assert_eq!(told, [(ErrorCode::None, None), (ErrorCode::UnknownTopicOrPartition, None)]);
-    let answer = metadata(&mut peer, &metadata::Request::describe(&refs[..1]));
-    let answered = frame(&answer);
-    let view = metadata::AnswerView::read(&answered).unwrap();
+    let results = outcomes(&mut peer, Kind::CreatePartitions, |id, out| request.encode(id, out));
+    assert_eq!(results, [(ErrorCode::None, None), (ErrorCode::UnknownTopicOrPartition, None)]);
+    let response = metadata(&mut peer, &metadata::MetadataRequest::describe(&refs[..1]));
+    let response_frame = frame(&response);
+    let view = metadata::MetadataResponseView::read(&response_frame).unwrap();
     assert_eq!(view.topics().next().unwrap().partitions().len(), 5);
 
     let request = DeleteTopics { topics: &refs[1..3], timeout_ms: 5_000 };
-    let told = outcomes(&mut peer, Kind::DeleteTopics, |id, out| request.encode(id, out));
-    assert_eq!(told, [(ErrorCode::None, Some(id)), (ErrorCode::UnknownTopicOrPartition, None)]);
-    let answer = metadata(&mut peer, &metadata::Request::describe(&refs[1..2]));
-    let answered = frame(&answer);
-    let view = metadata::AnswerView::read(&answered).unwrap();
+    let results = outcomes(&mut peer, Kind::DeleteTopics, |id, out| request.encode(id, out));
+    assert_eq!(results, [(ErrorCode::None, Some(id)), (ErrorCode::UnknownTopicOrPartition, None)]);
+    let response = metadata(&mut peer, &metadata::MetadataRequest::describe(&refs[1..2]));
+    let response_frame = frame(&response);
+    let view = metadata::MetadataResponseView::read(&response_frame).unwrap();
     assert_eq!(view.topics().next().unwrap().error(), ErrorCode::UnknownTopicId);
 }
 
 #[test]
-fn a_missing_topic_is_created_if_the_client_asks() {
-    let mut peer = Peer::greeted();
+fn metadata_creates_missing_topic_on_request() {
+    let mut peer = Peer::with_handshake();
     let refs = [TopicRef::Name("admin-on-use"), TopicRef::Name("admin-on-use")];
     for create in [false, true] {
-        let request = metadata::Request { create, ..metadata::Request::describe(&refs) };
-        let answer = metadata(&mut peer, &request);
-        let answered = frame(&answer);
-        let view = metadata::AnswerView::read(&answered).unwrap();
+        let request =
+            metadata::MetadataRequest { create, ..metadata::MetadataRequest::describe(&refs) };
+        let response = metadata(&mut peer, &request);
+        let response_frame = frame(&response);
+        let view = metadata::MetadataResponseView::read(&response_frame).unwrap();
         assert_eq!(view.topics().len(), 2);
         for topic in view.topics() {
             let expected =
@@ -120,26 +121,26 @@ fn a_missing_topic_is_created_if_the_client_asks() {
 
 #[test]
 fn all_topics_are_listed_in_order_of_their_names() {
-    let mut peer = Peer::greeted();
+    let mut peer = Peer::with_handshake();
     for name in ["list-c", "list-a", "list-b"] {
         peer.create(name, 1);
     }
-    let answer = metadata(&mut peer, &metadata::Request::list("list-a"));
-    let answered = frame(&answer);
-    let view = metadata::AnswerView::read(&answered).unwrap();
+    let response = metadata(&mut peer, &metadata::MetadataRequest::list("list-a"));
+    let response_frame = frame(&response);
+    let view = metadata::MetadataResponseView::read(&response_frame).unwrap();
     let names: Vec<_> = view.topics().map(|topic| topic.name()).collect();
     assert_eq!(names[..2], ["list-b", "list-c"]);
     assert!(names.is_sorted());
     assert!(view.topics().all(|topic| topic.partitions().len() == 0));
     assert_eq!(view.next_after(), None);
-    let answer = metadata(&mut peer, &metadata::Request::cluster());
-    let answered = frame(&answer);
-    assert_eq!(metadata::AnswerView::read(&answered).unwrap().topics().len(), 0);
+    let response = metadata(&mut peer, &metadata::MetadataRequest::cluster());
+    let response_frame = frame(&response);
+    assert_eq!(metadata::MetadataResponseView::read(&response_frame).unwrap().topics().len(), 0);
 }
 
 #[test]
 fn configs_are_described_and_changed() {
-    let mut peer = Peer::greeted();
+    let mut peer = Peer::with_handshake();
     peer.create("admin-configs", 1);
     let resource = Resource::Topic("admin-configs");
     let set = [
@@ -154,25 +155,25 @@ fn configs_are_described_and_changed() {
     ];
     for dry_run in [true, false] {
         let request = AlterConfigs { resources: &changes, dry_run };
-        let told = outcomes(&mut peer, Kind::AlterConfigs, |id, out| request.encode(id, out));
-        let errors: Vec<_> = told.iter().map(|(error, _)| *error).collect();
+        let results = outcomes(&mut peer, Kind::AlterConfigs, |id, out| request.encode(id, out));
+        let errors: Vec<_> = results.iter().map(|(error, _)| *error).collect();
         let expected =
             [ErrorCode::None, ErrorCode::UnknownTopicOrPartition, ErrorCode::InvalidRequest];
         assert_eq!(errors, expected);
         let keys = ["retention.ms"];
         let queries = [
-            Query { resource, keys: &keys },
-            Query { resource: Resource::Topic("admin-nowhere"), keys: &[] },
-            Query { resource: Resource::Broker("1"), keys: &[] },
-            Query { resource: Resource::Broker("7"), keys: &[] },
-            Query { resource: Resource::Unknown(9, "what"), keys: &[] },
+            ConfigQuery { resource, keys: &keys },
+            ConfigQuery { resource: Resource::Topic("admin-nowhere"), keys: &[] },
+            ConfigQuery { resource: Resource::Broker("1"), keys: &[] },
+            ConfigQuery { resource: Resource::Broker("7"), keys: &[] },
+            ConfigQuery { resource: Resource::Unknown(9, "what"), keys: &[] },
         ];
         let request = DescribeConfigs { resources: &queries };
-        let answer = peer.ask(&[], |id, encoder| request.encode(id, encoder));
-        let answered = frame(&answer);
-        let view = DescribeAnswerView::read(&answered).unwrap();
-        let told: Vec<_> = view.resources().collect();
-        let errors: Vec<_> = told.iter().map(DescribedView::error).collect();
+        let response = peer.round_trip(&[], |id, encoder| request.encode(id, encoder));
+        let response_frame = frame(&response);
+        let view = DescribeConfigsResponseView::read(&response_frame).unwrap();
+        let results: Vec<_> = view.resources().collect();
+        let errors: Vec<_> = results.iter().map(ResourceConfigsView::error).collect();
         let expected = [
             ErrorCode::None,
             ErrorCode::UnknownTopicOrPartition,
@@ -181,26 +182,26 @@ fn configs_are_described_and_changed() {
             ErrorCode::InvalidRequest,
         ];
         assert_eq!(errors, expected);
-        assert_eq!(told[0].resource(), resource);
-        let retention: Vec<_> = told[0].entries().collect();
+        assert_eq!(results[0].resource(), resource);
+        let retention: Vec<_> = results[0].entries().collect();
         let expected = if dry_run { (Some("604800000"), 5) } else { (Some("123456"), 1) };
         assert_eq!(retention.len(), 1);
         assert_eq!((retention[0].value, retention[0].source), expected);
-        assert!(told[2].entries().any(|it| it.name == "auto.create.topics.enable"));
+        assert!(results[2].entries().any(|it| it.name == "auto.create.topics.enable"));
     }
 }
 
 #[test]
-fn an_answer_about_more_configs_than_a_header_holds_is_refused() {
-    let mut peer = Peer::greeted();
+fn describe_configs_exceeding_header_size_is_rejected() {
+    let mut peer = Peer::with_handshake();
     peer.create("admin-many", 1);
-    let query = Query { resource: Resource::Topic("admin-many"), keys: &[] };
+    let query = ConfigQuery { resource: Resource::Topic("admin-many"), keys: &[] };
     let queries = vec![query; 1_000];
     let request = DescribeConfigs { resources: &queries };
-    let answer = peer.ask(&[], |id, encoder| request.encode(id, encoder));
-    assert_eq!(refusal(&answer), ErrorCode::InvalidRequest);
+    let response = peer.round_trip(&[], |id, encoder| request.encode(id, encoder));
+    assert_eq!(error_code_of(&response), ErrorCode::InvalidRequest);
     let request = DescribeConfigs { resources: &queries[..10] };
-    let answer = peer.ask(&[], |id, encoder| request.encode(id, encoder));
-    let answered = frame(&answer);
-    assert_eq!(DescribeAnswerView::read(&answered).unwrap().resources().len(), 10);
+    let response = peer.round_trip(&[], |id, encoder| request.encode(id, encoder));
+    let response_frame = frame(&response);
+    assert_eq!(DescribeConfigsResponseView::read(&response_frame).unwrap().resources().len(), 10);
 }

@@ -13,14 +13,18 @@ use super::peer::{Peer, batch, frame, part, stamped};
 fn send(peer: &mut Peer, acks: i16, batches: &[(TopicPartition, Vec<u8>)]) -> u64 {
     let entries: Vec<_> = batches
         .iter()
-        .map(|(partition, batch)| produce::Entry {
+        .map(|(partition, batch)| produce::ProduceEntry {
             partition: *partition,
             batch_bytes: u32::try_from(batch.len()).unwrap(),
         })
         .collect();
     let payload: Vec<u8> = batches.iter().flat_map(|(_, batch)| batch.clone()).collect();
-    let request =
-        produce::Request { acks, timeout_ms: 30_000, transactional_id: None, entries: &entries };
+    let request = produce::ProduceRequest {
+        acks,
+        timeout_ms: 30_000,
+        transactional_id: None,
+        entries: &entries,
+    };
     peer.send(&payload, |id, encoder| request.encode(id, encoder))
 }
 
@@ -31,23 +35,23 @@ fn produce(
     batches: &[(TopicPartition, Vec<u8>)],
 ) -> Vec<(ErrorCode, i64)> {
     let correlation = send(peer, acks, batches);
-    let answer = peer.receive();
-    assert_eq!(frame(&answer).correlation(), correlation);
-    produced(&answer)
+    let response = peer.receive();
+    assert_eq!(frame(&response).correlation(), correlation);
+    produced(&response)
 }
 
-fn produced(answer: &[u8]) -> Vec<(ErrorCode, i64)> {
-    let frame = frame(answer);
-    let view = produce::AnswerView::read(&frame).unwrap();
+fn produced(response: &[u8]) -> Vec<(ErrorCode, i64)> {
+    let frame = frame(response);
+    let view = produce::ProduceResponseView::read(&frame).unwrap();
     view.outcomes().map(|it| (it.error, it.base_offset)).collect()
 }
 
-fn entry(partition: TopicPartition, offset: i64) -> fetch::Entry {
-    fetch::Entry { partition, leader_epoch: -1, offset, bytes_max: 1 << 20 }
+fn entry(partition: TopicPartition, offset: i64) -> fetch::FetchEntry {
+    fetch::FetchEntry { partition, leader_epoch: -1, offset, bytes_max: 1 << 20 }
 }
 
-fn reading(entries: &[fetch::Entry], wait_ms_max: i32) -> fetch::Request<'_> {
-    fetch::Request {
+fn reading(entries: &[fetch::FetchEntry], wait_ms_max: i32) -> fetch::FetchRequest<'_> {
+    fetch::FetchRequest {
         wait_ms_max,
         bytes_min: 1,
         bytes_max: 1 << 20,
@@ -60,9 +64,9 @@ fn reading(entries: &[fetch::Entry], wait_ms_max: i32) -> fetch::Request<'_> {
 /// A fetched partition: error code, high watermark, and values with their offsets.
 type Read = (ErrorCode, i64, Vec<(i64, String)>);
 
-fn fetched(answer: &[u8]) -> Vec<Read> {
-    let frame = frame(answer);
-    let view = fetch::AnswerView::read(&frame).unwrap();
+fn fetched(response: &[u8]) -> Vec<Read> {
+    let frame = frame(response);
+    let view = fetch::FetchResponseView::read(&frame).unwrap();
     view.outcomes()
         .map(|(outcome, mut batches)| {
             let mut values = Vec::new();
@@ -85,12 +89,12 @@ fn list(
     partition: TopicPartition,
     epoch: i32,
     timestamp: i64,
-) -> offsets::Outcome {
-    let entries = [offsets::Entry { partition, leader_epoch: epoch, timestamp }];
-    let request = offsets::Request { read_committed: false, entries: &entries };
-    let answer = peer.ask(&[], |id, encoder| request.encode(id, encoder));
-    let frame = frame(&answer);
-    offsets::AnswerView::read(&frame).unwrap().outcomes().next().unwrap()
+) -> offsets::ListOffsetsOutcome {
+    let entries = [offsets::ListOffsetsEntry { partition, leader_epoch: epoch, timestamp }];
+    let request = offsets::ListOffsetsRequest { read_committed: false, entries: &entries };
+    let response = peer.round_trip(&[], |id, encoder| request.encode(id, encoder));
+    let frame = frame(&response);
+    offsets::ListOffsetsResponseView::read(&frame).unwrap().outcomes().next().unwrap()
 }
 
 fn numbered(from: i64, values: &[&str]) -> Vec<(i64, String)> {
@@ -98,8 +102,8 @@ fn numbered(from: i64, values: &[&str]) -> Vec<(i64, String)> {
 }
 
 #[test]
-fn what_is_produced_is_fetched_from_both_shards() {
-    let mut peer = Peer::greeted();
+fn produced_records_are_fetched_from_both_shards() {
+    let mut peer = Peer::with_handshake();
     let topic = peer.create("data-both", 2);
     let (left, right) = (part(topic, 0), part(topic, 1));
     // Order must be preserved across pipelined requests and across batches within one request.
@@ -113,15 +117,15 @@ fn what_is_produced_is_fetched_from_both_shards() {
         sent.push(send(&mut peer, acks, &batches));
     }
     for (round, correlation) in (0..).zip(sent) {
-        let answer = peer.receive();
-        assert_eq!(frame(&answer).correlation(), correlation);
+        let response = peer.receive();
+        assert_eq!(frame(&response).correlation(), correlation);
         let expected = [3 * round, round, 3 * round + 2];
-        assert_eq!(produced(&answer), expected.map(|offset| (ErrorCode::None, offset)));
+        assert_eq!(produced(&response), expected.map(|offset| (ErrorCode::None, offset)));
     }
     let entries = [entry(left, 0), entry(right, 1), entry(left, 8), entry(right, 3)];
     let request = reading(&entries, 0);
-    let answer = peer.ask(&[], |id, encoder| request.encode(id, encoder));
-    let read = fetched(&answer);
+    let response = peer.round_trip(&[], |id, encoder| request.encode(id, encoder));
+    let read = fetched(&response);
     assert_eq!(read[0].2, numbered(0, &["a", "b", "d", "a", "b", "d", "a", "b", "d"]));
     assert_eq!(read[1].2, numbered(1, &["c", "c"]));
     assert_eq!(read[2].2, numbered(8, &["d"]));
@@ -130,8 +134,8 @@ fn what_is_produced_is_fetched_from_both_shards() {
 }
 
 #[test]
-fn batches_that_cannot_be_appended_are_refused_one_by_one() {
-    let mut peer = Peer::greeted();
+fn invalid_batches_are_rejected_individually() {
+    let mut peer = Peer::with_handshake();
     let topic = peer.create("data-refused", 1);
     let good = batch(&["good"], 1_000);
     let mut flipped = good.clone();
@@ -146,7 +150,7 @@ fn batches_that_cannot_be_appended_are_refused_one_by_one() {
         (part(topic, 0), good.clone()),
     ];
     let correlation = send(&mut peer, -1, &batches);
-    let answer = peer.receive();
+    let response = peer.receive();
     let expected = [
         (ErrorCode::None, 0),
         (ErrorCode::CorruptMessage, -1),
@@ -156,29 +160,29 @@ fn batches_that_cannot_be_appended_are_refused_one_by_one() {
         (ErrorCode::UnknownTopicId, -1),
         (ErrorCode::None, 1),
     ];
-    assert_eq!(produced(&answer), expected);
-    let answered = frame(&answer);
-    assert_eq!(answered.correlation(), correlation);
-    let view = produce::AnswerView::read(&answered).unwrap();
+    assert_eq!(produced(&response), expected);
+    let response_frame = frame(&response);
+    assert_eq!(response_frame.correlation(), correlation);
+    let view = produce::ProduceResponseView::read(&response_frame).unwrap();
     let explained: Vec<u32> = view.problems().map(|problem| problem.entry).collect();
     assert_eq!(explained, [1, 2, 3]);
-    let told = produce(&mut peer, 5, &[(part(topic, 0), good)]);
-    assert_eq!(told, [(ErrorCode::InvalidRequiredAcks, -1)]);
+    let result = produce(&mut peer, 5, &[(part(topic, 0), good)]);
+    assert_eq!(result, [(ErrorCode::InvalidRequiredAcks, -1)]);
 }
 
 #[test]
-fn a_batch_sent_twice_keeps_its_first_offset() {
-    let mut peer = Peer::greeted();
+fn duplicate_batch_returns_original_offset() {
+    let mut peer = Peer::with_handshake();
     let topic = peer.create("data-twice", 1);
-    let wanted = producer::Request {
+    let wanted = producer::InitProducerRequest {
         transactional_id: None,
         transaction_timeout_ms: 60_000,
         producer_id: -1,
         producer_epoch: -1,
     };
-    let answer = peer.ask(&[], |id, encoder| wanted.encode(id, encoder));
-    let told = producer::Answer::read(&frame(&answer)).unwrap();
-    let id = ProducerId::new(told.producer_id).unwrap();
+    let response = peer.round_trip(&[], |id, encoder| wanted.encode(id, encoder));
+    let result = producer::InitProducerResponse::read(&frame(&response)).unwrap();
+    let id = ProducerId::new(result.producer_id).unwrap();
     let batches = [
         (part(topic, 0), stamped(&["a", "b"], id, 0)),
         (part(topic, 0), stamped(&["c"], id, 2)),
@@ -195,8 +199,8 @@ fn a_batch_sent_twice_keeps_its_first_offset() {
 }
 
 #[test]
-fn acks_0_has_no_answer() {
-    let mut peer = Peer::greeted();
+fn acks_0_gets_no_response() {
+    let mut peer = Peer::with_handshake();
     let topic = peer.create("data-silent", 1);
     for _ in 0..3 {
         send(&mut peer, 0, &[(part(topic, 0), batch(&["x"], 1_000))]);
@@ -210,50 +214,50 @@ fn acks_0_has_no_answer() {
 
 #[test]
 fn a_failed_produce_with_acks_0_closes_the_connection() {
-    let topic = Peer::greeted().create("data-acks-zero", 2);
+    let topic = Peer::with_handshake().create("data-acks-zero", 2);
     let mut corrupt = batch(&["x"], 1_000);
     *corrupt.last_mut().unwrap() ^= 1;
     // One partition on each shard, and one that does not exist.
     for (index, records) in [(0, corrupt.clone()), (1, corrupt), (2, batch(&["x"], 1_000))] {
-        let mut peer = Peer::greeted();
+        let mut peer = Peer::with_handshake();
         send(&mut peer, 0, &[(part(topic, index), records)]);
         assert!(peer.is_closed(), "partition {index}");
     }
 }
 
 #[test]
-fn a_fetch_waits_for_records() {
-    let mut reader = Peer::greeted();
+fn fetch_waits_for_records() {
+    let mut reader = Peer::with_handshake();
     let topic = reader.create("data-wait", 2);
     let entries = [entry(part(topic, 0), 0), entry(part(topic, 1), 0)];
     // Without new records, the fetch waits for its full timeout.
-    let began = Instant::now();
+    let started_at = Instant::now();
     let request = reading(&entries, 300);
-    let answer = reader.ask(&[], |id, encoder| request.encode(id, encoder));
-    assert!(began.elapsed() >= Duration::from_millis(300));
-    assert!(fetched(&answer).iter().all(|it| it.2.is_empty()));
+    let response = reader.round_trip(&[], |id, encoder| request.encode(id, encoder));
+    assert!(started_at.elapsed() >= Duration::from_millis(300));
+    assert!(fetched(&response).iter().all(|it| it.2.is_empty()));
     // A record on either shard completes the fetch long before its timeout.
-    let mut writer = Peer::greeted();
-    for (place, value) in [(0_i32, "zero"), (1, "one")] {
-        let at = [entry(part(topic, 0), i64::from(place > 0)), entry(part(topic, 1), 0)];
+    let mut writer = Peer::with_handshake();
+    for (index, value) in [(0_i32, "zero"), (1, "one")] {
+        let at = [entry(part(topic, 0), i64::from(index > 0)), entry(part(topic, 1), 0)];
         let request = reading(&at, 25_000);
-        let began = Instant::now();
+        let started_at = Instant::now();
         let correlation = reader.send(&[], |id, encoder| request.encode(id, encoder));
-        produce(&mut writer, -1, &[(part(topic, place), batch(&[value], 1_000))]);
-        let answer = reader.receive();
-        assert_eq!(frame(&answer).correlation(), correlation);
-        let read = fetched(&answer);
-        assert_eq!(read[usize::try_from(place).unwrap()].2, numbered(0, &[value]));
-        assert!(began.elapsed() < Duration::from_secs(20));
+        produce(&mut writer, -1, &[(part(topic, index), batch(&[value], 1_000))]);
+        let response = reader.receive();
+        assert_eq!(frame(&response).correlation(), correlation);
+        let read = fetched(&response);
+        assert_eq!(read[usize::try_from(index).unwrap()].2, numbered(0, &[value]));
+        assert!(started_at.elapsed() < Duration::from_secs(20));
     }
 }
 
 #[test]
-fn a_fetch_that_cannot_be_served_says_why() {
-    let mut peer = Peer::greeted();
+fn invalid_fetch_entries_return_error_codes() {
+    let mut peer = Peer::with_handshake();
     let topic = peer.create("data-why", 1);
     produce(&mut peer, -1, &[(part(topic, 0), batch(&["only"], 1_000))]);
-    let wrong = |leader_epoch| fetch::Entry { leader_epoch, ..entry(part(topic, 0), 0) };
+    let wrong = |leader_epoch| fetch::FetchEntry { leader_epoch, ..entry(part(topic, 0), 0) };
     let entries = [
         entry(part(topic, 0), 0),
         entry(part(topic, 0), 99),
@@ -263,8 +267,8 @@ fn a_fetch_that_cannot_be_served_says_why() {
         wrong(77),
     ];
     let request = reading(&entries, 20_000);
-    let answer = peer.ask(&[], |id, encoder| request.encode(id, encoder));
-    let errors: Vec<_> = fetched(&answer).into_iter().map(|it| it.0).collect();
+    let response = peer.round_trip(&[], |id, encoder| request.encode(id, encoder));
+    let errors: Vec<_> = fetched(&response).into_iter().map(|it| it.0).collect();
     let expected = [
         ErrorCode::None,
         ErrorCode::OffsetOutOfRange,
@@ -274,20 +278,20 @@ fn a_fetch_that_cannot_be_served_says_why() {
         ErrorCode::UnknownLeaderEpoch,
     ];
     assert_eq!(errors, expected);
-    let answered = frame(&answer);
-    let view = fetch::AnswerView::read(&answered).unwrap();
+    let response_frame = frame(&response);
+    let view = fetch::FetchResponseView::read(&response_frame).unwrap();
     let leaders: Vec<_> = view.outcomes().map(|(it, _)| it.leader).collect();
     assert_eq!(leaders, [-1, -1, -1, -1, -1, 1]);
 }
 
 #[test]
-fn offsets_are_found_and_the_start_is_raised() {
-    let mut peer = Peer::greeted();
+fn list_offsets_and_delete_records() {
+    let mut peer = Peer::with_handshake();
     let topic = peer.create("data-offsets", 1);
     let here = part(topic, 0);
     let batches = [(here, batch(&["a", "b"], 1_000)), (here, batch(&["c", "d"], 2_000))];
     produce(&mut peer, -1, &batches);
-    let at = |it: offsets::Outcome| (it.error, it.offset, it.timestamp);
+    let at = |it: offsets::ListOffsetsOutcome| (it.error, it.offset, it.timestamp);
     assert_eq!(at(list(&mut peer, here, -1, offsets::LATEST)), (ErrorCode::None, 4, -1));
     assert_eq!(at(list(&mut peer, here, -1, offsets::EARLIEST)), (ErrorCode::None, 0, -1));
     assert_eq!(at(list(&mut peer, here, -1, offsets::MAX_TIMESTAMP)), (ErrorCode::None, 3, 2_001));
@@ -301,51 +305,51 @@ fn offsets_are_found_and_the_start_is_raised() {
     let wanted = |partition, before| offsets::Deletion { partition, before };
     let entries = [wanted(here, 3), wanted(here, 99), wanted(unknown, 0), wanted(here, -1)];
     let request = offsets::DeleteRecords { entries: &entries, timeout_ms: 5_000 };
-    let answer = peer.ask(&[], |id, encoder| request.encode(id, encoder));
-    let answered = frame(&answer);
-    let view = outcomes::AnswerView::read(&answered, Kind::DeleteRecords).unwrap();
-    let told: Vec<_> = view.outcomes().map(|it| (it.error, it.log_start_offset)).collect();
+    let response = peer.round_trip(&[], |id, encoder| request.encode(id, encoder));
+    let response_frame = frame(&response);
+    let view = outcomes::AdminResponseView::read(&response_frame, Kind::DeleteRecords).unwrap();
+    let result: Vec<_> = view.outcomes().map(|it| (it.error, it.log_start_offset)).collect();
     let expected = [
         (ErrorCode::None, 3),
         (ErrorCode::OffsetOutOfRange, -1),
         (ErrorCode::UnknownTopicId, -1),
         (ErrorCode::None, 4),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(result, expected);
     assert_eq!(list(&mut peer, here, -1, offsets::EARLIEST).offset, 4);
 }
 
 #[test]
-fn a_batch_that_no_answer_has_room_for_says_so() {
-    let mut peer = Peer::greeted();
+fn batch_too_large_for_fetch_response_returns_message_too_large() {
+    let mut peer = Peer::with_handshake();
     let configs = [("max.message.bytes", "20000000")];
     let topics = [NewTopic { name: "data-large", partitions: 1, replicas: 1, configs: &configs }];
     let request = CreateTopics { topics: &topics, timeout_ms: 5_000, dry_run: false };
-    let answer = peer.ask(&[], |id, encoder| request.encode(id, encoder));
-    let answered = frame(&answer);
-    let view = outcomes::AnswerView::read(&answered, Kind::CreateTopics).unwrap();
+    let response = peer.round_trip(&[], |id, encoder| request.encode(id, encoder));
+    let response_frame = frame(&response);
+    let view = outcomes::AdminResponseView::read(&response_frame, Kind::CreateTopics).unwrap();
     let here = part(view.outcomes().next().unwrap().topic.unwrap(), 0);
     // The largest batch that fits in a produce frame; a fetch response has a larger header.
-    let entries = [produce::Entry { partition: here, batch_bytes: 1 }];
-    let request = produce::Request {
+    let entries = [produce::ProduceEntry { partition: here, batch_bytes: 1 }];
+    let request = produce::ProduceRequest {
         acks: -1,
         timeout_ms: 30_000,
         transactional_id: None,
         entries: &entries,
     };
-    let room = FRAME_BYTES_MAX - peer.encode(|id, encoder| request.encode(id, encoder)).len();
+    let capacity = FRAME_BYTES_MAX - peer.encode(|id, encoder| request.encode(id, encoder)).len();
     let small = batch(&["small"], 1_000);
-    let value = "v".repeat(room - small.len() - 2);
+    let value = "v".repeat(capacity - small.len() - 2);
     let large = batch(&[&value], 1_000);
-    assert!((room - 8..=room).contains(&large.len()), "{} of {room}", large.len());
-    let told = produce(&mut peer, -1, &[(here, large)]);
-    assert_eq!(told, [(ErrorCode::None, 0)]);
-    let told = produce(&mut peer, -1, &[(here, small)]);
-    assert_eq!(told, [(ErrorCode::None, 1)]);
+    assert!((capacity - 8..=capacity).contains(&large.len()), "{} of {capacity}", large.len());
+    let result = produce(&mut peer, -1, &[(here, large)]);
+    assert_eq!(result, [(ErrorCode::None, 0)]);
+    let result = produce(&mut peer, -1, &[(here, small)]);
+    assert_eq!(result, [(ErrorCode::None, 1)]);
     let read = |peer: &mut Peer, offset| {
         let entries = [entry(here, offset)];
         let request = reading(&entries, 0);
-        fetched(&peer.ask(&[], |id, encoder| request.encode(id, encoder))).remove(0)
+        fetched(&peer.round_trip(&[], |id, encoder| request.encode(id, encoder))).remove(0)
     };
     assert_eq!(read(&mut peer, 0).0, ErrorCode::MessageTooLarge);
     assert_eq!(read(&mut peer, 1).2, numbered(1, &["small"]));

@@ -6,9 +6,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::OnceLock;
 use std::sync::mpsc::channel;
 
-use broker::Serving;
+use broker::ServingInfo;
 use broker::config::{BrokerConfig, Limits, Membership, Tuning};
-use coordinator::{Companion, CoordinatorConfig, Quorum};
+use coordinator::{CoordinatorConfig, EmbeddedCoordinator, Quorum};
 use protocol::BrokerId;
 
 mod admin;
@@ -19,8 +19,8 @@ mod replica;
 
 /// Returns a two-shard broker that all tests in this process share. It runs until the process
 /// exits.
-fn serving() -> &'static Serving {
-    static SERVING: OnceLock<Serving> = OnceLock::new();
+fn serving() -> &'static ServingInfo {
+    static SERVING: OnceLock<ServingInfo> = OnceLock::new();
     SERVING.get_or_init(|| {
         let dir = tempfile::tempdir().expect("a directory").keep();
         let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
@@ -31,11 +31,16 @@ fn serving() -> &'static Serving {
             Quorum::alone(1, any_port.to_string()),
         );
         coordinator.any_file_system = true;
-        let coordinator = Companion::start(coordinator).expect("a coordinator that starts");
+        let coordinator =
+            EmbeddedCoordinator::start(coordinator).expect("a coordinator that starts");
         let coordinators = vec![coordinator.address.to_string()];
         let config = BrokerConfig {
             broker_id: BrokerId::new(1).expect("1 is a broker's number"),
-            membership: Membership { coordinators, has_companion: true, members: None },
+            membership: Membership {
+                coordinators,
+                has_embedded_coordinator: true,
+                cluster_tls: None,
+            },
             cluster_id: Some(coordinator.cluster_id.clone()),
             dir,
             kafka: any_port,

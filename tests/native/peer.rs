@@ -7,16 +7,16 @@ use std::time::Duration;
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
 use protocol::crc::{crc32c, crc32c_append};
-use protocol::native::refusal::Refusal;
+use protocol::native::error_response::ErrorResponse;
 use protocol::native::topics::{CreateTopics, NewTopic};
-use protocol::native::{Encoder, Frame, FrameError, Kind, hello, outcomes};
+use protocol::native::{Encoder, Frame, FrameError, Kind, handshake, outcomes};
 use protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 
 /// Generous for a busy machine; only a broken broker reaches it.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Shorter than the broker's 5 s timeout for an incomplete frame.
-const AT_ONCE: Duration = Duration::from_secs(4);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A connection to the shared test broker.
 pub(crate) struct Peer {
@@ -27,19 +27,20 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// Connects without performing the handshake.
-    pub(crate) fn stranger() -> Self {
+    pub(crate) fn without_handshake() -> Self {
         let stream = TcpStream::connect(super::serving().native).unwrap();
         stream.set_nodelay(true).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.set_write_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_write_timeout(Some(TIMEOUT)).unwrap();
         Self { stream, encoder: Encoder::new(), correlation: 0 }
     }
 
     /// Connects and performs the handshake.
-    pub(crate) fn greeted() -> Self {
-        let mut peer = Self::stranger();
-        let answer = peer.ask(&[], |id, encoder| greeting(None).encode(id, encoder));
-        assert_eq!(frame(&answer).kind(), Kind::Hello);
+    pub(crate) fn with_handshake() -> Self {
+        let mut peer = Self::without_handshake();
+        let response =
+            peer.round_trip(&[], |id, encoder| handshake_request(None).encode(id, encoder));
+        assert_eq!(frame(&response).kind(), Kind::Hello);
         peer
     }
 
@@ -75,26 +76,26 @@ impl Peer {
         let mut bytes = length.to_vec();
         bytes.resize(u32::from_le_bytes(length) as usize, 0);
         self.stream.read_exact(&mut bytes[4..]).unwrap();
-        assert!(frame(&bytes).is_answer());
+        assert!(frame(&bytes).is_response());
         bytes
     }
 
     /// Sends a request and returns the response frame.
-    pub(crate) fn ask(
+    pub(crate) fn round_trip(
         &mut self,
         payload: &[u8],
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
     ) -> Vec<u8> {
         let correlation = self.send(payload, encode);
-        let answer = self.receive();
-        assert_eq!(frame(&answer).correlation(), correlation);
-        answer
+        let response = self.receive();
+        assert_eq!(frame(&response).correlation(), correlation);
+        response
     }
 
     /// Returns whether the broker closes the connection without sending anything, sooner than its
     /// incomplete-frame timeout would.
     pub(crate) fn is_closed(&mut self) -> bool {
-        self.stream.set_read_timeout(Some(AT_ONCE)).unwrap();
+        self.stream.set_read_timeout(Some(CLOSE_TIMEOUT)).unwrap();
         match self.stream.read(&mut [0; 1]) {
             Ok(count) => count == 0,
             Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
@@ -105,9 +106,9 @@ impl Peer {
     pub(crate) fn create(&mut self, name: &str, partitions: i32) -> TopicId {
         let topics = [NewTopic { name, partitions, replicas: 1, configs: &[] }];
         let request = CreateTopics { topics: &topics, timeout_ms: 5_000, dry_run: false };
-        let answer = self.ask(&[], |id, encoder| request.encode(id, encoder));
-        let frame = frame(&answer);
-        let view = outcomes::AnswerView::read(&frame, Kind::CreateTopics).unwrap();
+        let response = self.round_trip(&[], |id, encoder| request.encode(id, encoder));
+        let frame = frame(&response);
+        let view = outcomes::AdminResponseView::read(&frame, Kind::CreateTopics).unwrap();
         let created = view.outcomes().next().unwrap();
         assert_eq!(created.error, ErrorCode::None, "{}", created.message);
         created.topic.unwrap()
@@ -115,8 +116,8 @@ impl Peer {
 }
 
 /// Builds the handshake request.
-pub(crate) fn greeting(cluster_id: Option<&str>) -> hello::Request<'_> {
-    hello::Request {
+pub(crate) fn handshake_request(cluster_id: Option<&str>) -> handshake::HandshakeRequest<'_> {
+    handshake::HandshakeRequest {
         version_min: 1,
         version_max: 3,
         client_id: "test",
@@ -133,10 +134,10 @@ pub(crate) fn frame(bytes: &[u8]) -> Frame<'_> {
 }
 
 /// Returns the error code of a response that rejects the whole request.
-pub(crate) fn refusal(answer: &[u8]) -> ErrorCode {
-    let refusal = Refusal::read(&frame(answer)).unwrap().expect("an error response");
-    assert!(!refusal.message.is_empty(), "an error response must have a message");
-    refusal.code
+pub(crate) fn error_code_of(response: &[u8]) -> ErrorCode {
+    let rejection = ErrorResponse::read(&frame(response)).unwrap().expect("an error response");
+    assert!(!rejection.message.is_empty(), "an error response must have a message");
+    rejection.code
 }
 
 /// A topic's partition.

@@ -13,13 +13,13 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
-use tests::broker::Kind;
-use tests::place;
+use tests::broker::BrokerKind;
+use tests::paths;
 use tests::programs::Program;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 
 use sender::Sender;
-use served::Served;
+use served::Deployment;
 
 /// Number of records sent before the state is lost, and again afterwards.
 const RECORDS: i64 = 20;
@@ -40,26 +40,26 @@ struct Options {
 
 /// How a partition loses a producer's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum StateLoss {
     /// The producer is idle until its state expires.
     Idle,
     /// The topic is deleted and recreated.
-    Anew,
+    Recreated,
     /// The partition's records are deleted, and it moves to another broker.
     Moved,
 }
 
-const WAYS: [Way; 3] = [Way::Idle, Way::Anew, Way::Moved];
+const STATE_LOSSES: [StateLoss; 3] = [StateLoss::Idle, StateLoss::Recreated, StateLoss::Moved];
 
 /// Cases that fail against Apache Kafka too: client, scenario, expected error and reason.
-const KNOWN: [(&str, Way, &str, &str); 1] = [(
+const KNOWN_FAILURES: [(&str, StateLoss, &str, &str); 1] = [(
     "franz-go",
-    Way::Anew,
+    StateLoss::Recreated,
     "UNKNOWN_TOPIC_ID",
     "it rejects a recreated topic until the application purges the old one from the client",
 )];
 
-impl Way {
+impl StateLoss {
     fn topic(self, client: &str) -> String {
         format!("{client}.{self:?}").to_lowercase()
     }
@@ -68,7 +68,7 @@ impl Way {
     fn start(self) -> (i64, i64) {
         match self {
             Self::Idle => (0, 0),
-            Self::Anew => (0, RECORDS),
+            Self::Recreated => (0, RECORDS),
             Self::Moved => (RECORDS, RECORDS),
         }
     }
@@ -79,13 +79,13 @@ fn main() -> ExitCode {
         Ok(0) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(error) => {
-            say(&format!("producers: {error}"));
+            print_line(&format!("producers: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
@@ -105,77 +105,84 @@ fn clients(only: &[String]) -> Vec<Program> {
 }
 
 fn run(options: &Options) -> io::Result<usize> {
-    let kind = Kind::from_name(&options.broker)
+    let kind = BrokerKind::from_name(&options.broker)
         .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
-    let began = Instant::now();
-    let dir = place::scratch("producers")?;
-    let mut served = Served::start(kind, &dir, &mut Seeded::new(u64::from(std::process::id())))?;
+    let started_at = Instant::now();
+    let dir = paths::scratch("producers")?;
+    let mut served =
+        Deployment::start(kind, &dir, &mut SeededRng::new(u64::from(std::process::id())))?;
     let (mut passed, mut failed) = (0, 0);
     let mut senders = Vec::new();
     for client in clients(&options.only) {
         if let Some(missing) = client.missing {
-            say(&format!("{:16} not run: {missing}", client.name));
+            print_line(&format!("{:16} not run: {missing}", client.name));
             failed += usize::from(std::env::var("CI").is_ok_and(|ci| ci == "true"));
             continue;
         }
-        for way in WAYS {
-            served.create(&way.topic(client.name), way == Way::Moved)?;
+        for loss in STATE_LOSSES {
+            served.create(&loss.topic(client.name), loss == StateLoss::Moved)?;
         }
         let log = dir.join(format!("{}.log", client.name));
         senders.push(Sender::start(client, &served.bootstrap(), &log)?);
     }
 
-    sender::all_send(&mut senders, &WAYS, 0);
+    sender::all_send(&mut senders, &STATE_LOSSES, 0);
     let names: Vec<&str> = senders.iter().map(|sender| sender.client.name).collect();
-    let moved: Vec<String> = names.iter().map(|name| Way::Moved.topic(name)).collect();
+    let moved: Vec<String> = names.iter().map(|name| StateLoss::Moved.topic(name)).collect();
     served.move_without_records(&moved)?;
     for name in &names {
-        served.make_anew(&Way::Anew.topic(name))?;
+        served.recreate(&StateLoss::Recreated.topic(name))?;
     }
-    sender::all_send(&mut senders, &[Way::Anew, Way::Moved], RECORDS);
+    sender::all_send(&mut senders, &[StateLoss::Recreated, StateLoss::Moved], RECORDS);
     served.forget_producers()?;
-    sender::all_send(&mut senders, &[Way::Idle], RECORDS);
+    sender::all_send(&mut senders, &[StateLoss::Idle], RECORDS);
 
     for sender in &senders {
         let name = sender.client.name;
-        for way in WAYS {
-            let (offset, first) = way.start();
+        for loss in STATE_LOSSES {
+            let (offset, first) = loss.start();
             let wanted: Vec<_> = (offset..).zip(first..2 * RECORDS).collect();
-            let found = served.read(&way.topic(name), offset)?;
-            let trouble = sender.troubles.iter().find(|(of, _)| *of == way);
-            let trouble = trouble.map(|(_, trouble)| trouble.clone());
-            let known = KNOWN.iter().find(|(client, of, ..)| (*client, *of) == (name, way));
-            let verdict = match (trouble, known) {
-                (Some(trouble), Some((.., said, why))) if trouble.contains(said) => {
-                    say(&format!("{name:16} {way:?} is known to fail: {why}"));
+            let found = served.read(&loss.topic(name), offset)?;
+            let error_text = sender.errors.iter().find(|(of, _)| *of == loss);
+            let error_text = error_text.map(|(_, error_text)| error_text.clone());
+            let known =
+                KNOWN_FAILURES.iter().find(|(client, of, ..)| (*client, *of) == (name, loss));
+            let outcome = match (error_text, known) {
+                (Some(error_text), Some((.., error_name, why)))
+                    if error_text.contains(error_name) =>
+                {
+                    print_line(&format!("{name:16} {loss:?} is known to fail: {why}"));
                     Ok(())
                 }
-                (Some(trouble), _) => Err(trouble),
+                (Some(error_text), _) => Err(error_text),
                 (None, Some(_)) => Err("passes now: remove it from the known failures".into()),
                 (None, None) if found != wanted => Err(format!("unexpected records {found:?}")),
                 (None, None) => Ok(()),
             };
-            match verdict {
+            match outcome {
                 Ok(()) => passed += 1,
                 Err(why) => {
                     failed += 1;
-                    say(&format!("{name:16} {way:?} FAILED: {why}"));
+                    print_line(&format!("{name:16} {loss:?} FAILED: {why}"));
                 }
             }
         }
     }
-    let trusted = served.trusted()?;
+    let trusted = served.unknown_producer_batches()?;
     if trusted < senders.len() {
         failed += 1;
-        say(&format!("only {trusted} batches came from unknown producers"));
+        print_line(&format!("only {trusted} batches came from unknown producers"));
     }
     drop(senders);
     served.stop()?;
     if failed == 0 {
         fs::remove_dir_all(&dir)?;
     } else {
-        say(&format!("kept {}", dir.display()));
+        print_line(&format!("kept {}", dir.display()));
     }
-    say(&format!("producers: {passed} passed, {failed} failed in {:?}", began.elapsed()));
+    print_line(&format!(
+        "producers: {passed} passed, {failed} failed in {:?}",
+        started_at.elapsed()
+    ));
     Ok(failed)
 }

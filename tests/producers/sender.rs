@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use tests::programs::Program;
 
-use crate::{RECORDS, Way};
+use crate::{RECORDS, StateLoss};
 
 /// Longer than the client programs' own timeouts.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(crate) struct Sender {
     pub(crate) client: Program,
     child: Child,
     input: ChildStdin,
-    said: Receiver<String>,
+    lines: Receiver<String>,
     /// The scenarios in which sending failed, each with its error.
-    pub(crate) troubles: Vec<(Way, String)>,
+    pub(crate) errors: Vec<(StateLoss, String)>,
 }
 
 impl Sender {
@@ -32,7 +32,7 @@ impl Sender {
         let lost = || io::Error::other("a program without input or output");
         let input = child.stdin.take().ok_or_else(lost)?;
         let output = child.stdout.take().ok_or_else(lost)?;
-        let (sender, said) = channel();
+        let (sender, lines) = channel();
         thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
                 if sender.send(line).is_err() {
@@ -40,7 +40,7 @@ impl Sender {
                 }
             }
         });
-        Ok(Self { client, child, input, said, troubles: Vec::new() })
+        Ok(Self { client, child, input, lines, errors: Vec::new() })
     }
 }
 
@@ -53,20 +53,20 @@ impl Drop for Sender {
 }
 
 /// Has all clients concurrently send their next records to the topics of these scenarios.
-pub(crate) fn all_send(senders: &mut [Sender], ways: &[Way], first: i64) {
+pub(crate) fn all_send(senders: &mut [Sender], losses: &[StateLoss], first: i64) {
     for sender in senders.iter_mut() {
-        for way in ways {
+        for loss in losses {
             // If the program has exited, the missing response is reported below.
             let _taken =
-                writeln!(sender.input, "{} {first} {RECORDS}", way.topic(sender.client.name));
+                writeln!(sender.input, "{} {first} {RECORDS}", loss.topic(sender.client.name));
         }
     }
     for sender in senders {
-        for way in ways {
-            let answer = sender.said.recv_timeout(PATIENCE);
-            let answer = answer.unwrap_or_else(|_silent| "the client did not respond".into());
-            if answer != "ok" {
-                sender.troubles.push((*way, answer));
+        for loss in losses {
+            let response = sender.lines.recv_timeout(TIMEOUT);
+            let response = response.unwrap_or_else(|_silent| "the client did not respond".into());
+            if response != "ok" {
+                sender.errors.push((*loss, response));
             }
         }
     }

@@ -7,10 +7,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use tests::batch;
-use tests::broker::{Broker, Kind, Plan};
-use tests::cluster::{Cluster, Member, Shape};
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
+use tests::cluster::{Cluster, ClusterNode, ClusterSpec};
 use tests::layout::Partition;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 use tests::wire::{Bytes, CREATE_TOPICS, Wire};
 
 const DELETE_TOPICS: i16 = 20;
@@ -19,26 +19,27 @@ const ALTER_CONFIGS: i16 = 44;
 const BROKER: i8 = 4;
 const SET: i8 = 0;
 const EXISTS: i64 = 36;
-const PATIENCE: Duration = Duration::from_secs(30);
-const ASK_AGAIN: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Apache Kafka's properties for the expiration check interval and the producer id expiration.
 const REFERENCE: &str = "producer.id.expiration.check.interval.ms=500\nproducer.id.expiration.ms=";
 const REFERENCE_MS: u64 = 15_000;
 
-pub(crate) enum Served {
+pub(crate) enum Deployment {
     Two(Cluster),
     /// Apache Kafka with a single broker, so partitions cannot move.
-    Reference(Box<Plan>, Option<Broker>),
+    Reference(Box<LaunchPlan>, Option<Broker>),
 }
 
-impl Served {
-    pub(crate) fn start(kind: Kind, dir: &Path, seeded: &mut Seeded) -> io::Result<Self> {
-        if kind == Kind::Corelog {
+impl Deployment {
+    pub(crate) fn start(kind: BrokerKind, dir: &Path, seeded: &mut SeededRng) -> io::Result<Self> {
+        if kind == BrokerKind::Corelog {
             let arguments = ["--shards", "1", "--memory", "64MiB"].map(str::to_owned).to_vec();
-            let shape = Shape { coordinators: 1, brokers: 2, arguments, ..Shape::default() };
+            let shape =
+                ClusterSpec { coordinators: 1, brokers: 2, arguments, ..ClusterSpec::default() };
             return Ok(Self::Two(Cluster::start(dir, shape, seeded)?));
         }
-        let mut plan = Plan::new(kind, &dir.join("broker"), seeded)?;
+        let mut plan = LaunchPlan::new(kind, &dir.join("broker"), seeded)?;
         plan.settings = format!("{REFERENCE}{REFERENCE_MS}\n");
         let broker = Broker::start(&plan)?;
         Ok(Self::Reference(Box::new(plan), Some(broker)))
@@ -49,7 +50,7 @@ impl Served {
         self.first().bootstrap()
     }
 
-    fn first(&self) -> &Plan {
+    fn first(&self) -> &LaunchPlan {
         match self {
             Self::Two(cluster) => &cluster.brokers[0].plan,
             Self::Reference(plan, _) => plan,
@@ -75,25 +76,25 @@ impl Served {
         let replicas = if moves || matches!(self, Self::Reference(..)) { 1 } else { 2 };
         let body = Bytes::default().i32(1).text(topic).i32(1).i16(replicas).i32(0).i32(0);
         let body = body.i32(10_000).i8(0);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let mut answer = self.any()?.call(CREATE_TOPICS, 4, &body)?;
-            let (_throttle, _count, _name) = (answer.i32()?, answer.i32()?, answer.text()?);
-            match answer.i16()? {
+            let mut response = self.any()?.call(CREATE_TOPICS, 4, &body)?;
+            let (_throttle, _count, _name) = (response.i32()?, response.i32()?, response.text()?);
+            match response.i16()? {
                 0 => return Ok(()),
                 // Apache Kafka is still deleting the previous topic of that name.
-                EXISTS if Instant::now() < deadline => thread::sleep(ASK_AGAIN),
+                EXISTS if Instant::now() < deadline => thread::sleep(POLL_INTERVAL),
                 code => return Err(io::Error::other(format!("create {topic}: error {code}"))),
             }
         }
     }
 
     /// Deletes a topic and recreates it under the same name.
-    pub(crate) fn make_anew(&self, topic: &str) -> io::Result<()> {
+    pub(crate) fn recreate(&self, topic: &str) -> io::Result<()> {
         let body = Bytes::default().i32(1).text(topic).i32(10_000);
-        let mut answer = self.any()?.call(DELETE_TOPICS, 1, &body)?;
-        let (_throttle, _count, _name) = (answer.i32()?, answer.i32()?, answer.text()?);
-        done("delete a topic", answer.i16()?)?;
+        let mut response = self.any()?.call(DELETE_TOPICS, 1, &body)?;
+        let (_throttle, _count, _name) = (response.i32()?, response.i32()?, response.text()?);
+        check_code("delete a topic", response.i16()?)?;
         self.create(topic, false)
     }
 
@@ -101,10 +102,10 @@ impl Served {
     pub(crate) fn move_without_records(&self, topics: &[String]) -> io::Result<()> {
         for topic in topics {
             let body = Bytes::default().i32(1).text(topic).i32(1).i32(0).i64(-1).i32(10_000);
-            let mut answer = self.leader(topic)?.call(DELETE_RECORDS, 0, &body)?;
-            let (_throttle, _count, _name) = (answer.i32()?, answer.i32()?, answer.text()?);
-            let (_count, _index, _start) = (answer.i32()?, answer.i32()?, answer.i64()?);
-            done("delete records", answer.i16()?)?;
+            let mut response = self.leader(topic)?.call(DELETE_RECORDS, 0, &body)?;
+            let (_throttle, _count, _name) = (response.i32()?, response.i32()?, response.text()?);
+            let (_count, _index, _start) = (response.i32()?, response.i32()?, response.i64()?);
+            check_code("delete records", response.i16()?)?;
         }
         let Self::Two(cluster) = self else { return Ok(()) };
         let before = cluster.layout()?;
@@ -115,8 +116,8 @@ impl Served {
                 _ => partition.replicas.clone(),
             }
         };
-        cluster.prefer(PATIENCE, wanted)?;
-        cluster.await_layout(PATIENCE, |it| it.is_whole() && it.replicas == wanted(it))
+        cluster.prefer(TIMEOUT, wanted)?;
+        cluster.await_layout(TIMEOUT, |it| it.is_healthy() && it.replicas == wanted(it))
     }
 
     /// Waits until all producer state has expired.
@@ -128,22 +129,22 @@ impl Served {
         };
         let body = Bytes::default().i32(1).i8(BROKER).text("").i32(1);
         let body = body.text("producer.id.expiration.ms").i8(SET).text("1").i8(0);
-        let mut answer = self.any()?.call(ALTER_CONFIGS, 0, &body)?;
-        let (_throttle, _count) = (answer.i32()?, answer.i32()?);
-        done("set a config", answer.i16()?)?;
-        let deadline = Instant::now() + PATIENCE;
+        let mut response = self.any()?.call(ALTER_CONFIGS, 0, &body)?;
+        let (_throttle, _count) = (response.i32()?, response.i32()?);
+        check_code("set a config", response.i16()?)?;
+        let deadline = Instant::now() + TIMEOUT;
         while sum(cluster, "corelog_known_producers")? > 0 {
             if Instant::now() > deadline {
                 return Err(io::Error::other("producer state did not expire"));
             }
-            thread::sleep(ASK_AGAIN);
+            thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
 
     /// Returns the number of batches accepted from unknown producers. Apache Kafka has no such
     /// metric.
-    pub(crate) fn trusted(&self) -> io::Result<usize> {
+    pub(crate) fn unknown_producer_batches(&self) -> io::Result<usize> {
         match self {
             Self::Two(cluster) => sum(cluster, "corelog_unknown_producer_batches_total"),
             Self::Reference(..) => Ok(usize::MAX),
@@ -156,7 +157,7 @@ impl Served {
         let (mut next, mut found) = (offset, Vec::new());
         loop {
             let (code, end, bytes) = wire.fetch(topic, 0, next)?;
-            done("fetch", code)?;
+            check_code("fetch", code)?;
             let values = batch::values(&bytes).filter(|values| !values.is_empty() || next == end);
             let values = values.ok_or_else(|| io::Error::other(format!("{topic}: odd batches")))?;
             for (offset, value) in values {
@@ -177,7 +178,7 @@ impl Served {
                 .brokers
                 .iter_mut()
                 .chain(&mut cluster.coordinators)
-                .try_for_each(Member::stop),
+                .try_for_each(ClusterNode::stop),
             Self::Reference(_, broker) => broker.take().map_or(Ok(()), Broker::kill),
         }
     }
@@ -189,6 +190,6 @@ fn sum(cluster: &Cluster, metric: &str) -> io::Result<usize> {
     Ok(values.sum::<io::Result<f64>>()? as usize)
 }
 
-fn done(what: &str, code: i64) -> io::Result<()> {
+fn check_code(what: &str, code: i64) -> io::Result<()> {
     if code == 0 { Ok(()) } else { Err(io::Error::other(format!("{what}: error {code}"))) }
 }

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use tests::broker::Plan;
+use tests::broker::LaunchPlan;
 use tests::members::Members;
 use tests::programs::Program;
 use tests::wire::{Bytes, Wire};
 
-use crate::history::{self, History, Kill, Word};
+use crate::history::{self, History, Kill, MemberEvent};
 
 /// Timeout for each step of a scenario.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The group counts as idle after this long without output from any member.
 const QUIET: Duration = Duration::from_secs(1);
@@ -20,16 +20,16 @@ const QUIET: Duration = Duration::from_secs(1);
 /// A share group under test, with its members' events and the kills so far.
 pub(crate) struct Group {
     client: Program,
-    plan: Plan,
+    plan: LaunchPlan,
     topic: String,
-    members: Members<Word>,
+    members: Members<MemberEvent>,
     kills: Vec<Kill>,
     is_ordered: bool,
 }
 
 impl Group {
-    pub(crate) fn new(client: &Program, plan: &Plan, topic: &str, is_ordered: bool) -> Self {
-        let members = Members::new(PATIENCE, history::read);
+    pub(crate) fn new(client: &Program, plan: &LaunchPlan, topic: &str, is_ordered: bool) -> Self {
+        let members = Members::new(TIMEOUT, history::read);
         Self {
             client: client.clone(),
             plan: plan.clone(),
@@ -60,11 +60,11 @@ impl Group {
         let set = || -> io::Result<i64> {
             let body = Bytes::default().i32(1).i8(GROUP).text(&self.name()).i32(1);
             let body = body.text(name).i8(SET).text(value).i8(0);
-            let mut answer =
+            let mut response =
                 Wire::connect(self.plan.kafka)?.call(INCREMENTAL_ALTER_CONFIGS, 0, &body)?;
-            answer.i32()?;
-            answer.i32()?;
-            answer.i16()
+            response.i32()?;
+            response.i32()?;
+            response.i16()
         };
         match set() {
             Ok(0) => Ok(()),
@@ -82,7 +82,7 @@ impl Group {
 
     /// Kills the oldest running member.
     pub(crate) fn kill_first(&mut self) -> io::Result<()> {
-        let Some(first) = self.members.living().first().copied() else { return Ok(()) };
+        let Some(first) = self.members.running().first().copied() else { return Ok(()) };
         self.note_kill(Some(first));
         self.members.kill(first)
     }
@@ -93,42 +93,43 @@ impl Group {
     }
 
     /// Waits until every member has received a new record.
-    pub(crate) fn all_work(&mut self) -> Result<(), String> {
-        let living = self.members.living();
-        self.members.all_say(&living, |word| matches!(word, Word::Got { .. }))
+    pub(crate) fn await_all_receiving(&mut self) -> Result<(), String> {
+        let living = self.members.running();
+        self.members
+            .await_event_from_each(&living, |event| matches!(event, MemberEvent::Received { .. }))
     }
 
     /// Waits until the group completes a record that it receives after this call.
-    pub(crate) fn works_on(&mut self) -> Result<(), String> {
-        let (since, mut heard, mut fresh) = (now(), self.members.words.len(), BTreeSet::new());
+    pub(crate) fn await_progress(&mut self) -> Result<(), String> {
+        let (since, mut seen, mut fresh) = (now(), self.members.events.len(), BTreeSet::new());
         self.members.wait("the group makes progress", |members| {
-            let news = &members.words[std::mem::replace(&mut heard, members.words.len())..];
-            news.iter().any(|(_, word)| match word {
-                Word::Got { place, at, .. } if *at > since => {
-                    fresh.insert(*place);
+            let new_events = &members.events[std::mem::replace(&mut seen, members.events.len())..];
+            new_events.iter().any(|(_, event)| match event {
+                MemberEvent::Received { position, at, .. } if *at > since => {
+                    fresh.insert(*position);
                     false
                 }
-                Word::Done(place, _) => fresh.contains(place),
-                Word::Got { .. } | Word::GivenBack(_) => false,
+                MemberEvent::Done(position, _) => fresh.contains(position),
+                MemberEvent::Received { .. } | MemberEvent::Released(_) => false,
             })
         })
     }
 
     /// Waits until the members are idle, then checks their history.
-    pub(crate) fn finishes(&mut self, ends: &[i64]) -> Result<String, String> {
-        let mut heard = (0, Instant::now());
+    pub(crate) fn await_finished(&mut self, ends: &[i64]) -> Result<String, String> {
+        let mut seen = (0, Instant::now());
         loop {
-            self.members.listen(QUIET);
-            if heard.0 < self.members.words.len() {
-                heard = (self.members.words.len(), Instant::now());
+            self.members.receive_events(QUIET);
+            if seen.0 < self.members.events.len() {
+                seen = (self.members.events.len(), Instant::now());
             }
             // Far more than two events per delivery means that records are being redelivered
             // endlessly.
-            let is_endless = heard.0 as i64 > 20 * ends.iter().sum::<i64>();
-            if heard.1.elapsed() >= QUIET || is_endless {
-                let verdict = self.judge(ends);
-                if verdict.is_ok() || heard.1.elapsed() > PATIENCE || is_endless {
-                    return verdict;
+            let is_endless = seen.0 as i64 > 20 * ends.iter().sum::<i64>();
+            if seen.1.elapsed() >= QUIET || is_endless {
+                let outcome = self.check_history(ends);
+                if outcome.is_ok() || seen.1.elapsed() > TIMEOUT || is_endless {
+                    return outcome;
                 }
             }
         }
@@ -136,28 +137,29 @@ impl Group {
 
     /// Has all remaining members leave the group cleanly.
     pub(crate) fn leave(&mut self) -> Result<(), String> {
-        let living = self.members.living();
+        let living = self.members.running();
         self.members.leave(&living)
     }
 
-    fn judge(&self, ends: &[i64]) -> Result<String, String> {
-        let (words, kills) = (&self.members.words, &self.kills);
-        let found = History { words, kills, ends, is_ordered: self.is_ordered }.check();
+    fn check_history(&self, ends: &[i64]) -> Result<String, String> {
+        let (events, kills) = (&self.members.events, &self.kills);
+        let found = History { events, kills, ends, is_ordered: self.is_ordered }.check();
         if let Some(first) = found.first() {
-            let said: Vec<_> = words.iter().filter(|(_, it)| it.place() == first.place()).collect();
+            let related: Vec<_> =
+                events.iter().filter(|(_, it)| it.position() == first.position()).collect();
             return Err(format!(
-                "{} anomalies, such as {first:?}: {said:?}; {kills:?}",
+                "{} anomalies, such as {first:?}: {related:?}; {kills:?}",
                 found.len()
             ));
         }
-        let count = |which: fn(&Word) -> bool| words.iter().filter(|(_, word)| which(word)).count();
-        let got = count(|word| matches!(word, Word::Got { .. }));
+        let count = |which: fn(&MemberEvent) -> bool| {
+            events.iter().filter(|(_, event)| which(event)).count()
+        };
+        let got = count(|event| matches!(event, MemberEvent::Received { .. }));
         let records: i64 = ends.iter().sum();
-        let given_back = count(|word| matches!(word, Word::GivenBack(_)));
+        let given_back = count(|event| matches!(event, MemberEvent::Released(_)));
         let kills = kills.len();
-        Ok(format!(
-            "{records} records, {got} deliveries, {given_back} released, {kills} kills"
-        ))
+        Ok(format!("{records} records, {got} deliveries, {given_back} released, {kills} kills"))
     }
 }
 

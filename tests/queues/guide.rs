@@ -7,12 +7,12 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
 
-use tests::place;
-use tests::seeded::Seeded;
+use tests::paths;
+use tests::seeded::SeededRng;
 
 /// Expected output of the last commands: all records are processed except the rejected one, which
 /// is in the dead-letter queue.
-const SAID: [&str; 4] = [
+const EXPECTED_OUTPUT: [&str; 4] = [
     "Processed a total of 99 messages",
     "__dlq.errors.group:workers",
     "Offset rejected by client.",
@@ -29,12 +29,12 @@ const TOOLS: [(&str, &str); 6] = [
 ];
 
 /// Runs the commands in their own directory. Returns a description of the failure, if any.
-pub(crate) fn follow(dir: &Path, seeded: &mut Seeded) -> io::Result<Option<String>> {
-    let page = fs::read_to_string(place::root().join("docs/queues.md"))?;
+pub(crate) fn follow(dir: &Path, seeded: &mut SeededRng) -> io::Result<Option<String>> {
+    let page = fs::read_to_string(paths::root().join("docs/queues.md"))?;
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let mut script = "set -euo pipefail\ntrap 'kill $(jobs -p); wait' EXIT\n".to_owned();
     script.extend(blocks);
-    let mut port = || place::free_port(seeded).map(|port| port.to_string());
+    let mut port = || paths::free_port(seeded).map(|port| port.to_string());
     script = script.replace("9092", &port()?);
     // The page leaves the other ports at their defaults.
     let others =
@@ -44,8 +44,8 @@ pub(crate) fn follow(dir: &Path, seeded: &mut Seeded) -> io::Result<Option<Strin
     let programs = folder.join("bin");
     fs::create_dir_all(&programs)?;
     fs::write(folder.join("script"), &script)?;
-    symlink(place::corelog()?.canonicalize()?, programs.join("corelog"))?;
-    let java = place::tools().canonicalize()?.join("java/kafka");
+    symlink(paths::corelog()?.canonicalize()?, programs.join("corelog"))?;
+    let java = paths::tools().canonicalize()?.join("java/kafka");
     for (name, class) in TOOLS {
         let flags = "-Xmx128m -XX:+UseSerialGC -XX:TieredStopAtLevel=1";
         let class = format!("org.apache.kafka.tools.{class}");
@@ -62,10 +62,10 @@ pub(crate) fn follow(dir: &Path, seeded: &mut Seeded) -> io::Result<Option<Strin
         .env("PATH", format!("{}:{path}", programs.display()))
         .output()?;
     // The console consumers print their record counts to stderr.
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    if output.status.success() && SAID.iter().all(|line| said.contains(line)) {
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    if output.status.success() && EXPECTED_OUTPUT.iter().all(|line| printed.contains(line)) {
         return Ok(None);
     }
-    Ok(Some(format!("{}: {said}", output.status)))
+    Ok(Some(format!("{}: {printed}", output.status)))
 }

@@ -14,28 +14,28 @@
 use std::collections::BTreeMap;
 
 /// A partition and an offset.
-pub(crate) type Place = (usize, i64);
+pub(crate) type PartitionOffset = (usize, i64);
 
 /// Microseconds since 1970.
 pub(crate) type Micros = u64;
 
 /// How long around a kill clients may be affected: they discover their lost sessions only after
 /// reconnecting.
-const NEAR: Micros = 10_000_000;
+const KILL_WINDOW: Micros = 10_000_000;
 /// `group.share.record.lock.duration.ms`.
 const LOCK: Micros = 30_000_000;
 
 /// An event reported by a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Word {
+pub(crate) enum MemberEvent {
     /// The member received a record with delivery count `count`. All records of one poll share a
     /// timestamp.
-    Got { place: Place, count: u32, at: Micros, key: String },
+    Received { position: PartitionOffset, count: u32, at: Micros, key: String },
     /// The broker confirmed an accept or reject. The acknowledgement was sent no earlier than this
     /// time.
-    Done(Place, Micros),
+    Done(PartitionOffset, Micros),
     /// The broker confirmed a release.
-    GivenBack(Place),
+    Released(PartitionOffset),
 }
 
 /// A kill of a member or the broker.
@@ -50,32 +50,33 @@ pub(crate) struct Kill {
 /// An anomaly in a history; see the module documentation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Anomaly {
-    Unfinished(Place),
-    Resurrected(Place),
-    Unexplained(Place),
-    Miscounted(Place, u32),
-    Stranger(Place),
-    OutOfOrder(Place),
+    Unfinished(PartitionOffset),
+    Resurrected(PartitionOffset),
+    Unexplained(PartitionOffset),
+    Miscounted(PartitionOffset, u32),
+    Phantom(PartitionOffset),
+    OutOfOrder(PartitionOffset),
 }
 
-impl Word {
+impl MemberEvent {
     /// Returns the partition and offset of the event's record.
-    pub(crate) const fn place(&self) -> Place {
-        let (Self::Got { place, .. } | Self::Done(place, _) | Self::GivenBack(place)) = self;
-        *place
+    pub(crate) const fn position(&self) -> PartitionOffset {
+        let (Self::Received { position, .. } | Self::Done(position, _) | Self::Released(position)) =
+            self;
+        *position
     }
 }
 
 impl Anomaly {
     /// Returns the partition and offset of the affected record.
-    pub(crate) const fn place(&self) -> Place {
+    pub(crate) const fn position(&self) -> PartitionOffset {
         match self {
-            Self::Unfinished(place)
-            | Self::Resurrected(place)
-            | Self::Unexplained(place)
-            | Self::Miscounted(place, _)
-            | Self::Stranger(place)
-            | Self::OutOfOrder(place) => *place,
+            Self::Unfinished(position)
+            | Self::Resurrected(position)
+            | Self::Unexplained(position)
+            | Self::Miscounted(position, _)
+            | Self::Phantom(position)
+            | Self::OutOfOrder(position) => *position,
         }
     }
 }
@@ -84,7 +85,7 @@ impl Anomaly {
 enum Outcome {
     Unconfirmed,
     Done(Micros),
-    GivenBack,
+    Released,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -97,17 +98,17 @@ struct Delivery<'a> {
 }
 
 /// Parses one line of a member's output.
-pub(crate) fn read(line: &str) -> Option<Word> {
+pub(crate) fn read(line: &str) -> Option<MemberEvent> {
     let mut words = line.split(' ');
     let verb = words.next()?;
-    let place = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    let position = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
     match verb {
         "R" => {
             let (count, at) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-            Some(Word::Got { place, count, at, key: words.next()?.to_owned() })
+            Some(MemberEvent::Received { position, count, at, key: words.next()?.to_owned() })
         }
-        "K" | "X" => Some(Word::Done(place, words.next()?.parse().ok()?)),
-        "L" => Some(Word::GivenBack(place)),
+        "K" | "X" => Some(MemberEvent::Done(position, words.next()?.parse().ok()?)),
+        "L" => Some(MemberEvent::Released(position)),
         _ => None,
     }
 }
@@ -115,7 +116,7 @@ pub(crate) fn read(line: &str) -> Option<Word> {
 /// The complete history of a group.
 pub(crate) struct History<'a> {
     /// All events, each with the index of the member that reported it.
-    pub(crate) words: &'a [(usize, Word)],
+    pub(crate) events: &'a [(usize, MemberEvent)],
     pub(crate) kills: &'a [Kill],
     /// The end offset of each partition.
     pub(crate) ends: &'a [i64],
@@ -128,8 +129,8 @@ impl<'a> History<'a> {
     pub(crate) fn check(&self) -> Vec<Anomaly> {
         let records = self.deliveries();
         let mut found = Vec::new();
-        for (place, deliveries) in &records {
-            found.extend(self.check_record(*place, deliveries));
+        for (position, deliveries) in &records {
+            found.extend(self.check_record(*position, deliveries));
         }
         for (partition, end) in self.ends.iter().enumerate() {
             let all = (0..*end).map(|offset| (partition, offset));
@@ -142,13 +143,13 @@ impl<'a> History<'a> {
     }
 
     /// Returns each record's deliveries in time order.
-    fn deliveries(&self) -> BTreeMap<Place, Vec<Delivery<'a>>> {
-        let mut records: BTreeMap<Place, Vec<Delivery<'_>>> = BTreeMap::new();
-        for &(member, ref word) in self.words {
-            let (place, outcome) = match *word {
-                Word::Got { place, count, at, ref key } => {
+    fn deliveries(&self) -> BTreeMap<PartitionOffset, Vec<Delivery<'a>>> {
+        let mut records: BTreeMap<PartitionOffset, Vec<Delivery<'_>>> = BTreeMap::new();
+        for &(member, ref event) in self.events {
+            let (position, outcome) = match *event {
+                MemberEvent::Received { position, count, at, ref key } => {
                     let outcome = Outcome::Unconfirmed;
-                    records.entry(place).or_default().push(Delivery {
+                    records.entry(position).or_default().push(Delivery {
                         member,
                         count,
                         at,
@@ -157,10 +158,10 @@ impl<'a> History<'a> {
                     });
                     continue;
                 }
-                Word::Done(place, sent) => (place, Outcome::Done(sent)),
-                Word::GivenBack(place) => (place, Outcome::GivenBack),
+                MemberEvent::Done(position, sent) => (position, Outcome::Done(sent)),
+                MemberEvent::Released(position) => (position, Outcome::Released),
             };
-            let mut all = records.entry(place).or_default().iter_mut();
+            let mut all = records.entry(position).or_default().iter_mut();
             if let Some(its) = all.rfind(|delivery| delivery.member == member) {
                 its.outcome = outcome;
             }
@@ -182,7 +183,8 @@ impl<'a> History<'a> {
 
     /// Returns whether a kill explains why a delivery's acknowledgement was never confirmed.
     fn was_cut_short(&self, delivery: &Delivery<'_>) -> bool {
-        let mut near = self.kills_between(delivery.at.saturating_sub(NEAR), delivery.at + NEAR);
+        let mut near =
+            self.kills_between(delivery.at.saturating_sub(KILL_WINDOW), delivery.at + KILL_WINDOW);
         near.any(|kill| kill.member.is_none_or(|member| member == delivery.member))
     }
 
@@ -192,69 +194,73 @@ impl<'a> History<'a> {
         this.outcome == Outcome::Unconfirmed
             && before.outcome != Outcome::Unconfirmed
             && this.count <= before.count
-            && self.broker_was_killed(this.at.saturating_sub(NEAR), before.at)
+            && self.broker_was_killed(this.at.saturating_sub(KILL_WINDOW), before.at)
     }
 
-    fn check_record(&self, place: Place, deliveries: &[Delivery<'_>]) -> Option<Anomaly> {
-        if self.ends.get(place.0).is_none_or(|end| place.1 >= *end) {
-            return Some(Anomaly::Stranger(place));
+    fn check_record(
+        &self,
+        position: PartitionOffset,
+        deliveries: &[Delivery<'_>],
+    ) -> Option<Anomaly> {
+        if self.ends.get(position.0).is_none_or(|end| position.1 >= *end) {
+            return Some(Anomaly::Phantom(position));
         }
         let mut before: Option<&Delivery<'_>> = None;
         for this in deliveries {
             let lately =
-                before.map_or(this.at.saturating_sub(LOCK), |it| it.at).saturating_sub(NEAR);
+                before.map_or(this.at.saturating_sub(LOCK), |it| it.at).saturating_sub(KILL_WINDOW);
             let mut counts = 1..=1;
             if let Some(before) = before {
                 counts = match before.outcome {
-                    Outcome::Done(_) => return Some(Anomaly::Resurrected(place)),
-                    Outcome::GivenBack => before.count + 1..=before.count + 1,
+                    Outcome::Done(_) => return Some(Anomaly::Resurrected(position)),
+                    Outcome::Released => before.count + 1..=before.count + 1,
                     // Acquisitions are not persisted, so a broker kill can reset the delivery
                     // count.
                     Outcome::Unconfirmed if self.was_cut_short(before) => {
                         let forgets =
-                            self.broker_was_killed(before.at.saturating_sub(NEAR), this.at);
+                            self.broker_was_killed(before.at.saturating_sub(KILL_WINDOW), this.at);
                         (if forgets { 1 } else { before.count + 1 })..=before.count + 1
                     }
-                    Outcome::Unconfirmed if this.at + NEAR >= before.at + LOCK => {
+                    Outcome::Unconfirmed if this.at + KILL_WINDOW >= before.at + LOCK => {
                         before.count + 1..=before.count + 1
                     }
-                    Outcome::Unconfirmed => return Some(Anomaly::Unexplained(place)),
+                    Outcome::Unconfirmed => return Some(Anomaly::Unexplained(position)),
                 };
             }
             // A killed process may have acquired the record without reporting it.
-            let unheard = self.kills_between(lately, this.at).count() as u32;
-            if !(*counts.start()..=counts.end() + unheard).contains(&this.count) {
-                return Some(Anomaly::Miscounted(place, this.count));
+            let unreported = self.kills_between(lately, this.at).count() as u32;
+            if !(*counts.start()..=counts.end() + unreported).contains(&this.count) {
+                return Some(Anomaly::Miscounted(position, this.count));
             }
             before = Some(this);
         }
         let is_finished = before.is_some_and(|last| match last.outcome {
             Outcome::Done(_) => true,
-            Outcome::GivenBack => false,
+            Outcome::Released => false,
             // The acknowledgement may have reached the broker. Records that members release instead
             // of accepting reveal whether a killed member's records get lost.
-            Outcome::Unconfirmed => self.was_cut_short(last) && !is_given_back(place, last.count),
+            Outcome::Unconfirmed => self.was_cut_short(last) && !is_released(position, last.count),
         });
-        (!is_finished).then_some(Anomaly::Unfinished(place))
+        (!is_finished).then_some(Anomaly::Unfinished(position))
     }
 
-    fn check_order(&self, records: &BTreeMap<Place, Vec<Delivery<'a>>>) -> Vec<Anomaly> {
+    fn check_order(&self, records: &BTreeMap<PartitionOffset, Vec<Delivery<'a>>>) -> Vec<Anomaly> {
         let mut earlier: BTreeMap<(usize, &str), &[Delivery<'_>]> = BTreeMap::new();
         let mut found = Vec::new();
-        for (place, deliveries) in records {
+        for (position, deliveries) in records {
             let (Some(first), Some(last)) = (deliveries.first(), deliveries.last()) else {
                 continue;
             };
-            let before = earlier.insert((place.0, first.key), deliveries).unwrap_or_default();
-            let (Some(began), Some(ended)) = (before.first(), before.last()) else { continue };
+            let before = earlier.insert((position.0, first.key), deliveries).unwrap_or_default();
+            let (Some(started_at), Some(ended)) = (before.first(), before.last()) else { continue };
             // An unconfirmed acknowledgement may be lost in a broker kill; both records are then
             // redelivered in order.
-            let both_again = began.at < first.at
+            let both_again = started_at.at < first.at
                 && ended.at < last.at
-                && self.broker_was_killed(first.at.saturating_sub(NEAR), ended.at);
+                && self.broker_was_killed(first.at.saturating_sub(KILL_WINDOW), ended.at);
             let was_held = matches!(ended.outcome, Outcome::Done(sent) if first.at < sent);
             if (ended.at >= first.at || was_held) && !both_again {
-                found.push(Anomaly::OutOfOrder(*place));
+                found.push(Anomaly::OutOfOrder(*position));
             }
         }
         found
@@ -262,7 +268,7 @@ impl<'a> History<'a> {
 }
 
 /// The rule by which members release records.
-const fn is_given_back((_, offset): Place, count: u32) -> bool {
+const fn is_released((_, offset): PartitionOffset, count: u32) -> bool {
     offset % 10 == 7 && count == 1
 }
 
@@ -274,10 +280,10 @@ mod tests {
     /// Checks a scenario whose steps are `MEMBER got OFFSET COUNT SECOND`,
     /// `MEMBER K|L OFFSET [SECOND]` or `MEMBER|broker killed SECOND`. Records 0 to 5 are already
     /// done; 6 and 7 share a key.
-    fn check(story: &str, is_ordered: bool) -> Vec<Anomaly> {
+    fn check(scenario: &str, is_ordered: bool) -> Vec<Anomaly> {
         let done = (0..6).map(|at| format!("9 got {at} 1 {at}; 9 K {at}; ")).collect::<String>();
-        let (mut words, mut kills) = (Vec::new(), Vec::new());
-        for step in (done + story).split("; ") {
+        let (mut events, mut kills) = (Vec::new(), Vec::new());
+        for step in (done + scenario).split("; ") {
             let step: Vec<&str> = step.split(' ').collect();
             let member = step[0].parse().ok();
             let line = match step[1..] {
@@ -288,15 +294,15 @@ mod tests {
                 ["got", offset, count, second] => format!("R 0 {offset} {count} {second}000000 k"),
                 _ => format!("{} 0 {} {}000000", step[1], step[2], step.get(3).unwrap_or(&"0")),
             };
-            words.push((member.unwrap(), read(&line).unwrap()));
+            events.push((member.unwrap(), read(&line).unwrap()));
         }
-        History { words: &words, kills: &kills, ends: &[8], is_ordered }.check()
+        History { events: &events, kills: &kills, ends: &[8], is_ordered }.check()
     }
 
     #[test]
-    fn what_may_become_of_a_record_is_told_from_what_may_not() {
+    fn legal_histories_pass_and_each_anomaly_is_detected() {
         let at = (0, 7);
-        for (story, expected) in [
+        for (scenario, expected) in [
             ("0 got 7 1 50; 0 L 7; 1 got 7 2 51; 1 K 7", None),
             ("1 got 7 2 51; 1 K 7; 0 got 7 1 50; 0 L 7", None),
             ("0 got 7 1 50; 0 killed 51; 1 got 7 2 52; 1 K 7", None),
@@ -314,24 +320,24 @@ mod tests {
             ("2 killed 20; 0 got 7 2 70; 0 K 7", Some(Miscounted(at, 2))),
             ("0 got 7 1 50; 0 L 7; 0 got 7 3 51; 0 K 7", Some(Miscounted(at, 3))),
             ("0 got 7 1 50; 0 L 7; broker killed 51; 0 got 7 1 52", Some(Miscounted(at, 1))),
-            ("0 got 7 1 50; 0 K 7; 0 got 8 1 51; 0 K 8", Some(Stranger((0, 8)))),
+            ("0 got 7 1 50; 0 K 7; 0 got 8 1 51; 0 K 8", Some(Phantom((0, 8)))),
         ] {
-            let found = check(&format!("0 got 6 1 10; 0 K 6; {story}"), true);
-            assert_eq!(found, Vec::from_iter(expected), "{story}");
+            let found = check(&format!("0 got 6 1 10; 0 K 6; {scenario}"), true);
+            assert_eq!(found, Vec::from_iter(expected), "{scenario}");
         }
     }
 
     #[test]
-    fn records_of_a_key_come_one_after_the_other() {
-        for story in [
+    fn key_order_violations_are_detected() {
+        for scenario in [
             "0 got 7 1 50; 0 K 7; 0 got 6 1 51; 0 K 6",
             "0 got 6 1 50; 1 got 7 1 51; 0 K 6 52; 1 K 7 53",
             "0 got 6 1 50; 0 got 7 1 50; 0 K 6; 0 K 7",
             "0 got 6 1 50; 0 L 6; 1 got 7 1 51; 1 K 7; 0 got 6 2 52; 0 K 6",
             "0 got 6 1 50; 1 got 7 1 51; 1 K 7; broker killed 52; 0 got 6 1 53; 0 K 6",
         ] {
-            assert_eq!(check(story, false), [], "{story}");
-            assert_eq!(check(story, true), [OutOfOrder((0, 7))], "{story}");
+            assert_eq!(check(scenario, false), [], "{scenario}");
+            assert_eq!(check(scenario, true), [OutOfOrder((0, 7))], "{scenario}");
         }
         let again = "0 got 6 1 50; 1 got 7 1 51; broker killed 52; 0 got 6 1 53; 0 K 6; 0 got 7 1 54; 0 K 7";
         assert_eq!(check(again, true), []);

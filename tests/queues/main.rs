@@ -11,10 +11,10 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
-use tests::broker::{Broker, Kind, Plan};
-use tests::place;
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
+use tests::paths;
 use tests::programs::Program;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 use tests::stream::Stream;
 
 mod group;
@@ -24,7 +24,10 @@ mod history;
 use group::Group;
 
 #[derive(Debug, Parser)]
-#[command(name = "queues", about = "Tests share groups of real clients while members and the broker are killed")]
+#[command(
+    name = "queues",
+    about = "Tests share groups of real clients while members and the broker are killed"
+)]
 struct Options {
     /// Run only these clients.
     #[arg(long, value_delimiter = ',')]
@@ -58,13 +61,13 @@ fn main() -> ExitCode {
         Ok(0) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(error) => {
-            say(&format!("queues: {error}"));
+            print_line(&format!("queues: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
@@ -80,94 +83,94 @@ fn clients(only: &[String]) -> Vec<Program> {
 }
 
 fn run(options: &Options) -> io::Result<usize> {
-    let kind = Kind::from_name(&options.broker)
+    let kind = BrokerKind::from_name(&options.broker)
         .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
-    let dir = place::scratch("queues")?;
-    let mut ports = Seeded::new(u64::from(std::process::id()));
+    let dir = paths::scratch("queues")?;
+    let mut ports = SeededRng::new(u64::from(std::process::id()));
     let (mut passed, mut failed) = (0, 0);
     for client in clients(&options.only) {
         if let Some(missing) = client.missing {
-            let must = std::env::var("CI").is_ok_and(|ci| ci == "true");
-            failed += usize::from(must);
-            say(&format!("{:16} not run: {missing}", client.name));
+            let is_ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
+            failed += usize::from(is_ci);
+            print_line(&format!("{:16} not run: {missing}", client.name));
             continue;
         }
-        let told = live(&client, options, kind, &dir.join(client.name), &mut ports);
-        match told? {
+        let outcome = run_scenario(&client, options, kind, &dir.join(client.name), &mut ports);
+        match outcome? {
             Ok(text) => {
                 passed += 1;
-                say(&format!("{:16} passed: {text}", client.name));
+                print_line(&format!("{:16} passed: {text}", client.name));
             }
             Err(why) => {
                 failed += 1;
-                say(&format!("{:16} FAILED: {why}", client.name));
+                print_line(&format!("{:16} FAILED: {why}", client.name));
             }
         }
     }
     if options.only.is_empty() {
         let wrong = guide::follow(&dir, &mut ports)?;
-        let told = wrong.as_deref().unwrap_or("the documented commands work");
-        say(&format!("{:16} {told}", "docs/queues.md"));
+        let outcome = wrong.as_deref().unwrap_or("the documented commands work");
+        print_line(&format!("{:16} {outcome}", "docs/queues.md"));
         *(if wrong.is_some() { &mut failed } else { &mut passed }) += 1;
     }
     if failed == 0 {
         fs::remove_dir_all(&dir)?;
     } else {
-        say(&format!("kept {}", dir.display()));
+        print_line(&format!("kept {}", dir.display()));
     }
-    say(&format!("queues: {passed} passed, {failed} failed"));
+    print_line(&format!("queues: {passed} passed, {failed} failed"));
     Ok(failed)
 }
 
 /// Runs the kill scenario with one client against a fresh broker.
-fn live(
+fn run_scenario(
     client: &Program,
     options: &Options,
-    kind: Kind,
+    kind: BrokerKind,
     dir: &Path,
-    ports: &mut Seeded,
+    ports: &mut SeededRng,
 ) -> io::Result<Result<String, String>> {
     fs::create_dir_all(dir)?;
-    let mut plan = Plan::new(kind, &dir.join("broker"), ports)?;
-    if kind == Kind::Corelog {
+    let mut plan = LaunchPlan::new(kind, &dir.join("broker"), ports)?;
+    if kind == BrokerKind::Corelog {
         plan.arguments = vec!["--shards".into(), options.shards.to_string()];
     }
     let mut broker = Broker::start(&plan)?;
     let mut stream =
         Stream::start_at(plan.kafka, "queue", options.partitions, options.records / 60)?;
     let mut group = Group::new(client, &plan, "queue", options.ordered);
-    let mut told = group.configure();
+    let mut outcome = group.configure();
     for _ in 0..options.members {
         group.join()?;
     }
     for _ in 0..options.kills {
-        told = told.and_then(|()| group.all_work());
-        if told.is_err() {
+        outcome = outcome.and_then(|()| group.await_all_receiving());
+        if outcome.is_err() {
             break;
         }
         group.kill_first()?;
         group.join()?;
-        told = told.and_then(|()| group.works_on());
+        outcome = outcome.and_then(|()| group.await_progress());
         group.note_kill(None);
         broker.kill()?;
         broker = Broker::start(&plan)?;
-        told = told.and_then(|()| group.works_on());
+        outcome = outcome.and_then(|()| group.await_progress());
     }
-    while told.is_ok() && stream.written() < options.records {
-        told = group.works_on();
+    while outcome.is_ok() && stream.written() < options.records {
+        outcome = group.await_progress();
     }
     stream.stop()?;
     let ends = stream.ends()?;
-    let told = told.and_then(|()| group.finishes(&ends));
-    let told = told.and_then(|verdict| group.leave().map(|()| verdict));
+    let outcome = outcome.and_then(|()| group.await_finished(&ends));
+    let outcome = outcome.and_then(|summary| group.leave().map(|()| summary));
     // Kill any members that are still running after a failure.
     drop(group);
     let stopped = broker.stop()?;
-    if kind == Kind::Corelog && !stopped.success() {
+    if kind == BrokerKind::Corelog && !stopped.success() {
         return Ok(Err(format!("the broker stopped with {stopped}")));
     }
     if fs::read_to_string(&plan.log).unwrap_or_default().contains("panicked") {
         return Ok(Err(format!("the broker panicked, see {}", plan.log.display())));
     }
-    Ok(told)
+    Ok(outcome)
 }

@@ -5,20 +5,20 @@ use std::io;
 use std::path::Path;
 use std::process::Command;
 
-use tests::place;
-use tests::seeded::Seeded;
+use tests::paths;
+use tests::seeded::SeededRng;
 
 /// Expected output of the last commands.
 const LAST: &str = "bob may not write\nalice may not read\nhello\n";
 
 /// Runs the commands in their own directory. Returns a description of the failure, if any.
-pub(crate) fn follow(dir: &Path, seeded: &mut Seeded) -> io::Result<Option<String>> {
-    let page = fs::read_to_string(place::root().join("docs/security.md"))?;
+pub(crate) fn follow(dir: &Path, seeded: &mut SeededRng) -> io::Result<Option<String>> {
+    let page = fs::read_to_string(paths::root().join("docs/security.md"))?;
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let mut script = "set -euo pipefail\ntrap 'kill $(jobs -p); wait' EXIT\n".to_owned();
     script.extend(blocks);
     for port in ["9092", "9093", "9094", "9095", "9192", "9292", "9644"] {
-        let free = place::free_port(seeded)?;
+        let free = paths::free_port(seeded)?;
         // Match the preceding character too, since a substituted port may contain another port's
         // digits.
         for before in [':', ' '] {
@@ -30,17 +30,17 @@ pub(crate) fn follow(dir: &Path, seeded: &mut Seeded) -> io::Result<Option<Strin
     fs::write(folder.join("script"), &script)?;
     let programs = folder.join("bin");
     fs::create_dir_all(&programs)?;
-    std::os::unix::fs::symlink(place::corelog()?.canonicalize()?, programs.join("corelog"))?;
+    std::os::unix::fs::symlink(paths::corelog()?.canonicalize()?, programs.join("corelog"))?;
     let path = std::env::var("PATH").unwrap_or_default();
     let output = Command::new("timeout")
         .args(["180", "bash", "script"])
         .current_dir(&folder)
         .env("PATH", format!("{}:{path}", programs.display()))
         .output()?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    if output.status.success() && said.ends_with(LAST) {
+    let printed = String::from_utf8_lossy(&output.stdout);
+    if output.status.success() && printed.ends_with(LAST) {
         return Ok(None);
     }
-    let complaints = String::from_utf8_lossy(&output.stderr);
-    Ok(Some(format!("{}: {said}{complaints}", output.status)))
+    let problems = String::from_utf8_lossy(&output.stderr);
+    Ok(Some(format!("{}: {printed}{problems}", output.status)))
 }

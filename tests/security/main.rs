@@ -16,15 +16,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
 use serde_json::{Value, json};
-use tests::broker::{Broker, Kind, Plan};
-use tests::certificates::Authority;
-use tests::place;
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
+use tests::certificates::CertificateAuthority;
+use tests::paths;
 use tests::programs::Program;
-use tests::seeded::Seeded;
-use tests::web::Web;
+use tests::seeded::SeededRng;
+use tests::web::WebServer;
 
 /// Maximum time for the broker to load new token keys.
-const LEARNED_WITHIN: Duration = Duration::from_secs(20);
+const KEY_RELOAD_TIMEOUT: Duration = Duration::from_secs(20);
 /// The topic that all clients produce to.
 const TOPIC: &str = "attempts";
 
@@ -40,9 +40,9 @@ struct Options {
 }
 
 /// One authentication attempt, with valid or invalid credentials.
-struct Way {
+struct AuthCase {
     name: &'static str,
-    is_right: bool,
+    is_valid: bool,
     task: Value,
 }
 
@@ -51,13 +51,13 @@ fn main() -> ExitCode {
         Ok(0) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(error) => {
-            say(&format!("security: {error}"));
+            print_line(&format!("security: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
@@ -78,11 +78,11 @@ fn clients(only: &[String]) -> Vec<Program> {
 }
 
 fn run(options: &Options) -> io::Result<usize> {
-    let began = Instant::now();
-    let dir = place::scratch("security")?;
-    let mut seeded = Seeded::new(u64::from(std::process::id()));
-    let mut plan = Plan::new(Kind::Corelog, &dir.join("broker"), &mut seeded)?;
-    let (ways, rotation) = prepare(&dir, &mut plan, &mut seeded)?;
+    let started_at = Instant::now();
+    let dir = paths::scratch("security")?;
+    let mut seeded = SeededRng::new(u64::from(std::process::id()));
+    let mut plan = LaunchPlan::new(BrokerKind::Corelog, &dir.join("broker"), &mut seeded)?;
+    let (cases, rotation) = prepare(&dir, &mut plan, &mut seeded)?;
     let broker = Broker::start(&plan)?;
     let bootstrap = plan.bootstrap();
     corelog(&["topic", "create", TOPIC, "--partitions", "1", "--bootstrap", &bootstrap])?;
@@ -93,25 +93,25 @@ fn run(options: &Options) -> io::Result<usize> {
     let (missing, clients): (Vec<_>, Vec<_>) =
         clients(&options.only).into_iter().partition(|client| client.missing.is_some());
     for client in &missing {
-        say(&format!("{:16} not run: {}", client.name, client.missing.unwrap_or_default()));
+        print_line(&format!("{:16} not run: {}", client.name, client.missing.unwrap_or_default()));
     }
     let is_ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
-    let (mut expected, mut failed) = attempt(&clients, &ways, &dir)?;
+    let (mut expected, mut failed) = attempt(&clients, &cases, &dir)?;
     failed += if is_ci { missing.len() } else { 0 };
-    let later = rotation.turn(&plan.log)?;
+    let later = rotation.rotate(&plan.log)?;
     let (more_expected, more_failed) = attempt(&clients, &later, &dir)?;
     (expected, failed) = (expected + more_expected, failed + more_failed);
     let described = corelog(&["topic", "describe", TOPIC, "--json", "--bootstrap", &bootstrap])?;
     let described: Value = serde_json::from_str(&described)?;
     let found = described["partitions"][0]["end_offset"].as_u64();
     if found != u64::try_from(expected).ok() {
-        say(&format!("{found:?} records found, {expected} expected"));
+        print_line(&format!("{found:?} records found, {expected} expected"));
         failed += 1;
     }
     broker.stop()?;
     if options.only.is_empty() {
         let wrong = guide::follow(&dir, &mut seeded)?;
-        say(&format!(
+        print_line(&format!(
             "{:16} {}",
             "docs/security.md",
             wrong.as_deref().unwrap_or("the documented commands work")
@@ -121,48 +121,48 @@ fn run(options: &Options) -> io::Result<usize> {
     let log = fs::read_to_string(&plan.log)?;
     for secret in ["open sesame", "out of date"] {
         if log.contains(secret) || log.contains("panicked") {
-            say("the broker's log contains a secret or a panic");
+            print_line("the broker's log contains a secret or a panic");
             failed += 1;
         }
     }
     if options.keep {
-        say(&format!("kept {}", dir.display()));
+        print_line(&format!("kept {}", dir.display()));
     } else {
         fs::remove_dir_all(&dir)?;
     }
-    say(&format!("{expected} passed, {failed} failed, in {:?}", began.elapsed()));
+    print_line(&format!("{expected} passed, {failed} failed, in {:?}", started_at.elapsed()));
     Ok(failed)
 }
 
 /// Runs every case with every client. Returns the number of attempts that should succeed and the
 /// number of wrong outcomes.
-fn attempt(clients: &[Program], ways: &[Way], dir: &Path) -> io::Result<(usize, usize)> {
+fn attempt(clients: &[Program], cases: &[AuthCase], dir: &Path) -> io::Result<(usize, usize)> {
     let (mut expected, mut failed) = (0, 0);
     let mut running = Vec::new();
     for client in clients.iter().cloned() {
         let log = dir.join(format!("{}.log", client.name));
         let name = client.name;
         // kcat does not support tokens.
-        let can = |way: &&Way| name != "kcat" || way.task.get("token").is_none();
-        let ways: Vec<&Way> = ways.iter().filter(can).collect();
-        let tasks: Vec<String> = ways.iter().map(|way| way.task.to_string()).collect();
-        running.push((name, ways, thread::spawn(move || answers(&client, &tasks, &log))));
+        let can = |case: &&AuthCase| name != "kcat" || case.task.get("token").is_none();
+        let cases: Vec<&AuthCase> = cases.iter().filter(can).collect();
+        let tasks: Vec<String> = cases.iter().map(|case| case.task.to_string()).collect();
+        running.push((name, cases, thread::spawn(move || run_tasks(&client, &tasks, &log))));
     }
-    for (name, ways, thread) in running {
-        let answers =
+    for (name, cases, thread) in running {
+        let responses =
             thread.join().map_err(|_panicked| io::Error::other("a thread panicked"))??;
         let mut wrong = Vec::new();
-        for (way, answer) in ways.iter().zip(&answers) {
-            expected += usize::from(way.is_right);
-            if (answer == "ok") != way.is_right {
-                wrong.push(format!("{}: {answer}", way.name));
+        for (case, response) in cases.iter().zip(&responses) {
+            expected += usize::from(case.is_valid);
+            if (response == "ok") != case.is_valid {
+                wrong.push(format!("{}: {response}", case.name));
             }
         }
-        if answers.len() < ways.len() {
-            wrong.push(format!("only {} of {} results", answers.len(), ways.len()));
+        if responses.len() < cases.len() {
+            wrong.push(format!("only {} of {} results", responses.len(), cases.len()));
         }
-        say(&format!("{name:16} {} attempts, {} wrong", answers.len(), wrong.len()));
-        wrong.iter().for_each(|line| say(&format!("    {line}")));
+        print_line(&format!("{name:16} {} attempts, {} wrong", responses.len(), wrong.len()));
+        wrong.iter().for_each(|line| print_line(&format!("    {line}")));
         failed += wrong.len();
     }
     Ok((expected, failed))
@@ -170,51 +170,55 @@ fn attempt(clients: &[Program], ways: &[Way], dir: &Path) -> io::Result<(usize, 
 
 /// A pending rotation of the token keys.
 struct Rotation {
-    web: Web,
+    web: WebServer,
     /// The JWKS to serve after the rotation; `cases` are the attempts to run then.
     keys: Value,
-    ways: Vec<Way>,
+    cases: Vec<AuthCase>,
 }
 
 impl Rotation {
     /// Serves the new keys until the broker has loaded them, then shuts the endpoint down. Returns
     /// the cases to run afterwards.
-    fn turn(self, log: &Path) -> io::Result<Vec<Way>> {
-        let learned = || {
+    fn rotate(self, log: &Path) -> io::Result<Vec<AuthCase>> {
+        let reloads = || {
             let log = fs::read_to_string(log).unwrap_or_default();
             log.matches("loaded new JWKS keys").count()
         };
-        let (before, deadline) = (learned(), Instant::now() + LEARNED_WITHIN);
-        self.web.say(&self.keys.to_string());
-        while learned() == before {
+        let (before, deadline) = (reloads(), Instant::now() + KEY_RELOAD_TIMEOUT);
+        self.web.set_body(&self.keys.to_string());
+        while reloads() == before {
             if Instant::now() > deadline {
                 return Err(io::Error::other("the broker did not reload the token keys"));
             }
             // The broker refreshes on its own schedule, so poll its log.
             thread::sleep(Duration::from_millis(50));
         }
-        Ok(self.ways)
+        Ok(self.cases)
     }
 }
 
 /// Writes the broker's configuration and credentials. Returns the initial cases and the key
 /// rotation.
-fn prepare(dir: &Path, plan: &mut Plan, seeded: &mut Seeded) -> io::Result<(Vec<Way>, Rotation)> {
-    let ours = Authority::new(dir, "ours")?;
-    let theirs = Authority::new(dir, "theirs")?;
-    let later = Authority::new(dir, "later")?;
+fn prepare(
+    dir: &Path,
+    plan: &mut LaunchPlan,
+    seeded: &mut SeededRng,
+) -> io::Result<(Vec<AuthCase>, Rotation)> {
+    let ours = CertificateAuthority::new(dir, "ours")?;
+    let theirs = CertificateAuthority::new(dir, "theirs")?;
+    let later = CertificateAuthority::new(dir, "later")?;
     let server = ours.certificate("server")?;
     let set = |keys: &[Value]| json!({ "keys": keys });
-    let web_port = place::free_port(seeded)?;
+    let web_port = paths::free_port(seeded)?;
     let first = set(&[ours.public_key("1")]).to_string();
-    let web = Web::start(web_port, Some(&server), &first)?;
+    let web = WebServer::start(web_port, Some(&server), &first)?;
     let (alice, mallory) = (ours.certificate("alice")?, theirs.certificate("mallory")?);
     fs::write(dir.join("alice.password"), "open sesame\n")?;
     let mut ports = [0; 4];
     for port in &mut ports {
-        *port = place::free_port(seeded)?;
+        *port = paths::free_port(seeded)?;
     }
-    let [tls, certificates, logins, bare] = ports;
+    let [tls, certificates, sasl, bare] = ports;
     let config = format!(
         r#"
 [[listeners]]
@@ -235,7 +239,7 @@ client-ca = "ours.pem"
 
 [[listeners]]
 name = "SASL"
-address = "127.0.0.1:{logins}"
+address = "127.0.0.1:{sasl}"
 protocol = "SASL_SSL"
 certificate = "server.crt"
 key = "server.key"
@@ -259,11 +263,11 @@ protocol = "SASL_PLAINTEXT"
     plan.arguments = vec!["--config".into(), file.to_string_lossy().into_owned()];
 
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_err(io::Error::other)?.as_secs();
-    let token = |by: &Authority, id: &str, expires: u64| {
+    let token = |by: &CertificateAuthority, id: &str, expires: u64| {
         by.token(id, &json!({ "sub": "alice", "iss": "tests", "aud": "corelog", "iat": now - 900, "exp": expires }))
     };
     let ca = ours.file("ours");
-    let way = |name, is_right, port: u16, protocol: &str, more: Value| {
+    let case = |name, is_valid, port: u16, protocol: &str, more: Value| {
         let mut task = json!({
             "bootstrap": format!("localhost:{port}"), "protocol": protocol, "topic": TOPIC, "value": name
         });
@@ -273,85 +277,85 @@ protocol = "SASL_PLAINTEXT"
         if let (Value::Object(task), Value::Object(more)) = (&mut task, more) {
             task.extend(more);
         }
-        Way { name, is_right, task }
+        AuthCase { name, is_valid, task }
     };
-    let login = |mechanism: &str, user: &str, password: &str| json!({ "mechanism": mechanism, "user": user, "password": password });
+    let credentials = |mechanism: &str, user: &str, password: &str| json!({ "mechanism": mechanism, "user": user, "password": password });
     let bearer = |token: String| json!({ "mechanism": "OAUTHBEARER", "token": token });
-    let shown = |files: &tests::certificates::Certificate| json!({ "certificate": files.certificate, "key": files.key });
+    let client_certificate = |files: &tests::certificates::Certificate| json!({ "certificate": files.certificate, "key": files.key });
     let other: PathBuf = theirs.file("theirs");
     let rotation = Rotation {
         web,
         keys: set(&[later.public_key("2")]),
-        ways: vec![
-            way("a new key", true, logins, "SASL_SSL", bearer(token(&later, "2", now + 900)?)),
-            way(
-                "a retired key",
-                false,
-                logins,
-                "SASL_SSL",
-                bearer(token(&ours, "1", now + 900)?),
-            ),
+        cases: vec![
+            case("a new key", true, sasl, "SASL_SSL", bearer(token(&later, "2", now + 900)?)),
+            case("a retired key", false, sasl, "SASL_SSL", bearer(token(&ours, "1", now + 900)?)),
         ],
     };
-    let ways = vec![
-        way("TLS", true, tls, "SSL", json!({})),
-        way("untrusted CA", false, tls, "SSL", json!({ "ca": other })),
-        way("certificate", true, certificates, "SSL", shown(&alice)),
-        way("no certificate", false, certificates, "SSL", json!({})),
-        way("another's certificate", false, certificates, "SSL", shown(&mallory)),
-        way("PLAIN", true, logins, "SASL_SSL", login("PLAIN", "alice", "open sesame")),
-        way("PLAIN, wrong", false, logins, "SASL_SSL", login("PLAIN", "alice", "open says me")),
-        way(
+    let cases = vec![
+        case("TLS", true, tls, "SSL", json!({})),
+        case("untrusted CA", false, tls, "SSL", json!({ "ca": other })),
+        case("certificate", true, certificates, "SSL", client_certificate(&alice)),
+        case("no certificate", false, certificates, "SSL", json!({})),
+        case("another's certificate", false, certificates, "SSL", client_certificate(&mallory)),
+        case("PLAIN", true, sasl, "SASL_SSL", credentials("PLAIN", "alice", "open sesame")),
+        case(
+            "PLAIN, wrong",
+            false,
+            sasl,
+            "SASL_SSL",
+            credentials("PLAIN", "alice", "open says me"),
+        ),
+        case(
             "SCRAM-SHA-256",
             true,
-            logins,
+            sasl,
             "SASL_SSL",
-            login("SCRAM-SHA-256", "alice", "open sesame"),
+            credentials("SCRAM-SHA-256", "alice", "open sesame"),
         ),
-        way(
+        case(
             "SCRAM-SHA-256, wrong",
             false,
-            logins,
+            sasl,
             "SASL_SSL",
-            login("SCRAM-SHA-256", "alice", "no"),
+            credentials("SCRAM-SHA-256", "alice", "no"),
         ),
-        way(
+        case(
             "SCRAM-SHA-512",
             true,
-            logins,
+            sasl,
             "SASL_SSL",
-            login("SCRAM-SHA-512", "alice", "open sesame"),
+            credentials("SCRAM-SHA-512", "alice", "open sesame"),
         ),
-        way(
+        case(
             "SCRAM-SHA-512, unknown user",
             false,
-            logins,
+            sasl,
             "SASL_SSL",
-            login("SCRAM-SHA-512", "bob", "open sesame"),
+            credentials("SCRAM-SHA-512", "bob", "open sesame"),
         ),
-        way("OAUTHBEARER", true, logins, "SASL_SSL", bearer(token(&ours, "1", now + 900)?)),
-        way("OAUTHBEARER, old", false, logins, "SASL_SSL", bearer(token(&ours, "1", now - 60)?)),
-        way(
+        case("OAUTHBEARER", true, sasl, "SASL_SSL", bearer(token(&ours, "1", now + 900)?)),
+        case("OAUTHBEARER, old", false, sasl, "SASL_SSL", bearer(token(&ours, "1", now - 60)?)),
+        case(
             "OAUTHBEARER, forged",
             false,
-            logins,
+            sasl,
             "SASL_SSL",
             bearer(token(&theirs, "1", now + 900)?),
         ),
-        way(
+        case(
             "without TLS",
             true,
             bare,
             "SASL_PLAINTEXT",
-            login("SCRAM-SHA-256", "alice", "open sesame"),
+            credentials("SCRAM-SHA-256", "alice", "open sesame"),
         ),
-        way("without authentication", false, bare, "PLAINTEXT", json!({})),
+        case("without authentication", false, bare, "PLAINTEXT", json!({})),
     ];
-    Ok((ways, rotation))
+    Ok((cases, rotation))
 }
 
 /// Runs the tasks in a client program and returns its result line for each.
-fn answers(client: &Program, tasks: &[String], log: &Path) -> io::Result<Vec<String>> {
+fn run_tasks(client: &Program, tasks: &[String], log: &Path) -> io::Result<Vec<String>> {
     let mut command = client.command(&[]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(log)?);
     let mut child = command.spawn()?;
@@ -362,17 +366,17 @@ fn answers(client: &Program, tasks: &[String], log: &Path) -> io::Result<Vec<Str
         writeln!(input, "{task}")?;
     }
     drop(input);
-    let said = BufReader::new(output).lines().collect();
+    let printed = BufReader::new(output).lines().collect();
     child.wait()?;
-    said
+    printed
 }
 
 /// Runs `corelog` and returns its stdout.
 fn corelog(arguments: &[&str]) -> io::Result<String> {
-    let output = Command::new(place::corelog()?).args(arguments).output()?;
+    let output = Command::new(paths::corelog()?).args(arguments).output()?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        return Err(io::Error::other(format!("corelog {}: {said}", arguments.join(" "))));
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        return Err(io::Error::other(format!("corelog {}: {printed}", arguments.join(" "))));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -6,30 +6,30 @@ use client::{
     Admin, Cluster, ConfigChange, NewTopic, PartitionView, Peer, PeerConfig, Producer,
     ProducerConfig, Record,
 };
-use protocol::native::cluster::{Follow, FollowAnswer};
+use protocol::native::cluster::{FollowRequest, FollowResponse};
 use protocol::native::{Frame, offsets};
 use protocol::{PartitionIndex, TopicPartition};
 use runtime::World;
 use runtime::sim::{DiskFaults, Latency, Sim};
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 
-use crate::attack::Attack;
+use crate::attack::FaultInjector;
 use crate::load::connect;
-use crate::machines::{Machines, Member, NATIVE, QUORUM, coordinators, everybody};
+use crate::machines::{ClusterNode, Machines, NATIVE, QUORUM, all_nodes, coordinators};
 use crate::replicas;
 
 const TOPIC: &str = "moved";
 /// Virtual time limit for any expected event.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(50);
 /// Enough metadata changes to make the coordinators take a snapshot.
 const DECISIONS: usize = 60;
 /// How long deleting a file takes on a slow disk.
 const SLOW: Duration = Duration::from_secs(20);
 /// The broker that is isolated or paused.
-const AWAY: Member = Member::Broker(3);
+const ABSENT_BROKER: ClusterNode = ClusterNode::Broker(3);
 
-struct Stage {
+struct Fixture {
     sim: Sim,
     world: World,
     machines: Machines,
@@ -38,47 +38,47 @@ struct Stage {
 
 /// Runs a scenario on a cluster with `shards` shards per broker and a four-partition topic on
 /// brokers 1, 2 and 4.
-fn play(shards: usize, story: impl AsyncFnOnce(&Stage)) {
+fn run_scenario(shards: usize, scenario: impl AsyncFnOnce(&Fixture)) {
     let sim = Sim::new(1);
-    play_on(Machines::new(&sim, shards), story);
+    run_scenario_on(Machines::new(&sim, shards), scenario);
 }
 
-fn play_on(machines: Machines, story: impl AsyncFnOnce(&Stage)) {
+fn run_scenario_on(machines: Machines, scenario: impl AsyncFnOnce(&Fixture)) {
     let sim = machines.sim.clone();
     let played = sim.run(|world| {
         let sim = sim.clone();
         async move {
-            everybody().for_each(|member| machines.start(member));
+            all_nodes().for_each(|member| machines.start(member));
             let cluster = connect(&world, false).await;
-            let stage = Stage { sim, world, machines, cluster };
+            let fixture = Fixture { sim, world, machines, cluster };
             let topic = NewTopic::named(TOPIC).partitions(4).replication_factor(3);
-            while stage.admin().create_topic(&topic).await.is_err() {
-                stage.world.sleep(PAUSE).await;
+            while fixture.admin().create_topic(&topic).await.is_err() {
+                fixture.world.sleep(PAUSE).await;
             }
             for partition in 0..4 {
-                stage.give(partition, &[1, 2, 4]).await;
+                fixture.reassign(partition, &[1, 2, 4]).await;
             }
-            story(&stage).await;
+            scenario(&fixture).await;
         }
     });
     played.unwrap_or_else(|stuck| panic!("{stuck}"));
 }
 
-impl Stage {
+impl Fixture {
     fn admin(&self) -> Admin {
         Admin::new(&self.cluster)
     }
 
     /// Reassigns a partition to `brokers` and waits until they are its only replicas and all in
     /// sync.
-    async fn give(&self, partition: i32, brokers: &[i32]) {
-        self.ask_for(partition, brokers).await;
+    async fn reassign(&self, partition: i32, brokers: &[i32]) {
+        self.request_reassignment(partition, brokers).await;
         let whole =
             |it: &PartitionView| it.replicas == brokers && it.in_sync.len() == brokers.len();
         self.until(partition, whole).await;
     }
 
-    async fn ask_for(&self, partition: i32, brokers: &[i32]) {
+    async fn request_reassignment(&self, partition: i32, brokers: &[i32]) {
         let moves = [((TOPIC.to_owned(), partition), Some(brokers.to_vec()))];
         while self.admin().reassign(&moves).await.is_err() {
             self.world.sleep(PAUSE).await;
@@ -93,7 +93,7 @@ impl Stage {
             if found.is_some_and(&wanted) {
                 return;
             }
-            assert!(self.world.now().since(since) < PATIENCE, "partition {partition}: {found:?}");
+            assert!(self.world.now().since(since) < TIMEOUT, "partition {partition}: {found:?}");
             self.world.sleep(PAUSE).await;
         }
     }
@@ -110,20 +110,20 @@ impl Stage {
     }
 
     /// Moves a partition off a broker whose disk is slow to delete the files.
-    async fn take_away_slowly(&self, partition: i32) {
-        let disk = self.sim.disk(AWAY.machine());
-        let name = Latency { least: SLOW, spread: Duration::ZERO };
+    async fn reassign_with_slow_delete(&self, partition: i32) {
+        let disk = self.sim.disk(ABSENT_BROKER.machine());
+        let name = Latency { min: SLOW, jitter: Duration::ZERO };
         disk.set_faults(DiskFaults { name, ..DiskFaults::default() });
-        self.give(partition, &[1, 2, 4]).await;
+        self.reassign(partition, &[1, 2, 4]).await;
         self.world.sleep(Duration::from_secs(1)).await;
         disk.heal();
     }
 
     /// Isolates the broker while `decided` runs, so that it receives those changes through a
     /// snapshot.
-    async fn while_away(&self, decided: impl AsyncFnOnce()) {
+    async fn while_isolated(&self, decided: impl AsyncFnOnce()) {
         let before = self.follow(0).await.end;
-        self.sim.isolate(AWAY.machine(), true);
+        self.sim.isolate(ABSENT_BROKER.machine(), true);
         decided().await;
         for retention in 1..=DECISIONS {
             let changed = [ConfigChange::Set("retention.ms".into(), format!("{retention}000000"))];
@@ -139,7 +139,7 @@ impl Stage {
         self.sim.net().heal();
     }
 
-    async fn peer(&self, member: Member, port: u16) -> Option<Peer> {
+    async fn peer(&self, member: ClusterNode, port: u16) -> Option<Peer> {
         let config = PeerConfig {
             name: "test".into(),
             cluster_id: None,
@@ -150,15 +150,17 @@ impl Stage {
     }
 
     /// Fetches metadata from the controller, starting at `version`.
-    async fn follow(&self, version: i64) -> FollowAnswer {
-        let ask = Follow { broker: -1, version, wait_ms: 0, bytes_max: 1 << 20, part: None };
+    async fn follow(&self, version: i64) -> FollowResponse {
+        let request =
+            FollowRequest { broker: -1, version, wait_ms: 0, bytes_max: 1 << 20, part: None };
         loop {
             for coordinator in coordinators() {
                 let Some(peer) = self.peer(coordinator, QUORUM).await else { continue };
-                let asked = peer.call(PATIENCE, Vec::new(), |id, encoder| ask.encode(id, encoder));
-                if let Ok(answer) = asked.await {
-                    let frame = Frame::parse(&answer).expect("a frame");
-                    return FollowAnswer::read(&frame).expect("a response");
+                let call =
+                    peer.call(TIMEOUT, Vec::new(), |id, encoder| request.encode(id, encoder));
+                if let Ok(response) = call.await {
+                    let frame = Frame::parse(&response).expect("a frame");
+                    return FollowResponse::read(&frame).expect("a response");
                 }
             }
             self.world.sleep(PAUSE).await;
@@ -167,120 +169,126 @@ impl Stage {
 }
 
 #[test]
-fn a_partition_that_moved_away_unheard_can_come_back() {
-    play(1, async |stage| {
-        stage.give(0, &[1, 2, 3]).await;
-        stage.while_away(async || stage.give(0, &[1, 2, 4]).await).await;
-        stage.give(0, &[1, 2, 3]).await;
+fn partition_moved_off_an_isolated_broker_can_move_back() {
+    run_scenario(1, async |fixture| {
+        fixture.reassign(0, &[1, 2, 3]).await;
+        fixture.while_isolated(async || fixture.reassign(0, &[1, 2, 4]).await).await;
+        fixture.reassign(0, &[1, 2, 3]).await;
     });
 }
 
 #[test]
-fn a_log_that_cannot_be_made_yet_holds_up_nothing_else() {
-    play(1, async |stage| {
-        stage.give(0, &[1, 2, 3]).await;
-        stage.write(0, 1).await;
-        stage.take_away_slowly(0).await;
+fn pending_log_creation_does_not_block_other_partitions() {
+    run_scenario(1, async |fixture| {
+        fixture.reassign(0, &[1, 2, 3]).await;
+        fixture.write(0, 1).await;
+        fixture.reassign_with_slow_delete(0).await;
         // When the replica is reassigned to the broker, the broker is still deleting the previous
         // replica's files.
-        stage.while_away(async || stage.ask_for(0, &[1, 2, 3]).await).await;
-        stage.give(1, &[1, 2, 3]).await;
-        stage.until(0, |it| !it.in_sync.contains(&3)).await;
-        stage.until(0, |it| it.replicas == [1, 2, 3] && it.in_sync.len() == 3).await;
+        fixture.while_isolated(async || fixture.request_reassignment(0, &[1, 2, 3]).await).await;
+        fixture.reassign(1, &[1, 2, 3]).await;
+        fixture.until(0, |it| !it.in_sync.contains(&3)).await;
+        fixture.until(0, |it| it.replicas == [1, 2, 3] && it.in_sync.len() == 3).await;
     });
 }
 
 #[test]
-fn a_broker_without_room_for_a_partition_leads_it_no_longer() {
+fn broker_at_its_partition_limit_gives_up_leadership() {
     let mut machines = Machines::new(&Sim::new(1), 1);
-    machines.without_room = Some(AWAY);
-    play_on(machines, async |stage| {
+    machines.without_capacity = Some(ABSENT_BROKER);
+    run_scenario_on(machines, async |fixture| {
         // Each broker is initially assigned to lead one partition.
         let topic = NewTopic::named("spread").partitions(4).replication_factor(3);
-        stage.admin().create_topic(&topic).await.expect("four brokers serve");
-        let since = stage.world.now();
+        fixture.admin().create_topic(&topic).await.expect("four brokers serve");
+        let since = fixture.world.now();
         let led_by_others = |it: &PartitionView| it.leader.is_some_and(|id| id != 3);
         loop {
-            let topic = stage.admin().describe_topic("spread").await.expect("it was made");
+            let topic = fixture.admin().describe_topic("spread").await.expect("it was made");
             if topic.partitions.iter().all(led_by_others) {
                 break;
             }
-            assert!(stage.world.now().since(since) < PATIENCE, "{topic:?}");
-            stage.world.sleep(PAUSE).await;
+            assert!(fixture.world.now().since(since) < TIMEOUT, "{topic:?}");
+            fixture.world.sleep(PAUSE).await;
         }
     });
 }
 
 #[test]
-fn a_replica_that_comes_back_to_another_shard_keeps_its_files() {
-    play(2, async |stage| {
+fn replica_that_returns_to_another_shard_keeps_its_files() {
+    run_scenario(2, async |fixture| {
         // Each partition goes to the shard with fewer partitions: 0 and 2 to the first, 1 and 3 to
         // the second.
         for partition in 0..4 {
-            stage.give(partition, &[1, 2, 3]).await;
+            fixture.reassign(partition, &[1, 2, 3]).await;
         }
-        stage.write(1, 1).await;
-        stage.give(0, &[1, 2, 4]).await;
-        stage.take_away_slowly(1).await;
+        fixture.write(1, 1).await;
+        fixture.reassign(0, &[1, 2, 4]).await;
+        fixture.reassign_with_slow_delete(1).await;
         // Both shards now have one partition, so the first gets this one while the second is still
         // deleting its old files.
-        stage.give(1, &[1, 2, 3]).await;
-        stage.write(1, 4).await;
-        stage.world.sleep(2 * SLOW).await;
-        let attack = Attack::new(stage.machines.clone(), stage.world.clone(), Seeded::new(1));
-        replicas::compare(&attack, &stage.world).await;
+        fixture.reassign(1, &[1, 2, 3]).await;
+        fixture.write(1, 4).await;
+        fixture.world.sleep(2 * SLOW).await;
+        let injector =
+            FaultInjector::new(fixture.machines.clone(), fixture.world.clone(), SeededRng::new(1));
+        replicas::compare(&injector, &fixture.world).await;
     });
 }
 
 /// Checks that a deposed leader never reports its stale end offset after it returns.
-fn tells_no_old_end(be_away: impl Fn(&Sim, bool)) {
-    play(1, async |stage| {
-        stage.give(0, &[3]).await;
-        stage.give(0, &[3, 1, 2]).await;
-        stage.write(0, 1).await;
-        let topic = stage.admin().describe_topic(TOPIC).await.expect("it is there").id();
+fn assert_no_stale_end_offset(set_absent: impl Fn(&Sim, bool)) {
+    run_scenario(1, async |fixture| {
+        fixture.reassign(0, &[3]).await;
+        fixture.reassign(0, &[3, 1, 2]).await;
+        fixture.write(0, 1).await;
+        let topic = fixture.admin().describe_topic(TOPIC).await.expect("it is there").id();
         let partition = TopicPartition { topic, index: PartitionIndex::new(0).expect("the first") };
-        let entries = [offsets::Entry { partition, leader_epoch: -1, timestamp: offsets::LATEST }];
-        let ask = offsets::Request { read_committed: false, entries: &entries };
-        let peer = stage.peer(AWAY, NATIVE).await.expect("it serves");
+        let entries =
+            [offsets::ListOffsetsEntry { partition, leader_epoch: -1, timestamp: offsets::LATEST }];
+        let request = offsets::ListOffsetsRequest { read_committed: false, entries: &entries };
+        let peer = fixture.peer(ABSENT_BROKER, NATIVE).await.expect("it serves");
         let end = async || {
-            let asked = peer.call(PATIENCE, Vec::new(), |id, encoder| ask.encode(id, encoder));
-            let answer = asked.await.expect("the broker responds");
-            let frame = Frame::parse(&answer).expect("a frame");
-            let told = offsets::AnswerView::read(&frame).expect("a response").outcomes().next();
-            told.filter(|it| !it.error.is_error()).map(|it| it.offset)
+            let call = peer.call(TIMEOUT, Vec::new(), |id, encoder| request.encode(id, encoder));
+            let response = call.await.expect("the broker responds");
+            let frame = Frame::parse(&response).expect("a frame");
+            let outcome = offsets::ListOffsetsResponseView::read(&frame)
+                .expect("a response")
+                .outcomes()
+                .next();
+            outcome.filter(|it| !it.error.is_error()).map(|it| it.offset)
         };
         assert_eq!(end().await, Some(1));
         // Delay the metadata update until after the broker's other pending input.
-        let hear_no_news = || {
-            coordinators()
-                .for_each(|it| stage.sim.net().set_cut(it.machine(), AWAY.machine(), true));
+        let block_metadata = || {
+            coordinators().for_each(|it| {
+                fixture.sim.net().set_cut(it.machine(), ABSENT_BROKER.machine(), true)
+            });
         };
-        be_away(&stage.sim, true);
-        hear_no_news();
-        stage.world.sleep(SLOW).await;
-        stage.write(0, 1).await;
-        be_away(&stage.sim, false);
-        hear_no_news();
+        set_absent(&fixture.sim, true);
+        block_metadata();
+        fixture.world.sleep(SLOW).await;
+        fixture.write(0, 1).await;
+        set_absent(&fixture.sim, false);
+        block_metadata();
         for round in 0..200 {
             if round == 20 {
-                stage.sim.net().heal();
+                fixture.sim.net().heal();
             }
             assert_ne!(end().await, Some(1), "round {round}");
-            stage.world.sleep(PAUSE).await;
+            fixture.world.sleep(PAUSE).await;
         }
-        stage.give(0, &[3]).await;
-        stage.write(0, 1).await;
+        fixture.reassign(0, &[3]).await;
+        fixture.write(0, 1).await;
         assert_eq!(end().await, Some(3));
     });
 }
 
 #[test]
-fn a_leader_that_was_cut_off_and_replaced_tells_no_old_end() {
-    tells_no_old_end(|sim, is_away| sim.isolate(AWAY.machine(), is_away));
+fn isolated_and_deposed_leader_reports_no_stale_end_offset() {
+    assert_no_stale_end_offset(|sim, is_absent| sim.isolate(ABSENT_BROKER.machine(), is_absent));
 }
 
 #[test]
-fn a_leader_that_stood_still_and_was_replaced_tells_no_old_end() {
-    tells_no_old_end(|sim, is_away| sim.set_paused(AWAY.machine(), is_away));
+fn paused_and_deposed_leader_reports_no_stale_end_offset() {
+    assert_no_stale_end_offset(|sim, is_absent| sim.set_paused(ABSENT_BROKER.machine(), is_absent));
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use client::{Admin, Cluster, PartitionView};
 use runtime::sim::{DiskFaults, DiskOp, Latency, LinkFaults};
 use runtime::{Nanos, World};
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 
 use crate::damage;
 use crate::fault::{FAULTS, Fault};
 use crate::load::{PARTITIONS, TOPIC, connect};
 use crate::machines::{
-    BROKERS, COORDINATORS, Machines, Member, REPLICAS, brokers, coordinators, everybody,
+    BROKERS, COORDINATORS, ClusterNode, Machines, REPLICAS, all_nodes, brokers, coordinators,
 };
 use crate::renewal;
 
@@ -20,12 +20,12 @@ use crate::renewal;
 /// shards.
 const STOPPED_WITHIN: Duration = Duration::from_secs(40);
 /// Timeout for admin requests, since the cluster may have no quorum.
-const WISH_MAX: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which all dead nodes have been detected and every disk has been scrubbed once.
 const SETTLED: Duration = Duration::from_secs(4);
 /// How long a broker may take to detect a past disk failure.
-const EXCUSED: Duration = Duration::from_secs(20);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const FAILURE_GRACE: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A crash point is chosen among this many upcoming disk operations.
 const POINTS: u64 = 100;
 const POINT_REACHED_WITHIN: Duration = Duration::from_secs(2);
@@ -35,7 +35,7 @@ pub(crate) type Marks = BTreeMap<(&'static str, &'static str), u64>;
 
 /// An acceptable reason for a node to exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Excuse {
+enum ExpectedFailure {
     /// The node's disk was damaged, so it may reject its directory.
     Damaged,
     /// The node's disk is failing, or was until recently, so it may exit before this deadline and
@@ -43,31 +43,32 @@ enum Excuse {
     Failing(Option<Nanos>),
 }
 
-pub(crate) struct Attack {
+pub(crate) struct FaultInjector {
     pub(crate) machines: Machines,
     pub(crate) world: World,
-    pub(crate) seeded: Seeded,
+    pub(crate) seeded: SeededRng,
     pub(crate) marks: Marks,
-    down: Vec<Member>,
-    excused: BTreeMap<Member, Excuse>,
+    down: Vec<ClusterNode>,
+    expected_failures: BTreeMap<ClusterNode, ExpectedFailure>,
     /// A node that stays down until all faults are healed.
-    away: Option<Member>,
+    held_down: Option<ClusterNode>,
 }
 
-impl Attack {
-    pub(crate) fn new(machines: Machines, world: World, seeded: Seeded) -> Self {
-        let (marks, down, excused) = (Marks::new(), Vec::new(), BTreeMap::new());
-        Self { machines, world, seeded, marks, down, excused, away: None }
+impl FaultInjector {
+    pub(crate) fn new(machines: Machines, world: World, seeded: SeededRng) -> Self {
+        let (marks, down, expected_failures) = (Marks::new(), Vec::new(), BTreeMap::new());
+        Self { machines, world, seeded, marks, down, expected_failures, held_down: None }
     }
 
     /// Injects one fault, restarts some of the stopped nodes, and waits a random time.
-    pub(crate) async fn strike(&mut self) {
-        let broker = Member::Broker(1 + self.seeded.below(BROKERS.into()) as u8);
-        let coordinator = Member::Coordinator(1 + self.seeded.below(COORDINATORS.into()) as u8);
+    pub(crate) async fn inject_fault(&mut self) {
+        let broker = ClusterNode::Broker(1 + self.seeded.below(BROKERS.into()) as u8);
+        let coordinator =
+            ClusterNode::Coordinator(1 + self.seeded.below(COORDINATORS.into()) as u8);
         let (fault, number, name) = FAULTS[self.seeded.below(FAULTS.len() as u64) as usize];
         tracing::info!(?broker, ?coordinator, number, "{name}");
         self.mark(number, name);
-        self.suffer(fault, broker, coordinator).await;
+        self.apply_fault(fault, broker, coordinator).await;
         if self.seeded.chance(30) {
             self.heal();
         }
@@ -76,17 +77,17 @@ impl Attack {
         self.down = stay;
         self.start(back);
         self.world.sleep(Duration::from_millis(self.seeded.below(3_000))).await;
-        self.judge_given_up();
+        self.check_exited_nodes();
     }
 
     pub(crate) fn mark(&mut self, number: &'static str, name: &'static str) {
         *self.marks.entry((name, number)).or_default() += 1;
     }
 
-    async fn suffer(&mut self, fault: Fault, broker: Member, coordinator: Member) {
+    async fn apply_fault(&mut self, fault: Fault, broker: ClusterNode, coordinator: ClusterNode) {
         let next = |by: u8| match broker {
-            Member::Broker(id) => Member::Broker((id - 1 + by) % BROKERS + 1),
-            Member::Coordinator(_) => broker,
+            ClusterNode::Broker(id) => ClusterNode::Broker((id - 1 + by) % BROKERS + 1),
+            ClusterNode::Coordinator(_) => broker,
         };
         match fault {
             Fault::KillBroker => self.kill(broker),
@@ -108,7 +109,7 @@ impl Attack {
             Fault::RestartInTurn => self.restart_in_turn().await,
             Fault::CutPower => self.cut_power(broker),
             Fault::CutCoordinatorsPower => self.cut_power(coordinator),
-            Fault::CutAllPower => everybody().for_each(|it| self.cut_power(it)),
+            Fault::CutAllPower => all_nodes().for_each(|it| self.cut_power(it)),
             Fault::FailSync => {
                 let faults = DiskFaults { sync_error: 1.0, ..DiskFaults::default() };
                 self.fail_disk(broker, faults);
@@ -117,13 +118,13 @@ impl Attack {
                 let skip = self.seeded.below(20) as usize;
                 let disk = self.machines.sim.disk(broker.machine());
                 disk.fail_next(DiskOp::Write, skip, std::io::ErrorKind::Other);
-                self.excuse(broker);
+                self.expect_disk_failure(broker);
             }
             Fault::FailReads => self.fail_reads(broker).await,
             Fault::Rot => self.rot(broker).await,
             Fault::RotSegment
             | Fault::RotJournal
-            | Fault::RotNotes
+            | Fault::RotMetadata
             | Fault::SwapBlocks
             | Fault::CutFile => self.damage(fault, broker).await,
             Fault::RotCoordinator => self.damage(fault, coordinator).await,
@@ -142,15 +143,15 @@ impl Attack {
             Fault::SwapDisks => self.swap_disks(broker, next(1)).await,
             Fault::Isolate => self.machines.sim.isolate(broker.machine(), true),
             Fault::IsolateCoordinator => self.machines.sim.isolate(coordinator.machine(), true),
-            Fault::Deafen => everybody().for_each(|other| self.cut(other, broker)),
-            Fault::Mute => everybody().for_each(|other| self.cut(broker, other)),
-            Fault::Estrange => {
+            Fault::DropInbound => all_nodes().for_each(|other| self.cut(other, broker)),
+            Fault::DropOutbound => all_nodes().for_each(|other| self.cut(broker, other)),
+            Fault::PartitionPair => {
                 self.cut(broker, next(1));
                 self.cut(next(1), broker);
             }
             Fault::SlowNetwork => {
-                let (least, spread) = (Duration::from_millis(10), Duration::from_millis(50));
-                let delay = Latency { least, spread };
+                let (min, jitter) = (Duration::from_millis(10), Duration::from_millis(50));
+                let delay = Latency { min, jitter };
                 self.machines.sim.net().set_all(LinkFaults { delay, ..LinkFaults::default() });
             }
             Fault::BreakConnections => {
@@ -171,21 +172,21 @@ impl Attack {
         }
     }
 
-    fn cut(&self, from: Member, to: Member) {
+    fn cut(&self, from: ClusterNode, to: ClusterNode) {
         if from != to {
             self.machines.sim.net().set_cut(from.machine(), to.machine(), true);
         }
     }
 
     /// Shuts a node down gracefully, which must finish in time regardless of other faults.
-    async fn stop(&mut self, member: Member) {
+    async fn stop(&mut self, member: ClusterNode) {
         // A paused node would not receive the signal.
         self.machines.sim.set_paused(member.machine(), false);
         if !self.down.contains(&member) {
             self.machines.sim.stop(member.machine());
             let ended = self.world.timeout(STOPPED_WITHIN, self.machines.until_ended(member));
             assert!(ended.await.is_ok(), "{member:?} does not stop within {STOPPED_WITHIN:?}");
-            self.judge_given_up();
+            self.check_exited_nodes();
             self.kill(member);
         }
     }
@@ -193,19 +194,19 @@ impl Attack {
     /// Performs a rolling restart, waiting for each broker to catch up before stopping the next.
     async fn restart_in_turn(&mut self) {
         for broker in brokers() {
-            self.make_whole().await;
+            self.recover_fully().await;
             self.stop(broker).await;
         }
-        self.make_whole().await;
+        self.recover_fully().await;
     }
 
-    fn kill(&mut self, member: Member) {
+    fn kill(&mut self, member: ClusterNode) {
         self.machines.sim.end_process(member.machine());
         self.note_down(member);
     }
 
     /// Kills a node after a random number of further disk operations.
-    async fn end_at_a_point(&mut self, member: Member) {
+    async fn end_at_a_point(&mut self, member: ClusterNode) {
         let disk = self.machines.sim.disk(member.machine());
         let last = disk.ops() + self.seeded.below(POINTS);
         disk.set_faults(DiskFaults { halt_after_ops: Some(last), ..disk.faults() });
@@ -214,7 +215,7 @@ impl Attack {
         self.kill(member);
     }
 
-    async fn kill_again(&mut self, broker: Member) {
+    async fn kill_again(&mut self, broker: ClusterNode) {
         for _ in 0..=self.seeded.below(5) {
             self.kill(broker);
             self.machines.start(broker);
@@ -223,35 +224,35 @@ impl Attack {
         self.kill(broker);
     }
 
-    fn cut_power(&mut self, member: Member) {
+    fn cut_power(&mut self, member: ClusterNode) {
         let seed = self.seeded.bits();
         self.machines.sim.cut_power(member.machine(), seed);
         self.note_down(member);
     }
 
-    fn note_down(&mut self, member: Member) {
+    fn note_down(&mut self, member: ClusterNode) {
         if !self.down.contains(&member) {
             self.down.push(member);
         }
     }
 
-    fn start(&self, members: Vec<Member>) {
+    fn start(&self, members: Vec<ClusterNode>) {
         members.into_iter().for_each(|it| self.machines.start(it));
     }
 
     /// Checks that every node that exited with an error had an expected reason, and marks it as
     /// down.
-    fn judge_given_up(&mut self) {
-        for (member, why) in self.machines.given_up() {
+    fn check_exited_nodes(&mut self) {
+        for (member, why) in self.machines.take_failed() {
             let now = self.world.now();
-            match self.excused.get(&member) {
-                Some(Excuse::Damaged) => {
+            match self.expected_failures.get(&member) {
+                Some(ExpectedFailure::Damaged) => {
                     tracing::info!(?member, why, "the node rejected its damaged directory");
                     self.mark("", "a damaged disk was refused");
                     self.machines.sim.replace_disk(member.machine(), self.seeded.bits());
-                    self.excused.remove(&member);
+                    self.expected_failures.remove(&member);
                 }
-                Some(Excuse::Failing(until)) if until.is_none_or(|until| now < until) => {
+                Some(ExpectedFailure::Failing(until)) if until.is_none_or(|until| now < until) => {
                     tracing::info!(?member, why, "its disk had failed");
                     self.mark("", "a broker whose disk failed has ended");
                     let faults = self.machines.sim.disk(member.machine()).faults();
@@ -288,34 +289,34 @@ impl Attack {
             let mut before = before.unwrap_or_default();
             let spare = (1..=BROKERS.into()).find(|id| !before.contains(id));
             let (Some(spare), true) = (spare, leaves < before.len()) else { return false };
-            let place = (TOPIC.to_owned(), partition);
-            let home = before.clone();
+            let target = (TOPIC.to_owned(), partition);
+            let original = before.clone();
             before[leaves] = spare;
-            let there = admin.reassign(&[(place.clone(), Some(before))]).await;
+            let there = admin.reassign(&[(target.clone(), Some(before))]).await;
             self.world.sleep(pause).await;
-            there.is_ok() && admin.reassign(&[(place, Some(home))]).await.is_ok()
+            there.is_ok() && admin.reassign(&[(target, Some(original))]).await.is_ok()
         };
         self.request(there_and_back).await;
     }
 
     /// Sends an admin request, which often times out or is rejected.
     async fn request(&self, request: impl AsyncFnOnce(Admin) -> bool) {
-        let asked = async { request(Admin::new(&connect(&self.world, false).await)).await };
-        let granted = self.world.timeout(WISH_MAX, asked).await;
+        let call = async { request(Admin::new(&connect(&self.world, false).await)).await };
+        let granted = self.world.timeout(REQUEST_TIMEOUT, call).await;
         tracing::info!(?granted, "a request");
     }
 
     /// Clears all network and disk faults and resumes paused nodes.
     fn heal(&mut self) {
         self.machines.sim.net().heal();
-        for member in everybody() {
+        for member in all_nodes() {
             self.machines.sim.set_paused(member.machine(), false);
             self.machines.sim.disk(member.machine()).heal();
         }
-        let until = self.world.now() + EXCUSED;
-        for excuse in self.excused.values_mut() {
-            if *excuse == Excuse::Failing(None) {
-                *excuse = Excuse::Failing(Some(until));
+        let until = self.world.now() + FAILURE_GRACE;
+        for failure in self.expected_failures.values_mut() {
+            if *failure == ExpectedFailure::Failing(None) {
+                *failure = ExpectedFailure::Failing(Some(until));
             }
         }
     }
@@ -323,41 +324,41 @@ impl Attack {
     /// Clears all faults and restarts all stopped nodes.
     pub(crate) fn restore(&mut self) {
         self.heal();
-        self.down.extend(self.away.take());
+        self.down.extend(self.held_down.take());
         let down = std::mem::take(&mut self.down);
         self.start(down);
     }
 
     /// Restarts nodes that exit for an expected reason. Never returns.
-    pub(crate) async fn tend(&mut self) {
+    pub(crate) async fn supervise(&mut self) {
         loop {
-            self.judge_given_up();
+            self.check_exited_nodes();
             let down = std::mem::take(&mut self.down);
             self.start(down);
-            self.world.sleep(LOOK_EVERY).await;
+            self.world.sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Clears all faults and waits until every replica has all committed data and no damage
     /// remains.
-    pub(crate) async fn make_whole(&mut self) {
+    pub(crate) async fn recover_fully(&mut self) {
         self.restore();
         let world = self.world.clone();
         let whole = async {
             world.sleep(SETTLED).await;
-            until_whole(&connect(&world, false).await).await;
+            until_healthy(&connect(&world, false).await).await;
         };
-        futures_lite::future::or(whole, self.tend()).await;
-        self.excused.clear();
+        futures_lite::future::or(whole, self.supervise()).await;
+        self.expected_failures.clear();
     }
 
     /// Kills one broker and restarts it after killing a second, which stays down. The remaining
     /// brokers must suffice.
-    pub(crate) async fn leave_one_away(&mut self) {
-        self.make_whole().await;
+    pub(crate) async fn leave_one_down(&mut self) {
+        self.recover_fully().await;
         let first = 1 + self.seeded.below(BROKERS.into()) as u8;
         let second = (first + self.seeded.below(u64::from(BROKERS) - 1) as u8) % BROKERS + 1;
-        let (first, second) = (Member::Broker(first), Member::Broker(second));
+        let (first, second) = (ClusterNode::Broker(first), ClusterNode::Broker(second));
         tracing::info!(?first, ?second, "killing one broker, then another");
         self.mark("F2", "a broker comes back, another one stays away");
         self.machines.sim.end_process(first.machine());
@@ -365,35 +366,35 @@ impl Attack {
         self.machines.sim.end_process(second.machine());
         self.world.sleep(Duration::from_millis(self.seeded.below(4_000))).await;
         self.machines.start(first);
-        self.away = Some(second);
+        self.held_down = Some(second);
     }
 
-    fn fail_disk(&mut self, broker: Member, faults: DiskFaults) {
+    fn fail_disk(&mut self, broker: ClusterNode, faults: DiskFaults) {
         self.machines.sim.disk(broker.machine()).set_faults(faults);
-        self.excuse(broker);
+        self.expect_disk_failure(broker);
     }
 
     /// Records that the broker's disk is failing from now on.
-    fn excuse(&mut self, broker: Member) {
+    fn expect_disk_failure(&mut self, broker: ClusterNode) {
         // A previously damaged broker may still reject its directory.
-        if self.excused.get(&broker) != Some(&Excuse::Damaged) {
-            self.excused.insert(broker, Excuse::Failing(None));
+        if self.expected_failures.get(&broker) != Some(&ExpectedFailure::Damaged) {
+            self.expected_failures.insert(broker, ExpectedFailure::Failing(None));
         }
     }
 
     // Data that exists on only one disk would be lost with it, so all replicas must catch up before
     // a disk is harmed.
 
-    async fn replace_disk(&mut self, member: Member) {
-        self.make_whole().await;
+    async fn replace_disk(&mut self, member: ClusterNode) {
+        self.recover_fully().await;
         self.machines.sim.replace_disk(member.machine(), self.seeded.bits());
         self.note_down(member);
     }
 
     /// Starts two brokers with each other's disks, which both must reject, and then swaps the disks
     /// back.
-    async fn swap_disks(&mut self, one: Member, other: Member) {
-        self.make_whole().await;
+    async fn swap_disks(&mut self, one: ClusterNode, other: ClusterNode) {
+        self.recover_fully().await;
         let sim = self.machines.sim.clone();
         let swap = || {
             let (ones, others) = (sim.disk(one.machine()), sim.disk(other.machine()));
@@ -408,16 +409,16 @@ impl Attack {
             let ended = self.world.timeout(STOPPED_WITHIN, self.machines.until_ended(broker));
             assert!(ended.await.is_ok(), "{broker:?} works with another broker's disk");
         }
-        let refused = self.machines.given_up().len();
-        assert_eq!(refused, 2, "both brokers must reject the other's disk");
+        let rejected = self.machines.take_failed().len();
+        assert_eq!(rejected, 2, "both brokers must reject the other's disk");
         sim.end_process(one.machine());
         sim.end_process(other.machine());
         swap();
     }
 
     /// Flips bits in the sealed segments of a running broker.
-    async fn rot(&mut self, broker: Member) {
-        self.make_whole().await;
+    async fn rot(&mut self, broker: ClusterNode) {
+        self.recover_fully().await;
         let disk = self.machines.sim.disk(broker.machine());
         for path in self.sealed_segments(broker) {
             let blocks = disk.peek(&path).map_or(0, |bytes| bytes.len() as u64 / 4096);
@@ -429,15 +430,15 @@ impl Attack {
     }
 
     /// Makes reads of one sealed segment fail until the disk is healed.
-    async fn fail_reads(&mut self, broker: Member) {
-        self.make_whole().await;
+    async fn fail_reads(&mut self, broker: ClusterNode) {
+        self.recover_fully().await;
         let segments = self.sealed_segments(broker);
         let chosen = segments.get(self.seeded.below(segments.len() as u64) as usize);
         let Some(only) = chosen.map(|path| path.to_string_lossy().into_owned()) else { return };
         self.fail_disk(broker, DiskFaults { only, read_error: 1.0, ..DiskFaults::default() });
     }
 
-    fn sealed_segments(&self, broker: Member) -> Vec<std::path::PathBuf> {
+    fn sealed_segments(&self, broker: ClusterNode) -> Vec<std::path::PathBuf> {
         let mut segments = self.machines.sim.disk(broker.machine()).files();
         segments.retain(|path| path.extension().is_some_and(|it| it == "log"));
         segments.sort();
@@ -447,31 +448,32 @@ impl Attack {
     }
 
     /// Kills a node and damages its files.
-    async fn damage(&mut self, fault: Fault, member: Member) {
-        self.make_whole().await;
+    async fn damage(&mut self, fault: Fault, member: ClusterNode) {
+        self.recover_fully().await;
         self.kill(member);
         let disk = self.machines.sim.disk(member.machine());
         match fault {
             Fault::RotSegment => damage::flip_some(&disk, &[".log"], &mut self.seeded),
             Fault::RotJournal => damage::flip_some(&disk, &["/ring-"], &mut self.seeded),
             Fault::SwapBlocks => damage::swap_blocks(&disk, &mut self.seeded),
-            Fault::CutFile => damage::cut_short(&disk, &mut self.seeded),
+            Fault::CutFile => damage::truncate(&disk, &mut self.seeded),
             Fault::RotCoordinator => damage::flip_some(&disk, &[], &mut self.seeded),
             _ => {
-                let notes = [".index", "/checkpoint-", "/superblock", "/manifest"];
-                damage::flip_some(&disk, &notes, &mut self.seeded);
+                let metadata_files = [".index", "/checkpoint-", "/superblock", "/manifest"];
+                damage::flip_some(&disk, &metadata_files, &mut self.seeded);
             }
         }
-        self.excused.insert(member, Excuse::Damaged);
+        self.expected_failures.insert(member, ExpectedFailure::Damaged);
     }
 }
 
 /// Waits until all brokers are up, all coordinators are voters, and all replicas are in sync.
-pub(crate) async fn until_whole(cluster: &Cluster) {
+pub(crate) async fn until_healthy(cluster: &Cluster) {
     loop {
         let admin = Admin::new(cluster);
         let quorum = admin.describe_quorum().await.unwrap_or_default();
-        let votes = quorum.len() == usize::from(COORDINATORS) && quorum.iter().all(|it| it.votes);
+        let votes =
+            quorum.len() == usize::from(COORDINATORS) && quorum.iter().all(|it| it.is_voter);
         let there = admin.describe_cluster().await.map_or(0, |it| it.brokers.len());
         if votes
             && there == usize::from(BROKERS)
@@ -485,6 +487,6 @@ pub(crate) async fn until_whole(cluster: &Cluster) {
                 return;
             }
         }
-        cluster.world().sleep(LOOK_EVERY).await;
+        cluster.world().sleep(POLL_INTERVAL).await;
     }
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use runtime::sim::SimDisk;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 
 const BLOCK: u64 = 4096;
 /// Maximum number of bytes to truncate from a file.
@@ -21,12 +21,12 @@ fn files(disk: &SimDisk, parts: &[&str]) -> Vec<PathBuf> {
     files
 }
 
-fn any(files: &[PathBuf], seeded: &mut Seeded) -> Option<PathBuf> {
+fn any(files: &[PathBuf], seeded: &mut SeededRng) -> Option<PathBuf> {
     files.get(seeded.below(files.len() as u64) as usize).cloned()
 }
 
 /// Flips up to three bits in non-zero blocks of the matching files.
-pub(crate) fn flip_some(disk: &SimDisk, parts: &[&str], seeded: &mut Seeded) {
+pub(crate) fn flip_some(disk: &SimDisk, parts: &[&str], seeded: &mut SeededRng) {
     let files = files(disk, parts);
     for _ in 0..=seeded.below(3) {
         let Some(path) = any(&files, seeded) else { return };
@@ -47,7 +47,7 @@ pub(crate) fn flip_some(disk: &SimDisk, parts: &[&str], seeded: &mut Seeded) {
 }
 
 /// Swaps two blocks of a file, simulating misdirected writes.
-pub(crate) fn swap_blocks(disk: &SimDisk, seeded: &mut Seeded) {
+pub(crate) fn swap_blocks(disk: &SimDisk, seeded: &mut SeededRng) {
     let mut files = files(disk, &[".log", "/ring-"]);
     let blocks = |path: &PathBuf| disk.peek(path).map_or(0, |it| it.len() as u64 / BLOCK);
     files.retain(|path| blocks(path) > 1);
@@ -64,7 +64,7 @@ pub(crate) fn swap_blocks(disk: &SimDisk, seeded: &mut Seeded) {
 }
 
 /// Truncates a random file.
-pub(crate) fn cut_short(disk: &SimDisk, seeded: &mut Seeded) {
+pub(crate) fn truncate(disk: &SimDisk, seeded: &mut SeededRng) {
     let Some(path) = any(&files(disk, &[".log", "/ring-", ".index"]), seeded) else { return };
     let bytes = disk.peek(&path).unwrap_or_default();
     // Prefer small truncations.

@@ -11,8 +11,8 @@ use client::{
 };
 use runtime::sync::Gate;
 use runtime::{TaskClass, World};
-use tests::history::transactions::{Entry, Outcome, Sent, Transaction};
-use tests::seeded::Seeded;
+use tests::history::transactions::{Entry, Outcome, SentRecord, Transaction};
+use tests::seeded::SeededRng;
 
 use crate::load::{connect, records};
 
@@ -20,7 +20,7 @@ pub(crate) const LEDGER: &str = "ledger";
 pub(crate) const PARTITIONS: i32 = 2;
 const PAUSE: Duration = Duration::from_millis(100);
 /// The transaction timeout, also used as the timeout for commits and other producer calls.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// State shared by all transactional clients of a schedule.
 #[derive(Clone)]
@@ -53,7 +53,7 @@ impl Ledger {
                 producer: producer(&there, &name).await,
                 world: there,
                 name,
-                seeded: Seeded::new(seed),
+                seeded: SeededRng::new(seed),
                 // A value range that no other producer uses.
                 next: (1_000 + id) << 32,
             };
@@ -116,7 +116,7 @@ impl Ledger {
                 tracing::info!(partition, end, acknowledged, "the ledger is drained");
                 let end = end.max(acknowledged);
                 let position = || consumer.position(LEDGER, partition).unwrap_or(0);
-                let deadline = world.now() + PATIENCE;
+                let deadline = world.now() + TIMEOUT;
                 while position() < end && world.now() < deadline {
                     let polled = consumer.poll(PAUSE).await;
                     let polled = polled.unwrap_or_else(|error| panic!("not drained: {error}"));
@@ -153,9 +153,9 @@ fn name_of(partition: i32) -> String {
 async fn producer(world: &World, id: &str) -> Producer {
     let config = ProducerConfig {
         transactional_id: Some(id.to_owned()),
-        transaction_timeout: PATIENCE,
-        delivery_timeout: PATIENCE,
-        max_block: PATIENCE,
+        transaction_timeout: TIMEOUT,
+        delivery_timeout: TIMEOUT,
+        max_block: TIMEOUT,
         auto_create_topics: false,
         ..ProducerConfig::default()
     };
@@ -178,7 +178,7 @@ struct Writer {
     world: World,
     name: String,
     producer: Producer,
-    seeded: Seeded,
+    seeded: SeededRng,
     /// The next record value; increasing and unique in the history.
     next: u64,
 }
@@ -202,7 +202,7 @@ impl Writer {
             sent.push((partition, value, receipt.ok()));
             self.world.sleep(Duration::from_millis(self.seeded.below(200))).await;
         }
-        let asked = self.world.now().get();
+        let requested_at = self.world.now().get();
         let commits = self.seeded.chance(70);
         let ended =
             if commits { self.producer.commit().await } else { self.producer.abort().await };
@@ -219,14 +219,14 @@ impl Writer {
                 None => None,
             };
             let offset = offset.map(i64::unsigned_abs);
-            r.push(Sent { p: name_of(partition), v, offset, from: None });
+            r.push(SentRecord { p: name_of(partition), v, offset, from: None });
         }
         let error = ended.as_ref().err().map(ToString::to_string).unwrap_or_default();
         self.ledger.note(Entry::Transaction(Transaction {
             w: self.name.clone(),
             group: None,
             began,
-            asked,
+            end_requested: requested_at,
             ended: self.world.now().get(),
             outcome,
             error,

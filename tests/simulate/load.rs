@@ -12,7 +12,7 @@ use client::{
 use runtime::sync::Notify;
 use runtime::{TaskClass, World};
 use tests::history::{DAMAGED, Entry, Instant, Outcome};
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 
 use crate::machines::{KAFKA, NATIVE, bootstrap};
 
@@ -99,7 +99,7 @@ pub(crate) async fn create_topic(cluster: &Cluster, name: &str, partitions: i32)
     loop {
         match Admin::new(cluster).create_topic(&topic).await {
             Ok(())
-            | Err(ClientError::Refused { code: client::ErrorCode::TopicAlreadyExists, .. }) => {
+            | Err(ClientError::Rejected { code: client::ErrorCode::TopicAlreadyExists, .. }) => {
                 return;
             }
             Err(error) => {
@@ -116,7 +116,7 @@ impl Load {
     pub(crate) fn write(&self, world: &World, (id, seed): (u64, u64), pause_max: u64) {
         let (load, open, there) = (self.clone(), Open::new(self), world.clone());
         world.spawn(TaskClass::Serve, async move {
-            let mut seeded = Seeded::new(seed);
+            let mut seeded = SeededRng::new(seed);
             let writer = Writer::new(&load, &there, id, &mut seeded).await;
             while !load.0.over.get() {
                 let partition = seeded.below(PARTITIONS.unsigned_abs().into()) as i32;
@@ -160,7 +160,7 @@ impl Load {
     /// Writes a record to every partition after the faults are healed, and returns when all are
     /// acknowledged.
     pub(crate) async fn prove_progress(&self, world: &World, id: u64, seed: u64) {
-        let writer = Writer::new(self, world, id, &mut Seeded::new(seed)).await;
+        let writer = Writer::new(self, world, id, &mut SeededRng::new(seed)).await;
         for partition in 0..PARTITIONS {
             while !writer.send_and_wait(partition).await {}
         }
@@ -224,7 +224,7 @@ struct Writer {
 }
 
 impl Writer {
-    async fn new(load: &Load, world: &World, id: u64, seeded: &mut Seeded) -> Self {
+    async fn new(load: &Load, world: &World, id: u64, seeded: &mut SeededRng) -> Self {
         let (native, idempotent) = (seeded.chance(50), !seeded.chance(25));
         let config = ProducerConfig {
             idempotent,

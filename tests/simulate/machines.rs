@@ -23,12 +23,12 @@ pub(crate) const REPLICAS: u8 = 3;
 
 /// A cluster node: one process on its own machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Member {
+pub(crate) enum ClusterNode {
     Coordinator(u8),
     Broker(u8),
 }
 
-impl Member {
+impl ClusterNode {
     pub(crate) fn machine(self) -> NodeId {
         NodeId(self.number().into())
     }
@@ -46,15 +46,15 @@ impl Member {
     }
 }
 
-pub(crate) fn coordinators() -> impl Iterator<Item = Member> {
-    (1..=COORDINATORS).map(Member::Coordinator)
+pub(crate) fn coordinators() -> impl Iterator<Item = ClusterNode> {
+    (1..=COORDINATORS).map(ClusterNode::Coordinator)
 }
 
-pub(crate) fn brokers() -> impl Iterator<Item = Member> {
-    (1..=BROKERS).map(Member::Broker)
+pub(crate) fn brokers() -> impl Iterator<Item = ClusterNode> {
+    (1..=BROKERS).map(ClusterNode::Broker)
 }
 
-pub(crate) fn everybody() -> impl Iterator<Item = Member> {
+pub(crate) fn all_nodes() -> impl Iterator<Item = ClusterNode> {
     coordinators().chain(brokers())
 }
 
@@ -75,11 +75,11 @@ pub(crate) struct Machines {
     /// Number of shards per broker at its first start.
     shards: usize,
     /// A broker whose partition limit is 0.
-    pub(crate) without_room: Option<Member>,
+    pub(crate) without_capacity: Option<ClusterNode>,
     /// Each broker's start count and most recent shard count.
     starts: Rc<RefCell<BTreeMap<u8, (usize, usize)>>>,
     /// The results of nodes that exited without being killed.
-    ended: Rc<RefCell<BTreeMap<Member, Result<(), String>>>>,
+    ended: Rc<RefCell<BTreeMap<ClusterNode, Result<(), String>>>>,
     ends: Rc<Notify>,
 }
 
@@ -90,7 +90,7 @@ impl Machines {
             sim: sim.clone(),
             shards,
             starts: Rc::default(),
-            without_room: None,
+            without_capacity: None,
             ended: Rc::default(),
             ends: Rc::default(),
         }
@@ -99,7 +99,7 @@ impl Machines {
     /// The shard count for a broker's next start. Every second start changes it, unless the disk
     /// may lack space for new journals.
     fn next_shards(&self, id: u8) -> usize {
-        let faults = self.sim.disk(Member::Broker(id).machine()).faults();
+        let faults = self.sim.disk(ClusterNode::Broker(id).machine()).faults();
         let mut starts = self.starts.borrow_mut();
         let (count, last) = starts.entry(id).or_insert((0, self.shards));
         if *count % 2 == 1 && faults.capacity_bytes.is_none() {
@@ -110,22 +110,22 @@ impl Machines {
     }
 
     /// Starts a node with the current contents of its disk.
-    pub(crate) fn start(&self, member: Member) {
+    pub(crate) fn start(&self, member: ClusterNode) {
         let ended = Rc::clone(&self.ended);
         ended.borrow_mut().remove(&member);
         let world = self.sim.world(member.machine());
         let machines = self.clone();
         world.clone().spawn(TaskClass::Serve, async move {
             let outcome = match member {
-                Member::Coordinator(id) => {
+                ClusterNode::Coordinator(id) => {
                     let served = coordinator::serve(world, coordinator_config(id), |_| {});
                     served.await.map_err(|error| error.to_string())
                 }
-                Member::Broker(id) => {
+                ClusterNode::Broker(id) => {
                     let count = machines.next_shards(id);
                     let shards = machines.sim.shards(member.machine(), count);
                     let mut config = broker_config(id, count);
-                    if machines.without_room == Some(member) {
+                    if machines.without_capacity == Some(member) {
                         config.limits.partitions_max = 0;
                     }
                     let served = broker::serve(shards, config, |_| {});
@@ -138,14 +138,14 @@ impl Machines {
     }
 
     /// Waits until a node exits by itself.
-    pub(crate) async fn until_ended(&self, member: Member) {
+    pub(crate) async fn until_ended(&self, member: ClusterNode) {
         while !self.ended.borrow().contains_key(&member) {
             self.ends.notified().await;
         }
     }
 
     /// The nodes that exited with an error since the last call, with their errors.
-    pub(crate) fn given_up(&self) -> Vec<(Member, String)> {
+    pub(crate) fn take_failed(&self) -> Vec<(ClusterNode, String)> {
         let mut ended = self.ended.borrow_mut();
         let gone = ended.extract_if(.., |_, outcome| outcome.is_err());
         gone.map(|(member, outcome)| (member, outcome.err().unwrap_or_default())).collect()
@@ -170,7 +170,7 @@ fn coordinator_config(id: u8) -> CoordinatorConfig {
         .map(|(member, id)| format!("{id}@{}", member.address(QUORUM)))
         .collect();
     let quorum = Quorum::parse(&named.join(",")).expect("a valid quorum");
-    let listen = Member::Coordinator(id).address(QUORUM);
+    let listen = ClusterNode::Coordinator(id).address(QUORUM);
     CoordinatorConfig {
         snapshot_entries: 40,
         balance_interval: Duration::from_secs(5),
@@ -182,15 +182,15 @@ fn coordinator_config(id: u8) -> CoordinatorConfig {
 
 /// The configuration of a single-node quorum.
 pub(crate) fn only_coordinator() -> CoordinatorConfig {
-    let listen = Member::Coordinator(1).address(QUORUM);
+    let listen = ClusterNode::Coordinator(1).address(QUORUM);
     CoordinatorConfig::new(1, "/data", listen, Quorum::alone(1, listen.to_string()))
 }
 
 /// The configuration of that quorum's only broker, with production sizes.
 pub(crate) fn only_broker(id: u8) -> BrokerConfig {
-    let coordinators = vec![Member::Coordinator(1).address(QUORUM).to_string()];
+    let coordinators = vec![ClusterNode::Coordinator(1).address(QUORUM).to_string()];
     BrokerConfig {
-        membership: Membership { coordinators, has_companion: false, members: None },
+        membership: Membership { coordinators, has_embedded_coordinator: false, cluster_tls: None },
         memory_bytes: 512 << 20,
         journal_bytes: 256 << 20,
         scrub_interval: None,
@@ -200,7 +200,7 @@ pub(crate) fn only_broker(id: u8) -> BrokerConfig {
 }
 
 fn broker_config(id: u8, shards: usize) -> BrokerConfig {
-    let member = Member::Broker(id);
+    let member = ClusterNode::Broker(id);
     let coordinators = coordinators().map(|it| it.address(QUORUM).to_string()).collect();
     // Use a short lag time so that a partially isolated follower leaves the ISR within a short
     // schedule.
@@ -209,7 +209,7 @@ fn broker_config(id: u8, shards: usize) -> BrokerConfig {
     let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
     BrokerConfig {
         broker_id: BrokerId::new(id.into()).expect("a small number"),
-        membership: Membership { coordinators, has_companion: false, members: None },
+        membership: Membership { coordinators, has_embedded_coordinator: false, cluster_tls: None },
         cluster_id: None,
         dir: "/data".into(),
         kafka: member.address(KAFKA),

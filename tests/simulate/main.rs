@@ -38,16 +38,16 @@ use mimalloc::MiMalloc;
 use runtime::World;
 use runtime::sim::Sim;
 use tests::checker::{self, Rules, transactions};
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-use attack::{Attack, Marks};
+use attack::{FaultInjector, Marks};
 use fault::FAULTS;
 use futures_lite::future::or;
 use ledger::{LEDGER, Ledger};
 use load::{Load, TOPIC, connect, create_topic};
-use machines::{Machines, everybody};
+use machines::{Machines, all_nodes};
 use witness::Witness;
 
 /// A fast allocator, since simulations are allocation-heavy.
@@ -57,14 +57,17 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 /// Virtual time within which every partition must accept records again after healing.
 const PROGRESS: Duration = Duration::from_secs(40);
 /// Virtual time limit for a schedule.
-const STORY_MAX: Duration = Duration::from_secs(900);
+const SCHEDULE_TIMEOUT: Duration = Duration::from_secs(900);
 /// Regression seeds, which run before all others.
 const KNOWN: &str = include_str!("seeds.txt");
 /// Runs with at least this many schedules must have injected every fault.
 const FAULTS_FROM: u64 = 300;
 
 #[derive(Debug, Parser)]
-#[command(name = "simulate", about = "Simulates whole clusters with injected faults, deterministically per seed")]
+#[command(
+    name = "simulate",
+    about = "Simulates whole clusters with injected faults, deterministically per seed"
+)]
 struct Options {
     /// Number of schedules to run.
     #[arg(long, default_value_t = 100)]
@@ -93,7 +96,7 @@ struct Options {
 
 /// The totals of a set of schedules.
 #[derive(Default)]
-struct Sum {
+struct Totals {
     schedules: u64,
     /// Number of committed transactions.
     transactions: u64,
@@ -106,8 +109,8 @@ struct Sum {
 fn main() -> ExitCode {
     let options = Options::parse();
     if let Ok(filter) = std::env::var("CORELOG_LOG") {
-        let say = tracing_subscriber::fmt().with_env_filter(filter).with_timer(VirtualTime);
-        say.with_writer(io::stderr).with_ansi(false).init();
+        let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_timer(VirtualTime);
+        subscriber.with_writer(io::stderr).with_ansi(false).init();
     }
     if let Some(chosen) = options.script {
         script::play(chosen, options.requests, options.rules);
@@ -122,9 +125,9 @@ fn main() -> ExitCode {
     known.reverse();
     let known = Mutex::new(known);
     let (next, last) = (AtomicU64::new(*seeds.start()), *seeds.end());
-    let (sum, began) = (Mutex::new(Sum::default()), Instant::now());
+    let (totals, began) = (Mutex::new(Totals::default()), Instant::now());
     let threads =
-        options.threads.unwrap_or_else(|| runtime::Allowance::of_this_process().whole_cpus());
+        options.threads.unwrap_or_else(|| runtime::ResourceLimits::of_this_process().whole_cpus());
     thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
@@ -134,21 +137,25 @@ fn main() -> ExitCode {
                     if old.is_none() && seed > last {
                         return;
                     }
-                    let told = story(seed);
-                    let mut sum = sum.lock().expect("a panic exits the process");
-                    sum.add(told);
-                    if sum.schedules.is_multiple_of(500) {
-                        say(&format!("  {} schedules, {:.0?}", sum.schedules, began.elapsed()));
+                    let result = run_schedule(seed);
+                    let mut totals = totals.lock().expect("a panic exits the process");
+                    totals.add(result);
+                    if totals.schedules.is_multiple_of(500) {
+                        print_line(&format!(
+                            "  {} schedules, {:.0?}",
+                            totals.schedules,
+                            began.elapsed()
+                        ));
                     }
                 }
             });
         }
     });
-    let sum = sum.into_inner().expect("a panic exits the process");
-    report(&sum, began.elapsed())
+    let totals = totals.into_inner().expect("a panic exits the process");
+    report(&totals, began.elapsed())
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Keep testing even if standard output is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
@@ -174,12 +181,14 @@ fn name_failing_seeds() {
     panic::set_hook(Box::new(move |info| {
         before(info);
         let seed = HERE.with_borrow(|sim| sim.as_ref().map_or(0, Sim::seed));
-        say(&format!("simulate: seed {seed} FAILED; again: target/release/simulate --seed {seed}"));
+        print_line(&format!(
+            "simulate: seed {seed} FAILED; again: target/release/simulate --seed {seed}"
+        ));
         std::process::exit(1);
     }));
 }
 
-impl Sum {
+impl Totals {
     fn add(&mut self, other: Self) {
         self.schedules += other.schedules;
         self.transactions += other.transactions;
@@ -192,41 +201,44 @@ impl Sum {
     }
 }
 
-fn report(sum: &Sum, took: Duration) -> ExitCode {
-    for ((name, number), count) in &sum.marks {
-        say(&format!("{count:>8} {number:<6} {name}"));
+fn report(totals: &Totals, took: Duration) -> ExitCode {
+    for ((name, number), count) in &totals.marks {
+        print_line(&format!("{count:>8} {number:<6} {name}"));
     }
     let names = FAULTS.iter().map(|(_, number, name)| (*name, *number));
-    let missing: Vec<_> = names.filter(|it| !sum.marks.contains_key(it)).collect();
-    say(&format!("committed {} transactions, all or nothing of each there", sum.transactions));
-    say(&format!(
-        "acknowledged {} records in {} schedules, {} unknown, none lost; {:.0?} of virtual time in {took:.0?}",
-        sum.acknowledged, sum.schedules, sum.unknown, sum.virtual_time
+    let missing: Vec<_> = names.filter(|it| !totals.marks.contains_key(it)).collect();
+    print_line(&format!(
+        "committed {} transactions, all or nothing of each there",
+        totals.transactions
     ));
-    if sum.schedules >= FAULTS_FROM && !missing.is_empty() {
-        say(&format!("never happened: {missing:?}"));
+    print_line(&format!(
+        "acknowledged {} records in {} schedules, {} unknown, none lost; {:.0?} of virtual time in {took:.0?}",
+        totals.acknowledged, totals.schedules, totals.unknown, totals.virtual_time
+    ));
+    if totals.schedules >= FAULTS_FROM && !missing.is_empty() {
+        print_line(&format!("never happened: {missing:?}"));
         return ExitCode::FAILURE;
     }
     // A single short schedule may commit no transaction, but a long run must.
-    if sum.schedules >= FAULTS_FROM && sum.transactions == 0 {
-        say("no transaction was committed");
+    if totals.schedules >= FAULTS_FROM && totals.transactions == 0 {
+        print_line("no transaction was committed");
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
 }
 
 /// Runs one schedule and panics on any violation.
-fn story(seed: u64) -> Sum {
+fn run_schedule(seed: u64) -> Totals {
     let sim = Sim::new(seed);
     HERE.replace(Some(sim.clone()));
-    let told = sim.run(|world| {
-        let story = tell(sim.clone(), world.clone());
-        async move { world.timeout(STORY_MAX, story).await }
+    let result = sim.run(|world| {
+        let schedule = simulate_cluster(sim.clone(), world.clone());
+        async move { world.timeout(SCHEDULE_TIMEOUT, schedule).await }
     });
-    let told = told.unwrap_or_else(|stuck| panic!("{stuck}"));
-    let mut sum = told.unwrap_or_else(|_elapsed| panic!("the schedule timed out"));
-    sum.virtual_time = Duration::from_nanos(sim.now().get());
-    sum
+    let result = result.unwrap_or_else(|stuck| panic!("{stuck}"));
+    let mut totals = result.unwrap_or_else(|_elapsed| panic!("the schedule timed out"));
+    totals.virtual_time = Duration::from_nanos(sim.now().get());
+    totals
 }
 
 /// One schedule in four also runs transactions.
@@ -234,11 +246,11 @@ const fn has_transactions(seed: u64) -> bool {
     seed.is_multiple_of(4)
 }
 
-async fn tell(sim: Sim, world: World) -> Sum {
-    let mut seeded = Seeded::new(sim.seed());
+async fn simulate_cluster(sim: Sim, world: World) -> Totals {
+    let mut seeded = SeededRng::new(sim.seed());
     let shards = 1 + usize::from(seeded.chance(30));
     let machines = Machines::new(&sim, shards);
-    everybody().for_each(|member| machines.start(member));
+    all_nodes().for_each(|member| machines.start(member));
     let cluster = connect(&world, false).await;
     create_topic(&cluster, TOPIC, load::PARTITIONS).await;
     let ledger = has_transactions(sim.seed()).then(Ledger::new);
@@ -270,16 +282,16 @@ async fn tell(sim: Sim, world: World) -> Sum {
     load.read(&sim.world(runtime::sim::NodeId(41)), "native reader", true);
 
     let witness = Witness::new(&sim.world(runtime::sim::NodeId(42)));
-    let mut attack = Attack::new(machines, world.clone(), Seeded::new(seeded.bits()));
+    let mut injector = FaultInjector::new(machines, world.clone(), SeededRng::new(seeded.bits()));
     for _ in 0..2 + seeded.below(4) {
-        attack.strike().await;
+        injector.inject_fault().await;
     }
     match seeded.chance(25) {
-        true => attack.leave_one_away().await,
-        false => attack.restore(),
+        true => injector.leave_one_down().await,
+        false => injector.restore(),
     }
     let proof = load.prove_progress(&world, 99, seeded.bits());
-    let went_on = world.timeout(PROGRESS, or(proof, attack.tend())).await;
+    let went_on = world.timeout(PROGRESS, or(proof, injector.supervise())).await;
     if went_on.is_err() {
         let topic = Admin::new(&connect(&world, false).await).describe_topic(TOPIC).await;
         panic!("a partition accepts no records {PROGRESS:?} after healing: {topic:#?}");
@@ -295,18 +307,18 @@ async fn tell(sim: Sim, world: World) -> Sum {
         assert!(report.passed(), "{report}");
         transactions = report.committed as u64;
     }
-    attack.make_whole().await;
-    replicas::compare(&attack, &world).await;
+    injector.recover_fully().await;
+    replicas::compare(&injector, &world).await;
     let report = checker::check(&history, Rules { acknowledged_min: 3 });
     assert!(report.passed(), "{report}");
-    witness.judge();
-    Sum {
+    witness.verify();
+    Totals {
         schedules: 1,
         transactions,
         acknowledged,
         unknown: report.unknown as u64,
         virtual_time: Duration::ZERO,
-        marks: attack.marks,
+        marks: injector.marks,
     }
 }
 
@@ -314,6 +326,6 @@ async fn tell(sim: Sim, world: World) -> Sum {
 /// assertions.
 #[test]
 fn invariants_hold_in_some_schedules() {
-    let acknowledged: u64 = (1..=8).map(|seed| story(seed).acknowledged).sum();
+    let acknowledged: u64 = (1..=8).map(|seed| run_schedule(seed).acknowledged).sum();
     assert!(acknowledged > 0);
 }

@@ -9,9 +9,9 @@ use client::{
 };
 use runtime::World;
 
-use crate::attack::Attack;
+use crate::attack::FaultInjector;
 use crate::load::connect;
-use crate::machines::Member;
+use crate::machines::ClusterNode;
 
 const TOPIC: &str = "renewed";
 const RECORDS: u64 = 5;
@@ -19,10 +19,10 @@ const RECORDS: u64 = 5;
 const DONE_WITHIN: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 
-pub(crate) async fn renew_topic(attack: &mut Attack, broker: Member) {
-    attack.make_whole().await;
-    let (world, sim) = (attack.world.clone(), attack.machines.sim.clone());
-    let old = attack.seeded.bits();
+pub(crate) async fn renew_topic(injector: &mut FaultInjector, broker: ClusterNode) {
+    injector.recover_fully().await;
+    let (world, sim) = (injector.world.clone(), injector.machines.sim.clone());
+    let old = injector.seeded.bits();
     let renewed = async {
         create(&world).await;
         write(&world, old).await;
@@ -36,11 +36,15 @@ pub(crate) async fn renew_topic(attack: &mut Attack, broker: Member) {
     done.unwrap_or_else(|_late| panic!("the topic was not recreated within {DONE_WITHIN:?}"));
     // Until it has caught up, the paused broker may still act as the old topic's leader and serve
     // its records.
-    attack.make_whole().await;
+    injector.recover_fully().await;
     let values = world.timeout(DONE_WITHIN, read(&world)).await;
     let values =
         values.unwrap_or_else(|_late| panic!("the new topic was not read within {DONE_WITHIN:?}"));
-    assert_eq!(values, vec![old.wrapping_add(1); RECORDS as usize], "read records of the deleted topic");
+    assert_eq!(
+        values,
+        vec![old.wrapping_add(1); RECORDS as usize],
+        "read records of the deleted topic"
+    );
 }
 
 async fn create(world: &World) {
@@ -50,7 +54,7 @@ async fn create(world: &World) {
     while !matches!(
         admin.create_topic(&topic).await,
         // `TopicAlreadyExists` means that an earlier attempt succeeded but its response was lost.
-        Ok(()) | Err(ClientError::Refused { code: ErrorCode::TopicAlreadyExists, .. })
+        Ok(()) | Err(ClientError::Rejected { code: ErrorCode::TopicAlreadyExists, .. })
     ) {
         world.sleep(PAUSE).await;
     }
@@ -60,7 +64,7 @@ async fn delete(world: &World) {
     let admin = Admin::new(&connect(world, false).await);
     while !matches!(
         admin.delete_topic(TOPIC).await,
-        Ok(()) | Err(ClientError::Refused { code: ErrorCode::UnknownTopicOrPartition, .. })
+        Ok(()) | Err(ClientError::Rejected { code: ErrorCode::UnknownTopicOrPartition, .. })
     ) {
         world.sleep(PAUSE).await;
     }
@@ -73,7 +77,8 @@ async fn write(world: &World, value: u64) {
     for _ in 0..RECORDS {
         let bytes = value.to_be_bytes();
         let sent = producer.send(Record::to(TOPIC).partition(0).value(&bytes)).await;
-        let receipt = sent.unwrap_or_else(|error| panic!("cannot produce to the new topic: {error}"));
+        let receipt =
+            sent.unwrap_or_else(|error| panic!("cannot produce to the new topic: {error}"));
         receipt.await.unwrap_or_else(|error| panic!("cannot produce to the new topic: {error}"));
     }
 }

@@ -9,7 +9,7 @@ use runtime::World;
 use storage::{Log, Manifest, ReadLimit, Store, StoreConfig};
 use tests::replicas::{Replica, compare as compare_copies};
 
-use crate::attack::Attack;
+use crate::attack::FaultInjector;
 use crate::load::connect;
 use crate::machines::{brokers, tiny};
 
@@ -23,7 +23,8 @@ async fn assigned(world: &World) -> BTreeMap<TopicPartition, Vec<i32>> {
     let mut assigned = BTreeMap::new();
     // Skip internal topics: they are compacted, so their replicas retain different records.
     for name in topics.iter().filter(|it| !it.is_internal).map(|it| &it.name) {
-        let topic = admin.describe_topic(name).await.expect("a healthy cluster describes its topics");
+        let topic =
+            admin.describe_topic(name).await.expect("a healthy cluster describes its topics");
         for partition in &topic.partitions {
             let index = PartitionIndex::new(partition.index).expect("a valid partition index");
             let id = TopicPartition { topic: topic.id(), index };
@@ -34,8 +35,8 @@ async fn assigned(world: &World) -> BTreeMap<TopicPartition, Vec<i32>> {
 }
 
 /// Kills all brokers and compares the replicas on their disks.
-pub(crate) async fn compare(attack: &Attack, world: &World) {
-    let machines = &attack.machines;
+pub(crate) async fn compare(injector: &FaultInjector, world: &World) {
+    let machines = &injector.machines;
     world.sleep(SETTLED).await;
     let assigned = assigned(world).await;
     brokers().for_each(|broker| machines.sim.end_process(broker.machine()));

@@ -9,12 +9,12 @@ use client::{
     Admin, Cluster, ClusterConfig, Consumer, ConsumerConfig, NewTopic, Producer, ProducerConfig,
     Record, Seek,
 };
-use metadata::acl::{Acl, Entry, Operation, Pattern, Permission, ResourceType};
+use metadata::acl::{Acl, AclEntry, Operation, Pattern, Permission, ResourceType};
 use runtime::sim::{NodeId, Sim};
 use runtime::{TaskClass, World};
 
 use crate::load::connect_to;
-use crate::machines::{Member, only_broker, only_coordinator};
+use crate::machines::{ClusterNode, only_broker, only_coordinator};
 
 const BROKER: u8 = 1;
 const CLIENT: NodeId = NodeId(30);
@@ -40,7 +40,7 @@ pub(crate) enum Script {
 /// Runs the script with `requests` measured requests and `rules` ACLs.
 pub(crate) fn play(script: Script, requests: u64, rules: usize) {
     let sim = Sim::new(1);
-    let machine = Member::Broker(BROKER).machine();
+    let machine = ClusterNode::Broker(BROKER).machine();
     let (served, mut config) = (sim.shards(machine, 1), only_broker(BROKER));
     // Allow access to resources without ACLs, since all ACLs here are for topics.
     let authorization = Authorization {
@@ -51,7 +51,7 @@ pub(crate) fn play(script: Script, requests: u64, rules: usize) {
     config.authorization = (rules > 0).then_some(authorization);
     let address = config.kafka.to_string();
     // The coordinator runs on its own machine, so its instructions are not counted.
-    let coordinators = sim.world(Member::Coordinator(1).machine());
+    let coordinators = sim.world(ClusterNode::Coordinator(1).machine());
     coordinators.clone().spawn(TaskClass::Serve, async move {
         let served = coordinator::serve(coordinators, only_coordinator(), |_| {}).await;
         panic!("the coordinator has ended: {served:?}");
@@ -60,12 +60,12 @@ pub(crate) fn play(script: Script, requests: u64, rules: usize) {
         let served = broker::serve(served, config, |_| {}).await;
         panic!("the broker has ended: {served:?}");
     });
-    let played =
-        sim.run(|_| ask(sim.clone(), sim.world(CLIENT), address, (script, requests, rules)));
+    let played = sim
+        .run(|_| send_requests(sim.clone(), sim.world(CLIENT), address, (script, requests, rules)));
     played.unwrap_or_else(|stuck| panic!("{stuck}"));
 }
 
-async fn ask(
+async fn send_requests(
     sim: Sim,
     world: World,
     address: String,
@@ -75,7 +75,10 @@ async fn ask(
     let topic = NewTopic::named(TOPIC).partitions(1);
     Admin::new(&cluster).create_topic(&topic).await.expect("a single broker can create topics");
     if rules > 0 {
-        Admin::new(&cluster).create_acls(&many(rules)).await.expect("no ACL denies this yet");
+        Admin::new(&cluster)
+            .create_acls(&generate_acls(rules))
+            .await
+            .expect("no ACL denies this yet");
     }
     match script {
         Script::ProduceMedium => produce(&sim, &cluster, requests, MEDIUM_BYTES).await,
@@ -90,7 +93,7 @@ async fn ask(
 
 /// Generates `count` ACLs like those of a multi-team cluster. Half match the script's topic, a
 /// tenth of those by prefix. The last one allows the client.
-fn many(count: usize) -> Vec<Acl> {
+fn generate_acls(count: usize) -> Vec<Acl> {
     let rule = |number: usize| {
         let (pattern, name) = match number % 20 {
             0 => (Pattern::Prefixed, TOPIC[..1 + number / 20 % TOPIC.len()].to_owned()),
@@ -107,7 +110,7 @@ fn many(count: usize) -> Vec<Acl> {
 
 fn rule_for(principal: String, pattern: Pattern, name: String) -> Acl {
     let (host, operation, permission) = ("*".to_owned(), Operation::All, Permission::Allow);
-    let entry = Entry { principal, host, operation, permission };
+    let entry = AclEntry { principal, host, operation, permission };
     Acl { resource: ResourceType::Topic, pattern, name, entry }
 }
 
@@ -120,7 +123,7 @@ async fn produce(sim: &Sim, cluster: &Cluster, requests: u64, bytes: usize) {
         sent.expect("the buffer has capacity").await.expect("a healthy broker acknowledges");
     };
     one().await;
-    sim.measure(Some(Member::Broker(BROKER).machine()));
+    sim.measure(Some(ClusterNode::Broker(BROKER).machine()));
     for _ in 0..requests {
         one().await;
     }
@@ -132,7 +135,7 @@ async fn fetch(sim: &Sim, cluster: &Cluster, requests: u64) {
     let config = ConsumerConfig { partition_bytes_max: 1, ..ConsumerConfig::default() };
     let consumer = Consumer::new(cluster, config);
     consumer.assign_topic(TOPIC, Seek::Offset(0)).await.expect("the topic exists");
-    sim.measure(Some(Member::Broker(BROKER).machine()));
+    sim.measure(Some(ClusterNode::Broker(BROKER).machine()));
     for offset in 0..requests {
         let fetched = consumer.poll(Duration::from_secs(1)).await.expect("a healthy broker");
         let fetched = fetched.expect("more records are available");

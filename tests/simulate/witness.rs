@@ -6,48 +6,49 @@ use std::time::Duration;
 
 use client::{Admin, TopicView};
 use runtime::{TaskClass, World};
-use tests::placement::{self, Told};
+use tests::placement::{self, ObservedPartition};
 
 use crate::load::{TOPIC, connect};
 
-const ASK_EVERY: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// Request timeout, since an isolated broker may not respond.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of requests per client. A client retains the newest metadata, so it is replaced
 /// regularly.
-const QUESTIONS: usize = 4;
+const REQUESTS_PER_CLIENT: usize = 4;
 
-pub(crate) struct Witness(Rc<RefCell<Vec<Told>>>);
+pub(crate) struct Witness(Rc<RefCell<Vec<ObservedPartition>>>);
 
 impl Witness {
     /// Spawns a task that polls until the schedule ends.
     pub(crate) fn new(world: &World) -> Self {
-        let told = Rc::new(RefCell::new(Vec::new()));
-        let (all, there) = (Rc::clone(&told), world.clone());
+        let observations = Rc::new(RefCell::new(Vec::new()));
+        let (all, there) = (Rc::clone(&observations), world.clone());
         world.spawn(TaskClass::Serve, async move {
             loop {
                 let admin = Admin::new(&connect(&there, false).await);
-                for _ in 0..QUESTIONS {
-                    let answer = there.timeout(PATIENCE, admin.describe_topic(TOPIC)).await;
-                    if let Ok(Ok(topic)) = answer {
-                        all.borrow_mut().extend(said_of(&topic));
+                for _ in 0..REQUESTS_PER_CLIENT {
+                    let response =
+                        there.timeout(REQUEST_TIMEOUT, admin.describe_topic(TOPIC)).await;
+                    if let Ok(Ok(topic)) = response {
+                        all.borrow_mut().extend(observations_of(&topic));
                     }
-                    there.sleep(ASK_EVERY).await;
+                    there.sleep(POLL_INTERVAL).await;
                 }
             }
         });
-        Self(told)
+        Self(observations)
     }
 
     /// Panics if the observed leaders and ISRs violate an invariant.
-    pub(crate) fn judge(&self) {
-        let offences = placement::judge(&self.0.borrow());
+    pub(crate) fn verify(&self) {
+        let offences = placement::check(&self.0.borrow());
         assert!(offences.is_empty(), "leadership violations: {offences:#?}");
     }
 }
 
-fn said_of(topic: &TopicView) -> impl Iterator<Item = Told> {
-    topic.partitions.iter().map(|it| Told {
+fn observations_of(topic: &TopicView) -> impl Iterator<Item = ObservedPartition> {
+    topic.partitions.iter().map(|it| ObservedPartition {
         partition: format!("{TOPIC}/{}", it.index),
         leader: it.leader,
         leader_epoch: it.leader_epoch,

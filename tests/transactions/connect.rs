@@ -13,11 +13,11 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tests::place;
+use tests::paths;
 use tests::reference;
 
 use crate::numbers::{Numbers, Process};
-use crate::{LOOK_AGAIN, PATIENCE};
+use crate::{POLL_INTERVAL, TIMEOUT};
 
 pub(crate) const NAME: &str = "kafka-connect";
 /// The destination topic.
@@ -25,11 +25,11 @@ const TOPIC: &str = "lines";
 /// Number of lines appended at a time.
 const LINES: usize = 20;
 /// Read timeout; a starting worker responds only after it has joined its group.
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The directory in which `ci/tools` installs connectors, one subdirectory each.
 fn plugins() -> PathBuf {
-    place::tools().join("java/plugins")
+    paths::tools().join("java/plugins")
 }
 
 /// Returns the reason if this test cannot run on this machine.
@@ -56,7 +56,7 @@ impl Lines {
 /// Runs the test, killing the worker and a broker `kills` times each. Returns the number of lines.
 pub(crate) fn run(kills: usize) -> io::Result<usize> {
     let mut numbers = Numbers::start(TOPIC)?;
-    let port = place::free_port(&mut numbers.seeded)?;
+    let port = paths::free_port(&mut numbers.seeded)?;
     let settings = numbers.dir.join("worker.properties");
     fs::write(&settings, worker(&numbers.cluster.bootstrap(), port))?;
     let log = numbers.dir.join("worker.log");
@@ -82,7 +82,7 @@ pub(crate) fn run(kills: usize) -> io::Result<usize> {
 }
 
 fn command(settings: &Path) -> Command {
-    let logging = place::tools().join("java/log/*");
+    let logging = paths::tools().join("java/log/*");
     let path = [reference::class_path(), logging].map(|it| it.to_string_lossy().into_owned());
     let mut command = Command::new("java");
     command.args(["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]);
@@ -130,31 +130,33 @@ fn configure(port: u16, file: &Path, worker: &mut Process) -> io::Result<()> {
         "exactly.once.support": "required",
         "producer.override.transaction.timeout.ms": "10000",
     });
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        let answer = put(port, "/connectors/lines/config", &config.to_string());
-        let said = match answer {
-            Ok(answer) if answer.starts_with("HTTP/1.1 201 ") => return Ok(()),
-            Ok(answer) => answer,
+        let response = put(port, "/connectors/lines/config", &config.to_string());
+        let last_error = match response {
+            Ok(response) if response.starts_with("HTTP/1.1 201 ") => return Ok(()),
+            Ok(response) => response,
             Err(error) => error.to_string(),
         };
         worker.must_run()?;
         if Instant::now() > deadline {
-            return Err(io::Error::other(format!("the worker did not accept the connector: {said}")));
+            return Err(io::Error::other(format!(
+                "the worker did not accept the connector: {last_error}"
+            )));
         }
-        thread::sleep(LOOK_AGAIN);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Sends an HTTP PUT to the worker and returns the whole response, including the status line.
 fn put(port: u16, path: &str, body: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-    stream.set_read_timeout(Some(ANSWER_WITHIN))?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     let length = body.len();
     let head = format!("PUT {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n");
     let kind = format!("Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n");
     stream.write_all([&head, &kind, body].concat().as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }

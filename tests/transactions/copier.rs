@@ -9,7 +9,7 @@ use std::thread;
 
 use tests::programs::Program;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 /// Maximum number of starts; a client that fails every time would never finish.
 const STARTS_MAX: usize = 20;
@@ -50,7 +50,7 @@ impl Copier {
 
     /// Processes the client's output and restarts it if it has failed. Returns whether it has
     /// finished.
-    pub(crate) fn look(&mut self, bootstrap: &str) -> io::Result<bool> {
+    pub(crate) fn poll(&mut self, bootstrap: &str) -> io::Result<bool> {
         let ended = self.running.try_wait()?;
         while let Ok(line) = self.lines.try_recv() {
             match line.split_once(' ') {
@@ -59,7 +59,7 @@ impl Copier {
                     self.copied += count.parse::<usize>().unwrap_or(0);
                 }
                 _ if line == "A" => self.aborts += 1,
-                _ => crate::say(&format!("{:16} {line}", self.client.name)),
+                _ => crate::print_line(&format!("{:16} {line}", self.client.name)),
             }
         }
         match ended {
@@ -104,7 +104,7 @@ pub(crate) fn read(
     let program = client.command(&["read", bootstrap, topic]);
     // `timeout` kills a program that hangs, and reports that in its exit code.
     let mut command = Command::new("timeout");
-    command.args(["--signal=KILL", &PATIENCE.as_secs().to_string()]).arg(program.get_program());
+    command.args(["--signal=KILL", &TIMEOUT.as_secs().to_string()]).arg(program.get_program());
     command.args(program.get_args());
     let errors = OpenOptions::new().append(true).open(log)?;
     let output = command.stdin(Stdio::null()).stderr(errors).output()?;

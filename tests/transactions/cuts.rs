@@ -5,24 +5,24 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use tests::broker::{Broker, Kind, Plan};
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
 use tests::checker::transactions::Report;
 use tests::device::Device;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 
 use crate::load::Load;
-use crate::say;
+use crate::print_line;
 
 /// Upper bound of the random delay between all clients committing and the power cut.
-const MOMENT_MS: u64 = 800;
+const MAX_FAULT_DELAY_MS: u64 = 800;
 /// Size of the disk. The image is sparse.
 const DISK_MIB: u64 = 2_048;
 
 /// Cuts the power `cuts` times and checks the clients' history.
-pub(crate) fn run(cuts: u64, dir: &Path, seeded: &mut Seeded) -> io::Result<Report> {
+pub(crate) fn run(cuts: u64, dir: &Path, seeded: &mut SeededRng) -> io::Result<Report> {
     let image = dir.join("image");
     Device::format(&image, DISK_MIB)?;
-    let mut plan = Plan::new(Kind::Corelog, &dir.join("disk/broker"), seeded)?;
+    let mut plan = LaunchPlan::new(BrokerKind::Corelog, &dir.join("disk/broker"), seeded)?;
     plan.log = dir.join("broker.log");
     let mut device = Device::mount(&image, dir)?;
     let mut broker = Broker::start(&plan)?;
@@ -30,14 +30,14 @@ pub(crate) fn run(cuts: u64, dir: &Path, seeded: &mut Seeded) -> io::Result<Repo
     for round in 1..=cuts {
         load.await_progress()?;
         // Sleep on purpose, so that the power cut happens at a random time.
-        thread::sleep(Duration::from_millis(seeded.below(MOMENT_MS)));
+        thread::sleep(Duration::from_millis(seeded.below(MAX_FAULT_DELAY_MS)));
         let cut = device.cut(seeded)?;
         broker.kill()?;
         drop(device);
         device = Device::mount(&image, dir)?;
         broker = Broker::start(&plan)?;
         let (kept, unflushed) = (cut.kept, cut.unflushed);
-        say(&format!(
+        print_line(&format!(
             "  {round}: {kept} of {unflushed} unflushed sectors kept, {} committed",
             load.committed()
         ));

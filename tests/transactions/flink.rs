@@ -9,7 +9,7 @@ use std::fs;
 use std::io;
 use std::process::Command;
 
-use tests::place;
+use tests::paths;
 
 use crate::numbers::{Numbers, Process};
 
@@ -23,7 +23,7 @@ const NUMBERS: usize = 20_000;
 
 /// Returns the reason if this test cannot run on this machine.
 pub(crate) fn missing() -> Option<&'static str> {
-    let program = place::tools().join("flink/classes/Numbers.class");
+    let program = paths::tools().join("flink/classes/Numbers.class");
     (!program.is_file()).then_some("no Flink; see ci/tools flink")
 }
 
@@ -42,7 +42,7 @@ fn write(naming: &str, count: usize, kills: usize) -> io::Result<()> {
     let mut numbers = Numbers::start("flink")?;
     let checkpoints = numbers.dir.join("checkpoints");
     fs::create_dir(&checkpoints)?;
-    let flink = place::tools().join("flink");
+    let flink = paths::tools().join("flink");
     let path =
         [flink.join("classes"), flink.join("jars/*")].map(|it| it.to_string_lossy().into_owned());
     let mut command = Command::new("java");

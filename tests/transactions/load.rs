@@ -18,7 +18,7 @@ use crate::{PARTITIONS, create};
 
 /// Timeout for any expected event. Events normally take seconds, but test machines are slow and
 /// busy.
-pub(crate) const WITHIN: Duration = Duration::from_secs(90);
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(90);
 /// The topic that producers write to; copiers copy it to `COPIES`.
 const SOURCE: &str = "source";
 const COPIES: &str = "copies";
@@ -26,7 +26,7 @@ const COPIES: &str = "copies";
 const COPIERS: usize = 2;
 /// Transactions that each client must commit after a fault. Two, because the first may have started
 /// before the fault.
-const PROGRESS: usize = 2;
+const MIN_PROGRESS: usize = 2;
 
 /// One client that supports KIP-890 and one that does not.
 fn clients() -> [Program; 2] {
@@ -39,7 +39,7 @@ pub(crate) fn missing() -> Option<&'static str> {
 }
 
 /// A client process that prints its history until its stdin is closed.
-struct Teller {
+struct ClientProcess {
     name: String,
     child: Child,
     input: Option<ChildStdin>,
@@ -53,7 +53,7 @@ type Line = (usize, Option<String>);
 pub(crate) struct Load {
     bootstrap: String,
     dir: PathBuf,
-    tellers: Vec<Teller>,
+    processes: Vec<ClientProcess>,
     lines: (Sender<Line>, Receiver<Line>),
     /// A copy of the history on disk, for investigating failures.
     file: BufWriter<File>,
@@ -66,9 +66,9 @@ pub(crate) struct Load {
 
 impl Drop for Load {
     fn drop(&mut self) {
-        for teller in &mut self.tellers {
+        for process in &mut self.processes {
             // The process may already have exited.
-            let _ended = teller.child.kill().and_then(|()| teller.child.wait());
+            let _ended = process.child.kill().and_then(|()| process.child.wait());
         }
     }
 }
@@ -81,7 +81,7 @@ impl Load {
         let mut load = Self {
             bootstrap: bootstrap.to_owned(),
             dir: dir.to_path_buf(),
-            tellers: Vec::new(),
+            processes: Vec::new(),
             lines: channel(),
             file: BufWriter::new(File::create(dir.join("history.jsonl"))?),
             history: Vec::new(),
@@ -118,33 +118,39 @@ impl Load {
         let mut child = command.spawn()?;
         let input = child.stdin.take();
         let output = child.stdout.take().ok_or_else(|| io::Error::other("no output"))?;
-        let (number, lines) = (self.tellers.len(), self.lines.0.clone());
+        let (number, lines) = (self.processes.len(), self.lines.0.clone());
         thread::spawn(move || {
-            let told = BufReader::new(output).lines().map_while(Result::ok).map(Some);
-            for line in told.chain([None]) {
+            let output_lines = BufReader::new(output).lines().map_while(Result::ok).map(Some);
+            for line in output_lines.chain([None]) {
                 if lines.send((number, line)).is_err() {
                     break;
                 }
             }
         });
-        self.tellers.push(Teller { name: name.to_owned(), child, input, has_ended: false });
+        self.processes.push(ClientProcess {
+            name: name.to_owned(),
+            child,
+            input,
+            has_ended: false,
+        });
         Ok(())
     }
 
-    fn hear(&mut self, (number, line): Line) -> io::Result<()> {
-        let teller = &mut self.tellers[number];
+    fn handle_line(&mut self, (number, line): Line) -> io::Result<()> {
+        let process = &mut self.processes[number];
         let Some(line) = line else {
-            teller.has_ended = true;
-            let status = teller.child.wait()?;
+            process.has_ended = true;
+            let status = process.child.wait()?;
             // A client may exit only after its stdin was closed.
-            if status.success() && teller.input.is_none() {
+            if status.success() && process.input.is_none() {
                 return Ok(());
             }
-            return Err(io::Error::other(format!("{} has ended: {status}", teller.name)));
+            return Err(io::Error::other(format!("{} has ended: {status}", process.name)));
         };
         writeln!(self.file, "{line}")?;
-        let entry = serde_json::from_str(&line)
-            .map_err(|error| io::Error::other(format!("{} printed invalid line {line}: {error}", teller.name)))?;
+        let entry = serde_json::from_str(&line).map_err(|error| {
+            io::Error::other(format!("{} printed invalid line {line}: {error}", process.name))
+        })?;
         if let Entry::Transaction(transaction) = &entry
             && transaction.outcome == Outcome::Committed
         {
@@ -156,8 +162,8 @@ impl Load {
 
     /// Processes output until `awaited` returns an empty list. On timeout, the error lists what is
     /// still awaited.
-    fn hear_until(&mut self, awaited: impl Fn(&Self) -> Vec<String>) -> io::Result<()> {
-        let deadline = Instant::now() + WITHIN;
+    fn receive_until(&mut self, awaited: impl Fn(&Self) -> Vec<String>) -> io::Result<()> {
+        let deadline = Instant::now() + TIME_LIMIT;
         loop {
             let awaited = awaited(self);
             if awaited.is_empty() {
@@ -165,9 +171,12 @@ impl Load {
             }
             let left = deadline.saturating_duration_since(Instant::now());
             let line = self.lines.1.recv_timeout(left).map_err(|_late| {
-                io::Error::other(format!("after {WITHIN:?} still awaited: {}", awaited.join(", ")))
+                io::Error::other(format!(
+                    "after {TIME_LIMIT:?} still awaited: {}",
+                    awaited.join(", ")
+                ))
             })?;
-            self.hear(line)?;
+            self.handle_line(line)?;
         }
     }
 
@@ -185,12 +194,14 @@ impl Load {
     /// call.
     pub(crate) fn await_progress(&mut self) -> io::Result<()> {
         while let Ok(line) = self.lines.1.try_recv() {
-            self.hear(line)?;
+            self.handle_line(line)?;
         }
         let before = self.committed.clone();
-        self.hear_until(|load| {
-            let late =
-                load.committed.iter().filter(|(name, count)| **count < before[*name] + PROGRESS);
+        self.receive_until(|load| {
+            let late = load
+                .committed
+                .iter()
+                .filter(|(name, count)| **count < before[*name] + MIN_PROGRESS);
             late.map(|(name, _)| format!("a commit of {name}")).collect()
         })
     }
@@ -198,7 +209,7 @@ impl Load {
     /// Stops all clients, drains the topics, and checks the history.
     pub(crate) fn finish(mut self, committed_min: usize) -> io::Result<Report> {
         // Stop the writers first, so that the reader sees all their records.
-        let (reader, writers) = (self.tellers.len() - 1, 0..self.tellers.len() - 1);
+        let (reader, writers) = (self.processes.len() - 1, 0..self.processes.len() - 1);
         self.end(writers)?;
         self.end(reader..reader + 1)?;
         let [program, _] = clients();
@@ -211,10 +222,11 @@ impl Load {
 
     /// Closes the stdin of these programs and waits for them to exit.
     fn end(&mut self, numbers: std::ops::Range<usize>) -> io::Result<()> {
-        self.tellers[numbers.clone()].iter_mut().for_each(|teller| teller.input = None);
-        self.hear_until(|load| {
-            let running = load.tellers[numbers.clone()].iter().filter(|teller| !teller.has_ended);
-            running.map(|teller| format!("the end of {}", teller.name)).collect()
+        self.processes[numbers.clone()].iter_mut().for_each(|process| process.input = None);
+        self.receive_until(|load| {
+            let running =
+                load.processes[numbers.clone()].iter().filter(|process| !process.has_ended);
+            running.map(|process| format!("the end of {}", process.name)).collect()
         })
     }
 }

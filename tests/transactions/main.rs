@@ -30,11 +30,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use clap::Parser;
 use tests::batch;
 use tests::checker::transactions::Report;
-use tests::cluster::{Cluster, Member, Shape};
+use tests::cluster::{Cluster, ClusterNode, ClusterSpec};
 use tests::device::Device;
-use tests::place;
+use tests::paths;
 use tests::programs::Program;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 use tests::wire::{Bytes, CREATE_TOPICS, Wire};
 
 use copier::Copier;
@@ -44,8 +44,8 @@ const PARTITIONS: i32 = 3;
 /// Words produced per copied record; Kafka Streams is fast and needs more input.
 const WORDS_EACH: usize = 25;
 /// Timeout for the clients' progress between two kills, and for reading a topic.
-const PATIENCE: Duration = Duration::from_secs(100);
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Parser)]
 #[command(
@@ -86,17 +86,17 @@ fn main() -> ExitCode {
     let options = Options::parse();
     let copies = || connectors(&options).and_then(|failed| Ok(failed + run(&options)?));
     let is_campaign = options.cluster_kills + options.cuts > 0;
-    match if is_campaign { suffer(&options) } else { copies() } {
+    match if is_campaign { run_fault_campaigns(&options) } else { copies() } {
         Ok(0) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(error) => {
-            say(&format!("transactions: {error}"));
+            print_line(&format!("transactions: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
@@ -129,17 +129,20 @@ fn connectors(options: &Options) -> io::Result<usize> {
             continue;
         }
         if let Some(missing) = missing {
-            say(&format!("{name:16} not run: {missing}"));
+            print_line(&format!("{name:16} not run: {missing}"));
             failed += usize::from(is_ci());
             continue;
         }
-        let began = Instant::now();
+        let started_at = Instant::now();
         match check(options.kills) {
             Ok(count) => {
-                say(&format!("{name:16} {count} numbers, each once, in {:?}", began.elapsed()));
+                print_line(&format!(
+                    "{name:16} {count} numbers, each once, in {:?}",
+                    started_at.elapsed()
+                ));
             }
             Err(error) => {
-                say(&format!("{name:16} FAILED: {error}"));
+                print_line(&format!("{name:16} FAILED: {error}"));
                 failed += 1;
             }
         }
@@ -148,18 +151,18 @@ fn connectors(options: &Options) -> io::Result<usize> {
 }
 
 fn run(options: &Options) -> io::Result<usize> {
-    let began = Instant::now();
-    let dir = place::scratch("transactions")?;
+    let started_at = Instant::now();
+    let dir = paths::scratch("transactions")?;
     let arguments = ["--shards", "2", "--memory", "64MiB"].map(str::to_owned).to_vec();
-    let shape = Shape { coordinators: 1, brokers: 2, arguments, ..Shape::default() };
-    let mut seeded = Seeded::new(u64::from(std::process::id()));
+    let shape = ClusterSpec { coordinators: 1, brokers: 2, arguments, ..ClusterSpec::default() };
+    let mut seeded = SeededRng::new(u64::from(std::process::id()));
     let mut cluster = Cluster::start(&dir, shape, &mut seeded)?;
     let port = cluster.brokers[0].plan.kafka;
     let mut failed = 0;
     let mut copiers = Vec::new();
     for client in clients(&options.only) {
         if let Some(missing) = client.missing {
-            say(&format!("{:16} not run: {missing}", client.name));
+            print_line(&format!("{:16} not run: {missing}", client.name));
             failed += usize::from(is_ci());
             continue;
         }
@@ -181,39 +184,42 @@ fn run(options: &Options) -> io::Result<usize> {
         for written in &copiers {
             let found = reader.read(&cluster.bootstrap(), &written.topics[1])?;
             let cell = format!("{} reads what {} wrote", reader.client.name, written.client.name);
-            match judge(&found, options.records) {
+            match check_copy(&found, options.records) {
                 Ok(()) => passed += 1,
                 Err(why) => {
                     failed += 1;
-                    say(&format!("{cell} FAILED: {why}"));
+                    print_line(&format!("{cell} FAILED: {why}"));
                 }
             }
         }
     }
     for copier in &copiers {
         let (name, commits, aborts) = (copier.client.name, copier.commits, copier.aborts);
-        say(&format!("{name:16} {commits} commits, {aborts} aborts, {} starts", copier.starts));
+        print_line(&format!(
+            "{name:16} {commits} commits, {aborts} aborts, {} starts",
+            copier.starts
+        ));
         failed += usize::from(commits == 0 || aborts == 0);
     }
     drop((copiers, counting));
-    cluster.brokers.iter_mut().chain(&mut cluster.coordinators).try_for_each(Member::stop)?;
+    cluster.brokers.iter_mut().chain(&mut cluster.coordinators).try_for_each(ClusterNode::stop)?;
     if failed == 0 {
         fs::remove_dir_all(&dir)?;
     } else {
-        say(&format!("kept {}", dir.display()));
+        print_line(&format!("kept {}", dir.display()));
     }
-    say(&format!(
+    print_line(&format!(
         "transactions: {passed} passed, {failed} failed, {killed} killed, in {:?}",
-        began.elapsed()
+        started_at.elapsed()
     ));
     Ok(failed)
 }
 
 /// Injects one kind of broker fault for the given number of rounds.
-type Campaign = fn(u64, &Path, &mut Seeded) -> io::Result<Report>;
+type Campaign = fn(u64, &Path, &mut SeededRng) -> io::Result<Report>;
 
 /// Injects broker faults under random transactions. Returns the number of failed runs.
-fn suffer(options: &Options) -> io::Result<usize> {
+fn run_fault_campaigns(options: &Options) -> io::Result<usize> {
     let campaigns: [(&str, u64, Campaign, Option<String>); 2] = [
         ("kills", options.cluster_kills, kills::run, None),
         ("cuts", options.cuts, cuts::run, Device::missing()),
@@ -221,29 +227,29 @@ fn suffer(options: &Options) -> io::Result<usize> {
     let (mut passed, mut failed) = (0, 0);
     for (name, rounds, campaign, missing) in campaigns.into_iter().filter(|it| it.1 > 0) {
         if let Some(missing) = load::missing().map(str::to_owned).or(missing) {
-            say(&format!("{name}: not run: {missing}"));
+            print_line(&format!("{name}: not run: {missing}"));
             failed += usize::from(is_ci());
             continue;
         }
         let seed = options.seed.unwrap_or_else(|| u64::from(std::process::id()));
-        say(&format!("{name}: {rounds} rounds, seed {seed}"));
-        let (began, dir) = (Instant::now(), place::scratch(&format!("transactions-{name}"))?);
-        let report = campaign(rounds, &dir, &mut Seeded::new(seed));
+        print_line(&format!("{name}: {rounds} rounds, seed {seed}"));
+        let (started_at, dir) = (Instant::now(), paths::scratch(&format!("transactions-{name}"))?);
+        let report = campaign(rounds, &dir, &mut SeededRng::new(seed));
         let is_sound = report.as_ref().is_ok_and(Report::passed);
         match report {
-            Ok(report) => say(report.to_string().trim_end()),
-            Err(error) => say(&format!("{name}: {error}")),
+            Ok(report) => print_line(report.to_string().trim_end()),
+            Err(error) => print_line(&format!("{name}: {error}")),
         }
         if options.keep || !is_sound {
-            say(&format!("kept {}", dir.display()));
+            print_line(&format!("kept {}", dir.display()));
         } else {
             fs::remove_dir_all(&dir)?;
         }
         (passed, failed) = (passed + usize::from(is_sound), failed + usize::from(!is_sound));
-        let verdict = if is_sound { "passed" } else { "FAILED" };
-        say(&format!("{name}: seed {seed} {verdict} in {:?}", began.elapsed()));
+        let status = if is_sound { "passed" } else { "FAILED" };
+        print_line(&format!("{name}: seed {seed} {status} in {:?}", started_at.elapsed()));
     }
-    say(&format!("transactions: {passed} passed, {failed} failed"));
+    print_line(&format!("transactions: {passed} passed, {failed} failed"));
     Ok(failed)
 }
 
@@ -256,7 +262,7 @@ fn count_words(cluster: &Cluster, options: &Options, dir: &Path) -> io::Result<V
     let reader = Program::java("java", "Transfer", &[]);
     let program = Program::java(STREAMS, "WordCount", &[]);
     if let Some(missing) = program.missing {
-        say(&format!("{STREAMS:16} not run: {missing}"));
+        print_line(&format!("{STREAMS:16} not run: {missing}"));
         return Ok(Vec::new());
     }
     let port = cluster.brokers[0].plan.kafka;
@@ -283,18 +289,18 @@ fn copy(
     counting: &mut [WordCount],
     options: &Options,
 ) -> io::Result<usize> {
-    let mut deadline = Instant::now() + PATIENCE;
+    let mut deadline = Instant::now() + TIMEOUT;
     let all = options.records * PARTITIONS as usize;
     let mut killed = 0;
     loop {
         let mut left = 0;
         for copier in copiers.iter_mut() {
-            left += usize::from(!copier.look(&cluster.bootstrap())?);
+            left += usize::from(!copier.poll(&cluster.bootstrap())?);
         }
         for counting in counting.iter_mut() {
             // Defer reading until after the last kill; otherwise another client could finish
             // meanwhile, before it is killed.
-            left += usize::from(!counting.look(killed == options.kills)?);
+            left += usize::from(!counting.poll(killed == options.kills)?);
         }
         if left == 0 {
             return Ok(killed);
@@ -309,21 +315,21 @@ fn copy(
         let counts = counting.iter().all(|it| it.progress() >= 100 * due / all);
         let copies = copiers.iter().all(|it| it.copied >= due || it.is_done);
         if killed < options.kills && counts && copies {
-            let place = killed % cluster.brokers.len();
-            cluster.brokers[place].kill()?;
+            let index = killed % cluster.brokers.len();
+            cluster.brokers[index].kill()?;
             copiers.iter_mut().try_for_each(Copier::kill)?;
             counting.iter_mut().try_for_each(|it| it.kill(killed))?;
             thread::sleep(Duration::from_millis(500));
-            cluster.brokers[place].start()?;
+            cluster.brokers[index].start()?;
             killed += 1;
-            deadline = Instant::now() + PATIENCE;
+            deadline = Instant::now() + TIMEOUT;
         }
-        thread::sleep(LOOK_AGAIN);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Checks that every partition contains all numbers exactly once and in order.
-fn judge(found: &[(i32, usize)], records: usize) -> Result<(), String> {
+fn check_copy(found: &[(i32, usize)], records: usize) -> Result<(), String> {
     let mut by_partition: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
     for (partition, value) in found {
         by_partition.entry(*partition).or_default().push(*value);
@@ -344,9 +350,9 @@ fn judge(found: &[(i32, usize)], records: usize) -> Result<(), String> {
 fn create(port: u16, topic: &str, replicas: i16) -> io::Result<()> {
     let body = Bytes::default().i32(1).text(topic).i32(PARTITIONS).i16(replicas).i32(0).i32(0);
     let mut wire = Wire::connect(port)?;
-    let mut answer = wire.call(CREATE_TOPICS, 4, &body.i32(10_000).i8(0))?;
-    let (_throttle, _count, _name) = (answer.i32()?, answer.i32()?, answer.text()?);
-    match answer.i16()? {
+    let mut response = wire.call(CREATE_TOPICS, 4, &body.i32(10_000).i8(0))?;
+    let (_throttle, _count, _name) = (response.i32()?, response.i32()?, response.text()?);
+    match response.i16()? {
         0 => Ok(()),
         code => Err(io::Error::other(format!("create {topic}: error {code}"))),
     }

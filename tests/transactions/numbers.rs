@@ -9,13 +9,13 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Instant;
 
-use tests::cluster::{Cluster, Member, Shape};
-use tests::place;
+use tests::cluster::{Cluster, ClusterNode, ClusterSpec};
+use tests::paths;
 use tests::programs::Program;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 use tests::wire::{Bytes, LIST_OFFSETS, Wire};
 
-use crate::{LOOK_AGAIN, PARTITIONS, PATIENCE, copier, create};
+use crate::{PARTITIONS, POLL_INTERVAL, TIMEOUT, copier, create};
 
 /// Number of offsets that must be committed between two kills.
 const MORE: i64 = 500;
@@ -24,7 +24,7 @@ const MORE: i64 = 500;
 pub(crate) struct Numbers {
     pub(crate) cluster: Cluster,
     pub(crate) dir: PathBuf,
-    pub(crate) seeded: Seeded,
+    pub(crate) seeded: SeededRng,
     pub(crate) topic: &'static str,
 }
 
@@ -37,15 +37,16 @@ enum Isolation {
 
 impl Numbers {
     pub(crate) fn start(topic: &'static str) -> io::Result<Self> {
-        let dir = place::scratch(topic)?;
+        let dir = paths::scratch(topic)?;
         // Let a Kafka Connect worker form its group without waiting for others.
         let settings = dir.join("brokers.toml");
         fs::write(&settings, "[defaults]\n\"group.initial.rebalance.delay.ms\" = 0\n")?;
         let settings = settings.to_string_lossy().into_owned();
         let arguments = ["--shards", "2", "--memory", "64MiB", "--config", &settings];
         let arguments = arguments.map(str::to_owned).to_vec();
-        let shape = Shape { coordinators: 1, brokers: 2, arguments, ..Shape::default() };
-        let mut seeded = Seeded::new(u64::from(std::process::id()));
+        let shape =
+            ClusterSpec { coordinators: 1, brokers: 2, arguments, ..ClusterSpec::default() };
+        let mut seeded = SeededRng::new(u64::from(std::process::id()));
         let cluster = Cluster::start(&dir, shape, &mut seeded)?;
         File::create(dir.join("read.log"))?;
         create(cluster.brokers[0].plan.kafka, topic, 2)?;
@@ -57,7 +58,7 @@ impl Numbers {
         &self,
         mut meanwhile: impl FnMut() -> io::Result<()>,
     ) -> io::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let mut before = None;
         while Instant::now() < deadline {
             meanwhile()?;
@@ -67,7 +68,7 @@ impl Numbers {
             {
                 return Ok(());
             }
-            thread::sleep(LOOK_AGAIN);
+            thread::sleep(POLL_INTERVAL);
         }
         Err(io::Error::other(format!(
             "{} is making no progress; see {}",
@@ -78,16 +79,16 @@ impl Numbers {
 
     /// Kills and restarts a broker, chosen round-robin by `turn`.
     pub(crate) fn kill_broker(&mut self, turn: usize) -> io::Result<()> {
-        let place = turn % self.cluster.brokers.len();
-        self.cluster.brokers[place].kill()?;
-        self.cluster.brokers[place].start()
+        let index = turn % self.cluster.brokers.len();
+        self.cluster.brokers[index].kill()?;
+        self.cluster.brokers[index].start()
     }
 
     /// Waits until all `count` numbers are readable and no transaction is open, and checks that
     /// none is duplicated. Returns each partition's numbers in log order.
     pub(crate) fn await_all(&self, count: usize) -> io::Result<BTreeMap<i32, Vec<usize>>> {
         let reader = Program::java("java", "Transfer", &[]);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let is_open = self.end(Isolation::Committed)? < self.end(Isolation::Uncommitted)?;
             let read = copier::read(
@@ -100,8 +101,8 @@ impl Numbers {
             let mut times = vec![0_usize; count];
             for (partition, value) in read {
                 let number = value.parse().ok().filter(|number| *number < count);
-                let number =
-                    number.ok_or_else(|| io::Error::other(format!("unexpected value {value:?}")))?;
+                let number = number
+                    .ok_or_else(|| io::Error::other(format!("unexpected value {value:?}")))?;
                 times[number] += 1;
                 partitions.entry(partition).or_default().push(number);
             }
@@ -122,7 +123,11 @@ impl Numbers {
     /// Stops the cluster and deletes its data.
     pub(crate) fn stop(mut self) -> io::Result<()> {
         let cluster = &mut self.cluster;
-        cluster.brokers.iter_mut().chain(&mut cluster.coordinators).try_for_each(Member::stop)?;
+        cluster
+            .brokers
+            .iter_mut()
+            .chain(&mut cluster.coordinators)
+            .try_for_each(ClusterNode::stop)?;
         fs::remove_dir_all(&self.dir)
     }
 
@@ -141,14 +146,14 @@ impl Numbers {
             let index = i32::try_from(partition.index).unwrap_or(-1);
             let body = Bytes::default().i32(-1).i8(isolation as i8).i32(1).text(self.topic);
             let mut wire = Wire::connect(leader.plan.kafka)?;
-            let mut answer = wire.call(LIST_OFFSETS, 2, &body.i32(1).i32(index).i64(-1))?;
-            let (_throttle, _topics, _topic) = (answer.i32()?, answer.i32()?, answer.text()?);
-            let (_partitions, _index, code) = (answer.i32()?, answer.i32()?, answer.i16()?);
+            let mut response = wire.call(LIST_OFFSETS, 2, &body.i32(1).i32(index).i64(-1))?;
+            let (_throttle, _topics, _topic) = (response.i32()?, response.i32()?, response.text()?);
+            let (_partitions, _index, code) = (response.i32()?, response.i32()?, response.i16()?);
             if code != 0 {
                 return Err(io::Error::other(format!("no end of {}: error {code}", self.topic)));
             }
-            let _time = answer.i64()?;
-            sum += answer.i64()?;
+            let _time = response.i64()?;
+            sum += response.i64()?;
         }
         Ok(sum)
     }
@@ -191,7 +196,7 @@ impl Process {
 
     /// Waits for the process to exit successfully.
     pub(crate) fn wait(&mut self) -> io::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match self.running.try_wait()? {
                 Some(status) if status.success() => return Ok(()),
@@ -199,7 +204,7 @@ impl Process {
                 None if Instant::now() > deadline => {
                     return Err(io::Error::other("the program did not exit in time"));
                 }
-                None => thread::sleep(LOOK_AGAIN),
+                None => thread::sleep(POLL_INTERVAL),
             }
         }
     }

@@ -20,7 +20,7 @@ use crate::copier::{read, run};
 /// Number of distinct words.
 const WORDS: usize = 50;
 /// Minimum interval between reads of the whole output topic, which are slow.
-const READ_AGAIN: Duration = Duration::from_secs(2);
+const READ_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The group protocols to test: the classic consumer protocol and the Streams protocol (KIP-1071).
 pub(crate) const PROTOCOLS: [&str; 2] = ["classic", "streams"];
@@ -122,24 +122,24 @@ impl WordCount {
 
     /// Processes the applications' output and, if `may_read`, checks the output topic. Returns
     /// whether all words have been counted.
-    pub(crate) fn look(&mut self, may_read: bool) -> io::Result<bool> {
+    pub(crate) fn poll(&mut self, may_read: bool) -> io::Result<bool> {
         for (process, lines) in &mut self.running {
             for line in lines.try_iter() {
                 match line.split_once(' ') {
                     Some(("C", count)) => self.counted += count.parse::<usize>().unwrap_or(0),
-                    _ => crate::say(&format!("{:16} {line}", self.program.name)),
+                    _ => crate::print_line(&format!("{:16} {line}", self.program.name)),
                 }
             }
             if let Some(status) = process.try_wait()? {
                 return Err(io::Error::other(format!("Kafka Streams has ended: {status}")));
             }
         }
-        let is_time = self.read_at.is_none_or(|before| before.elapsed() > READ_AGAIN);
+        let is_time = self.read_at.is_none_or(|before| before.elapsed() > READ_INTERVAL);
         let may_be_done = self.counted + 100 * self.launched >= self.words;
         if may_read && !self.is_done && may_be_done && is_time {
             let topic = Self::counts(self.protocol);
             let counts = read(&self.reader, &self.bootstrap, &topic, &self.dir.join("log"))?;
-            self.is_done = judge(&counts)? >= self.words;
+            self.is_done = check_counts(&counts)? >= self.words;
             self.read_at = Some(Instant::now());
         }
         Ok(self.is_done)
@@ -147,7 +147,7 @@ impl WordCount {
 }
 
 /// Returns the number of words counted. Fails if a count was lost or duplicated.
-fn judge(counts: &[(i32, String)]) -> io::Result<usize> {
+fn check_counts(counts: &[(i32, String)]) -> io::Result<usize> {
     let mut newest: BTreeMap<&str, usize> = BTreeMap::new();
     for (_, line) in counts {
         let (word, count) = line.split_once(' ').unwrap_or((line, ""));

@@ -31,7 +31,7 @@ pub(crate) struct Disk {
     done: u64,
     /// Writes that completed out of order, indexed by sequence number modulo `BUFFERS`.
     ahead: [bool; BUFFERS],
-    at: u64,
+    file_offset: u64,
 }
 
 impl Disk {
@@ -63,7 +63,7 @@ impl Disk {
             next: 0,
             done: 0,
             ahead: [false; BUFFERS],
-            at: 0,
+            file_offset: 0,
         })
     }
 
@@ -73,7 +73,7 @@ impl Disk {
     }
 
     /// Whether `bytes` bytes fit into the free buffers.
-    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+    pub(crate) fn has_capacity(&self, bytes: usize) -> bool {
         let free = BUFFERS as u64 - (self.next - self.done);
         bytes <= (free as usize * BUFFER_BYTES).saturating_sub(self.filled)
     }
@@ -109,18 +109,18 @@ impl Disk {
     fn submit(&mut self, ring: &mut Ring) -> io::Result<()> {
         let index = (self.next % BUFFERS as u64) as usize;
         let bytes = self.filled.next_multiple_of(BLOCK_BYTES);
-        if self.at + bytes as u64 > FILE_BYTES {
-            self.at = 0;
+        if self.file_offset + bytes as u64 > FILE_BYTES {
+            self.file_offset = 0;
         }
         ring.write(&Write {
             fd: self.file.as_raw_fd(),
-            at: self.at,
+            offset: self.file_offset,
             bytes: &self.buffers[index][..bytes],
             buffer: index as u16,
             durable: self.durable,
             number: self.next as u32,
         })?;
-        self.at += bytes as u64;
+        self.file_offset += bytes as u64;
         self.next += 1;
         self.filled = 0;
         Ok(())
@@ -145,7 +145,7 @@ impl Disk {
     }
 
     /// Whether the response for a batch in write `number` may be sent.
-    pub(crate) fn may_answer(&self, number: u64) -> bool {
+    pub(crate) fn may_respond(&self, number: u64) -> bool {
         !self.durable || number < self.done
     }
 }

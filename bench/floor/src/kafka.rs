@@ -46,7 +46,7 @@ pub(crate) struct Topics {
 
 /// The reason that a request gets no response.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Broken {
+pub(crate) enum RequestError {
     #[error(transparent)]
     Decode(#[from] protocol::reader::DecodeError),
     #[error(transparent)]
@@ -74,7 +74,7 @@ pub(crate) enum Reply {
 
 /// The destination of produced batches.
 pub(crate) trait Sink {
-    fn has_room(&self, bytes: usize) -> bool;
+    fn has_capacity(&self, bytes: usize) -> bool;
     /// Appends a batch. Returns the sequence number of the write that contains the end of the
     /// batch.
     fn append(&mut self, batch: &[u8]) -> std::io::Result<u64>;
@@ -96,7 +96,7 @@ impl Topics {
         frame: &[u8],
         sink: &mut impl Sink,
         out: &mut Vec<u8>,
-    ) -> Result<Reply, Broken> {
+    ) -> Result<Reply, RequestError> {
         let mut reader = Reader::request(frame);
         let header = match RequestHeader::decode(&mut reader) {
             Ok(header) => header,
@@ -110,7 +110,7 @@ impl Topics {
         };
         match header.api {
             Api::Produce => {
-                if !sink.has_room(frame.len()) {
+                if !sink.has_capacity(frame.len()) {
                     return Ok(Reply::Full);
                 }
                 self.produce(&header, &mut reader, sink, out)
@@ -120,7 +120,7 @@ impl Topics {
                 versions(header.correlation_id, header.version, out).map(|()| Reply::Now)
             }
             Api::CreateTopics => self.create(&header, &mut reader, out),
-            _ => Err(Broken::NotServed),
+            _ => Err(RequestError::NotServed),
         }
     }
 
@@ -130,20 +130,20 @@ impl Topics {
         reader: &mut Reader<'_>,
         sink: &mut impl Sink,
         out: &mut Vec<u8>,
-    ) -> Result<Reply, Broken> {
+    ) -> Result<Reply, RequestError> {
         let version = header.version.number;
         let walk = ProduceWalk::new(reader, header.version)?;
         let start = begin(header.correlation_id, out);
         let mut write = 0;
         out.extend_from_slice(&count(walk.topic_count));
         for topic in walk.topics() {
-            let name_bytes = i16::try_from(topic.name.len()).or(Err(Broken::TooLong))?;
+            let name_bytes = i16::try_from(topic.name.len()).or(Err(RequestError::TooLong))?;
             out.extend_from_slice(&name_bytes.to_be_bytes());
             out.extend_from_slice(topic.name.as_bytes());
             out.extend_from_slice(&count(topic.partition_count));
             for partition in topic.partitions() {
                 let batch = partition.records.unwrap_or_default();
-                let (error, base) = match self.place(partition.index, batch) {
+                let (error, base) = match self.assign_offsets(partition.index, batch) {
                     Ok(base) => {
                         write = sink.append(batch)?;
                         (ErrorCode::None, base)
@@ -173,7 +173,7 @@ impl Topics {
     }
 
     /// Validates a batch and returns the base offset assigned to it.
-    fn place(&mut self, partition: i32, batch: &[u8]) -> Result<i64, ErrorCode> {
+    fn assign_offsets(&mut self, partition: i32, batch: &[u8]) -> Result<i64, ErrorCode> {
         let end = usize::try_from(partition).ok().and_then(|index| self.ends.get_mut(index));
         let end = end.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let field = |range| batch.get(range).and_then(|bytes: &[u8]| bytes.try_into().ok());
@@ -193,7 +193,7 @@ impl Topics {
         header: &RequestHeader<'_>,
         reader: &mut Reader<'_>,
         out: &mut Vec<u8>,
-    ) -> Result<Reply, Broken> {
+    ) -> Result<Reply, RequestError> {
         let request = MetadataRequest::decode(reader, header.version)?;
         let partitions: Vec<MetadataResponsePartition> = (0..self.ends.len())
             .map(|index| MetadataResponsePartition {
@@ -225,7 +225,7 @@ impl Topics {
                 .collect(),
             ..MetadataResponse::default()
         };
-        answer(header, &body, out)
+        respond(header, &body, out)
     }
 
     fn create(
@@ -233,7 +233,7 @@ impl Topics {
         header: &RequestHeader<'_>,
         reader: &mut Reader<'_>,
         out: &mut Vec<u8>,
-    ) -> Result<Reply, Broken> {
+    ) -> Result<Reply, RequestError> {
         let request = CreateTopicsRequest::decode(reader, header.version)?;
         let fits = |partitions: i32| {
             usize::try_from(partitions).is_ok_and(|partitions| partitions <= self.ends.len())
@@ -254,11 +254,11 @@ impl Topics {
                 .collect(),
             ..CreateTopicsResponse::default()
         };
-        answer(header, &body, out)
+        respond(header, &body, out)
     }
 }
 
-fn versions(correlation_id: i32, version: Version, out: &mut Vec<u8>) -> Result<(), Broken> {
+fn versions(correlation_id: i32, version: Version, out: &mut Vec<u8>) -> Result<(), RequestError> {
     let api_keys = SERVED.map(|(api, min_version, max_version)| ApiVersion {
         api_key: api.key(),
         min_version,
@@ -270,14 +270,14 @@ fn versions(correlation_id: i32, version: Version, out: &mut Vec<u8>) -> Result<
     end(start, out)
 }
 
-fn answer<'a>(
+fn respond<'a>(
     header: &RequestHeader<'_>,
     body: &impl Wire<'a>,
     out: &mut Vec<u8>,
-) -> Result<Reply, Broken> {
+) -> Result<Reply, RequestError> {
     // ApiVersions is the only API advertised with a flexible version.
     if header.version.flexible {
-        return Err(Broken::NotServed);
+        return Err(RequestError::NotServed);
     }
     let start = begin(header.correlation_id, out);
     body.encode(out, header.version)?;
@@ -294,8 +294,8 @@ fn begin(correlation_id: i32, out: &mut Vec<u8>) -> usize {
 }
 
 /// Fills in the length prefix of the response at `start`.
-fn end(start: usize, out: &mut [u8]) -> Result<(), Broken> {
-    let bytes = i32::try_from(out.len() - start - 4).or(Err(Broken::TooLong))?;
+fn end(start: usize, out: &mut [u8]) -> Result<(), RequestError> {
+    let bytes = i32::try_from(out.len() - start - 4).or(Err(RequestError::TooLong))?;
     out[start..start + 4].copy_from_slice(&bytes.to_be_bytes());
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsRawFd, RawFd};
 
 /// Size of the receive buffer: the largest request plus the data that follows it.
-const INTAKE_BYTES: usize = 8 << 20;
+const RECEIVE_BUFFER_BYTES: usize = 8 << 20;
 /// Maximum request size. A larger request closes the connection.
 const FRAME_BYTES_MAX: usize = 4 << 20;
 
@@ -13,26 +13,26 @@ const FRAME_BYTES_MAX: usize = 4 << 20;
 /// receive buffer has a fixed size, and the send buffer is not modified during a send.
 pub(crate) struct Peer {
     stream: TcpStream,
-    intake: Box<[u8]>,
+    receive_buffer: Box<[u8]>,
     /// Start of the unprocessed data in the receive buffer; `to` is its end.
     from: usize,
     to: usize,
     pub(crate) receiving: bool,
     /// Encoded responses. The first `sendable` bytes are ready to be sent.
     out: Vec<u8>,
-    free: usize,
+    sendable: usize,
     /// For each delayed response, the write it waits for and its end position in `out`.
-    held: VecDeque<(u64, usize)>,
+    delayed: VecDeque<(u64, usize)>,
     sending: Vec<u8>,
     sent: usize,
-    pub(crate) gone: bool,
+    pub(crate) closed: bool,
 }
 
 /// The state of the next request frame in the receive buffer.
-pub(crate) enum Front {
+pub(crate) enum NextFrame {
     /// A complete frame; the range excludes the length prefix.
     Frame(std::ops::Range<usize>),
-    Part,
+    Incomplete,
     TooLarge,
 }
 
@@ -40,16 +40,16 @@ impl Peer {
     pub(crate) fn new(stream: TcpStream) -> Self {
         Self {
             stream,
-            intake: vec![0; INTAKE_BYTES].into_boxed_slice(),
+            receive_buffer: vec![0; RECEIVE_BUFFER_BYTES].into_boxed_slice(),
             from: 0,
             to: 0,
             receiving: false,
             out: Vec::new(),
-            free: 0,
-            held: VecDeque::new(),
+            sendable: 0,
+            delayed: VecDeque::new(),
             sending: Vec::new(),
             sent: 0,
-            gone: false,
+            closed: false,
         }
     }
 
@@ -62,67 +62,69 @@ impl Peer {
     }
 
     /// Returns the first unprocessed request frame.
-    pub(crate) fn front(&self) -> Front {
-        let have = &self.intake[self.from..self.to];
-        let Some((prefix, rest)) = have.split_first_chunk::<4>() else { return Front::Part };
+    pub(crate) fn next_frame(&self) -> NextFrame {
+        let have = &self.receive_buffer[self.from..self.to];
+        let Some((prefix, rest)) = have.split_first_chunk::<4>() else {
+            return NextFrame::Incomplete;
+        };
         let bytes = u32::from_be_bytes(*prefix) as usize;
         if bytes > FRAME_BYTES_MAX {
-            return Front::TooLarge;
+            return NextFrame::TooLarge;
         }
         if rest.len() < bytes {
-            return Front::Part;
+            return NextFrame::Incomplete;
         }
-        Front::Frame(self.from + 4..self.from + 4 + bytes)
+        NextFrame::Frame(self.from + 4..self.from + 4 + bytes)
     }
 
     /// Returns the frame's bytes and the buffer for its response.
-    pub(crate) fn work(&mut self, frame: &std::ops::Range<usize>) -> (&[u8], &mut Vec<u8>) {
-        (&self.intake[frame.clone()], &mut self.out)
+    pub(crate) fn buffers(&mut self, frame: &std::ops::Range<usize>) -> (&[u8], &mut Vec<u8>) {
+        (&self.receive_buffer[frame.clone()], &mut self.out)
     }
 
     /// Marks the frame as processed. Its response, if any, is delayed until `write` completes.
     pub(crate) fn handled(&mut self, frame: &std::ops::Range<usize>, write: Option<u64>) {
         self.from = frame.end;
-        match (write, self.held.back_mut()) {
+        match (write, self.delayed.back_mut()) {
             // A response queued after a delayed one is delayed with it, to preserve order.
-            (None, None) => self.free = self.out.len(),
+            (None, None) => self.sendable = self.out.len(),
             (None, Some(last)) => last.1 = self.out.len(),
             (Some(write), Some(last)) if last.0 == write => last.1 = self.out.len(),
-            (Some(write), _) => self.held.push_back((write, self.out.len())),
+            (Some(write), _) => self.delayed.push_back((write, self.out.len())),
         }
     }
 
     /// Makes all responses whose writes have completed ready to send.
     pub(crate) fn release(&mut self, done: impl Fn(u64) -> bool) {
-        while let Some(&(write, end)) = self.held.front()
+        while let Some(&(write, end)) = self.delayed.front()
             && done(write)
         {
-            self.free = end;
-            self.held.pop_front();
+            self.sendable = end;
+            self.delayed.pop_front();
         }
     }
 
     /// Compacts the receive buffer and returns its free space.
-    pub(crate) fn room(&mut self) -> &mut [u8] {
+    pub(crate) fn spare_capacity(&mut self) -> &mut [u8] {
         if self.from > 0 {
-            self.intake.copy_within(self.from..self.to, 0);
+            self.receive_buffer.copy_within(self.from..self.to, 0);
             self.to -= self.from;
             self.from = 0;
         }
-        &mut self.intake[self.to..]
+        &mut self.receive_buffer[self.to..]
     }
 
     /// Returns the bytes to send next, or `None` if a send is in flight or no response is ready.
     pub(crate) fn start_sending(&mut self) -> Option<&[u8]> {
-        if !self.sending.is_empty() || self.free == 0 {
+        if !self.sending.is_empty() || self.sendable == 0 {
             return None;
         }
-        self.sending.extend_from_slice(&self.out[..self.free]);
-        self.out.drain(..self.free);
-        for (_, end) in &mut self.held {
-            *end -= self.free;
+        self.sending.extend_from_slice(&self.out[..self.sendable]);
+        self.out.drain(..self.sendable);
+        for (_, end) in &mut self.delayed {
+            *end -= self.sendable;
         }
-        self.free = 0;
+        self.sendable = 0;
         self.sent = 0;
         Some(&self.sending)
     }
@@ -148,7 +150,7 @@ impl Peer {
     /// Discards the output after a failed send and marks the connection as closed.
     pub(crate) fn drop_output(&mut self) {
         self.sending.clear();
-        self.gone = true;
+        self.closed = true;
     }
 }
 

@@ -111,7 +111,7 @@ impl Ring {
         let fixed =
             opcode::WriteFixed::new(types::Fd(write.fd), write.bytes.as_ptr(), bytes, write.buffer);
         let flags = if write.durable { libc::RWF_DSYNC } else { 0 };
-        self.push(&fixed.offset(write.at).rw_flags(flags).build(), Event::Written(write.number))
+        self.push(&fixed.offset(write.offset).rw_flags(flags).build(), Event::Written(write.number))
     }
 
     fn push(&mut self, entry: &squeue::Entry, event: Event) -> io::Result<()> {
@@ -127,7 +127,7 @@ impl Ring {
 pub(crate) struct Write<'a> {
     pub(crate) fd: RawFd,
     /// File offset in bytes.
-    pub(crate) at: u64,
+    pub(crate) offset: u64,
     /// The prefix of the buffer to write; a whole number of blocks.
     pub(crate) bytes: &'a [u8],
     /// Index of the registered buffer.
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_survive_the_kernel() {
+    fn events_round_trip_through_user_data() {
         for event in
             [Event::Accepted, Event::Received(3), Event::Sent(63), Event::Written(u32::MAX)]
         {

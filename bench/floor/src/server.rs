@@ -7,8 +7,8 @@ use std::os::fd::{AsRawFd, FromRawFd};
 
 use crate::FloorError;
 use crate::disk::Disk;
-use crate::kafka::{Broken, Reply, Sink, Topics};
-use crate::peer::{Front, Peer};
+use crate::kafka::{Reply, RequestError, Sink, Topics};
+use crate::peer::{NextFrame, Peer};
 use crate::ring::{Event, Ring};
 
 /// Maximum number of connections. Further connections are closed immediately.
@@ -29,8 +29,8 @@ struct Appender<'a> {
 }
 
 impl Sink for Appender<'_> {
-    fn has_room(&self, bytes: usize) -> bool {
-        self.disk.has_room(bytes)
+    fn has_capacity(&self, bytes: usize) -> bool {
+        self.disk.has_capacity(bytes)
     }
 
     fn append(&mut self, batch: &[u8]) -> io::Result<u64> {
@@ -55,24 +55,24 @@ impl Server {
         loop {
             self.ring.wait(&mut events).map_err(FloorError::at("io_uring"))?;
             for &(event, result) in &events {
-                self.note(event, result).map_err(FloorError::at("completion"))?;
+                self.on_completion(event, result).map_err(FloorError::at("completion"))?;
             }
             for slot in 0..self.peers.len() {
                 self.handle_all(slot).map_err(FloorError::at("writing"))?;
             }
             self.disk.flush(&mut self.ring).map_err(FloorError::at("writing"))?;
             for slot in 0..self.peers.len() {
-                self.move_bytes(slot).map_err(FloorError::at("the socket"))?;
+                self.submit_io(slot).map_err(FloorError::at("the socket"))?;
             }
         }
     }
 
-    fn note(&mut self, event: Event, result: i32) -> io::Result<()> {
+    fn on_completion(&mut self, event: Event, result: i32) -> io::Result<()> {
         match event {
             Event::Accepted => {
                 self.ring.accept(self.listener.as_raw_fd())?;
                 if result >= 0 {
-                    self.welcome(owned(result));
+                    self.add_peer(owned(result));
                 }
             }
             Event::Received(slot) => {
@@ -80,7 +80,7 @@ impl Server {
                     peer.receiving = false;
                     match usize::try_from(result) {
                         Ok(bytes) if bytes > 0 => peer.received(bytes),
-                        _ => peer.gone = true,
+                        _ => peer.closed = true,
                     }
                 }
             }
@@ -102,7 +102,7 @@ impl Server {
         Ok(())
     }
 
-    fn welcome(&mut self, stream: TcpStream) {
+    fn add_peer(&mut self, stream: TcpStream) {
         if stream.set_nodelay(true).is_err() {
             return;
         }
@@ -117,47 +117,47 @@ impl Server {
     /// Handles all complete frames of a peer while the write buffers have capacity.
     fn handle_all(&mut self, slot: usize) -> io::Result<()> {
         let Some(Some(peer)) = self.peers.get_mut(slot) else { return Ok(()) };
-        while !peer.gone {
-            let frame = match peer.front() {
-                Front::Frame(frame) => frame,
-                Front::Part => break,
-                Front::TooLarge => {
-                    peer.gone = true;
+        while !peer.closed {
+            let frame = match peer.next_frame() {
+                NextFrame::Frame(frame) => frame,
+                NextFrame::Incomplete => break,
+                NextFrame::TooLarge => {
+                    peer.closed = true;
                     break;
                 }
             };
             let mut sink = Appender { disk: &mut self.disk, ring: &mut self.ring };
-            let (bytes, out) = peer.work(&frame);
+            let (bytes, out) = peer.buffers(&frame);
             match self.topics.handle(bytes, &mut sink, out) {
                 Ok(Reply::Now) => peer.handled(&frame, None),
                 Ok(Reply::After(write)) => peer.handled(&frame, Some(write)),
                 Ok(Reply::Full) => break,
-                Err(Broken::Disk(error)) => return Err(error),
-                Err(_) => peer.gone = true,
+                Err(RequestError::Disk(error)) => return Err(error),
+                Err(_) => peer.closed = true,
             }
         }
         Ok(())
     }
 
     /// Sends ready responses and submits the next receive, or removes the peer if it is closed.
-    fn move_bytes(&mut self, slot: usize) -> io::Result<()> {
-        let Some(place) = self.peers.get_mut(slot) else { return Ok(()) };
-        let Some(peer) = place else { return Ok(()) };
-        if peer.gone {
+    fn submit_io(&mut self, slot: usize) -> io::Result<()> {
+        let Some(entry) = self.peers.get_mut(slot) else { return Ok(()) };
+        let Some(peer) = entry else { return Ok(()) };
+        if peer.closed {
             if peer.close() {
-                *place = None;
+                *entry = None;
             }
             return Ok(());
         }
         let (fd, number) = (peer.fd(), slot as u32);
-        peer.release(|write| self.disk.may_answer(write));
+        peer.release(|write| self.disk.may_respond(write));
         if let Some(bytes) = peer.start_sending() {
             self.ring.send(fd, bytes, number)?;
         }
         if !peer.receiving {
-            let room = peer.room();
-            if !room.is_empty() {
-                self.ring.receive(fd, room, number)?;
+            let buffer = peer.spare_capacity();
+            if !buffer.is_empty() {
+                self.ring.receive(fd, buffer, number)?;
                 peer.receiving = true;
             }
         }

@@ -10,7 +10,7 @@ mod device;
 mod drain;
 mod java;
 mod latency;
-mod logins;
+mod authentication;
 #[cfg(feature = "nats")]
 pub(crate) mod nats;
 #[cfg(not(feature = "nats"))]
@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 use crate::PeersError;
 
 pub(crate) use bench::BenchJob;
-pub(crate) use logins::LoginsJob;
+pub(crate) use authentication::AuthenticationJob;
 pub(crate) use stalled::StalledJob;
 pub(crate) use transactions::TransactionsJob;
 
@@ -60,7 +60,7 @@ pub(crate) enum Job {
     Drain(DrainJob),
     Java(JavaJob),
     Transactions(TransactionsJob),
-    Logins(LoginsJob),
+    Authentication(AuthenticationJob),
     Stalled(StalledJob),
     Device(DeviceJob),
     /// Runs the inner job over the NATS protocol.
@@ -192,7 +192,7 @@ pub(crate) fn run(job: &Job) -> Result<Outcome, PeersError> {
         Job::Drain(job) => drain::run(job)?,
         Job::Java(job) => java::run(job)?,
         Job::Transactions(job) => transactions::run(job)?,
-        Job::Logins(job) => logins::run(job)?,
+        Job::Authentication(job) => authentication::run(job)?,
         Job::Stalled(job) => stalled::run(job)?,
         Job::Device(job) => device::run(job)?,
         Job::Nats(job) => nats::run(job)?,

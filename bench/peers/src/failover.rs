@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use crate::PeersError;
 use crate::client::Target;
-use crate::recover::{acknowledged, restless};
+use crate::recover::{acknowledged, fast_retry_producer};
 use crate::system::Running;
 
 /// Kills the leader of the topic's only partition while a producer is connected to it, and returns
@@ -15,7 +15,7 @@ pub(crate) fn once(
     target: &Target,
 ) -> Result<BTreeMap<String, f64>, PeersError> {
     running.await_in_sync(&target.topic)?;
-    let producer = restless(target)?;
+    let producer = fast_retry_producer(target)?;
     acknowledged(&producer, target)?;
     let leader = running.leader(&target.topic)?;
     let killed = Instant::now();

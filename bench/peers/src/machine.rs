@@ -21,7 +21,7 @@ pub(crate) struct Machine {
 
 /// Machine activity between two snapshots.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Spell {
+pub(crate) struct MachineActivity {
     pub(crate) seconds: f64,
     /// The one-minute load average at the end of the interval.
     pub(crate) load: f64,
@@ -45,11 +45,11 @@ impl Machine {
         Ok(Self { at: Instant::now(), load: Load::now(), busy, stolen, workers: workers()? })
     }
 
-    pub(crate) fn since(&self, earlier: &Self) -> Spell {
+    pub(crate) fn since(&self, earlier: &Self) -> MachineActivity {
         let seconds = self.at.duration_since(earlier.at).as_secs_f64();
         let ticks = |now: u64, then: u64| now.saturating_sub(then) as f64 / TICKS_PER_SECOND;
         let pressure = earlier.load.until(&self.load, seconds);
-        Spell {
+        MachineActivity {
             seconds,
             load: pressure.load_after,
             pressure: 100.0 * pressure.cpu_pressure.unwrap_or(0.0),
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_lines_are_read() {
+    fn proc_stat_lines_are_parsed() {
         assert_eq!(busy("cpu  10 1 20 999 7 3 4 5 0 0\ncpu0 1 1 1 1\n"), (38, 5));
         assert_eq!(
             worker_ticks("9 (kworker/u4:1-flush-254:0) I 2 0 0 0 -1 1 0 0 0 0 3 40 0 0"),
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burn_beside_us_is_seen() {
+    fn busy_loop_shows_up_in_machine_cpu_time() {
         let before = Machine::now().unwrap();
         let ours = usage::process::Usage::of(std::process::id()).unwrap();
         let mut sum = 0_u64;

@@ -5,7 +5,7 @@
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "this is a command line tool")]
 
 mod client;
-mod doors;
+mod listeners;
 mod failover;
 mod machine;
 mod members;

@@ -5,9 +5,9 @@ use std::io;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tests::broker::{Broker, Kind, Plan};
-use tests::cluster::{Cluster, Shape};
-use tests::seeded::Seeded;
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
+use tests::cluster::{Cluster, ClusterSpec};
+use tests::seeded::SeededRng;
 
 use crate::PeersError;
 use crate::system::{self, System};
@@ -20,7 +20,7 @@ pub(crate) enum Members {
     /// Corelog, with three coordinators.
     Corelog(Cluster),
     /// Kafka, with each node acting as both broker and controller.
-    Kafka(Vec<(Plan, Option<Broker>)>),
+    Kafka(Vec<(LaunchPlan, Option<Broker>)>),
 }
 
 impl Members {
@@ -31,18 +31,18 @@ impl Members {
             fs::remove_dir_all(&dir)?;
         }
         fs::create_dir_all(&dir)?;
-        let mut seeded = Seeded::new(u64::from(std::process::id()) * 2_654_435_761 + 13);
+        let mut seeded = SeededRng::new(u64::from(std::process::id()) * 2_654_435_761 + 13);
         if system == System::Corelog {
-            let shape = Shape {
+            let shape = ClusterSpec {
                 coordinators: COUNT,
                 brokers: COUNT,
-                under: system::bound_to_us(),
-                ..Shape::default()
+                wrapper: system::kill_with_parent(),
+                ..ClusterSpec::default()
             };
             return Ok(Self::Corelog(Cluster::start(&dir, shape, &mut seeded)?));
         }
-        let plans: io::Result<Vec<Plan>> = (1..=COUNT)
-            .map(|id| Plan::new(Kind::Kafka, &dir.join(format!("broker-{id}")), &mut seeded))
+        let plans: io::Result<Vec<LaunchPlan>> = (1..=COUNT)
+            .map(|id| LaunchPlan::new(BrokerKind::Kafka, &dir.join(format!("broker-{id}")), &mut seeded))
             .collect();
         let plans = plans?;
         let voters: Vec<String> =
@@ -90,8 +90,8 @@ impl Members {
     /// Kills a broker with SIGKILL.
     pub(crate) fn kill(&mut self, id: i32) -> Result<(), PeersError> {
         match self {
-            Self::Corelog(cluster) => cluster.brokers[place(id)].kill()?,
-            Self::Kafka(members) => members[place(id)].1.take().map_or(Ok(()), Broker::kill)?,
+            Self::Corelog(cluster) => cluster.brokers[broker_index(id)].kill()?,
+            Self::Kafka(members) => members[broker_index(id)].1.take().map_or(Ok(()), Broker::kill)?,
         }
         Ok(())
     }
@@ -99,9 +99,9 @@ impl Members {
     /// Restarts a killed broker.
     pub(crate) fn restart(&mut self, id: i32) -> Result<(), PeersError> {
         match self {
-            Self::Corelog(cluster) => cluster.brokers[place(id)].start()?,
+            Self::Corelog(cluster) => cluster.brokers[broker_index(id)].start()?,
             Self::Kafka(members) => {
-                let (plan, broker) = &mut members[place(id)];
+                let (plan, broker) = &mut members[broker_index(id)];
                 *broker = Some(Broker::start(plan)?);
             }
         }
@@ -110,7 +110,7 @@ impl Members {
 }
 
 /// Converts a broker ID, which starts at 1, to an index.
-fn place(id: i32) -> usize {
+fn broker_index(id: i32) -> usize {
     (id - 1) as usize
 }
 

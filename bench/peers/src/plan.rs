@@ -14,7 +14,7 @@ mod steady;
 mod transactions;
 
 pub(crate) use figure::{Against, Figure};
-pub(crate) use program::{Program, Told};
+pub(crate) use program::{Program, ProgramParams};
 pub(crate) use security::{Secured, WITHOUT_TLS};
 pub(crate) use settings::{consumer, java_settings};
 
@@ -63,15 +63,15 @@ pub(crate) enum Load {
 
 impl Load {
     /// Whether the load is unthrottled, so that the broker's speed determines the run's length.
-    pub(crate) const fn is_as_fast_as_taken(&self) -> bool {
+    pub(crate) const fn is_unthrottled(&self) -> bool {
         matches!(self, Self::Produce(Produce { rate: 0, .. }))
     }
 
     /// Whether the load measures latency rather than CPU cost.
-    const fn is_about_time(&self) -> bool {
+    const fn measures_latency(&self) -> bool {
         match self {
             Self::Latency(_) | Self::Bench { .. } | Self::Recover | Self::Failover => true,
-            Self::Program(program) => program.is_about_time,
+            Self::Program(program) => program.measures_latency,
             Self::Secured(load) => matches!(load, Secured::Stalled { .. }),
             _ => false,
         }
@@ -153,7 +153,7 @@ impl Workload {
     /// Whether the broker and the client are each pinned to one CPU. Latency and cluster workloads
     /// use all CPUs.
     pub(crate) const fn is_pinned(&self) -> bool {
-        !self.clustered && !self.load.is_about_time()
+        !self.clustered && !self.load.measures_latency()
     }
 
     /// Describes what an acknowledgement guarantees: Corelog first, then the other system.
@@ -221,9 +221,9 @@ fn produce(
 /// All workloads, in execution order.
 pub(crate) fn workloads() -> Vec<Workload> {
     let kafka = [bytes_and_requests(), durable(), many(), reading(), waiting(), replicated()];
-    let doors = [transactions::workloads(), queues::workloads(), security::workloads()];
+    let features = [transactions::workloads(), queues::workloads(), security::workloads()];
     let ours = [epoll::workloads(), steady::workloads()];
-    [kafka.concat(), doors.concat(), ours.concat()].concat()
+    [kafka.concat(), features.concat(), ours.concat()].concat()
 }
 
 /// Produce-only workloads in which Kafka acknowledges from the page cache.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
-use tests::broker::{Broker, Plan};
+use tests::broker::{Broker, LaunchPlan};
 use usage::process::Usage;
 
 use crate::client::{Target, produce};
@@ -92,7 +92,7 @@ fn once(
 
     let began = Instant::now();
     let mut broker = Broker::launch(&plan)?;
-    let took = acknowledged(&restless(&target)?, &target)?.duration_since(began).as_secs_f64();
+    let took = acknowledged(&fast_retry_producer(&target)?, &target)?.duration_since(began).as_secs_f64();
     broker.await_ready(&plan)?;
     let mut figures = BTreeMap::from([("first_ack_s".to_owned(), took)]);
     let mut set = |name: &str, value: f64| figures.insert(name.to_owned(), value);
@@ -122,7 +122,7 @@ fn once(
 
 /// Creates a producer with very short backoffs, so that its retry delay does not dominate the
 /// measurement.
-pub(crate) fn restless(target: &Target) -> Result<BaseProducer, PeersError> {
+pub(crate) fn fast_retry_producer(target: &Target) -> Result<BaseProducer, PeersError> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", &target.bootstrap).set("broker.address.family", "v4");
     config.set("reconnect.backoff.ms", "5").set("reconnect.backoff.max.ms", "20");
@@ -152,6 +152,6 @@ pub(crate) fn acknowledged(
     Ok(Instant::now())
 }
 
-fn remove(plan: &Plan) -> Result<(), PeersError> {
+fn remove(plan: &LaunchPlan) -> Result<(), PeersError> {
     Ok(fs::remove_dir_all(&plan.dir)?)
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::PeersError;
 use crate::plan::{Against, Figure, Workload};
 use crate::row::{ResultRow, Row, RunRow, Setting};
-use crate::stats::{self, Summary, Verdict};
+use crate::stats::{self, Summary, TargetStatus};
 use crate::system::System;
 
 /// The markers that enclose the table in a Markdown page.
@@ -71,8 +71,8 @@ fn result(workload: &Workload, figure: &Figure, runs: &[&RunRow]) -> Option<Resu
         _ => ours.iter().filter_map(|(pair, ours)| Some(ours / theirs.get(pair)?)).collect(),
     };
     let summary = Summary::of(&judged)?;
-    let verdict =
-        figure.limit.map_or("", |limit| Verdict::of(&summary, limit, figure.more_is_better).word());
+    let status =
+        figure.limit.map_or("", |limit| TargetStatus::of(&summary, limit, figure.more_is_better).word());
     let middle = |system, key| Some(Summary::of(&list(runs, system, key))?.median);
     Some(ResultRow {
         number: workload.number,
@@ -90,7 +90,7 @@ fn result(workload: &Workload, figure: &Figure, runs: &[&RunRow]) -> Option<Resu
         limit: figure.limit,
         stretch: figure.stretch,
         more_is_better: figure.more_is_better,
-        verdict: verdict.into(),
+        verdict: status.into(),
         durability: workload.durability(figure.against).into(),
         load: middle(figure.ours, "load").unwrap_or(0.0),
         client_share: middle(figure.ours, "client_share").unwrap_or(0.0),
@@ -147,17 +147,17 @@ pub(crate) fn table(rows: &[Row]) -> String {
             Row::Setting(_) | Row::Run(_) => {}
         }
     }
-    let verdicts: Vec<&str> = rows
+    let statuses: Vec<&str> = rows
         .iter()
         .filter_map(|row| match row {
             Row::Result(result) if result.limit.is_some() => Some(result.verdict.as_str()),
             _ => None,
         })
         .collect();
-    let count = |word: &str| verdicts.iter().filter(|verdict| **verdict == word).count();
-    let words = [Verdict::Met, Verdict::Barely, Verdict::Missed].map(Verdict::word);
+    let count = |word: &str| statuses.iter().filter(|status| **status == word).count();
+    let words = [TargetStatus::Met, TargetStatus::Barely, TargetStatus::Missed].map(TargetStatus::word);
     let counts = words.map(|word| format!("{} {word}", count(word)));
-    text.push_str(&format!("\n{} targets: {}.\n", verdicts.len(), counts.join(", ")));
+    text.push_str(&format!("\n{} targets: {}.\n", statuses.len(), counts.join(", ")));
     text
 }
 
@@ -223,15 +223,15 @@ fn result_line(result: &ResultRow) -> String {
         (Some(limit), None) => number(limit),
         (None, _) => String::new(),
     };
-    let mut verdict = vec![result.verdict.as_str()];
+    let mut status = vec![result.verdict.as_str()];
     if result.client_share >= CLIENT_BOUND && result.figure.ends_with("/s") {
-        verdict.push("client-bound");
+        status.push("client-bound");
     }
     if result.noisy {
-        verdict.push("noisy");
+        status.push("noisy");
     }
-    verdict.retain(|word| !word.is_empty());
-    let verdict = verdict.join(", ");
+    status.retain(|word| !word.is_empty());
+    let status = status.join(", ");
     let discarded = match result.discarded {
         0 => String::new(),
         some => format!(" of {}", if result.noisy { summary.pairs } else { summary.pairs + some }),
@@ -241,7 +241,7 @@ fn result_line(result: &ResultRow) -> String {
         None => number(result.written),
     };
     format!(
-        "| {} | {} | {} | {} | {} | {interval} | {}{discarded} | {} | {limit} | {verdict} | {:.0} % | \
+        "| {} | {} | {} | {} | {} | {interval} | {}{discarded} | {} | {limit} | {status} | {:.0} % | \
          {written} | {:.1} | {} |\n",
         result.number,
         result.workload,

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_workloads_with_results_are_built_on() {
+    fn resume_keeps_only_workloads_with_results() {
         let run = |workload: &str| {
             Row::Run(RunRow {
                 workload: workload.into(),
@@ -171,13 +171,13 @@ mod tests {
             theirs_written: None,
         });
         let failure = Row::Failure { workload: "failed".into(), why: "a reason".into() };
-        let place = std::env::temp_dir().join(format!("rows-{}", std::process::id()));
+        let path = std::env::temp_dir().join(format!("rows-{}", std::process::id()));
         let all = [run("done"), result, run("failed"), failure, run("interrupted")];
-        Rows::begin(&place, &all).unwrap();
-        let mut rows = Rows::begin(&place, &finished(&read(&place).unwrap())).unwrap();
+        Rows::begin(&path, &all).unwrap();
+        let mut rows = Rows::begin(&path, &finished(&read(&path).unwrap())).unwrap();
         rows.add(&run("next")).unwrap();
-        let left = read(&place).unwrap();
-        fs::remove_file(&place).unwrap();
+        let left = read(&path).unwrap();
+        fs::remove_file(&path).unwrap();
         let names: Vec<&str> = left
             .iter()
             .map(|row| match row {

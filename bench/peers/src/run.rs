@@ -8,12 +8,12 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ::tests::{place, reference};
+use ::tests::{paths, reference};
 use usage::process::Usage;
 
 use crate::client::{Job, Outcome, ProduceJob, Target};
-use crate::doors::{self, Doors};
-use crate::machine::{Machine, Spell};
+use crate::listeners::{self, Listeners};
+use crate::machine::{Machine, MachineActivity};
 use crate::plan::{self, Load, Produce, Workload};
 use crate::row::{self, Row, Rows, RunRow, Setting};
 use crate::system::{self, Running, System};
@@ -24,10 +24,10 @@ mod stage;
 use stage::Stage;
 
 /// How long to sample the machine before a run, to detect outside load.
-const LOOK: Duration = Duration::from_millis(500);
+const IDLE_SAMPLE: Duration = Duration::from_millis(500);
 /// Delay between the last acknowledgement and reading resource usage, so that deferred writes are
 /// charged to the run.
-const REST: Duration = Duration::from_secs(1);
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// Target duration in seconds of an unthrottled run in the short mode.
 const SHORT_RUN: f64 = 4.0;
@@ -53,7 +53,7 @@ pub(crate) struct Session {
     clustered: bool,
     /// Whether the running systems use TLS and SASL.
     secured: bool,
-    doors: BTreeMap<System, Doors>,
+    listeners: BTreeMap<System, Listeners>,
     scale: f64,
     topics: usize,
 }
@@ -89,14 +89,14 @@ pub(crate) fn all(arguments: &RunArguments) -> Result<(), PeersError> {
         broker_cpu: None,
         clustered: false,
         secured: false,
-        doors: BTreeMap::new(),
+        listeners: BTreeMap::new(),
         scale: arguments.scale,
         topics: 0,
     };
     for workload in &workloads {
         let minutes = began.elapsed().as_secs() / 60;
         println!("## {} {}: {} ({minutes} min)", workload.number, workload.name, workload.text);
-        session.make_room(workload);
+        session.reconfigure_for(workload);
         let mut keep = |row: Row| {
             if let Row::Run(run) = &row {
                 println!("{}", line(workload, run));
@@ -129,13 +129,13 @@ fn setting(arguments: &RunArguments) -> Setting {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let cpus = read("/proc/cpuinfo");
     let model = cpus.lines().find_map(|line| line.strip_prefix("model name"));
-    let pom = read(&place::clients().join("java/kafka/pom.xml").display().to_string());
+    let pom = read(&paths::clients().join("java/kafka/pom.xml").display().to_string());
     let between = |text: &str, from: &str, to: &str| {
         let rest = text.split_once(from).map_or("", |(_, rest)| rest);
         rest.split_once(to).map_or("", |(inner, _)| inner).to_owned()
     };
     let revision = Command::new("git")
-        .current_dir(place::root())
+        .current_dir(paths::root())
         .args(["rev-parse", "--short", "HEAD"])
         .output()
         .map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
@@ -188,7 +188,7 @@ fn pairs(
     keep: &mut impl FnMut(Row) -> Result<(), PeersError>,
 ) -> Result<(), PeersError> {
     let (mut systems, missing): (Vec<System>, Vec<System>) =
-        workload.systems().into_iter().partition(|system| system.is_here());
+        workload.systems().into_iter().partition(|system| system.is_available());
     for system in missing {
         println!("   skipping {}, which is not available; see ci/side-by-side", system.name());
     }
@@ -205,7 +205,7 @@ fn pairs(
         stage.amount = amount;
         half = half.max(figures.get("seconds").copied().unwrap_or(0.0));
     }
-    if !arguments.full && workload.load.is_as_fast_as_taken() {
+    if !arguments.full && workload.load.is_unthrottled() {
         stage.amount = shortened(amount, 2.0 * half);
     }
     let mut runs: Vec<RunRow> = Vec::new();
@@ -267,8 +267,8 @@ impl Session {
         let running = if self.clustered {
             Running::cluster(system)?
         } else if self.secured {
-            let (running, doors) = doors::start(system, self.broker_cpu)?;
-            self.doors.insert(system, doors);
+            let (running, listeners) = listeners::start(system, self.broker_cpu)?;
+            self.listeners.insert(system, listeners);
             running
         } else {
             Running::start(system, self.broker_cpu)?
@@ -298,7 +298,7 @@ impl Session {
 
     /// Stops the running systems if the workload needs a different setup (clustering, pinning or
     /// security).
-    fn make_room(&mut self, workload: &Workload) {
+    fn reconfigure_for(&mut self, workload: &Workload) {
         let pinned = !self.whole_box && workload.is_pinned();
         let cpus = if pinned { (Some(0), Some(1)) } else { (None, None) };
         let secured = matches!(workload.load, Load::Secured(_));
@@ -349,16 +349,16 @@ impl Session {
     fn measure(&self, system: System, job: &Job) -> Result<Measured, PeersError> {
         let pids = self.get(system)?.pids();
         sync()?;
-        let quiet = rest(LOOK)?;
+        let quiet = sample_idle(IDLE_SAMPLE)?;
         let (usage, machine) = (Usage::of_all(&pids)?, Machine::now()?);
         let outcome = self.client(system, job)?;
-        let spell = Machine::now()?.since(&machine);
+        let activity = Machine::now()?.since(&machine);
         let used = Usage::of_all(&pids)?.since(&usage);
         sync()?;
-        let after = rest(REST)?;
+        let after = sample_idle(SETTLE_TIME)?;
         let settled = Usage::of_all(&pids)?.since(&usage);
         let workers = Machine::now()?.since(&machine).workers;
-        let mut figures = figures(&outcome, &settled, &spell);
+        let mut figures = figures(&outcome, &settled, &activity);
         figures.insert("pressure".into(), quiet.pressure.max(after.pressure));
         figures.insert("cpu_after_s".into(), settled.cpu_seconds() - used.cpu_seconds());
         figures.insert("worker_cpu_s".into(), workers);
@@ -395,7 +395,7 @@ impl Session {
 }
 
 /// Derives named metrics from the client's outcome and the broker's resource usage.
-fn figures(outcome: &Outcome, used: &Usage, spell: &Spell) -> BTreeMap<String, f64> {
+fn figures(outcome: &Outcome, used: &Usage, activity: &MachineActivity) -> BTreeMap<String, f64> {
     let mut figures = outcome.figures.clone();
     let of = |name: &str| outcome.figures.get(name).copied().unwrap_or(0.0);
     let (seconds, records, bytes) = (of("seconds"), of("records"), of("bytes"));
@@ -403,7 +403,7 @@ fn figures(outcome: &Outcome, used: &Usage, spell: &Spell) -> BTreeMap<String, f
     let cpu = used.cpu_seconds();
     let cpus = thread::available_parallelism().map_or(1.0, |count| count.get() as f64);
     let switches = (used.voluntary_switches + used.involuntary_switches) as f64;
-    let outside = spell.busy - cpu.min(spell.busy) - client - spell.workers;
+    let outside = activity.busy - cpu.min(activity.busy) - client - activity.workers;
     let mut set = |name: &str, value: f64| {
         if value.is_finite() {
             figures.insert(name.to_owned(), value);
@@ -421,11 +421,11 @@ fn figures(outcome: &Outcome, used: &Usage, spell: &Spell) -> BTreeMap<String, f
     set("peak_mib", used.peak_resident_bytes as f64 / f64::from(1 << 20));
     set("client_cpu_s_per_gb", client / (bytes / 1e9));
     // Relative to all CPUs, as the client-bound threshold expects.
-    set("client_share", client / (spell.seconds * cpus));
-    set("outside_percent", 100.0 * outside.max(0.0) / (spell.seconds * cpus));
-    set("pressure_during", spell.pressure);
-    set("stolen_s", spell.stolen);
-    set("load", spell.load);
+    set("client_share", client / (activity.seconds * cpus));
+    set("outside_percent", 100.0 * outside.max(0.0) / (activity.seconds * cpus));
+    set("pressure_during", activity.pressure);
+    set("stolen_s", activity.stolen);
+    set("load", activity.load);
     if requests > 0.0 {
         set("cpu_us_per_request", cpu * 1e6 / requests);
         set("requests_per_s", requests / seconds);
@@ -436,7 +436,7 @@ fn figures(outcome: &Outcome, used: &Usage, spell: &Spell) -> BTreeMap<String, f
 }
 
 /// Sleeps for `time` and returns the machine's background activity during that time.
-fn rest(time: Duration) -> Result<Spell, PeersError> {
+fn sample_idle(time: Duration) -> Result<MachineActivity, PeersError> {
     let before = Machine::now()?;
     thread::sleep(time);
     Ok(Machine::now()?.since(&before))
@@ -449,7 +449,7 @@ pub(crate) fn sync() -> Result<(), PeersError> {
 }
 
 /// Drops the page cache so that reads go to disk. Requires root.
-fn forget_page_cache() -> Result<(), PeersError> {
+fn drop_page_cache() -> Result<(), PeersError> {
     sync()?;
     fs::write("/proc/sys/vm/drop_caches", "1").map_err(|error| {
         PeersError::Client(format!("the page cache cannot be dropped ({error}); needs root"))

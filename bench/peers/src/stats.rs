@@ -106,7 +106,7 @@ pub(crate) fn discard(pressure: f64, other_pressure: f64) -> Option<Discard> {
 
 /// Whether a result meets its target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum TargetStatus {
     /// The whole confidence interval meets the target.
     Met,
     /// The median meets the target, but part of the interval does not.
@@ -114,7 +114,7 @@ pub(crate) enum Verdict {
     Missed,
 }
 
-impl Verdict {
+impl TargetStatus {
     /// Compares `summary` with `limit`, an upper bound unless `more_is_better` is set.
     pub(crate) fn of(summary: &Summary, limit: f64, more_is_better: bool) -> Self {
         let (worst, median, limit) = if more_is_better {
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn eight_pairs_give_the_second_values_as_the_interval() {
+    fn interval_of_eight_pairs_uses_second_order_statistics() {
         let summary = Summary::of(&[8.0, 1.0, 7.0, 2.0, 6.0, 3.0, 5.0, 4.0]).unwrap();
         assert_eq!((summary.pairs, summary.low, summary.high), (8, 2.0, 7.0));
         assert!(close(summary.median, 4.5), "{summary:?}");
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn sixteen_pairs_give_the_fifth_values() {
+    fn interval_of_sixteen_pairs_uses_fifth_order_statistics() {
         let values: Vec<f64> = (1..=16).map(f64::from).collect();
         let summary = Summary::of(&values).unwrap();
         // 1 - 2 * (1 + 16 + 120 + 560 + 1820) / 65536 = 0.923
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn few_pairs_keep_every_value_and_say_how_little_that_is() {
+    fn few_pairs_use_the_full_range_with_low_confidence() {
         let three = Summary::of(&[0.3, 0.1, 0.2]).unwrap();
         assert_eq!((three.median, three.low, three.high), (0.2, 0.1, 0.3));
         assert!(close(three.coverage, 0.75), "{three:?}");
@@ -176,14 +176,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_made_of_nothing() {
+    fn empty_or_non_finite_input_has_no_summary() {
         assert_eq!(Summary::of(&[]), None);
         assert_eq!(Summary::of(&[1.0, f64::NAN]), None);
         assert_eq!(Summary::of(&[1.0, f64::INFINITY]), None);
     }
 
     #[test]
-    fn one_wild_pair_does_not_move_the_median() {
+    fn outlier_does_not_move_the_median() {
         let tame = Summary::of(&[0.2, 0.21, 0.19, 0.2, 0.22, 0.18, 0.2, 0.2]).unwrap();
         let wild = Summary::of(&[0.2, 0.21, 0.19, 0.2, 90.0, 0.18, 0.2, 0.2]).unwrap();
         assert!(close(tame.median, wild.median), "{tame:?} {wild:?}");
@@ -200,13 +200,13 @@ mod tests {
     }
 
     #[test]
-    fn a_verdict_needs_the_whole_interval() {
+    fn target_is_met_only_if_the_whole_interval_meets_it() {
         let summary = Summary { pairs: 8, median: 0.28, low: 0.25, high: 0.31, coverage: 0.93 };
-        assert_eq!(Verdict::of(&summary, 0.35, false), Verdict::Met);
-        assert_eq!(Verdict::of(&summary, 0.30, false), Verdict::Barely);
-        assert_eq!(Verdict::of(&summary, 0.27, false), Verdict::Missed);
-        assert_eq!(Verdict::of(&summary, 0.25, true), Verdict::Met);
-        assert_eq!(Verdict::of(&summary, 0.27, true), Verdict::Barely);
-        assert_eq!(Verdict::of(&summary, 0.30, true), Verdict::Missed);
+        assert_eq!(TargetStatus::of(&summary, 0.35, false), TargetStatus::Met);
+        assert_eq!(TargetStatus::of(&summary, 0.30, false), TargetStatus::Barely);
+        assert_eq!(TargetStatus::of(&summary, 0.27, false), TargetStatus::Missed);
+        assert_eq!(TargetStatus::of(&summary, 0.25, true), TargetStatus::Met);
+        assert_eq!(TargetStatus::of(&summary, 0.27, true), TargetStatus::Barely);
+        assert_eq!(TargetStatus::of(&summary, 0.30, true), TargetStatus::Missed);
     }
 }

@@ -15,9 +15,9 @@ use rdkafka::admin::{
 use rdkafka::client::DefaultClientContext;
 use rdkafka::metadata::MetadataTopic;
 use serde::{Deserialize, Serialize};
-use tests::broker::{Broker, Kind, Plan};
-use tests::seeded::Seeded;
-use tests::{place, reference};
+use tests::broker::{Broker, BrokerKind, LaunchPlan};
+use tests::seeded::SeededRng;
+use tests::{paths, reference};
 
 use crate::PeersError;
 use crate::client::{self, Target};
@@ -57,7 +57,7 @@ impl System {
     }
 
     /// Whether the system is available on this machine.
-    pub(crate) fn is_here(self) -> bool {
+    pub(crate) fn is_available(self) -> bool {
         match self {
             Self::Nats => has_nats(),
             Self::Before => std::env::var_os(BEFORE_BIN).is_some(),
@@ -102,19 +102,19 @@ struct OtherProcess(Child);
 
 /// The working directory for benchmark data.
 pub(crate) fn scratch() -> PathBuf {
-    place::target().join("side-by-side")
+    paths::target().join("side-by-side")
 }
 
 /// Builds the launch plan for a broker in the directory `name`, which is emptied first.
-pub(crate) fn plan(system: System, name: &str, cpu: Option<usize>) -> Result<Plan, PeersError> {
+pub(crate) fn plan(system: System, name: &str, cpu: Option<usize>) -> Result<LaunchPlan, PeersError> {
     let dir = scratch().join(name);
     if dir.exists() {
         fs::remove_dir_all(&dir)?;
     }
     fs::create_dir_all(scratch())?;
-    let mut seeded = Seeded::new(u64::from(std::process::id()) * 2_654_435_761);
-    let kind = if system == System::Kafka { Kind::Kafka } else { Kind::Corelog };
-    let mut plan = Plan::new(kind, &dir, &mut seeded)?;
+    let mut seeded = SeededRng::new(u64::from(std::process::id()) * 2_654_435_761);
+    let kind = if system == System::Kafka { BrokerKind::Kafka } else { BrokerKind::Corelog };
+    let mut plan = LaunchPlan::new(kind, &dir, &mut seeded)?;
     make_stock(&mut plan);
     if system == System::Epoll {
         plan.environment.push(("CORELOG_IO".into(), "epoll".into()));
@@ -123,21 +123,21 @@ pub(crate) fn plan(system: System, name: &str, cpu: Option<usize>) -> Result<Pla
         plan.program = std::env::var_os(BEFORE_BIN).map(PathBuf::from);
     }
     if let Some(cpu) = cpu {
-        plan.under.extend(["taskset", "-c", &cpu.to_string()].map(Into::into));
+        plan.wrapper.extend(["taskset", "-c", &cpu.to_string()].map(Into::into));
     }
     Ok(plan)
 }
 
 /// Configures a broker with its default production settings.
-pub(crate) fn make_stock(plan: &mut Plan) {
+pub(crate) fn make_stock(plan: &mut LaunchPlan) {
     plan.settings = KAFKA_SETTINGS.into();
     plan.java = reference::STOCK_JVM.iter().map(ToString::to_string).collect();
-    plan.under = bound_to_us();
+    plan.wrapper = kill_with_parent();
 }
 
 /// A command prefix that kills the child when this process dies, so that an interrupted comparison
 /// leaves no processes behind.
-pub(crate) fn bound_to_us() -> Vec<String> {
+pub(crate) fn kill_with_parent() -> Vec<String> {
     ["setpriv", "--pdeathsig", "KILL"].map(Into::into).to_vec()
 }
 
@@ -170,7 +170,7 @@ impl Running {
     }
 
     /// Starts a broker on the existing contents of its directory.
-    pub(crate) fn over(system: System, plan: &Plan) -> Result<Self, PeersError> {
+    pub(crate) fn over(system: System, plan: &LaunchPlan) -> Result<Self, PeersError> {
         let broker = Broker::start(plan)?;
         Ok(Self { system, process: Process::Broker(broker), bootstrap: plan.bootstrap() })
     }
@@ -209,11 +209,11 @@ impl Running {
             new = new.set("flush.messages", "1");
         }
         let admin = self.admin()?;
-        done("created", block_on(admin.create_topics([&new], &patient()))?)?;
+        done("created", block_on(admin.create_topics([&new], &admin_options()))?)?;
         let wanted = usize::try_from(partitions).unwrap_or(0);
         if first < partitions {
             let more = NewPartitions::new(topic, wanted);
-            done("enlarged", block_on(admin.create_partitions([&more], &patient()))?)?;
+            done("enlarged", block_on(admin.create_partitions([&more], &admin_options()))?)?;
         }
         // The metadata may reach a broker long after the controller has responded.
         await_that("every partition of a new topic has a leader", || {
@@ -231,7 +231,7 @@ impl Running {
             System::Corelog | System::Kafka | System::Epoll | System::Before => {}
         }
         let admin = self.admin()?;
-        done("deleted", block_on(admin.delete_topics(&[topic], &patient()))?)
+        done("deleted", block_on(admin.delete_topics(&[topic], &admin_options()))?)
     }
 
     /// The client-side description of a topic.
@@ -268,7 +268,7 @@ impl Running {
     pub(crate) fn kill_member(&mut self, id: i32) -> Result<(), PeersError> {
         match &mut self.process {
             Process::Cluster(members) => members.kill(id),
-            Process::Broker(_) | Process::Other(_) | Process::Nothing => Err(alone()),
+            Process::Broker(_) | Process::Other(_) | Process::Nothing => Err(not_a_cluster()),
         }
     }
 
@@ -276,7 +276,7 @@ impl Running {
     pub(crate) fn restart_member(&mut self, id: i32) -> Result<(), PeersError> {
         match &mut self.process {
             Process::Cluster(members) => members.restart(id),
-            Process::Broker(_) | Process::Other(_) | Process::Nothing => Err(alone()),
+            Process::Broker(_) | Process::Other(_) | Process::Nothing => Err(not_a_cluster()),
         }
     }
 
@@ -297,18 +297,18 @@ fn done(what: &str, results: Vec<TopicResult>) -> Result<(), PeersError> {
     }
 }
 
-fn alone() -> PeersError {
+fn not_a_cluster() -> PeersError {
     PeersError::Plan("the system is not a cluster".into())
 }
 
-fn patient() -> AdminOptions {
+fn admin_options() -> AdminOptions {
     AdminOptions::new().request_timeout(Some(ADMIN)).operation_timeout(Some(ADMIN))
 }
 
 fn floor(cpu: Option<usize>) -> Result<Running, PeersError> {
     fs::create_dir_all(scratch())?;
     let program = std::env::var_os("FLOOR_BIN")
-        .map_or_else(|| place::target().join("release/floor"), PathBuf::from);
+        .map_or_else(|| paths::target().join("release/floor"), PathBuf::from);
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL"]).arg(program);
     command.arg("--durable").arg("--file").arg(scratch().join("floor.dat"));
@@ -333,8 +333,8 @@ fn has_nats() -> bool {
     if !cfg!(feature = "nats") {
         return false;
     }
-    let asked = Command::new("nats-server").arg("--version").stdout(Stdio::null()).status();
-    asked.is_ok_and(|status| status.success())
+    let exit = Command::new("nats-server").arg("--version").stdout(Stdio::null()).status();
+    exit.is_ok_and(|status| status.success())
 }
 
 fn nats(cpu: Option<usize>) -> Result<Running, PeersError> {
@@ -343,8 +343,8 @@ fn nats(cpu: Option<usize>) -> Result<Running, PeersError> {
         fs::remove_dir_all(&dir)?;
     }
     fs::create_dir_all(&dir)?;
-    let port = place::free_port(&mut Seeded::new(u64::from(std::process::id()) << 16 | 4_222))?;
-    let mut under = bound_to_us();
+    let port = paths::free_port(&mut SeededRng::new(u64::from(std::process::id()) << 16 | 4_222))?;
+    let mut under = kill_with_parent();
     if let Some(cpu) = cpu {
         under.extend(["taskset", "-c", &cpu.to_string()].map(Into::into));
     }

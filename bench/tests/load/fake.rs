@@ -36,7 +36,7 @@ pub(crate) struct Fake {
     /// Close a connection that receives a Produce request this long after the first one.
     pub(crate) closes: Cell<Option<Duration>>,
     /// Number of InitProducerId requests to reject before succeeding.
-    pub(crate) not_yet: Cell<u32>,
+    pub(crate) producer_id_failures: Cell<u32>,
     /// The next expected sequence number of each partition.
     pub(crate) sequences: RefCell<BTreeMap<i32, i32>>,
     /// Number of committed transactions, which is also the current producer epoch.
@@ -53,7 +53,7 @@ impl Fake {
             stall,
             partitions: 3,
             closes: Cell::new(None),
-            not_yet: Cell::new(0),
+            producer_id_failures: Cell::new(0),
             sequences: RefCell::default(),
             committed: Cell::new(0),
             first: Cell::new(None),
@@ -83,7 +83,7 @@ impl Fake {
         let mut buffer = BytesMut::with_capacity(64 << 10);
         loop {
             while let Some(frame) = next_frame(&mut buffer) {
-                if self.answer(world, &frame, (&mut sender, address)).await.is_none() {
+                if self.respond(world, &frame, (&mut sender, address)).await.is_none() {
                     return;
                 }
             }
@@ -95,7 +95,7 @@ impl Fake {
         }
     }
 
-    async fn answer(
+    async fn respond(
         &self,
         world: &World,
         frame: &[u8],
@@ -107,7 +107,7 @@ impl Fake {
         let body = AnyRequest::decode(api, &mut reader, version).unwrap();
         reader.finish().unwrap();
         let host = address.ip().to_string();
-        let answer = match &body {
+        let response = match &body {
             AnyRequest::ApiVersions(_) => AnyResponse::ApiVersions(api_versions()),
             AnyRequest::Metadata(_) => AnyResponse::Metadata(self.metadata(&host, address.port())),
             AnyRequest::CreateTopics(_) => AnyResponse::CreateTopics(CreateTopicsResponse {
@@ -115,8 +115,8 @@ impl Fake {
                 ..Default::default()
             }),
             AnyRequest::InitProducerId(_) => {
-                let left = self.not_yet.get();
-                self.not_yet.set(left.saturating_sub(1));
+                let left = self.producer_id_failures.get();
+                self.producer_id_failures.set(left.saturating_sub(1));
                 let error_code =
                     if left > 0 { ErrorCode::CoordinatorLoadInProgress } else { ErrorCode::None };
                 let producer_id = if left > 0 { -1 } else { 7 };
@@ -178,7 +178,7 @@ impl Fake {
         };
         let mut out = Vec::new();
         let frame = ResponseFrame::begin(&mut out, api, version, header.correlation_id);
-        answer.encode(&mut out, version).unwrap();
+        response.encode(&mut out, version).unwrap();
         frame.end(&mut out, 0).unwrap();
         sender.send_all(&out).await.ok()
     }

@@ -117,14 +117,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_total_of_a_pressure_file_is_read() {
+    fn pressure_total_is_parsed() {
         let text = "some avg10=1.5 avg60=0.2 avg300=0.0 total=123456\nfull avg10=0.0 avg60=0.0 avg300=0.0 total=7\n";
         assert_eq!(waited_us(text), Some(123_456));
         assert_eq!(waited_us(""), None);
     }
 
     #[test]
-    fn a_share_is_what_was_waited_over_the_time() {
+    fn pressure_is_wait_time_divided_by_elapsed_time() {
         let load = |average, us| Load { average, cpu_waited_us: Some(us), io_waited_us: None };
         let pressure = load(1.0, 1_000_000).until(&load(2.0, 1_500_000), 2.0);
         assert_eq!((pressure.load_before, pressure.load_after), (1.0, 2.0));

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_known_burn_is_counted() {
+    fn busy_loop_cpu_time_is_counted() {
         let before = Usage::of(std::process::id()).unwrap();
         let mut sum = 0u64;
         // Until 0.3 CPU seconds are used by this process, however long that takes.

@@ -15,16 +15,16 @@ use protocol::{LeaderEpoch, TopicId, TopicPartition};
 use runtime::{Map, ShardId};
 use storage::LogConfig;
 
-use crate::controller::decide::ChangeError;
+use crate::controller_client::decide::ChangeError;
 use crate::coordinators::internal_topics;
 use crate::partitions::partition::Partition;
 use crate::shard::limits::{self, Limit};
 use crate::shard::settings;
-use crate::shard::view::Next;
-use crate::shard::{Gone, Shard};
+use crate::shard::view::MetadataChange;
+use crate::shard::{Shard, ShardGone};
 
 /// A partition and the shard that owns it.
-pub(crate) type Home = (TopicPartition, ShardId);
+pub(crate) type PartitionOwner = (TopicPartition, ShardId);
 
 /// Advances every shard to the next metadata image. `owners` gives the owning shard of each
 /// partition whose log is new.
@@ -34,13 +34,14 @@ pub(crate) type Home = (TopicPartition, ShardId);
 /// that, so the broker shuts down.
 pub(crate) async fn reconcile(
     shard: &Rc<Shard>,
-    next: Next,
-    homes: Vec<Home>,
+    next: MetadataChange,
+    owners: Vec<PartitionOwner>,
 ) -> Result<(), ChangeError> {
     for id in ShardId::all(shard.count()) {
-        let (next, homes) = (next.clone(), homes.clone());
-        let done =
-            shard.on(id, move |there: Rc<Shard>| async move { there.reconcile(&next, &homes) });
+        let (next, owners) = (next.clone(), owners.clone());
+        let done = shard.on(id, move |target_shard: Rc<Shard>| async move {
+            target_shard.reconcile(&next, &owners)
+        });
         if let Err(error) = done.await? {
             shard.fail(&error);
             return Err(error.into());
@@ -50,21 +51,21 @@ pub(crate) async fn reconcile(
 }
 
 /// Returns the replicas that `records` newly assign to this broker.
-pub(crate) fn arriving(shard: &Shard, records: &[Record]) -> BTreeSet<TopicPartition> {
-    let ours = shard.node.broker_id;
-    let brought = records.iter().filter_map(|record| match record {
-        Record::Partition(partition) if partition.replicas.contains(&ours) => {
+pub(crate) fn newly_assigned(shard: &Shard, records: &[Record]) -> BTreeSet<TopicPartition> {
+    let own_id = shard.node.broker_id;
+    let assigned = records.iter().filter_map(|record| match record {
+        Record::Partition(partition) if partition.replicas.contains(&own_id) => {
             Some(TopicPartition { topic: partition.topic, index: partition.index })
         }
         _ => None,
     });
-    brought.filter(|id| shard.view.home(*id).is_none()).collect()
+    assigned.filter(|id| shard.view.owner(*id).is_none()).collect()
 }
 
 /// The result of [`create_replica_logs`].
 #[derive(Debug, Default)]
-pub(crate) struct Made {
-    pub(crate) homes: Vec<Home>,
+pub(crate) struct CreatedLogs {
+    pub(crate) owners: Vec<PartitionOwner>,
     /// Partitions whose log could not be created yet, each with the reason.
     pub(crate) failed: Vec<(TopicPartition, String)>,
 }
@@ -73,42 +74,49 @@ pub(crate) struct Made {
 ///
 /// # Errors
 /// Fails if a shard has stopped.
-pub(crate) async fn make_logs(
+pub(crate) async fn create_replica_logs(
     shard: &Rc<Shard>,
-    mut wanted: BTreeSet<TopicPartition>,
-) -> Result<Made, Gone> {
-    let mut made = Made::default();
-    if wanted.is_empty() {
-        return Ok(made);
+    mut missing: BTreeSet<TopicPartition>,
+) -> Result<CreatedLogs, ShardGone> {
+    let mut created = CreatedLogs::default();
+    if missing.is_empty() {
+        return Ok(created);
     }
     // An earlier replica of the partition may have existed on any shard. While its files are still
     // being deleted, the deletion would also remove the new log's files.
     for id in ShardId::all(shard.count()) {
-        let asked = wanted.clone();
-        let taken = shard.on(id, move |there: Rc<Shard>| async move {
-            asked.into_iter().filter(|id| there.store.has_files_of(*id)).collect::<Vec<_>>()
+        let candidates = missing.clone();
+        let taken = shard.on(id, move |target_shard: Rc<Shard>| async move {
+            candidates
+                .into_iter()
+                .filter(|id| target_shard.store.has_files_of(*id))
+                .collect::<Vec<_>>()
         });
         for partition in taken.await? {
-            wanted.remove(&partition);
-            made.failed.push((partition, "the files of a previous replica are still being deleted".into()));
+            missing.remove(&partition);
+            created.failed.push((
+                partition,
+                "the files of a previous replica are still being deleted".into(),
+            ));
         }
     }
-    made.homes = place(shard, wanted);
-    for (home, ids) in by_shard(shard, &made.homes) {
-        let create =
-            shard.on(home, move |there: Rc<Shard>| async move { there.create_logs(ids).await });
-        made.failed.extend(create.await?);
+    created.owners = assign_to_shards(shard, missing);
+    for (owner, ids) in by_shard(shard, &created.owners) {
+        let create = shard.on(owner, move |target_shard: Rc<Shard>| async move {
+            target_shard.create_logs(ids).await
+        });
+        created.failed.extend(create.await?);
     }
-    let failed: BTreeSet<TopicPartition> = made.failed.iter().map(|(id, _)| *id).collect();
-    made.homes.retain(|(id, _)| !failed.contains(id));
-    Ok(made)
+    let failed: BTreeSet<TopicPartition> = created.failed.iter().map(|(id, _)| *id).collect();
+    created.owners.retain(|(id, _)| !failed.contains(id));
+    Ok(created)
 }
 
 /// Cache of the topic configurations resolved while applying one metadata change.
 type Configs = Map<TopicId, Rc<TopicConfig>>;
 
 /// Assigns each new partition to the shard that owns the fewest partitions.
-fn place(shard: &Shard, partitions: BTreeSet<TopicPartition>) -> Vec<Home> {
+fn assign_to_shards(shard: &Shard, partitions: BTreeSet<TopicPartition>) -> Vec<PartitionOwner> {
     let mut load = shard.view.load(shard.count());
     partitions
         .into_iter()
@@ -126,10 +134,11 @@ pub(crate) fn least_loaded(load: &mut [usize]) -> Option<usize> {
     Some(least)
 }
 
-fn by_shard(shard: &Shard, homes: &[Home]) -> Vec<(ShardId, Vec<TopicPartition>)> {
+fn by_shard(shard: &Shard, owners: &[PartitionOwner]) -> Vec<(ShardId, Vec<TopicPartition>)> {
     ShardId::all(shard.count())
         .map(|id| {
-            let ids = homes.iter().filter(|(_, home)| *home == id).map(|(partition, _)| *partition);
+            let ids =
+                owners.iter().filter(|(_, owner)| *owner == id).map(|(partition, _)| *partition);
             (id, ids.collect::<Vec<_>>())
         })
         .filter(|(_, ids)| !ids.is_empty())
@@ -140,18 +149,18 @@ impl Shard {
     /// Creates empty logs and waits until they are durable. Returns the partitions that failed,
     /// each with the reason.
     async fn create_logs(&self, ids: Vec<TopicPartition>) -> Vec<(TopicPartition, String)> {
-        let most = self.config.limits.partitions_max;
-        let room = most.saturating_sub(self.partition_count());
+        let partitions_max = self.config.limits.partitions_max;
+        let capacity = partitions_max.saturating_sub(self.partition_count());
         let mut failed = Vec::new();
-        for (place, id) in ids.iter().enumerate() {
-            let made = if place < room {
-                let made = self.store.create_soon(*id, LogConfig::default(), LeaderEpoch::ZERO);
-                made.map(drop).map_err(|error| error.to_string())
+        for (position, id) in ids.iter().enumerate() {
+            let created = if position < capacity {
+                let created = self.store.begin_create(*id, LogConfig::default(), LeaderEpoch::ZERO);
+                created.map(drop).map_err(|error| error.to_string())
             } else {
                 limits::reached(self, Limit::Partitions);
-                Err(format!("this shard would own more than {most} partitions"))
+                Err(format!("this shard would own more than {partitions_max} partitions"))
             };
-            failed.extend(made.err().map(|reason| (*id, reason)));
+            failed.extend(created.err().map(|reason| (*id, reason)));
         }
         // A single wait is enough: the newest ticket covers all earlier ones.
         match self.store.durable(self.store.newest_ticket()).await {
@@ -162,44 +171,53 @@ impl Shard {
 
     /// Removes the log from the store immediately and deletes its files in the background.
     pub(crate) fn delete_log(&self, id: TopicPartition) {
-        if let Err(error) = self.store.delete_soon(id) {
+        if let Err(error) = self.store.begin_delete(id) {
             tracing::error!(partition = %id, %error, "failed to delete a log");
         }
     }
 
     /// Switches to the next metadata image and updates the partitions of this shard that changed.
     /// `owners` gives the owning shard of each partition whose log is new.
-    fn reconcile(self: &Rc<Self>, next: &Next, homes: &[Home]) -> Result<(), ApplyError> {
+    fn reconcile(
+        self: &Rc<Self>,
+        next: &MetadataChange,
+        owners: &[PartitionOwner],
+    ) -> Result<(), ApplyError> {
         let mut changes = self.view.advance(self.world.now(), next)?;
-        self.view.settle(homes);
+        self.view.set_owners(owners);
         // A log may be created some time after its partition first appeared in the image.
-        changes.partitions.extend(homes.iter().map(|(id, _)| *id));
+        changes.partitions.extend(owners.iter().map(|(id, _)| *id));
         for topic in &changes.deleted {
             for (index, _) in topic.indexed() {
-                self.let_go(topic, TopicPartition { topic: topic.id, index });
+                self.remove_replica(topic, TopicPartition { topic: topic.id, index });
             }
             for handler in internal_topics::all(self) {
                 handler.topic_deleted(self, topic);
             }
         }
-        self.take_part(changes.partitions.iter().copied());
+        self.update_replica_roles(changes.partitions.iter().copied());
         self.reconfigure(&changes);
         Ok(())
     }
 
     /// Makes this shard lead, follow or remove each of the given partitions, according to the
     /// current image.
-    pub(crate) fn take_part(self: &Rc<Self>, partitions: impl Iterator<Item = TopicPartition>) {
+    pub(crate) fn update_replica_roles(
+        self: &Rc<Self>,
+        partitions: impl Iterator<Item = TopicPartition>,
+    ) {
         let image = self.view.image();
-        let ours = self.node.broker_id;
+        let own_id = self.node.broker_id;
         // The partitions of a topic share one resolved configuration.
         let mut configs = Map::default();
         for id in partitions {
             let Some(topic) = image.topic(id.topic) else { continue };
             match topic.partition(id.index) {
-                Some(placed) if !placed.replicas.contains(&ours) => self.let_go(topic, id),
-                Some(_) if self.view.home(id) == Some(self.id) => {
-                    self.play(&image, id, &mut configs);
+                Some(assignment) if !assignment.replicas.contains(&own_id) => {
+                    self.remove_replica(topic, id)
+                }
+                Some(_) if self.view.owner(id) == Some(self.id) => {
+                    self.apply_replica_role(&image, id, &mut configs);
                 }
                 Some(_) | None => {}
             }
@@ -207,48 +225,53 @@ impl Shard {
     }
 
     /// Becomes leader or follower of a partition, according to `image`.
-    fn play(self: &Rc<Self>, image: &Image, id: TopicPartition, configs: &mut Configs) {
-        let (Some(topic), Some(placed)) =
+    fn apply_replica_role(
+        self: &Rc<Self>,
+        image: &Image,
+        id: TopicPartition,
+        configs: &mut Configs,
+    ) {
+        let (Some(topic), Some(assignment)) =
             (image.topic(id.topic), image.partition(id.topic, id.index))
         else {
             return;
         };
-        let ours = self.node.broker_id;
-        if self.postpones(id) {
+        let own_id = self.node.broker_id;
+        if self.defer_if_truncating(id) {
             return;
         }
         let Some(log) = self.store.log(id) else {
             return tracing::error!(partition = %id, "a partition owned by this shard has no log");
         };
         let config = self.config_of(image, topic, configs);
-        match placed.leader {
-            Some(leader) if leader == ours => {
+        match assignment.leader {
+            Some(leader) if leader == own_id => {
                 self.unfollow(id);
-                let leads = |it: &Rc<Partition>| it.epoch() == placed.leader_epoch;
+                let leads = |it: &Rc<Partition>| it.epoch() == assignment.leader_epoch;
                 if let Some(partition) = self.partition(id).filter(leads) {
-                    return partition.seat(self, placed);
+                    return partition.update_assignment(self, assignment);
                 }
                 // This broker may have been the leader in an older epoch.
                 self.partition(id).iter().for_each(|before| before.resign());
                 // The new leader epoch must reach the disk before any record appended in it.
-                if let Err(error) = log.start_epoch(placed.leader_epoch) {
+                if let Err(error) = log.start_epoch(assignment.leader_epoch) {
                     tracing::error!(partition = %id, %error, "failed to start a leader epoch; not leading the partition");
                     return self.resign(topic, id);
                 }
                 let is_internal = topic_name::is_internal(&topic.name);
-                let epoch = placed.leader_epoch;
+                let epoch = assignment.leader_epoch;
                 let partition = Partition::new(id, log, epoch, Rc::clone(&config), is_internal);
                 partition.configure(config);
-                partition.seat(self, placed);
-                self.adopt(Rc::clone(&partition));
+                partition.update_assignment(self, assignment);
+                self.insert_partition(Rc::clone(&partition));
                 if let Some(handler) = internal_topics::find(self, &topic.name) {
                     handler.lead(self, partition);
                 }
             }
             Some(leader) => {
                 self.resign(topic, id);
-                let counts = placed.in_sync.contains(&ours);
-                self.follow(log, (leader, placed.leader_epoch), &config, counts);
+                let is_in_sync = assignment.in_sync.contains(&own_id);
+                self.follow(log, (leader, assignment.leader_epoch), &config, is_in_sync);
             }
             None => {
                 self.resign(topic, id);
@@ -260,7 +283,7 @@ impl Shard {
     /// Stops leading a partition and unloads the group, transaction or share coordinator stored in
     /// it, if any.
     fn resign(self: &Rc<Self>, topic: &Topic, id: TopicPartition) {
-        if self.disown(id).is_none() {
+        if self.remove_partition(id).is_none() {
             return;
         }
         if let Some(handler) = internal_topics::find(self, &topic.name) {
@@ -270,8 +293,8 @@ impl Shard {
 
     /// Handles a replica that is no longer assigned to this broker: every shard removes the
     /// ownership entry, and the owning shard deletes the log.
-    fn let_go(self: &Rc<Self>, topic: &Topic, id: TopicPartition) {
-        if self.view.forget(id) == Some(self.id) {
+    fn remove_replica(self: &Rc<Self>, topic: &Topic, id: TopicPartition) {
+        if self.view.remove_owner(id) == Some(self.id) {
             self.resign(topic, id);
             self.unfollow(id);
             self.delete_log(id);
@@ -292,13 +315,13 @@ impl Shard {
 
     fn reconfigure_topic(self: &Rc<Self>, image: &Image, topic: &Topic) {
         let mut configs = Map::default();
-        for (index, placed) in topic.indexed() {
+        for (index, assignment) in topic.indexed() {
             let id = TopicPartition { topic: topic.id, index };
             if let Some(partition) = self.partition(id) {
                 partition.configure(self.config_of(image, topic, &mut configs));
                 // `min.insync.replicas` may have changed as well.
-                partition.seat(self, placed);
-            } else if let Some(copy) = self.copy(id) {
+                partition.update_assignment(self, assignment);
+            } else if let Some(copy) = self.follower_log(id) {
                 let config = self.config_of(image, topic, &mut configs);
                 copy.log.configure(settings::log_config(&config));
             }

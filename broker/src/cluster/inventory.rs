@@ -6,10 +6,10 @@ use std::rc::Rc;
 use metadata::{Image, Topic};
 use protocol::{BrokerId, Offset, TopicId, TopicPartition};
 use runtime::ShardId;
-use storage::{DataDir, Swept};
+use storage::{DataDir, SweepReport};
 
-use crate::cluster::apply::Home;
-use crate::shard::{Gone, Shard};
+use crate::cluster::apply::PartitionOwner;
+use crate::shard::{Shard, ShardGone};
 
 /// Kafka's id for the internal topic `__cluster_metadata`. Standalone brokers of older releases
 /// stored this topic: see `broker/src/lifecycle/upgrade.rs`.
@@ -17,29 +17,31 @@ pub(crate) const METADATA_TOPIC: TopicId =
     TopicId::new([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
 
 /// The logs that a shard found in its store at startup.
-pub(crate) struct Held {
-    home: ShardId,
-    logs: Vec<HeldLog>,
+pub(crate) struct ShardInventory {
+    owner: ShardId,
+    logs: Vec<LogInfo>,
     /// Durable data was lost, so the store's contents must not be used to decide what to clean up.
     damaged: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct HeldLog {
+struct LogInfo {
     partition: TopicPartition,
     end: Offset,
     /// The log has lost no records.
-    whole: bool,
+    is_intact: bool,
 }
 
 /// Collects the list of logs from every shard.
 ///
 /// # Errors
 /// Fails if a shard has stopped.
-pub(crate) async fn survey(shard: &Rc<Shard>) -> Result<Vec<Held>, Gone> {
+pub(crate) async fn collect(shard: &Rc<Shard>) -> Result<Vec<ShardInventory>, ShardGone> {
     let mut held = Vec::new();
     for id in ShardId::all(shard.count()) {
-        held.push(shard.on(id, |there: Rc<Shard>| async move { there.held() }).await?);
+        held.push(
+            shard.on(id, |target_shard: Rc<Shard>| async move { target_shard.inventory() }).await?,
+        );
     }
     Ok(held)
 }
@@ -50,19 +52,23 @@ pub(crate) async fn survey(shard: &Rc<Shard>) -> Result<Vec<Held>, Gone> {
 /// On an undamaged disk a missing log was never created, so it held no committed records. A damaged
 /// log that is the partition's only replica is not reported, because there is no other copy: it
 /// stays in use and reports its own gaps.
-pub(crate) fn lost(shard: &Shard, image: &Image, held: &[Held]) -> Vec<TopicPartition> {
-    let ours = shard.node.broker_id;
+pub(crate) fn lost_replicas(
+    shard: &Shard,
+    image: &Image,
+    held: &[ShardInventory],
+) -> Vec<TopicPartition> {
+    let own_id = shard.node.broker_id;
     let damaged = held.iter().any(|held| held.damaged);
     let logs: BTreeMap<TopicPartition, bool> =
-        held.iter().flat_map(|held| &held.logs).map(|log| (log.partition, log.whole)).collect();
-    let is_only = |id: &TopicPartition| {
-        image.partition(id.topic, id.index).is_some_and(|it| *it.replicas == [ours])
+        held.iter().flat_map(|held| &held.logs).map(|log| (log.partition, log.is_intact)).collect();
+    let is_sole_replica = |id: &TopicPartition| {
+        image.partition(id.topic, id.index).is_some_and(|it| *it.replicas == [own_id])
     };
-    let is_whole = |partition: &TopicPartition| match logs.get(partition) {
-        Some(whole) => *whole || is_only(partition),
+    let is_intact = |partition: &TopicPartition| match logs.get(partition) {
+        Some(is_intact) => *is_intact || is_sole_replica(partition),
         None => !damaged,
     };
-    replicas(image, ours).into_iter().filter(|partition| !is_whole(partition)).collect()
+    replicas(image, own_id).into_iter().filter(|partition| !is_intact(partition)).collect()
 }
 
 /// Returns the owning shard of every log on disk that the metadata assigns to this broker, and
@@ -73,26 +79,26 @@ pub(crate) fn lost(shard: &Shard, image: &Image, held: &[Held]) -> Vec<TopicPart
 pub(crate) async fn adopt(
     shard: &Rc<Shard>,
     image: &Image,
-    held: Vec<Held>,
-) -> Result<Vec<Home>, Gone> {
-    let ours = replicas(image, shard.node.broker_id);
-    let mut homes: Vec<Home> = Vec::new();
+    held: Vec<ShardInventory>,
+) -> Result<Vec<PartitionOwner>, ShardGone> {
+    let assigned = replicas(image, shard.node.broker_id);
+    let mut owners: Vec<PartitionOwner> = Vec::new();
     let damaged = held.iter().any(|held| held.damaged);
     if !damaged {
         sweep(shard, &held).await;
     }
-    for Held { home, logs, .. } in held {
-        for HeldLog { partition, end, .. } in logs {
-            if ours.contains(&partition) {
-                homes.push((partition, home));
+    for ShardInventory { owner, logs, .. } in held {
+        for LogInfo { partition, end, .. } in logs {
+            if assigned.contains(&partition) {
+                owners.push((partition, owner));
             } else if damaged {
                 tracing::error!(%partition, %end, "log is not listed in the metadata; keeping it because the store is damaged");
             } else {
-                discard(shard, home, partition, end).await?;
+                discard(shard, owner, partition, end).await?;
             }
         }
     }
-    Ok(homes)
+    Ok(owners)
 }
 
 /// Returns the partitions that have a replica on `broker`.
@@ -109,26 +115,33 @@ fn replicas(image: &Image, broker: BrokerId) -> BTreeSet<TopicPartition> {
 /// inspect (R15).
 async fn discard(
     shard: &Rc<Shard>,
-    home: ShardId,
+    owner: ShardId,
     partition: TopicPartition,
     end: Offset,
-) -> Result<(), Gone> {
+) -> Result<(), ShardGone> {
     if partition.topic == METADATA_TOPIC || end == Offset::ZERO {
-        shard.on(home, move |there: Rc<Shard>| async move { there.delete_log(partition) }).await
+        shard
+            .on(
+                owner,
+                move |target_shard: Rc<Shard>| async move { target_shard.delete_log(partition) },
+            )
+            .await
     } else {
         tracing::error!(%partition, %end, "log is not listed in the metadata; moving it to .stray");
         shard
-            .on(home, move |there: Rc<Shard>| async move { there.set_aside(partition).await })
+            .on(owner, move |target_shard: Rc<Shard>| async move {
+                target_shard.set_aside(partition).await
+            })
             .await
     }
 }
 
 /// Moves aside files that belong to no known log (R14, R15).
-async fn sweep(shard: &Rc<Shard>, held: &[Held]) {
+async fn sweep(shard: &Rc<Shard>, held: &[ShardInventory]) {
     let known = held.iter().flat_map(|held| held.logs.iter().map(|log| log.partition)).collect();
     match DataDir::sweep(&shard.world, &shard.config.dir, &known).await {
-        Ok(Swept { strays: 0, lost: 0 }) => {}
-        Ok(Swept { strays, lost }) => {
+        Ok(SweepReport { strays: 0, lost: 0 }) => {}
+        Ok(SweepReport { strays, lost }) => {
             tracing::warn!(strays, lost, "unknown files were moved to .stray and .lost");
         }
         Err(error) => tracing::warn!(%error, "failed to scan the data directory"),
@@ -137,19 +150,19 @@ async fn sweep(shard: &Rc<Shard>, held: &[Held]) {
 
 impl Shard {
     /// Lists every log that this shard's store holds.
-    fn held(&self) -> Held {
-        let logs = self.store.logs().into_iter().map(|log| HeldLog {
+    fn inventory(&self) -> ShardInventory {
+        let logs = self.store.logs().into_iter().map(|log| LogInfo {
             partition: log.partition(),
             end: log.log_end_offset(),
-            whole: !self.loss.doubtful.contains(&log.partition())
-                && log.lost().is_empty()
+            is_intact: !self.loss.doubtful.contains(&log.partition())
+                && log.lost_ranges().is_empty()
                 && !log.is_offline(),
         });
-        Held { home: self.id, logs: logs.collect(), damaged: self.loss.is_any }
+        ShardInventory { owner: self.id, logs: logs.collect(), damaged: self.loss.is_any }
     }
 
     async fn set_aside(&self, id: TopicPartition) {
-        if let Err(error) = self.store.stray(id).await {
+        if let Err(error) = self.store.move_to_stray(id).await {
             tracing::error!(partition = %id, %error, "failed to move a log to .stray");
         }
     }

@@ -26,9 +26,9 @@ pub(crate) struct Voter {
     pub(crate) host: String,
     pub(crate) port: u16,
     /// Whether this coordinator is the controller.
-    pub(crate) leads: bool,
+    pub(crate) is_leader: bool,
     /// False while the coordinator is still catching up.
-    pub(crate) votes: bool,
+    pub(crate) is_voter: bool,
     /// The coordinator's last known log end offset.
     pub(crate) end: i64,
 }
@@ -38,14 +38,14 @@ pub(crate) struct Voter {
 /// # Errors
 /// Fails if no controller responds.
 pub(crate) async fn describe(shard: &Rc<Shard>) -> Result<Quorum, Refusal> {
-    let asked = shard.on(ShardId(0), |there: Rc<Shard>| async move {
-        match there.link() {
+    let call = shard.on(ShardId(0), |target_shard: Rc<Shard>| async move {
+        match target_shard.link() {
             Some(link) => link.quorum().await.map_err(|error| error.to_string()),
             None => Err("the broker is starting".to_owned()),
         }
     });
-    let refused = |message| Refusal { code: ErrorCode::NotController, message };
-    asked.await.map_err(|gone| refused(gone.to_string()))?.map_err(refused)
+    let not_controller = |message| Refusal { code: ErrorCode::NotController, message };
+    call.await.map_err(|gone| not_controller(gone.to_string()))?.map_err(not_controller)
 }
 
 /// A change to the quorum's membership.
@@ -73,15 +73,17 @@ pub(crate) async fn change(
             message: format!("This is cluster {}.", shard.node.cluster_id),
         });
     }
-    let refused = |message| Refusal { code: ErrorCode::NotController, message };
-    let asked = shard.on(ShardId(0), move |there: Rc<Shard>| async move {
-        let link = there.link().ok_or_else(|| refused("the broker is starting".to_owned()))?;
+    let not_controller = |message| Refusal { code: ErrorCode::NotController, message };
+    let call = shard.on(ShardId(0), move |target_shard: Rc<Shard>| async move {
+        let link = target_shard
+            .link()
+            .ok_or_else(|| not_controller("the broker is starting".to_owned()))?;
         link.change_quorum(&change).await.map(drop).map_err(|error| match error {
-            ClientError::Refused { code, message } => {
+            ClientError::Rejected { code, message } => {
                 Refusal { code, message: message.unwrap_or_default() }
             }
-            error => refused(error.to_string()),
+            error => not_controller(error.to_string()),
         })
     });
-    asked.await.map_err(|gone| refused(gone.to_string()))?
+    call.await.map_err(|gone| not_controller(gone.to_string()))?
 }

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use security::names::{RuleError, Rules};
-use security::tls::{ClientAuth, Files, Source};
-use security::token::Expected;
+use security::names::{MappingRules, RuleError};
+use security::tls::{ClientAuth, KeySource, TlsFiles};
+use security::token::ExpectedClaims;
 use serde::Deserialize;
 
 use super::{ConfigError, parse_advertised};
@@ -21,7 +21,7 @@ const CLOCK_SKEW_S: i64 = 30;
 const JWKS_REFRESH_MS: u64 = 3_600_000;
 const JWKS_REFRESH_MS_MIN: u64 = 1_000;
 /// Listener names that are reserved for built-in listeners.
-const TAKEN: [&str; 3] = ["PLAINTEXT", "NATIVE", "CONTROLLER"];
+const RESERVED_NAMES: [&str; 3] = ["PLAINTEXT", "NATIVE", "CONTROLLER"];
 
 /// One listener as written in the configuration file.
 #[derive(Debug, Clone, Deserialize)]
@@ -34,11 +34,11 @@ pub struct FileListener {
     pub address: String,
     /// The wire protocol served on this listener. Defaults to Kafka's.
     #[serde(default, alias = "dialect")]
-    pub dialect: Dialect,
+    pub wire_protocol: WireProtocol,
     /// The address advertised to clients, as `HOST:PORT`.
     pub advertise: Option<String>,
     /// The security protocol, as in Kafka's `security.protocol`.
-    pub protocol: Protocol,
+    pub protocol: SecurityProtocol,
     /// PEM file of the server's certificate chain.
     pub certificate: Option<PathBuf>,
     /// PEM file of the certificate's private key.
@@ -67,7 +67,7 @@ pub struct FileListener {
     pub oauth: Option<FileOauth>,
     /// Permits a non-loopback listener that requires neither SASL nor client certificates.
     #[serde(default, alias = "allow-anybody")]
-    pub allow_anybody: bool,
+    pub allow_anonymous: bool,
 }
 
 /// The `[listeners.oauth]` section of the configuration file.
@@ -95,7 +95,7 @@ pub struct FileOauth {
 /// The wire protocol served on a port, with or without TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Dialect {
+pub enum WireProtocol {
     /// The Apache Kafka protocol.
     #[default]
     Kafka,
@@ -108,7 +108,7 @@ pub enum Dialect {
 /// Kafka's security protocols (`security.protocol`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Protocol {
+pub enum SecurityProtocol {
     /// No authentication and no encryption.
     Plaintext,
     /// TLS.
@@ -169,15 +169,15 @@ pub struct ListenerConfig {
     /// The address to bind.
     pub address: SocketAddr,
     /// The wire protocol served on this listener.
-    pub dialect: Dialect,
+    pub wire_protocol: WireProtocol,
     /// The host and port advertised to clients, if different from `address`.
     pub advertise: Option<(String, u16)>,
     /// The security protocol.
-    pub protocol: Protocol,
+    pub protocol: SecurityProtocol,
     /// The certificate files, if the listener uses TLS.
-    pub tls: Option<Files>,
+    pub tls: Option<TlsFiles>,
     /// Rules that map a client certificate to a principal.
-    pub mapping: Rules,
+    pub mapping: MappingRules,
     /// Enabled SASL mechanisms; empty if the listener does not use SASL.
     pub mechanisms: Vec<Mechanism>,
     /// Token validation settings, if OAUTHBEARER is enabled.
@@ -194,7 +194,7 @@ pub struct OauthConfig {
     /// Refresh interval of the JWKS URL.
     pub refresh_every: Duration,
     /// The claims that a token must contain.
-    pub expected: Expected,
+    pub expected: ExpectedClaims,
 }
 
 /// Location of the JWKS with the token signing keys.
@@ -236,7 +236,7 @@ impl JwksSource {
 }
 
 impl FileOauth {
-    fn meant(self, folder: &Path) -> Result<OauthConfig, &'static str> {
+    fn validate(self, folder: &Path) -> Result<OauthConfig, &'static str> {
         let jwks = JwksSource::parse(&self.jwks, folder).ok_or("`jwks` is not a valid address")?;
         if self.issuer.is_none() {
             return Err("`issuer` is missing: set it to the trusted token issuer");
@@ -253,7 +253,7 @@ impl FileOauth {
         }
         let subject_claim = self.subject_claim.unwrap_or_else(|| "sub".to_owned());
         let (issuer, audience) = (self.issuer, self.audience);
-        let expected = Expected { issuer, audience, subject_claim, skew_s: CLOCK_SKEW_S };
+        let expected = ExpectedClaims { issuer, audience, subject_claim, skew_s: CLOCK_SKEW_S };
         Ok(OauthConfig {
             jwks,
             ca: self.ca.map(|path| folder.join(path)),
@@ -268,7 +268,7 @@ impl FileOauth {
 pub enum ListenerError {
     /// A key is missing or conflicts with the listener's other settings.
     #[error("listener {name}: {reason}")]
-    Unfit { name: String, reason: String },
+    Invalid { name: String, reason: String },
     /// The principal mapping rules are invalid.
     #[error("listener {name}: {error}")]
     Mapping { name: String, error: RuleError },
@@ -279,16 +279,16 @@ pub enum ListenerError {
 
 impl FileListener {
     /// Returns the location of the server certificate, if one is configured.
-    fn source(&self, folder: &Path) -> Result<Option<Source>, &'static str> {
+    fn source(&self, folder: &Path) -> Result<Option<KeySource>, &'static str> {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| folder.join(path));
         let (certificate, key) = (path(&self.certificate), path(&self.key));
         match (certificate, key, path(&self.keystore), path(&self.keystore_password_file)) {
             (None, None, None, None) => Ok(None),
             (Some(certificate), Some(key), None, None) => {
-                Ok(Some(Source::Pem { certificate, key }))
+                Ok(Some(KeySource::Pem { certificate, key }))
             }
             (None, None, Some(store), Some(password)) => {
-                Ok(Some(Source::Store { store, password }))
+                Ok(Some(KeySource::Store { store, password }))
             }
             _ => Err(
                 "set either `certificate` and `key`, or `keystore` and `keystore-password-file`",
@@ -303,36 +303,39 @@ impl FileListener {
     /// Fails if the name is invalid or reserved, the TLS, SASL or OAuth settings are incomplete or
     /// inconsistent, the mapping rules or advertised address cannot be parsed, or a non-loopback
     /// listener has no authentication.
-    pub fn meant(
+    pub fn validate(
         self,
         address: SocketAddr,
         folder: &Path,
     ) -> Result<ListenerConfig, ListenerError> {
         let name = self.name.clone();
-        let unfit =
-            |reason: &str| ListenerError::Unfit { name: name.clone(), reason: reason.to_owned() };
+        let invalid =
+            |reason: &str| ListenerError::Invalid { name: name.clone(), reason: reason.to_owned() };
         let is_plain =
             |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
         if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_plain) {
-            return Err(unfit("the name must have 1 to 64 characters from a-z, A-Z, 0-9, '_', '-' and '.'"));
+            return Err(invalid(
+                "the name must have 1 to 64 characters from a-z, A-Z, 0-9, '_', '-' and '.'",
+            ));
         }
-        if TAKEN.contains(&name.as_str()) {
-            return Err(unfit("this name is reserved for a built-in listener"));
+        if RESERVED_NAMES.contains(&name.as_str()) {
+            return Err(invalid("this name is reserved for a built-in listener"));
         }
         if self.client_crl.is_some() && self.client_auth == FileClientAuth::None {
-            return Err(unfit(
+            return Err(invalid(
                 "`client-crl` needs `client-auth`: without it no client certificate is requested",
             ));
         }
-        let has_tls = matches!(self.protocol, Protocol::Ssl | Protocol::SaslSsl);
-        let has_logins = matches!(self.protocol, Protocol::SaslPlaintext | Protocol::SaslSsl);
+        let has_tls = matches!(self.protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl);
+        let has_sasl =
+            matches!(self.protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl);
         if !has_tls && !self.cipher_suites.is_empty() {
-            return Err(unfit("`cipher-suites` is for SSL and SASL_SSL"));
+            return Err(invalid("`cipher-suites` is for SSL and SASL_SSL"));
         }
         let cipher_suites: Result<_, String> =
             self.cipher_suites.iter().map(|it| it.parse()).collect();
-        let tls = match (has_tls, self.source(folder).map_err(unfit)?) {
-            (true, Some(source)) => Some(Files {
+        let tls = match (has_tls, self.source(folder).map_err(invalid)?) {
+            (true, Some(source)) => Some(TlsFiles {
                 source,
                 client_auth: match self.client_auth {
                     FileClientAuth::None => ClientAuth::None,
@@ -341,34 +344,36 @@ impl FileListener {
                 },
                 client_ca: self.client_ca.map(|path| folder.join(path)),
                 client_crl: self.client_crl.map(|path| folder.join(path)),
-                cipher_suites: cipher_suites.map_err(|reason| unfit(&reason))?,
+                cipher_suites: cipher_suites.map_err(|reason| invalid(&reason))?,
             }),
             (true, None) => {
-                return Err(unfit("TLS needs `certificate` and `key`, or a `keystore`"));
+                return Err(invalid("TLS needs `certificate` and `key`, or a `keystore`"));
             }
             (false, None) => None,
             (false, Some(_)) => {
-                return Err(unfit("`certificate` and `key` are for SSL and SASL_SSL"));
+                return Err(invalid("`certificate` and `key` are for SSL and SASL_SSL"));
             }
         };
         if self.client_auth != FileClientAuth::None
             && tls.as_ref().is_none_or(|tls| tls.client_ca.is_none())
         {
-            return Err(unfit("`client-auth` needs TLS and `client-ca`"));
+            return Err(invalid("`client-auth` needs TLS and `client-ca`"));
         }
-        let mechanisms = match (has_logins, self.mechanisms) {
+        let mechanisms = match (has_sasl, self.mechanisms) {
             (false, None) => Vec::new(),
-            (true, None) if self.dialect == Dialect::Admin => vec![Mechanism::Plain],
+            (true, None) if self.wire_protocol == WireProtocol::Admin => vec![Mechanism::Plain],
             (true, Some(named))
-                if self.dialect == Dialect::Admin && named != [Mechanism::Plain] =>
+                if self.wire_protocol == WireProtocol::Admin && named != [Mechanism::Plain] =>
             {
-                return Err(unfit("an admin listener supports only passwords: `mechanisms` must be [\"PLAIN\"]"));
+                return Err(invalid(
+                    "an admin listener supports only passwords: `mechanisms` must be [\"PLAIN\"]",
+                ));
             }
             (false, Some(_)) => {
-                return Err(unfit("`mechanisms` is for SASL_PLAINTEXT and SASL_SSL"));
+                return Err(invalid("`mechanisms` is for SASL_PLAINTEXT and SASL_SSL"));
             }
             (true, Some(named)) if named.is_empty() => {
-                return Err(unfit("`mechanisms` is empty, so no client could authenticate"));
+                return Err(invalid("`mechanisms` is empty, so no client could authenticate"));
             }
             (true, Some(named)) => named,
             // PLAIN without TLS exposes the password, so it must be enabled explicitly.
@@ -378,21 +383,23 @@ impl FileListener {
             (true, None) => vec![Mechanism::ScramSha512, Mechanism::ScramSha256],
         };
         if mechanisms.contains(&Mechanism::OauthBearer) != self.oauth.is_some() {
-            return Err(unfit("the mechanism OAUTHBEARER and `[listeners.oauth]` must be configured together"));
+            return Err(invalid(
+                "the mechanism OAUTHBEARER and `[listeners.oauth]` must be configured together",
+            ));
         }
-        let oauth = self.oauth.map(|oauth| oauth.meant(folder)).transpose().map_err(unfit)?;
-        let asks_who = has_logins || self.client_auth == FileClientAuth::Required;
-        if !asks_who && !address.ip().is_loopback() && !self.allow_anybody {
-            return Err(unfit(
+        let oauth = self.oauth.map(|oauth| oauth.validate(folder)).transpose().map_err(invalid)?;
+        let authenticates = has_sasl || self.client_auth == FileClientAuth::Required;
+        if !authenticates && !address.ip().is_loopback() && !self.allow_anonymous {
+            return Err(invalid(
                 "any client that reaches this address could read, write and delete everything: choose SASL, or SSL with \
                  `client-auth = \"required\"`, or set `allow-anonymous = true`",
             ));
         }
-        let mapping = Rules::parse(self.principal_mapping.as_deref().unwrap_or_default());
+        let mapping = MappingRules::parse(self.principal_mapping.as_deref().unwrap_or_default());
         let advertise = self.advertise.as_deref().map(parse_advertised).transpose();
         Ok(ListenerConfig {
             address,
-            dialect: self.dialect,
+            wire_protocol: self.wire_protocol,
             advertise: advertise
                 .map_err(|error| ListenerError::Address { name: name.clone(), error })?,
             protocol: self.protocol,

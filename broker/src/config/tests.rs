@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn sizes_are_read_in_bytes_and_binary_units() {
+fn sizes_parse_as_bytes_or_binary_units() {
     let cases = [
         ("4096", Some(4096)),
         ("64KiB", Some(64 << 10)),
@@ -27,7 +27,7 @@ fn unknown_keys_are_errors_that_name_the_key() {
 }
 
 #[test]
-fn defaults_keep_kafkas_names_and_become_text() {
+fn defaults_keep_kafka_names_and_convert_to_strings() {
     let file = FileConfig::parse("[defaults]\n\"log.retention.hours\" = 72\n").unwrap();
     assert_eq!(file.settings().get("log.retention.hours").map(String::as_str), Some("72"));
 }
@@ -36,7 +36,7 @@ fn defaults_keep_kafkas_names_and_become_text() {
 fn an_advertised_address_needs_host_and_port() {
     assert_eq!(parse_advertised("h:9092").unwrap(), ("h".to_owned(), 9092));
     assert_eq!(parse_advertised("[::1]:1").unwrap(), ("::1".to_owned(), 1));
-    for wrong in ["h", ":1", "h:", "h:70000"] {
-        assert!(parse_advertised(wrong).is_err(), "{wrong}");
+    for invalid in ["h", ":1", "h:", "h:70000"] {
+        assert!(parse_advertised(invalid).is_err(), "{invalid}");
     }
 }

@@ -30,9 +30,9 @@ use runtime::{Nanos, ShardId, TaskClass};
 
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
-use loader::Found;
+use loader::ReplayEntry;
 use timers::{Timer, Timers};
-use writer::{Kind, Records, Writer};
+use writer::{Records, WriteKind, Writer};
 
 mod loader;
 pub(crate) mod timers;
@@ -41,9 +41,9 @@ pub(crate) mod writer;
 pub(crate) use state_machines::Now;
 
 /// Delay before retrying to load a partition that could not be read.
-const LOAD_AGAIN: Duration = Duration::from_secs(5);
+const LOAD_RETRY_BACKOFF: Duration = Duration::from_secs(5);
 /// How long a leader whose log has lost records waits for an intact in-sync replica to take over.
-const TAKE_OVER_MAX: Duration = Duration::from_secs(60);
+const FAILOVER_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A record that was read from an internal topic.
 #[derive(Debug, Clone, Copy)]
@@ -59,18 +59,18 @@ pub(crate) struct StoredRecord<'a> {
 /// The state stored in one partition of an internal topic, and the logic that updates it.
 ///
 /// Implementations use interior mutability and never hold a borrow across an await.
-pub(crate) trait Machine: Sized + 'static {
+pub(crate) trait StateMachine: Sized + 'static {
     /// The name of the internal topic.
     const TOPIC: &'static str;
 
     /// The action to perform once a write has been committed or has failed.
-    type Then: 'static;
+    type Completion: 'static;
 
     /// The key of a timer: a group ID or a transactional ID.
     type Key: Clone + Ord + 'static;
 
     /// Returns the partitions of [`Self::TOPIC`] that `shard` leads.
-    fn homes(shard: &Shard) -> &Homes<Self>;
+    fn led_partitions(shard: &Shard) -> &CoordinatorPartitions<Self>;
 
     /// Discards all state. Called before each attempt to replay the partition from its first
     /// record.
@@ -84,7 +84,11 @@ pub(crate) trait Machine: Sized + 'static {
     /// only for topics that clients can write to transactionally.
     fn replay_pending(&self, _producer: i64, record: StoredRecord<'_>, _now: Now) {
         let key = record.key;
-        tracing::error!(topic = Self::TOPIC, ?key, "unexpected transactional record in internal topic; record ignored");
+        tracing::error!(
+            topic = Self::TOPIC,
+            ?key,
+            "unexpected transactional record in internal topic; record ignored"
+        );
     }
 
     /// Applies a transaction marker: the producer's transaction was committed or aborted.
@@ -92,16 +96,24 @@ pub(crate) trait Machine: Sized + 'static {
 
     /// Called after the last record has been replayed and before requests are served. The state
     /// machine sets its timers here.
-    fn loaded(home: &Home<Self>, shard: &Shard, now: Now);
+    fn on_loaded(context: &CoordinatorPartition<Self>, shard: &Shard, now: Now);
 
     /// Runs the completion of a write that was committed or has failed.
-    fn settle(home: &Home<Self>, shard: &Shard, then: Self::Then, outcome: Result<(), ErrorCode>);
+    fn complete_write(
+        context: &CoordinatorPartition<Self>,
+        shard: &Shard,
+        completion: Self::Completion,
+        outcome: Result<(), ErrorCode>,
+    );
 
     /// Called when the timer for `key` fires.
-    fn wake(home: &Rc<Home<Self>>, shard: &Rc<Shard>, key: &Self::Key);
+    fn on_timer(context: &Rc<CoordinatorPartition<Self>>, shard: &Rc<Shard>, key: &Self::Key);
 
     /// Runs periodic cleanup until the partition is closed.
-    fn tend(home: &Rc<Home<Self>>, shard: &Rc<Shard>) -> impl Future<Output = ()>;
+    fn run_maintenance(
+        context: &Rc<CoordinatorPartition<Self>>,
+        shard: &Rc<Shard>,
+    ) -> impl Future<Output = ()>;
 
     /// Fails all pending requests, because leadership has moved or this broker is stopping.
     fn close(&self);
@@ -118,85 +130,87 @@ enum Phase {
 }
 
 /// A partition of an internal topic that this shard leads, together with its state machine.
-pub(crate) struct Home<M: Machine> {
+pub(crate) struct CoordinatorPartition<M: StateMachine> {
     pub(crate) partition: Rc<Partition>,
     pub(crate) machine: M,
     phase: Cell<Phase>,
-    writer: Writer<M::Then>,
+    writer: Writer<M::Completion>,
     timers: Timers<M::Key>,
 }
 
-impl<M: Machine> Home<M> {
+impl<M: StateMachine> CoordinatorPartition<M> {
     /// Starts loading the partition, then serves the state machine until [`Self::close`] is called.
     fn open(shard: &Rc<Shard>, partition: Rc<Partition>, machine: M) -> Rc<Self> {
         // An empty partition has nothing to load, so it can serve requests immediately.
         let is_new = partition.log.log_end_offset() == partition.log.log_start_offset();
-        let home = Rc::new(Self {
+        let context = Rc::new(Self {
             partition,
             machine,
             phase: Cell::new(if is_new { Phase::Serving } else { Phase::Loading }),
             writer: Writer::default(),
             timers: Timers::default(),
         });
-        let (here, there) = (Rc::clone(&home), Rc::clone(shard));
-        shard.world.spawn(TaskClass::Serve, async move { here.live(there).await });
-        home
+        let (this, task_shard) = (Rc::clone(&context), Rc::clone(shard));
+        shard.world.spawn(TaskClass::Serve, async move { this.run(task_shard).await });
+        context
     }
 
-    async fn live(self: Rc<Self>, shard: Rc<Shard>) {
+    async fn run(self: Rc<Self>, shard: Rc<Shard>) {
         if self.phase.get() == Phase::Loading && !self.load(&shard).await {
             return;
         }
-        let (here, there) = (Rc::clone(&self), Rc::clone(&shard));
+        let (this, task_shard) = (Rc::clone(&self), Rc::clone(&shard));
         shard.world.spawn(TaskClass::Serve, async move {
-            here.timers.run(&there.world, |key| M::wake(&here, &there, key)).await;
+            this.timers.run(&task_shard.world, |key| M::on_timer(&this, &task_shard, key)).await;
         });
-        let (here, there) = (Rc::clone(&self), Rc::clone(&shard));
-        shard.world.spawn(TaskClass::Background, async move { M::tend(&here, &there).await });
-        let settle = |then, outcome| M::settle(&self, &shard, then, outcome);
-        self.writer.run(&shard, self.partition.id, settle).await;
+        let (this, task_shard) = (Rc::clone(&self), Rc::clone(&shard));
+        shard.world.spawn(TaskClass::Background, async move {
+            M::run_maintenance(&this, &task_shard).await
+        });
+        let complete = |completion, outcome| M::complete_write(&self, &shard, completion, outcome);
+        self.writer.run(&shard, self.partition.id, complete).await;
     }
 
     /// Replays the partition's records. Returns `false` if the partition was closed, or the broker
     /// began to stop, before loading finished.
     async fn load(&self, shard: &Rc<Shard>) -> bool {
-        let began = shard.world.now();
+        let started_at = shard.world.now();
         loop {
             // After this wait, the high watermark covers everything that earlier leaders
             // acknowledged.
             self.partition.until_current().await;
             let end = Offset::new(self.partition.high_watermark()).unwrap_or_default();
             self.machine.clear();
-            let replay = |found: Found<'_>, now| match found {
-                Found::Record(None, record) => self.machine.replay(record, now),
-                Found::Record(Some(producer), record) => {
+            let replay = |entry: ReplayEntry<'_>, now| match entry {
+                ReplayEntry::Record(None, record) => self.machine.replay(record, now),
+                ReplayEntry::Record(Some(producer), record) => {
                     self.machine.replay_pending(producer, record, now);
                 }
-                Found::End(producer, committed) => {
+                ReplayEntry::Marker(producer, committed) => {
                     self.machine.replay_end(producer, committed, now);
                 }
             };
             // Skip lost records only as a last resort: a transaction whose state is lost would stay
             // open forever.
-            let skips_lost = !self.partition.counts_on_others()
-                || shard.world.now().since(began) > TAKE_OVER_MAX;
-            let loaded = loader::load(shard, &self.partition.log, end, skips_lost, replay).await;
+            let skip_lost = !self.partition.has_other_in_sync_replicas()
+                || shard.world.now().since(started_at) > FAILOVER_WAIT_MAX;
+            let loaded = loader::load(shard, &self.partition.log, end, skip_lost, replay).await;
             if self.is_closed() {
                 return false;
             }
             let partition = self.partition.id.index;
             match loaded {
                 Ok(records) => {
-                    M::loaded(self, shard, shard.now());
+                    M::on_loaded(self, shard, shard.now());
                     self.phase.set(Phase::Serving);
-                    let time = shard.world.now().since(began);
+                    let time = shard.world.now().since(started_at);
                     tracing::debug!(topic = M::TOPIC, %partition, records, ?time, "partition loaded");
                     return true;
                 }
                 Err(reason) => {
                     tracing::error!(topic = M::TOPIC, %partition, reason, "failed to load internal topic partition; retrying");
                     let stop = shard.world.stopping();
-                    if shard.world.timeout(LOAD_AGAIN, stop).await.is_ok() {
+                    if shard.world.timeout(LOAD_RETRY_BACKOFF, stop).await.is_ok() {
                         return false;
                     }
                 }
@@ -231,8 +245,8 @@ impl<M: Machine> Home<M> {
     ///
     /// # Errors
     /// `NotCoordinator` if leadership is in doubt. The client then sends FindCoordinator again.
-    fn check_standing(&self, shard: &Shard) -> Result<(), ErrorCode> {
-        if self.partition.is_in_doubt(shard) && !mutation::on(Bug::StaleLeaderServes) {
+    fn check_leadership(&self, shard: &Shard) -> Result<(), ErrorCode> {
+        if self.partition.is_leadership_uncertain(shard) && !mutation::on(Bug::StaleLeaderServes) {
             return Err(ErrorCode::NotCoordinator);
         }
         Ok(())
@@ -244,14 +258,20 @@ impl<M: Machine> Home<M> {
 
     /// Queues records for writing. [`StateMachine::complete_write`] is called once they are
     /// committed, or immediately if the writer rejects them.
-    pub(crate) fn write(&self, shard: &Shard, records: Records, then: M::Then) {
-        self.write_as(shard, Kind::Own, records, then);
+    pub(crate) fn write(&self, shard: &Shard, records: Records, completion: M::Completion) {
+        self.write_as(shard, WriteKind::Plain, records, completion);
     }
 
     /// Like [`Self::write`], but `kind` can attribute the write to a producer's transaction.
-    pub(crate) fn write_as(&self, shard: &Shard, kind: Kind, records: Records, then: M::Then) {
-        if let Err((code, then)) = self.writer.put(kind, records, then) {
-            M::settle(self, shard, then, Err(code));
+    pub(crate) fn write_as(
+        &self,
+        shard: &Shard,
+        kind: WriteKind,
+        records: Records,
+        completion: M::Completion,
+    ) {
+        if let Err((code, completion)) = self.writer.enqueue(kind, records, completion) {
+            M::complete_write(self, shard, completion, Err(code));
         }
     }
 
@@ -262,41 +282,43 @@ impl<M: Machine> Home<M> {
 }
 
 /// The partitions of one internal topic that a shard leads.
-pub(crate) struct Homes<M: Machine>(RefCell<BTreeMap<PartitionIndex, Rc<Home<M>>>>);
+pub(crate) struct CoordinatorPartitions<M: StateMachine>(
+    RefCell<BTreeMap<PartitionIndex, Rc<CoordinatorPartition<M>>>>,
+);
 
-impl<M: Machine> Default for Homes<M> {
+impl<M: StateMachine> Default for CoordinatorPartitions<M> {
     fn default() -> Self {
         Self(RefCell::default())
     }
 }
 
-impl<M: Machine> Homes<M> {
+impl<M: StateMachine> CoordinatorPartitions<M> {
     /// Called when this shard becomes the partition's leader: loads `machine` from the partition
     /// and serves it.
     pub(crate) fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>, machine: M) {
         let index = partition.id.index;
-        let home = Home::open(shard, partition, machine);
-        if let Some(before) = self.0.borrow_mut().insert(index, home) {
+        let context = CoordinatorPartition::open(shard, partition, machine);
+        if let Some(before) = self.0.borrow_mut().insert(index, context) {
             before.close();
         }
     }
 
     /// Closes the partition because another broker has become its leader.
     pub(crate) fn resign(&self, partition: PartitionIndex) {
-        let home = self.0.borrow_mut().remove(&partition);
-        if let Some(home) = home {
-            home.close();
+        let context = self.0.borrow_mut().remove(&partition);
+        if let Some(context) = context {
+            context.close();
         }
     }
 
     /// Closes all partitions because the broker is stopping.
     pub(crate) fn stop(&self) {
-        for home in self.all() {
-            home.close();
+        for context in self.all() {
+            context.close();
         }
     }
 
-    pub(crate) fn all(&self) -> Vec<Rc<Home<M>>> {
+    pub(crate) fn all(&self) -> Vec<Rc<CoordinatorPartition<M>>> {
         self.0.borrow().values().map(Rc::clone).collect()
     }
 
@@ -305,21 +327,25 @@ impl<M: Machine> Homes<M> {
     /// # Errors
     /// `NotCoordinator` if this shard does not lead it, `CoordinatorLoadInProgress` if it is still
     /// loading.
-    pub(crate) fn get(&self, index: PartitionIndex) -> Result<Rc<Home<M>>, ErrorCode> {
-        let home = self.0.borrow().get(&index).map(Rc::clone);
-        let home = home.ok_or(ErrorCode::NotCoordinator)?;
-        home.check_serving()?;
-        Ok(home)
+    pub(crate) fn get(
+        &self,
+        index: PartitionIndex,
+    ) -> Result<Rc<CoordinatorPartition<M>>, ErrorCode> {
+        let context = self.0.borrow().get(&index).map(Rc::clone);
+        let context = context.ok_or(ErrorCode::NotCoordinator)?;
+        context.check_serving()?;
+        Ok(context)
     }
 }
 
 /// Maps `key` (a group ID or transactional ID) to a partition of the state machine's topic, using
 /// Kafka's hash. Returns `None` if the topic does not exist yet.
-pub(crate) fn partition_of<M: Machine>(shard: &Shard, key: &str) -> Option<TopicPartition> {
+pub(crate) fn partition_of<M: StateMachine>(shard: &Shard, key: &str) -> Option<TopicPartition> {
     let image = shard.view.image();
     let topic = image.topic_by_name(M::TOPIC)?;
     let count = u32::try_from(topic.partitions.len()).ok()?;
-    let index = i32::try_from(protocol::kafka::group_log::home_of(key, count)).ok()?;
+    let index =
+        i32::try_from(protocol::kafka::group_log::coordinator_partition_for(key, count)).ok()?;
     Some(TopicPartition { topic: topic.id, index: PartitionIndex::new(index)? })
 }
 
@@ -329,49 +355,55 @@ pub(crate) fn partition_of<M: Machine>(shard: &Shard, key: &str) -> Option<Topic
 /// `NotCoordinator` if this broker does not lead the partition, `CoordinatorLoadInProgress` while
 /// it is loading, `CoordinatorNotAvailable` if the shard has stopped, or the error returned by
 /// `work`.
-pub(crate) async fn at_home<M, T, W, F>(
+pub(crate) async fn with_coordinator<M, T, W, F>(
     shard: &Rc<Shard>,
     key: &str,
     work: W,
 ) -> Result<T, ErrorCode>
 where
-    M: Machine,
+    M: StateMachine,
     T: Send + 'static,
-    W: FnOnce(Rc<Shard>, Rc<Home<M>>) -> F + Send + 'static,
+    W: FnOnce(Rc<Shard>, Rc<CoordinatorPartition<M>>) -> F + Send + 'static,
     F: Future<Output = Result<T, ErrorCode>> + 'static,
 {
     let partition = partition_of::<M>(shard, key).ok_or(ErrorCode::NotCoordinator)?;
-    let home = shard.view.home(partition).ok_or(ErrorCode::NotCoordinator)?;
+    let shard_id = shard.view.owner(partition).ok_or(ErrorCode::NotCoordinator)?;
     let index = partition.index;
-    let asked = shard.on(home, move |there: Rc<Shard>| {
-        let home = M::homes(&there).get(index).and_then(|home| {
-            home.check_standing(&there)?;
-            Ok(home)
+    let pending = shard.on(shard_id, move |owner_shard: Rc<Shard>| {
+        let context = M::led_partitions(&owner_shard).get(index).and_then(|context| {
+            context.check_leadership(&owner_shard)?;
+            Ok(context)
         });
-        let running = home.map(|home| work(Rc::clone(&there), home));
+        let running = context.map(|context| work(Rc::clone(&owner_shard), context));
         async move { running?.await }
     });
-    asked.await.map_err(|_gone| ErrorCode::CoordinatorNotAvailable)?
+    pending.await.map_err(|_gone| ErrorCode::CoordinatorNotAvailable)?
 }
 
 /// Runs `work` on every coordinator partition of every shard and collects the results.
 ///
 /// # Errors
 /// The error of the first partition that is loading or closed, or whose shard has stopped.
-pub(crate) async fn at_all_homes<M, T, W>(shard: &Rc<Shard>, work: W) -> Result<Vec<T>, ErrorCode>
+pub(crate) async fn with_all_coordinators<M, T, W>(
+    shard: &Rc<Shard>,
+    work: W,
+) -> Result<Vec<T>, ErrorCode>
 where
-    M: Machine,
+    M: StateMachine,
     T: Send + 'static,
-    W: Fn(&Home<M>) -> T + Copy + Send + 'static,
+    W: Fn(&CoordinatorPartition<M>) -> T + Copy + Send + 'static,
 {
     let mut all = Vec::new();
     for id in ShardId::all(shard.count()) {
-        let there = shard.on(id, move |there: Rc<Shard>| async move {
-            let homes = M::homes(&there).all();
-            homes.iter().map(|home| home.check_serving().map(|()| work(home))).collect::<Vec<_>>()
+        let owner_shard = shard.on(id, move |owner_shard: Rc<Shard>| async move {
+            let contexts = M::led_partitions(&owner_shard).all();
+            contexts
+                .iter()
+                .map(|context| context.check_serving().map(|()| work(context)))
+                .collect::<Vec<_>>()
         });
-        for given in there.await.map_err(|_gone| ErrorCode::CoordinatorNotAvailable)? {
-            all.push(given?);
+        for result in owner_shard.await.map_err(|_gone| ErrorCode::CoordinatorNotAvailable)? {
+            all.push(result?);
         }
     }
     Ok(all)

@@ -12,52 +12,57 @@ use std::rc::Rc;
 
 use metadata::Topic;
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
-use runtime::sync::OneReceiver;
+use runtime::sync::OneshotReceiver;
 use state_machines::groups::{classic, consumer, share, streams};
 use storage::TransactionEnd;
 
 use crate::config::BrokerConfig;
-use crate::controller::topics::{self, InternalTopic};
-use crate::coordinators::engine::{self, Homes};
+use crate::controller_client::topics::{self, InternalTopic};
+use crate::coordinators::engine::{self, CoordinatorPartitions};
 use crate::coordinators::internal_topics::InternalTopicHandler;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
-use home::{Group, GroupsOf, Home};
 use settings::Settings;
+use state::{Group, GroupMetadataManager, GroupPartition};
 
 mod admin;
 mod consumers;
 mod expire;
-mod home;
 mod load;
 mod members;
 mod migration;
+mod offset_requests;
 mod offsets;
-mod progress;
 pub(crate) mod settings;
 mod share_members;
+mod state;
 mod streams_members;
 
-pub(crate) use admin::{Listed, Seen, delete, describe, describe_consumer, list};
+pub(crate) use admin::{
+    ClassicGroupDescription, GroupListing, delete, describe, describe_consumer, list,
+};
 pub(crate) use consumer::{
-    AWAY, Assignor, Described as ConsumerGroupDescription, DescribedMember, LEAVE, Partitions, Refusal,
-    Told, by_topic, compile_expression, partitions,
+    Assignor, ConsumerGroupDescription, ConsumerHeartbeatResult, ConsumerMemberDescription,
+    GroupError, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_EPOCH, Partitions, by_topic,
+    compile_topic_regex, partitions,
 };
 pub(crate) use consumers::{HeartbeatRequest, heartbeat as consumer_heartbeat};
 pub(crate) use members::{JoinRequest, SyncRequest, heartbeat, join, leave, sync};
-pub(crate) use progress::{
-    Commit, Fetch, Fetched, Found, TopicOffsets, commit, delete_offsets, fetch,
+pub(crate) use offset_requests::{
+    CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, TopicOffsets, commit,
+    delete_offsets, fetch,
 };
 pub(crate) use settings::MEMBER_BYTES_MAX;
-pub(crate) use share::SharePerson;
+pub(crate) use share::ShareMemberDescription;
 pub(crate) use share_members::{
-    ShareHeartbeat, describe as describe_share, heartbeat as share_heartbeat, note_topics,
+    ShareHeartbeat, describe as describe_share, heartbeat as share_heartbeat,
+    update_initialized_topics,
 };
 
 pub(crate) use streams::{
-    Beat as StreamsHeartbeat, Described as StreamsGroupDescription, Person as StreamsMemberDescription, Tasks,
-    Told as StreamsHeartbeatResult, Topology, from_ids, to_ids,
+    StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatResult, StreamsMemberDescription,
+    Tasks, Topology, from_ids, to_ids,
 };
 pub(crate) use streams_members::{describe as describe_streams, heartbeat as streams_heartbeat};
 
@@ -67,13 +72,16 @@ pub(crate) const TOPIC: &str = "__consumer_offsets";
 /// The group coordinator of one shard.
 pub(crate) struct Groups {
     pub(crate) settings: Rc<Settings>,
-    homes: Homes<GroupsOf>,
+    contexts: CoordinatorPartitions<GroupMetadataManager>,
 }
 
 impl Groups {
     /// Creates a group coordinator that leads no partitions.
     pub(crate) fn new(config: &BrokerConfig) -> Self {
-        Self { settings: Rc::new(Settings::new(config)), homes: Homes::default() }
+        Self {
+            settings: Rc::new(Settings::new(config)),
+            contexts: CoordinatorPartitions::default(),
+        }
     }
 
     /// Writes a transaction marker to a partition of [`TOPIC`]. The returned receiver completes
@@ -86,13 +94,13 @@ impl Groups {
         shard: &Shard,
         partition: PartitionIndex,
         end: TransactionEnd,
-    ) -> Result<OneReceiver<Result<(), ErrorCode>>, ErrorCode> {
-        Ok(self.homes.get(partition)?.end_transaction(shard, end))
+    ) -> Result<OneshotReceiver<Result<(), ErrorCode>>, ErrorCode> {
+        Ok(self.contexts.get(partition)?.end_transaction(shard, end))
     }
 
     /// Returns the number of groups on this shard.
     pub(crate) fn len(&self) -> usize {
-        self.homes.all().iter().map(|home| home.machine.groups.borrow().len()).sum()
+        self.contexts.all().iter().map(|context| context.machine.groups.borrow().len()).sum()
     }
 }
 
@@ -104,30 +112,30 @@ impl InternalTopicHandler for Groups {
     /// Called when this shard becomes the leader of a partition of [`TOPIC`]: loads and serves its
     /// groups.
     fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>) {
-        self.homes.lead(shard, partition, GroupsOf::new(&self.settings));
+        self.contexts.lead(shard, partition, GroupMetadataManager::new(&self.settings));
     }
 
     /// Unloads a partition of [`TOPIC`] because another broker has become its leader.
     fn resign(&self, partition: PartitionIndex) {
-        self.homes.resign(partition);
+        self.contexts.resign(partition);
     }
 
     /// Deletes the committed offsets of a deleted topic.
     fn topic_deleted(&self, shard: &Shard, topic: &Topic) {
-        for home in self.homes.all() {
-            expire::forget_topic(&home, shard, &topic.name);
+        for context in self.contexts.all() {
+            expire::delete_topic_offsets(&context, shard, &topic.name);
         }
     }
 
     /// Fails all pending requests because the broker is stopping.
     fn stop(&self) {
-        self.homes.stop();
+        self.contexts.stop();
     }
 }
 
 /// Returns the partition of [`TOPIC`] for a group, or `None` if the topic does not exist yet.
 pub(crate) fn partition_of(shard: &Shard, group: &str) -> Option<TopicPartition> {
-    engine::partition_of::<GroupsOf>(shard, group)
+    engine::partition_of::<GroupMetadataManager>(shard, group)
 }
 
 /// Creates [`TOPIC`] on first use.
@@ -148,14 +156,14 @@ pub(crate) async fn create_topic(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode
 
 /// Creates an empty group unless it exists. Fails if the shard already has the maximum number of
 /// groups.
-fn find_or_make(shard: &Shard, home: &Home, id: &str) -> Result<(), ErrorCode> {
-    if home.machine.groups.borrow().contains_key(id) {
+fn ensure_group(shard: &Shard, context: &GroupPartition, id: &str) -> Result<(), ErrorCode> {
+    if context.machine.groups.borrow().contains_key(id) {
         return Ok(());
     }
     if !limits::admit(shard, Limit::Groups, shard.groups.len(), 1, shard.config.limits.groups_max) {
         return Err(ErrorCode::GroupMaxSizeReached);
     }
-    let group = Group::new(&home.machine.settings.rules, shard.now());
-    home.machine.groups.borrow_mut().insert(Rc::from(id), group);
+    let group = Group::new(&context.machine.settings.classic_config, shard.now());
+    context.machine.groups.borrow_mut().insert(Rc::from(id), group);
     Ok(())
 }

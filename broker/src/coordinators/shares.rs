@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!            heartbeats                     group coordinator: membership and assignment
-//! member ─┤                                   (coordinators/groups/share.rs, as for any group)
+//! member ─┤                                   (src/groups/share.rs, as for any group)
 //!            ShareFetch, ShareAcknowledge   sessions ─▶ SharePartition, on the leader's shard
 //!                                                         │ window: in-flight records (pure)
 //!                                                         ▼ durable state, one write at a time
@@ -26,60 +26,65 @@ use runtime::{ShardId, TaskClass};
 use state_machines::shares::window;
 
 use crate::config::BrokerConfig;
-use crate::controller::topics::{self, InternalTopic};
+use crate::controller_client::topics::{self, InternalTopic};
 use crate::coordinators::engine::timers::Timers;
-use crate::coordinators::engine::{self, Homes};
+use crate::coordinators::engine::{self, CoordinatorPartitions};
 use crate::coordinators::internal_topics::InternalTopicHandler;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use partition::SharePartition;
 use sessions::Sessions;
 use settings::{GroupSettings, Settings};
-use states::StatesOf;
+use states::ShareStateMachine;
 
-mod ask;
 mod dead_letters;
-mod exchange;
 mod fetch;
-mod keeper;
-mod news;
 mod partition;
+mod persister;
 mod readers;
 mod records;
+mod requests;
 mod sessions;
 mod settings;
+mod share_fetch;
 pub(crate) mod states;
+mod wakeup;
 
-pub(crate) use ask::{Acks, Outcome, acknowledge, leave, lose, turn};
-pub(crate) use exchange::{Exchanged, exchange};
-pub(crate) use fetch::{Demand, Part};
-pub(crate) use keeper::{forget_here, read_here, write_here};
-pub(crate) use sessions::{Changes, FIRST, LAST, Turn, Who};
-pub(crate) use states::{Key, TOPIC};
-pub(crate) use window::{Acquired, Kept, Wrong};
+pub(crate) use fetch::{FetchedSharePartition, ShareFetchParams};
+pub(crate) use persister::{delete_local_state, read_local_state, write_local_state};
+pub(crate) use requests::{
+    AckOutcome, PartitionAcks, acknowledge, advance_session, close_disconnected_session,
+    release_acquired,
+};
+pub(crate) use sessions::{
+    FINAL_SESSION_EPOCH, INITIAL_SESSION_EPOCH, SessionChanges, SessionUpdate, ShareMemberKey,
+};
+pub(crate) use share_fetch::{ShareFetchResult, share_fetch};
+pub(crate) use states::{SharePartitionKey, TOPIC};
+pub(crate) use window::{AcknowledgeError, AcquiredRecords, ShareSnapshot};
 
 /// Maximum number of share-partitions on one shard.
 const PARTITIONS_MAX: usize = 100_000;
 
 /// Maximum number of groups whose settings are cached.
-const GROUPS_KNOWN_MAX: usize = 10_000;
+const CACHED_GROUPS_MAX: usize = 10_000;
 
 /// A metadata version, and the settings of groups at that version, by group ID.
-type Known = (Offset, BTreeMap<Arc<str>, Rc<GroupSettings>>);
+type SettingsCache = (Offset, BTreeMap<Arc<str>, Rc<GroupSettings>>);
 
 /// The share group state of one shard.
 pub(crate) struct Shares {
     pub(crate) settings: Settings,
-    homes: Homes<StatesOf>,
-    partitions: RefCell<BTreeMap<Key, Rc<SharePartition>>>,
+    contexts: CoordinatorPartitions<ShareStateMachine>,
+    partitions: RefCell<BTreeMap<SharePartitionKey, Rc<SharePartition>>>,
     sessions: RefCell<Sessions>,
-    timers: Timers<Key>,
+    timers: Timers<SharePartitionKey>,
     /// The cached settings of each group.
-    group_settings: RefCell<Known>,
+    group_settings: RefCell<SettingsCache>,
     /// Bytes of responses that wait for a slow share coordinator instead of holding fetch memory.
     stalled_memory: Semaphore,
     /// Whether the timer task has been spawned.
-    runs: Cell<bool>,
+    timers_running: Cell<bool>,
 }
 
 impl Shares {
@@ -87,13 +92,13 @@ impl Shares {
     pub(crate) fn new(config: &BrokerConfig) -> Self {
         Self {
             settings: Settings::new(config),
-            homes: Homes::default(),
+            contexts: CoordinatorPartitions::default(),
             partitions: RefCell::default(),
             sessions: RefCell::default(),
             timers: Timers::default(),
             group_settings: RefCell::default(),
             stalled_memory: Semaphore::new(config.limits.fetch_memory_bytes),
-            runs: Cell::new(false),
+            timers_running: Cell::new(false),
         }
     }
 
@@ -103,9 +108,13 @@ impl Shares {
     /// # Errors
     /// This shard does not lead the partition, the topic is internal, or the shard has too many
     /// share-partitions.
-    fn find(&self, shard: &Rc<Shard>, key: &Key) -> Result<Rc<SharePartition>, ErrorCode> {
+    fn get_or_open(
+        &self,
+        shard: &Rc<Shard>,
+        key: &SharePartitionKey,
+    ) -> Result<Rc<SharePartition>, ErrorCode> {
         let partition = shard.partition(key.partition);
-        let partition = partition.ok_or_else(|| shard.view.absent(key.partition))?;
+        let partition = partition.ok_or_else(|| shard.view.not_served_error(key.partition))?;
         if !partition.serves_clients() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
@@ -115,22 +124,22 @@ impl Shares {
         let mut partitions = self.partitions.borrow_mut();
         if let Some(known) = partitions.get(key)
             && Rc::ptr_eq(&known.partition, &partition)
-            && known.goes_on()
+            && known.is_active()
         {
             return Ok(Rc::clone(known));
         }
         if partitions.len() >= PARTITIONS_MAX && !partitions.contains_key(key) {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
-        if !self.runs.replace(true) {
-            let there = Rc::clone(shard);
+        if !self.timers_running.replace(true) {
+            let owner_shard = Rc::clone(shard);
             shard.world.spawn(TaskClass::Serve, async move {
-                let wake = |key: &Key| {
-                    if let Some(share) = there.shares.known(key) {
-                        share.wake(&there);
+                let wake = |key: &SharePartitionKey| {
+                    if let Some(share) = owner_shard.shares.get(key) {
+                        share.wake(&owner_shard);
                     }
                 };
-                there.shares.timers.run(&there.world, wake).await;
+                owner_shard.shares.timers.run(&owner_shard.world, wake).await;
             });
         }
         let share = SharePartition::open(shard, key.clone(), partition);
@@ -139,13 +148,13 @@ impl Shares {
     }
 
     /// Returns the share-partition for `key` if it is open.
-    fn known(&self, key: &Key) -> Option<Rc<SharePartition>> {
+    fn get(&self, key: &SharePartitionKey) -> Option<Rc<SharePartition>> {
         self.partitions.borrow().get(key).map(Rc::clone)
     }
 
     /// Drops a share-partition that has no members and nothing left to write. The next fetch
     /// reloads its state.
-    fn tidy(&self, share: &Rc<SharePartition>) {
+    fn evict_if_idle(&self, share: &Rc<SharePartition>) {
         let mut partitions = self.partitions.borrow_mut();
         if share.is_idle()
             && partitions.get(&share.key).is_some_and(|known| Rc::ptr_eq(known, share))
@@ -157,36 +166,36 @@ impl Shares {
     /// Returns the current settings of a group.
     pub(crate) fn settings_of(&self, shard: &Shard, group: &Arc<str>) -> Rc<GroupSettings> {
         let image = shard.view.image();
-        let mut known = self.group_settings.borrow_mut();
-        if known.0 != image.version() || known.1.len() >= GROUPS_KNOWN_MAX {
-            *known = (image.version(), BTreeMap::new());
+        let mut cache = self.group_settings.borrow_mut();
+        if cache.0 != image.version() || cache.1.len() >= CACHED_GROUPS_MAX {
+            *cache = (image.version(), BTreeMap::new());
         }
-        if let Some(settings) = known.1.get(group) {
+        if let Some(settings) = cache.1.get(group) {
             return Rc::clone(settings);
         }
         let settings = Rc::new(GroupSettings::of(shard, &image, group));
-        known.1.insert(Arc::clone(group), Rc::clone(&settings));
+        cache.1.insert(Arc::clone(group), Rc::clone(&settings));
         settings
     }
 
     /// Returns the numbers of stored states, open share-partitions and share sessions on this
     /// shard.
     pub(crate) fn counts(&self) -> [usize; 3] {
-        let states = self.homes.all().iter().map(|home| home.len()).sum();
+        let states = self.contexts.all().iter().map(|shard_id| shard_id.len()).sum();
         [states, self.partitions.borrow().len(), self.sessions.borrow().len()]
     }
 
     /// Returns the number of records that members have currently acquired.
     pub(crate) fn acquired(&self) -> i64 {
         let partitions = self.partitions.borrow();
-        partitions.values().filter_map(|one| one.look(window::Window::acquired)).sum()
+        partitions.values().filter_map(|one| one.inspect(window::Window::acquired)).sum()
     }
 
     /// Returns the number of unfinished records in all open share-partitions of this shard.
     pub(crate) fn lag(&self) -> i64 {
         let lag = |one: &Rc<SharePartition>| {
-            let kept = one.look(window::Window::keep)?;
-            Some((one.partition.high_watermark() - kept.start - kept.finished()).max(0))
+            let snapshot = one.inspect(window::Window::snapshot)?;
+            Some((one.partition.high_watermark() - snapshot.start - snapshot.finished()).max(0))
         };
         self.partitions.borrow().values().filter_map(lag).sum()
     }
@@ -200,26 +209,26 @@ impl InternalTopicHandler for Shares {
     /// Called when this shard becomes the leader of a partition of [`TOPIC`]: loads and serves its
     /// share-partition states.
     fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>) {
-        self.homes.lead(shard, partition, StatesOf::default());
+        self.contexts.lead(shard, partition, ShareStateMachine::default());
     }
 
     /// Unloads a partition of [`TOPIC`] because another broker has become its leader.
     fn resign(&self, partition: PartitionIndex) {
-        self.homes.resign(partition);
+        self.contexts.resign(partition);
     }
 
     /// Deletes all share-partitions and stored states of a deleted topic.
     fn topic_deleted(&self, shard: &Shard, topic: &Topic) {
         self.partitions.borrow_mut().retain(|key, _| key.partition.topic != topic.id);
-        for home in self.homes.all() {
-            home.forget_topic(shard, topic.id);
+        for shard_id in self.contexts.all() {
+            shard_id.forget_topic(shard, topic.id);
         }
     }
 
     /// Stops the timers and the share coordinator because the broker is stopping.
     fn stop(&self) {
         self.timers.close();
-        self.homes.stop();
+        self.contexts.stop();
     }
 }
 
@@ -227,14 +236,14 @@ impl InternalTopicHandler for Shares {
 ///
 /// # Errors
 /// The share coordinator is not available or the write fails.
-pub(crate) async fn forget(
+pub(crate) async fn delete_state(
     shard: &Rc<Shard>,
     group: &str,
     partitions: &[TopicPartition],
 ) -> Result<(), ErrorCode> {
     for partition in partitions {
-        let key = Key { group: Arc::from(group), partition: *partition };
-        match keeper::forget(shard, &key).await {
+        let key = SharePartitionKey { group: Arc::from(group), partition: *partition };
+        match persister::delete(shard, &key).await {
             // The state of a deleted topic is deleted with it.
             Err(ErrorCode::UnknownTopicId)
                 if shard.view.image().topic(partition.topic).is_none() => {}
@@ -252,14 +261,14 @@ pub(crate) async fn read(
     shard: &Rc<Shard>,
     group: &str,
     partition: TopicPartition,
-) -> Result<Option<Kept>, ErrorCode> {
-    let key = Key { group: Arc::from(group), partition };
-    keeper::read(shard, &key, BY_HAND).await.map(|(kept, _)| kept)
+) -> Result<Option<ShareSnapshot>, ErrorCode> {
+    let key = SharePartitionKey { group: Arc::from(group), partition };
+    persister::read(shard, &key, ADMIN_LEADER_EPOCH).await.map(|(snapshot, _)| snapshot)
 }
 
 /// Statistics of a share-partition's in-flight records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Work {
+pub(crate) struct InFlightStats {
     /// The number of records that members have currently acquired.
     pub(crate) acquired: i64,
     /// Milliseconds since the oldest current lock was acquired or renewed; -1 if there is none.
@@ -272,23 +281,25 @@ pub(crate) struct Work {
 ///
 /// # Errors
 /// This broker does not lead the partition, or the share coordinator is not available.
-pub(crate) async fn work(
+pub(crate) async fn in_flight_stats(
     shard: &Rc<Shard>,
     group: &str,
     partition: TopicPartition,
-) -> Result<Work, ErrorCode> {
-    let home = shard.view.home(partition).ok_or_else(|| shard.view.absent(partition))?;
-    let key = Key { group: Arc::from(group), partition };
-    let seen = shard.on(home, move |there: Rc<Shard>| {
-        let work = there.shares.known(&key).and_then(|share| share.work(&there));
-        async move { work }
+) -> Result<InFlightStats, ErrorCode> {
+    let shard_id =
+        shard.view.owner(partition).ok_or_else(|| shard.view.not_served_error(partition))?;
+    let key = SharePartitionKey { group: Arc::from(group), partition };
+    let pending = shard.on(shard_id, move |owner_shard: Rc<Shard>| {
+        let stats =
+            owner_shard.shares.get(&key).and_then(|share| share.in_flight_stats(&owner_shard));
+        async move { stats }
     });
-    if let Some(work) = seen.await.map_err(crate::shard::Gone::code)? {
-        return Ok(work);
+    if let Some(stats) = pending.await.map_err(crate::shard::ShardGone::code)? {
+        return Ok(stats);
     }
     // The share-partition is not open, so use its stored state.
-    let kept = read(shard, group, partition).await?.unwrap_or_default();
-    Ok(Work { acquired: 0, acquired_for_ms: -1, archiving: kept.archiving() })
+    let snapshot = read(shard, group, partition).await?.unwrap_or_default();
+    Ok(InFlightStats { acquired: 0, acquired_for_ms: -1, archiving: snapshot.archiving() })
 }
 
 /// Sets the share-partition start offset of an empty group, discarding its in-flight state.
@@ -301,8 +312,14 @@ pub(crate) async fn set_start(
     partition: TopicPartition,
     start: i64,
 ) -> Result<(), ErrorCode> {
-    let key = Key { group: Arc::from(group), partition };
-    keeper::write(shard, &key, (BY_HAND, 0), Kept { start, batches: Vec::new() }).await
+    let key = SharePartitionKey { group: Arc::from(group), partition };
+    persister::write(
+        shard,
+        &key,
+        (ADMIN_LEADER_EPOCH, 0),
+        ShareSnapshot { start, batches: Vec::new() },
+    )
+    .await
 }
 
 /// Starts a group at offset 0 in a partition, unless it has a start offset there already.
@@ -316,11 +333,11 @@ pub(crate) async fn initialize(
 ) -> Result<(), ErrorCode> {
     // With the lowest leader epoch this is fenced by every other writer and fences none.
     const FIRST_LEADER_EPOCH: i32 = 0;
-    let key = Key { group: Arc::from(group), partition };
-    match keeper::read(shard, &key, FIRST_LEADER_EPOCH).await {
+    let key = SharePartitionKey { group: Arc::from(group), partition };
+    match persister::read(shard, &key, FIRST_LEADER_EPOCH).await {
         Ok((None, state_epoch)) => {
-            let state = Kept { start: 0, batches: Vec::new() };
-            keeper::write(shard, &key, (FIRST_LEADER_EPOCH, state_epoch), state).await
+            let state = ShareSnapshot { start: 0, batches: Vec::new() };
+            persister::write(shard, &key, (FIRST_LEADER_EPOCH, state_epoch), state).await
         }
         Ok((Some(_), _)) | Err(ErrorCode::FencedLeaderEpoch) => Ok(()),
         Err(code) => Err(code),
@@ -328,17 +345,20 @@ pub(crate) async fn initialize(
 }
 
 /// The leader epoch used by administrative requests, which do not come from the partition leader.
-const BY_HAND: i32 = -1;
+const ADMIN_LEADER_EPOCH: i32 = -1;
 
 /// Returns the shard that stores a member's share sessions.
-fn home_of(shard: &Shard, member: &str) -> ShardId {
+fn session_shard(shard: &Shard, member: &str) -> ShardId {
     let shards = u32::try_from(shard.count()).unwrap_or(1);
-    ShardId(u16::try_from(protocol::kafka::group_log::home_of(member, shards)).unwrap_or(0))
+    ShardId(
+        u16::try_from(protocol::kafka::group_log::coordinator_partition_for(member, shards))
+            .unwrap_or(0),
+    )
 }
 
 /// Returns the partition of [`TOPIC`] for `key`, which has the form `group:topic_id:partition`.
 pub(crate) fn partition_of(shard: &Shard, key: &str) -> Option<TopicPartition> {
-    engine::partition_of::<StatesOf>(shard, key)
+    engine::partition_of::<ShareStateMachine>(shard, key)
 }
 
 /// Creates [`TOPIC`] on first use.

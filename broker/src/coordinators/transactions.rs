@@ -21,26 +21,29 @@ use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use state_machines::transactions::transaction;
 
 use crate::config::BrokerConfig;
-use crate::controller::topics::{self, InternalTopic};
-use crate::coordinators::engine::{self, Homes};
+use crate::controller_client::topics::{self, InternalTopic};
+use crate::coordinators::engine::{self, CoordinatorPartitions};
 use crate::coordinators::internal_topics::InternalTopicHandler;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
-use home::TransactionsOf;
 use open::OpenTransactions;
 use settings::Settings;
+use state::TransactionStateManager;
 
-mod ask;
-mod home;
-mod join;
 mod markers;
 mod open;
+mod requests;
 pub(crate) mod settings;
+mod state;
+mod verification;
 
-pub(crate) use ask::{Listed, add, describe, end, init, list, verify};
-pub(crate) use join::{Batch, belongs, join};
-pub(crate) use markers::write_here;
-pub(crate) use transaction::{EPOCH_EACH, End, Init, Joining, Producer, STALE_CONNECTION, State};
+pub(crate) use markers::write_local_markers;
+pub(crate) use requests::{TransactionListing, add, describe, end, init, list, verify};
+pub(crate) use transaction::{
+    AddPartitionsParams, EndTxnParams, InitProducerParams, ProducerIdAndEpoch, STALE_CONNECTION,
+    TRANSACTION_V2, TxnState,
+};
+pub(crate) use verification::{TransactionalBatch, verification_result, verify_or_add_partitions};
 
 /// The internal topic that stores transaction metadata.
 pub(crate) const TOPIC: &str = "__transaction_state";
@@ -48,7 +51,7 @@ pub(crate) const TOPIC: &str = "__transaction_state";
 /// The transaction coordinator of one shard.
 pub(crate) struct Transactions {
     pub(crate) settings: Rc<Settings>,
-    homes: Homes<TransactionsOf>,
+    contexts: CoordinatorPartitions<TransactionStateManager>,
     open: OpenTransactions,
 }
 
@@ -57,7 +60,7 @@ impl Transactions {
     pub(crate) fn new(config: &BrokerConfig) -> Self {
         Self {
             settings: Rc::new(Settings::new(config)),
-            homes: Homes::default(),
+            contexts: CoordinatorPartitions::default(),
             open: OpenTransactions::default(),
         }
     }
@@ -69,12 +72,12 @@ impl Transactions {
 
     /// How much the ids of this shard count against `transactional-ids-max`.
     pub(crate) fn slots(&self) -> usize {
-        self.homes.all().iter().map(|home| home.machine.slots()).sum()
+        self.contexts.all().iter().map(|context| context.machine.slots()).sum()
     }
 
     /// Returns the number of transactional IDs on this shard.
     pub(crate) fn len(&self) -> usize {
-        self.homes.all().iter().map(|home| home.machine.len()).sum()
+        self.contexts.all().iter().map(|context| context.machine.len()).sum()
     }
 }
 
@@ -86,24 +89,24 @@ impl InternalTopicHandler for Transactions {
     /// Called when this shard becomes the leader of a partition of [`TOPIC`]: loads and serves its
     /// transactional IDs.
     fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>) {
-        self.homes.lead(shard, partition, TransactionsOf::new(&self.settings));
+        self.contexts.lead(shard, partition, TransactionStateManager::new(&self.settings));
     }
 
     /// Unloads a partition of [`TOPIC`] because another broker has become its leader.
     fn resign(&self, partition: PartitionIndex) {
-        self.homes.resign(partition);
+        self.contexts.resign(partition);
     }
 
     /// Fails all pending requests because the broker is stopping.
     fn stop(&self) {
-        self.homes.stop();
+        self.contexts.stop();
     }
 }
 
 /// Returns the partition of [`TOPIC`] for a transactional ID, or `None` if the topic does not exist
 /// yet.
 pub(crate) fn partition_of(shard: &Shard, id: &str) -> Option<TopicPartition> {
-    engine::partition_of::<TransactionsOf>(shard, id)
+    engine::partition_of::<TransactionStateManager>(shard, id)
 }
 
 /// Creates [`TOPIC`] on first use.

@@ -19,17 +19,17 @@ use std::time::Duration;
 use futures_lite::future::or;
 use runtime::sync::oneshot;
 use runtime::{
-    Io, ListenOptions, Listener, MeshBuilder, PortClaim, ShardContext, ShardId, ShardsConfig,
-    TaskClass, World, block_on_with, run_shards,
+    IoBackend, ListenOptions, Listener, MeshBuilder, PortClaim, ShardContext, ShardId,
+    ShardsConfig, TaskClass, World, block_on_with, run_shards,
 };
 use storage::{Log, Manifest, Store, StoreConfig};
 
-use crate::cluster::link::{Link, find_cluster};
-use crate::config::{BrokerConfig, Membership, Serving, StartError};
-use crate::controller::decide::{agree_on_key, finalize_features};
+use crate::cluster::link::{ControllerLink, find_cluster};
+use crate::config::{BrokerConfig, Membership, ServingInfo, StartError};
+use crate::controller_client::decide::{ensure_node_key, finalize_features};
 use crate::coordinators::internal_topics;
 use crate::lifecycle::directory;
-use crate::lifecycle::listeners::{self, Prepared};
+use crate::lifecycle::listeners::{self, PreparedListener};
 use crate::lifecycle::{jwks, users};
 use crate::partitions::replicate::Followers;
 use crate::partitions::replicate::isr::IsrManager;
@@ -37,27 +37,27 @@ use crate::partitions::scrub;
 use crate::server::admin;
 use crate::server::audit;
 use crate::server::connection;
-use crate::server::connection::census::Census;
-use crate::server::connection::registry::Registry;
-use crate::shard::budgets::Budgets;
+use crate::server::connection::counts::ConnectionCounts;
+use crate::server::connection::registry::ConnectionRegistry;
+use crate::shard::budgets::QuotaBudgets;
 use crate::shard::limits::{self, Limit};
-use crate::shard::listener::{self, Dialect, KAFKA_LISTENER, NATIVE_LISTENER};
+use crate::shard::listener::{self, KAFKA_LISTENER, NATIVE_LISTENER, WireProtocol};
 use crate::shard::settings;
-use crate::shard::view::Node;
-use crate::shard::{Loss, Mail, Parts, Shard};
+use crate::shard::view::NodeInfo;
+use crate::shard::{DataLoss, Shard, ShardMessage, ShardParts};
 
 /// Time allowed for sending pending responses during shutdown.
-const DRAIN_MAX: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the other shards wait for shard 0 to finish controlled shutdown; slightly longer than
 /// its timeout.
-const LEAVE_MAX: Duration = Duration::from_secs(12);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(12);
 /// Interval between checks for idle connections.
-const SWEEP_EVERY: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks for expired segments.
-const TICK_EVERY: Duration = Duration::from_secs(5);
+const TICK_INTERVAL: Duration = Duration::from_secs(5);
 /// Capacity of a shard's cross-shard message queue; far more than the other shards can have in
 /// flight.
-const MAIL_MAX: usize = 1 << 20;
+const SHARD_QUEUE_CAPACITY: usize = 1 << 20;
 /// Minimum memory for data that is in the journal but not yet in a segment.
 const UNFLUSHED_MIN: u64 = 4 << 20;
 /// Idle time after which TCP keepalive probes start, to detect dead peers.
@@ -66,36 +66,36 @@ const KEEPALIVE: Duration = Duration::from_secs(120);
 const OPEN_FILES_SIMULATED: usize = 1_000;
 
 /// Callback invoked once clients can connect.
-type OnReady = Box<dyn Fn(&Serving) + Send + Sync>;
+type OnReady = Box<dyn Fn(&ServingInfo) + Send + Sync>;
 
 /// State shared by the shards of one broker during startup. Not used on the data path.
-struct Common {
+struct Shared {
     config: BrokerConfig,
-    serving: Serving,
-    listeners: Arc<[Prepared]>,
-    connections: Arc<Census>,
+    serving: ServingInfo,
+    listeners: Arc<[PreparedListener]>,
+    connections: Arc<ConnectionCounts>,
     followers: Arc<Followers>,
-    budgets: Arc<Budgets>,
-    mesh: MeshBuilder<Mail>,
+    budgets: Arc<QuotaBudgets>,
+    mesh: MeshBuilder<ShardMessage>,
     on_ready: OnReady,
     directory_id: [u8; 16],
     /// Data found to be lost while resharding the journals.
-    loss: Loss,
+    loss: DataLoss,
     /// Limit on open segment files across all shards.
     open_files: usize,
     /// Set when a shard has failed; that shard no longer sends or receives messages.
     failed: AtomicBool,
 }
 
-impl Common {
+impl Shared {
     fn new(
         mut config: BrokerConfig,
-        listeners: Arc<[Prepared]>,
-        (manifest, loss): (&Manifest, Loss),
+        listeners: Arc<[PreparedListener]>,
+        (manifest, loss): (&Manifest, DataLoss),
         open_files: usize,
         on_ready: OnReady,
     ) -> Self {
-        let serving = Serving {
+        let serving = ServingInfo {
             kafka: config.kafka,
             native: config.native,
             admin: config.admin,
@@ -108,10 +108,10 @@ impl Common {
         Self {
             serving,
             listeners,
-            connections: Arc::new(Census::new()),
+            connections: Arc::new(ConnectionCounts::new()),
             followers: Arc::default(),
             budgets: Arc::default(),
-            mesh: MeshBuilder::new(config.shards, MAIL_MAX),
+            mesh: MeshBuilder::new(config.shards, SHARD_QUEUE_CAPACITY),
             on_ready,
             directory_id: manifest.directory,
             loss,
@@ -130,14 +130,14 @@ impl Common {
 /// the data directory usable by a later start.
 pub fn run(
     config: BrokerConfig,
-    on_ready: impl Fn(&Serving) + Send + Sync + 'static,
+    on_ready: impl Fn(&ServingInfo) + Send + Sync + 'static,
 ) -> Result<(), StartError> {
-    run_here(config, Box::new(on_ready))
+    run_inner(config, Box::new(on_ready))
 }
 
 /// Non-generic body of [`run`]. Generic functions and returned futures are compiled in every crate
 /// that uses them; this function is neither, so the broker is compiled only once.
-fn run_here(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartError> {
+fn run_inner(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartError> {
     settings::check(&mut config).map_err(StartError::Settings)?;
     let claim = |what: &'static str, addr| {
         PortClaim::new(addr).map_err(|error| StartError::Port { what, error })
@@ -153,8 +153,8 @@ fn run_here(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErro
     let machine = |error: io::Error| StartError::Machine(error.to_string());
     let cluster = match config.cluster_id.take() {
         Some(known) => known,
-        None => match cluster_of(&config.membership, config.io)? {
-            Some(told) => told,
+        None => match fetch_cluster_id(&config.membership, config.io)? {
+            Some(cluster_id) => cluster_id,
             None => return Ok(()),
         },
     };
@@ -165,7 +165,7 @@ fn run_here(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErro
     let io = ShardsConfig { io: config.io, pool_bytes, ..ShardsConfig::default() };
     let taken = block_on_with(&io, |world| async move {
         let listeners = listeners::prepare(&world, &config).await?;
-        let taken = directory::take(&world, &config, cluster).await;
+        let taken = directory::acquire(&world, &config, cluster).await;
         taken.map(|(directory, loss)| (directory, loss, config, listeners))
     });
     let (directory, loss, config, listeners) = taken.map_err(machine)??;
@@ -176,9 +176,9 @@ fn run_here(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErro
         pool_bytes: pool_bytes / config.shards,
         ..io
     };
-    let found = (&directory.manifest, loss);
-    let common = Arc::new(Common::new(config, listeners, found, open_files, on_ready));
-    let outcomes = run_shards(&shards, move |context| life(context, Arc::clone(&common)));
+    let opened_directory = (&directory.manifest, loss);
+    let shared = Arc::new(Shared::new(config, listeners, opened_directory, open_files, on_ready));
+    let outcomes = run_shards(&shards, move |context| run_shard(context, Arc::clone(&shared)));
     first_failure(outcomes.map_err(machine)?)
 }
 
@@ -189,13 +189,13 @@ fn run_here(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErro
 pub fn serve(
     shards: Vec<ShardContext>,
     config: BrokerConfig,
-    on_ready: impl Fn(&Serving) + Send + Sync + 'static,
+    on_ready: impl Fn(&ServingInfo) + Send + Sync + 'static,
 ) -> impl Future<Output = Result<(), StartError>> {
-    served_here(shards, config, Box::new(on_ready))
+    serve_inner(shards, config, Box::new(on_ready))
 }
 
 /// Non-generic body of [`serve`]; see [`run_inner`].
-fn served_here(
+fn serve_inner(
     shards: Vec<ShardContext>,
     config: BrokerConfig,
     on_ready: OnReady,
@@ -213,27 +213,28 @@ async fn serve_all(
     let cluster = match config.cluster_id.take() {
         Some(known) => known,
         None => match find_cluster(&world, &config.membership, "broker").await? {
-            Some(told) => told,
+            Some(cluster_id) => cluster_id,
             None => return Ok(()),
         },
     };
     let listeners = listeners::prepare(&world, &config).await?;
-    let (directory, loss) = directory::take(&world, &config, cluster).await?;
-    let found = (&directory.manifest, loss);
-    let common = Arc::new(Common::new(config, listeners, found, OPEN_FILES_SIMULATED, on_ready));
-    let lives: Vec<_> = shards
+    let (directory, loss) = directory::acquire(&world, &config, cluster).await?;
+    let opened_directory = (&directory.manifest, loss);
+    let shared =
+        Arc::new(Shared::new(config, listeners, opened_directory, OPEN_FILES_SIMULATED, on_ready));
+    let tasks: Vec<_> = shards
         .into_iter()
         .map(|context| {
             let (ended, end) = oneshot();
-            let (world, life) = (context.world.clone(), life(context, Arc::clone(&common)));
+            let (world, task) = (context.world.clone(), run_shard(context, Arc::clone(&shared)));
             // The receiver is dropped only if the simulated machine is gone.
-            world.spawn(TaskClass::Serve, async move { drop(ended.send(life.await)) });
+            world.spawn(TaskClass::Serve, async move { drop(ended.send(task.await)) });
             end
         })
         .collect();
-    let mut outcomes = Vec::with_capacity(lives.len());
-    for life in lives {
-        outcomes.extend(life.await);
+    let mut outcomes = Vec::with_capacity(tasks.len());
+    for task in tasks {
+        outcomes.extend(task.await);
     }
     first_failure(outcomes)
 }
@@ -246,11 +247,11 @@ fn first_failure(outcomes: Vec<Result<(), String>>) -> Result<(), StartError> {
 }
 
 /// Runs one shard. If it fails, stops the other shards, which would otherwise wait for it forever.
-async fn life(context: ShardContext, common: Arc<Common>) -> Result<(), String> {
+async fn run_shard(context: ShardContext, shared: Arc<Shared>) -> Result<(), String> {
     let stop = context.stop.clone();
-    let outcome = shard_main(context, &common).await;
+    let outcome = shard_main(context, &shared).await;
     if outcome.is_err() {
-        common.failed.store(true, Ordering::Relaxed);
+        shared.failed.store(true, Ordering::Relaxed);
         stop.stop();
     }
     outcome
@@ -258,45 +259,48 @@ async fn life(context: ShardContext, common: Arc<Common>) -> Result<(), String> 
 
 /// Fetches the cluster id from the coordinators. Returns `None` if the process is stopped before
 /// one responds.
-fn cluster_of(membership: &Membership, io: Option<Io>) -> Result<Option<String>, StartError> {
-    let asking = ShardsConfig { shards: 1, name: "corelog".into(), io, ..ShardsConfig::default() };
+fn fetch_cluster_id(
+    membership: &Membership,
+    io: Option<IoBackend>,
+) -> Result<Option<String>, StartError> {
+    let config = ShardsConfig { shards: 1, name: "corelog".into(), io, ..ShardsConfig::default() };
     let membership = membership.clone();
-    let found = run_shards(&asking, move |context| {
+    let results = run_shards(&config, move |context| {
         let membership = membership.clone();
         async move { find_cluster(&context.world, &membership, "broker").await }
     });
-    let found = found.map_err(|error| StartError::Machine(error.to_string()))?;
-    found.into_iter().next().unwrap_or(Ok(None))
+    let results = results.map_err(|error| StartError::Machine(error.to_string()))?;
+    results.into_iter().next().unwrap_or(Ok(None))
 }
 
-async fn shard_main(context: ShardContext, common: &Common) -> Result<(), String> {
+async fn shard_main(context: ShardContext, shared: &Shared) -> Result<(), String> {
     let world = context.world.clone();
-    let mesh = common.mesh.clone().join(&world).await;
-    let (store, report) = Store::open(world.clone(), store_config(&context, common))
+    let mesh = shared.mesh.clone().join(&world).await;
+    let (store, report) = Store::open(world.clone(), store_config(&context, shared))
         .await
         .map_err(|error| error.to_string())?;
-    let mut loss = common.loss.clone();
+    let mut loss = shared.loss.clone();
     loss.add(&report, store.logs().iter().map(Log::partition));
-    let shard = Shard::new(Parts {
+    let shard = Shard::new(ShardParts {
         loss,
         id: context.shard,
         count: context.shards,
         mesh,
-        config: Rc::new(common.config.clone()),
-        node: Rc::new(node(common)),
-        connections: Registry::new(Arc::clone(&common.connections)),
-        followers: Arc::clone(&common.followers),
-        budgets: Arc::clone(&common.budgets),
+        config: Rc::new(shared.config.clone()),
+        node: Rc::new(node(shared)),
+        connections: ConnectionRegistry::new(Arc::clone(&shared.connections)),
+        followers: Arc::clone(&shared.followers),
+        budgets: Arc::clone(&shared.budgets),
         world: world.clone(),
         store,
     });
-    world.spawn(TaskClass::Serve, Rc::clone(&shard).serve_mail());
-    let speaks = context.shard == ShardId(0);
-    if speaks {
-        let started = unless_stopping(&world, start_broker(&shard, common)).await;
+    world.spawn(TaskClass::Serve, Rc::clone(&shard).serve_messages());
+    let is_first_shard = context.shard == ShardId(0);
+    if is_first_shard {
+        let started = unless_stopping(&world, start_broker(&shard, shared)).await;
         if !matches!(started, Some(Ok(()))) {
-            shard.let_others_stop();
-            shard.say_drained().await;
+            shard.release_other_shards();
+            shard.announce_drained().await;
         }
         match started {
             Some(Ok(())) => {}
@@ -310,18 +314,18 @@ async fn shard_main(context: ShardContext, common: &Common) -> Result<(), String
             None => return Ok(()),
         }
     }
-    let failure = until_over(&shard).await;
+    let failure = wait_for_shutdown(&shard).await;
     audit::topic::drain(&shard).await;
     // All shards keep serving until other brokers have taken over this broker's partitions.
-    if speaks {
+    if is_first_shard {
         if let Some(link) = shard.link() {
-            let failed = failure.is_some() || common.failed.load(Ordering::Relaxed);
+            let failed = failure.is_some() || shared.failed.load(Ordering::Relaxed);
             link.leave(&shard, failed).await;
         }
-        shard.let_others_stop();
-    } else if failure.is_none() && !common.failed.load(Ordering::Relaxed) {
-        let let_go = world.timeout(LEAVE_MAX, shard.until_let_go()).await;
-        if let_go.is_err() {
+        shard.release_other_shards();
+    } else if failure.is_none() && !shared.failed.load(Ordering::Relaxed) {
+        let handover = world.timeout(HANDOVER_TIMEOUT, shard.until_released()).await;
+        if handover.is_err() {
             tracing::warn!(shard = %shard.id, "timed out waiting for shard 0 to finish controlled shutdown");
         }
     }
@@ -330,9 +334,9 @@ async fn shard_main(context: ShardContext, common: &Common) -> Result<(), String
         return Err(reason);
     }
     shard.stop_serving().await;
-    shard.say_drained().await;
-    if !common.failed.load(Ordering::Relaxed)
-        && world.timeout(DRAIN_MAX, shard.others_drained()).await.is_err()
+    shard.announce_drained().await;
+    if !shared.failed.load(Ordering::Relaxed)
+        && world.timeout(DRAIN_TIMEOUT, shard.others_drained()).await.is_err()
     {
         tracing::warn!(shard = %shard.id, "timed out waiting for the other shards to drain");
     }
@@ -343,8 +347,8 @@ async fn shard_main(context: ShardContext, common: &Common) -> Result<(), String
 }
 
 /// Waits for a shutdown request or a fatal error. Returns the reason in the latter case.
-async fn until_over(shard: &Shard) -> Option<String> {
-    let told = async {
+async fn wait_for_shutdown(shard: &Shard) -> Option<String> {
+    let requested = async {
         shard.world.stopping().await;
         None
     };
@@ -358,14 +362,14 @@ async fn until_over(shard: &Shard) -> Option<String> {
         }
         Some(format!("the disk failed: {reason}"))
     };
-    or(told, or(failed, disk_failed)).await
+    or(requested, or(failed, disk_failed)).await
 }
 
 /// Builds a shard's store configuration from its share of the broker's memory.
-fn store_config(context: &ShardContext, common: &Common) -> StoreConfig {
-    let share = common.config.memory_bytes / context.shards as u64;
-    let ours = StoreConfig::new(&common.config.dir, context.shard);
-    let journal_bytes = common.config.journal_bytes;
+fn store_config(context: &ShardContext, shared: &Shared) -> StoreConfig {
+    let share = shared.config.memory_bytes / context.shards as u64;
+    let defaults = StoreConfig::new(&shared.config.dir, context.shard);
+    let journal_bytes = shared.config.journal_bytes;
     // More than half of the journal ring is unlikely to be waiting for segment writes.
     let unflushed_bytes = (share / 2).min(journal_bytes / 2).max(UNFLUSHED_MIN);
     StoreConfig {
@@ -373,12 +377,12 @@ fn store_config(context: &ShardContext, common: &Common) -> StoreConfig {
         // Unflushed data is already in the cache; the remainder is for journal groups and reads.
         cache_bytes: share - share / 8,
         unflushed_bytes,
-        request_bytes: common.config.limits.request_max_bytes.into(),
-        retention_interval: settings::retention_interval(&common.config.kafka_settings),
-        producers_max: common.config.limits.producers_max,
-        open_files_max: common.open_files / context.shards,
-        tuning: common.config.tuning,
-        ..ours
+        request_bytes: shared.config.limits.request_max_bytes.into(),
+        retention_interval: settings::retention_interval(&shared.config.kafka_settings),
+        producers_max: shared.config.limits.producers_max,
+        open_files_max: shared.open_files / context.shards,
+        tuning: shared.config.tuning,
+        ..defaults
     }
 }
 
@@ -395,42 +399,41 @@ async fn unless_stopping<T>(world: &World, work: impl Future<Output = T>) -> Opt
     .await
 }
 
-fn node(common: &Common) -> Node {
-    let serving = &common.serving;
-    Node {
+fn node(shared: &Shared) -> NodeInfo {
+    let serving = &shared.serving;
+    NodeInfo {
         cluster_id: serving.cluster_id.clone(),
-        broker_id: common.config.broker_id,
-        endpoints: listeners::endpoints(&common.config, (serving.kafka, serving.native)),
-        rack: common.config.rack.clone(),
+        broker_id: shared.config.broker_id,
+        endpoints: listeners::endpoints(&shared.config, (serving.kafka, serving.native)),
+        rack: shared.config.rack.clone(),
     }
 }
 
 /// Runs on shard 0: loads the metadata, makes every shard listen, then reports `ready`.
-async fn start_broker(shard: &Rc<Shard>, common: &Common) -> Result<(), String> {
-    let link = Link::start(shard, &common.config.membership, common.directory_id).await;
+async fn start_broker(shard: &Rc<Shard>, shared: &Shared) -> Result<(), String> {
+    let link = ControllerLink::start(shard, &shared.config.membership, shared.directory_id).await;
     let link = link.map_err(|error| error.to_string())?;
-    shard.install(Rc::clone(&link));
-    finalize_features(shard).await.map_err(|refusal| refusal.to_string())?;
-    agree_on_key(shard).await.map_err(|refusal| refusal.to_string())?;
-    users::make(shard).await?;
+    shard.set_link(Rc::clone(&link));
+    finalize_features(shard).await.map_err(|api_error| api_error.to_string())?;
+    ensure_node_key(shard).await.map_err(|api_error| api_error.to_string())?;
+    users::create_initial(shard).await?;
     for id in ShardId::all(shard.count()) {
-        let (kafka, native) = (common.serving.kafka, common.serving.native);
-        let others = Arc::clone(&common.listeners);
+        let (kafka, native) = (shared.serving.kafka, shared.serving.native);
+        let others = Arc::clone(&shared.listeners);
         shard
-            .on(
-                id,
-                move |there: Rc<Shard>| async move { there.listen(kafka, native, &others).await },
-            )
+            .on(id, move |target_shard: Rc<Shard>| async move {
+                target_shard.listen(kafka, native, &others).await
+            })
             .await
             .map_err(|gone| gone.to_string())??;
     }
-    shard.listen_admin(common.serving.admin).await?;
-    listeners::watch(shard, &common.listeners);
-    jwks::watch(shard, &common.listeners).await;
+    shard.listen_admin(shared.serving.admin).await?;
+    listeners::watch(shard, &shared.listeners);
+    jwks::watch(shard, &shared.listeners).await;
     // Being unfenced brings leaderships, so the ports must already be open.
     link.serve(shard).await;
-    (common.on_ready)(&Serving { io: shard.world.io(), ..common.serving.clone() });
-    directory::tidy(&shard.world, &shard.config);
+    (shared.on_ready)(&ServingInfo { io: shard.world.io(), ..shared.serving.clone() });
+    directory::remove_old_journals(&shard.world, &shard.config);
     Ok(())
 }
 
@@ -440,28 +443,30 @@ impl Shard {
         self: Rc<Self>,
         kafka: SocketAddr,
         native: SocketAddr,
-        others: &[Prepared],
+        others: &[PreparedListener],
     ) -> Result<(), String> {
-        let open = |name, dialect, addr| (listener::Listener::open(name, dialect), addr);
-        let doors = [
-            open(KAFKA_LISTENER, Dialect::Kafka, kafka),
-            open(NATIVE_LISTENER, Dialect::Native, native),
+        let open =
+            |name, wire_protocol, addr| (listener::ListenerState::open(name, wire_protocol), addr);
+        let listener_states = [
+            open(KAFKA_LISTENER, WireProtocol::Kafka, kafka),
+            open(NATIVE_LISTENER, WireProtocol::Native, native),
         ];
-        if let Some(members) = &self.config.membership.members {
-            doors[1].0.identity.replace(Some(members.identity.clone()));
+        if let Some(cluster_tls) = &self.config.membership.cluster_tls {
+            listener_states[1].0.identity.replace(Some(cluster_tls.identity.clone()));
         }
         let others = others.iter().map(|it| {
-            (listener::Listener::new(&it.config, it.identity.clone()), it.config.address)
+            (listener::ListenerState::new(&it.config, it.identity.clone()), it.config.address)
         });
-        for (door, addr) in doors.into_iter().chain(others) {
-            let door = Rc::new(door);
-            self.network.doors.borrow_mut().push(Rc::clone(&door));
+        for (listener_state, addr) in listener_states.into_iter().chain(others) {
+            let listener_state = Rc::new(listener_state);
+            self.network.listener_states.borrow_mut().push(Rc::clone(&listener_state));
             let options =
                 ListenOptions { shared: true, keepalive: Some(KEEPALIVE), ..Default::default() };
             let listener = self.world.listen(addr, options).await;
             let listener = Rc::new(listener.map_err(|error| error.to_string())?);
             self.network.listeners.borrow_mut().push(Rc::clone(&listener));
-            self.world.spawn(TaskClass::Serve, accept_all(Rc::clone(&self), listener, door));
+            self.world
+                .spawn(TaskClass::Serve, accept_all(Rc::clone(&self), listener, listener_state));
         }
         self.world.spawn(TaskClass::Background, sweep(Rc::clone(&self)));
         self.world.spawn(TaskClass::Background, compact(Rc::clone(&self)));
@@ -494,14 +499,18 @@ impl Shard {
             listener.close();
         }
         self.network.connections.stop_reading();
-        if self.world.timeout(DRAIN_MAX, self.network.connections.emptied()).await.is_err() {
+        if self.world.timeout(DRAIN_TIMEOUT, self.network.connections.emptied()).await.is_err() {
             tracing::warn!(shard = %self.id, left = self.network.connections.len(), "drain timed out; closing the remaining connections");
             self.network.connections.close_all();
         }
     }
 }
 
-async fn accept_all(shard: Rc<Shard>, listener: Rc<Listener>, door: Rc<listener::Listener>) {
+async fn accept_all(
+    shard: Rc<Shard>,
+    listener: Rc<Listener>,
+    listener_state: Rc<listener::ListenerState>,
+) {
     let mut second = shard.world.now();
     let mut accepted = 0;
     loop {
@@ -524,11 +533,13 @@ async fn accept_all(shard: Rc<Shard>, listener: Rc<Listener>, door: Rc<listener:
             second = shard.world.now();
             accepted = 0;
         }
-        let (here, door) = (Rc::clone(&shard), Rc::clone(&door));
-        if door.dialect == Dialect::Admin {
-            shard.world.spawn(TaskClass::Serve, admin::visit(here, stream, door));
+        let (here, listener_state) = (Rc::clone(&shard), Rc::clone(&listener_state));
+        if listener_state.wire_protocol == WireProtocol::Admin {
+            shard
+                .world
+                .spawn(TaskClass::Serve, admin::serve_connection(here, stream, listener_state));
         } else {
-            shard.world.spawn(TaskClass::Serve, connection::serve(here, stream, door));
+            shard.world.spawn(TaskClass::Serve, connection::serve(here, stream, listener_state));
         }
     }
 }
@@ -542,12 +553,12 @@ async fn compact(shard: Rc<Shard>) {
             Ok(false) => {
                 let since = shard.world.now();
                 while !shard.is_stopping() {
-                    let rested = shard.world.now().since(since);
-                    let left = settings::compaction_backoff(&shard).saturating_sub(rested);
+                    let elapsed = shard.world.now().since(since);
+                    let left = settings::compaction_backoff(&shard).saturating_sub(elapsed);
                     if left.is_zero() {
                         break;
                     }
-                    shard.world.sleep(left.min(SWEEP_EVERY)).await;
+                    shard.world.sleep(left.min(SWEEP_INTERVAL)).await;
                 }
             }
             // The store is fenced and has already logged the reason.
@@ -560,15 +571,15 @@ async fn compact(shard: Rc<Shard>) {
 /// when the disk is full.
 async fn sweep(shard: Rc<Shard>) {
     let mut ticked = shard.world.now();
-    let tick_every = TICK_EVERY.min(settings::retention_interval(&shard.config.kafka_settings));
+    let tick_every = TICK_INTERVAL.min(settings::retention_interval(&shard.config.kafka_settings));
     while !shard.is_stopping() {
-        shard.world.sleep(SWEEP_EVERY).await;
+        shard.world.sleep(SWEEP_INTERVAL).await;
         let now = shard.world.now();
         shard.network.connections.sweep(&shard, now);
         crate::server::limits::sample(&shard);
         if now.since(ticked) >= tick_every || shard.store.is_disk_full() {
             ticked = now;
-            shard.store.remember_producers_for(settings::producer_silence_max_ms(&shard));
+            shard.store.set_producer_expiration(settings::producer_expiration_ms(&shard));
             // The store is fenced: it has logged the reason and cannot delete anything more.
             if shard.store.tick(shard.world.wall_ms()).await.is_err() {
                 return;

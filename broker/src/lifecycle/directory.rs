@@ -5,20 +5,20 @@ use std::io;
 
 use protocol::TopicPartition;
 use runtime::{FileSystem, ShardId, TaskClass, World};
-use storage::{DataDir, Identity, OpenError, Resharded, StoreConfig};
+use storage::{DataDir, DirectoryOwner, OpenError, ReshardReport, StoreConfig};
 
 use crate::cluster::apply;
 use crate::config::{BrokerConfig, StartError};
-use crate::shard::Loss;
+use crate::shard::DataLoss;
 
 /// Opens and locks the data directory of a broker of `cluster`, creating it if needed. If it was
 /// last used with a different number of shards, its logs are redistributed.
-pub(crate) async fn take(
+pub(crate) async fn acquire(
     world: &World,
     config: &BrokerConfig,
     cluster: String,
-) -> Result<(DataDir, Loss), StartError> {
-    open(world, config, Identity { cluster, broker: config.broker_id })
+) -> Result<(DataDir, DataLoss), StartError> {
+    open(world, config, DirectoryOwner { cluster, broker: config.broker_id })
         .await
         .map_err(|reason| StartError::Directory { dir: config.dir.clone(), reason })
 }
@@ -26,16 +26,16 @@ pub(crate) async fn take(
 async fn open(
     world: &World,
     config: &BrokerConfig,
-    identity: Identity,
-) -> Result<(DataDir, Loss), String> {
-    fit(world, config).await?;
+    identity: DirectoryOwner,
+) -> Result<(DataDir, DataLoss), String> {
+    check_file_system(world, config).await?;
     let shards = u32::try_from(config.shards).unwrap_or(u32::MAX);
     let mut directory = DataDir::open(world, &config.dir, &identity, shards)
         .await
         .map_err(|error| error.to_string())?;
     let before = directory.manifest.shards;
     let loss = if before == shards {
-        Loss::default()
+        DataLoss::default()
     } else {
         change_shards(world, config, &mut directory).await.map_err(|error| {
             format!("cannot redistribute its logs from {before} to {shards} shards: {error}")
@@ -49,7 +49,7 @@ async fn change_shards(
     world: &World,
     config: &BrokerConfig,
     directory: &mut DataDir,
-) -> Result<Loss, OpenError> {
+) -> Result<DataLoss, OpenError> {
     let (before, now) = (directory.manifest.shards, config.shards);
     let store = StoreConfig {
         journal_bytes: config.journal_bytes,
@@ -58,21 +58,21 @@ async fn change_shards(
         ..StoreConfig::new(&config.dir, ShardId(0))
     };
     let mut load = vec![0; now];
-    let place = |_: TopicPartition| {
-        let home = apply::least_loaded(&mut load);
-        home.and_then(|home| u32::try_from(home).ok()).unwrap_or(0)
+    let assign_shard = |_: TopicPartition| {
+        let owner = apply::least_loaded(&mut load);
+        owner.and_then(|owner| u32::try_from(owner).ok()).unwrap_or(0)
     };
-    let changed = directory.set_shards(world, &store, now as u32, place).await?;
-    let Resharded { reports, doubtful, logs, took_ms } = changed;
+    let changed = directory.set_shards(world, &store, now as u32, assign_shard).await?;
+    let ReshardReport { reports, possibly_incomplete, logs, took_ms } = changed;
     tracing::info!(before, now, logs, took_ms, "the number of shards has changed");
-    let mut loss = Loss::default();
+    let mut loss = DataLoss::default();
     reports.iter().for_each(|report| loss.add(report, []));
-    loss.doubtful.extend(doubtful);
+    loss.doubtful.extend(possibly_incomplete);
     Ok(loss)
 }
 
 /// Starts a background task that removes the journals left over from resharding.
-pub(super) fn tidy(world: &World, config: &BrokerConfig) {
+pub(super) fn remove_old_journals(world: &World, config: &BrokerConfig) {
     let (here, dir) = (world.clone(), config.dir.clone());
     world.spawn(TaskClass::Background, async move {
         if let Err(error) = DataDir::remove_old_journals(&here, &dir).await {
@@ -82,7 +82,7 @@ pub(super) fn tidy(world: &World, config: &BrokerConfig) {
 }
 
 /// Creates the directory and rejects file systems that are not durable.
-pub(super) async fn fit(world: &World, config: &BrokerConfig) -> Result<(), String> {
+pub(super) async fn check_file_system(world: &World, config: &BrokerConfig) -> Result<(), String> {
     let disk = world.disk();
     disk.create_dir_all(&config.dir).await.map_err(|error| match error.kind() {
         // Typically a container with a read-only root file system and no volume.
@@ -90,10 +90,12 @@ pub(super) async fn fit(world: &World, config: &BrokerConfig) -> Result<(), Stri
         _ => error.to_string(),
     })?;
     match disk.file_system(&config.dir).await.map_err(|error| error.to_string())? {
-        FileSystem::Tmpfs if !config.any_file_system => Err("it is on tmpfs, which is not durable: \
+        FileSystem::Tmpfs if !config.any_file_system => {
+            Err("it is on tmpfs, which is not durable: \
              nothing there survives a power cut (any-file-system = true in the configuration \
              file overrides this check)"
-            .to_owned()),
+                .to_owned())
+        }
         FileSystem::Overlay => {
             tracing::warn!(
                 "the data directory is on a container's writable layer (overlayfs): it is deleted with the container, and may not \

@@ -14,59 +14,59 @@ use security::stream::{Receiver, Sender};
 use security::tls::{self, Trust};
 use security::token::KeySet;
 
-use super::listeners::Prepared;
+use super::listeners::PreparedListener;
 use crate::config::{JwksSource, OauthConfig};
 use crate::shard::Shard;
-use crate::shard::listener::Renewed;
+use crate::shard::listener::Reloadable;
 
 /// Interval between checks for a changed file or a token with an unknown key id.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between fetches of a URL after a failure or a token with an unknown key id.
-const ASK_AT_MOST_EVERY: Duration = Duration::from_secs(10);
+const REFETCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Timeout for one complete fetch of the URL.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a JWKS file or HTTP response.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Connect timeout per resolved address, which leaves time to try the host's other addresses.
-const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const HEADERS_MAX: usize = 64;
 /// Usual locations of the system trust store.
-const SYSTEM_AUTHORITIES: [&str; 3] =
+const SYSTEM_CA_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
 /// The JWKS refresh state of one listener.
-struct Watched {
+struct JwksWatcher {
     listener: String,
     oauth: OauthConfig,
     /// The JWKS document that the current keys were parsed from.
     seen: Vec<u8>,
     /// Why the last refresh failed, if it did.
-    complaint: Option<String>,
+    last_error: Option<String>,
 }
 
 /// Loads the keys of every listener once, then keeps refreshing them in the background. Runs on
 /// shard 0, which distributes the keys to the other shards.
-pub(super) async fn watch(shard: &Rc<Shard>, listeners: &[Prepared]) {
+pub(super) async fn watch(shard: &Rc<Shard>, listeners: &[PreparedListener]) {
     for listener in listeners {
         let Some(oauth) = listener.config.oauth.clone() else { continue };
         let listener = listener.config.name.clone();
-        let mut watched = Watched { listener, oauth, seen: Vec::new(), complaint: None };
-        watched.refresh(shard).await;
+        let mut watcher = JwksWatcher { listener, oauth, seen: Vec::new(), last_error: None };
+        watcher.refresh(shard).await;
         let shard = Rc::clone(shard);
         shard.world.clone().spawn(TaskClass::Background, async move {
-            let mut asked = shard.world.now();
+            let mut last_refresh = shard.world.now();
             while !shard.is_stopping() {
-                shard.world.sleep(LOOK_EVERY).await;
-                if watched.is_due(&shard, shard.world.now().since(asked)) {
-                    watched.refresh(&shard).await;
-                    asked = shard.world.now();
+                shard.world.sleep(POLL_INTERVAL).await;
+                if watcher.is_due(&shard, shard.world.now().since(last_refresh)) {
+                    watcher.refresh(&shard).await;
+                    last_refresh = shard.world.now();
                 }
             }
         });
     }
 }
 
-impl Watched {
+impl JwksWatcher {
     /// Returns true if a refresh is due, given the time `since` the last one.
     fn is_due(&self, shard: &Shard, since: Duration) -> bool {
         let every = self.oauth.refresh_every;
@@ -74,8 +74,8 @@ impl Watched {
             JwksSource::File(_) => true,
             JwksSource::Http { .. } if since >= every => true,
             JwksSource::Http { .. } => {
-                since >= ASK_AT_MOST_EVERY
-                    && (self.complaint.is_some() || shard.lacks_token_key(&self.listener))
+                since >= REFETCH_INTERVAL_MIN
+                    && (self.last_error.is_some() || shard.lacks_token_key(&self.listener))
             }
         }
     }
@@ -83,7 +83,7 @@ impl Watched {
     /// Loads the keys and, if they changed, sends them to every shard.
     async fn refresh(&mut self, shard: &Rc<Shard>) {
         let listener = &self.listener;
-        let keys = match self.find(&shard.world).await {
+        let keys = match self.load(&shard.world).await {
             Ok(text) if text == self.seen => Ok(None),
             Ok(text) => match KeySet::parse(&text) {
                 Ok(keys) => Ok(Some((keys, text))),
@@ -91,16 +91,18 @@ impl Watched {
             },
             Err(error) => Err(error),
         };
-        let complaint = match keys {
+        let last_error = match keys {
             Ok(None) => None,
             Ok(Some((keys, text))) => {
                 let count = keys.len();
                 let keys = Arc::new(keys);
                 for id in ShardId::all(shard.count()) {
                     let (name, keys) = (listener.clone(), Arc::clone(&keys));
-                    let tell = move |there: Rc<Shard>| async move { there.learn_keys(&name, keys) };
+                    let update = move |reachable: Rc<Shard>| async move {
+                        reachable.set_token_keys(&name, keys)
+                    };
                     // A stopped shard does not need the keys.
-                    let _gone = shard.on(id, tell).await;
+                    let _gone = shard.on(id, update).await;
                 }
                 tracing::info!(listener, count, "loaded new JWKS keys");
                 self.seen = text;
@@ -108,36 +110,36 @@ impl Watched {
             }
             Err(error) => Some(error),
         };
-        shard.note_stale(listener, Renewed::Keys, complaint.is_some());
-        if let Some(error) = complaint.as_ref().filter(|_| complaint != self.complaint) {
+        shard.set_stale(listener, Reloadable::Keys, last_error.is_some());
+        if let Some(error) = last_error.as_ref().filter(|_| last_error != self.last_error) {
             tracing::warn!(listener, error, "failed to refresh JWKS; keeping the previous keys");
         }
-        self.complaint = complaint;
+        self.last_error = last_error;
     }
 
-    async fn find(&self, world: &World) -> Result<Vec<u8>, String> {
+    async fn load(&self, world: &World) -> Result<Vec<u8>, String> {
         match &self.oauth.jwks {
             JwksSource::File(path) => read(world, path).await,
             JwksSource::Http { is_secure, host, port, path } => {
-                let asked = fetch(world, &self.oauth, (*is_secure, host, *port, path));
-                let answered = world.timeout(ANSWER_WITHIN, asked).await;
-                answered.unwrap_or_else(|_elapsed| Err(format!("{host} did not respond in time")))
+                let requested = fetch(world, &self.oauth, (*is_secure, host, *port, path));
+                let result = world.timeout(FETCH_TIMEOUT, requested).await;
+                result.unwrap_or_else(|_elapsed| Err(format!("{host} did not respond in time")))
             }
         }
     }
 }
 
 async fn read(world: &World, path: &Path) -> Result<Vec<u8>, String> {
-    let read = world.disk().read_to_end(path, ANSWER_BYTES_MAX).await;
+    let read = world.disk().read_to_end(path, RESPONSE_BYTES_MAX).await;
     read.map_err(|error| format!("{}: {error}", path.display()))
 }
 
 /// Reads the CAs trusted for the JWKS URL: the configured file, or else the system trust store.
-async fn authorities(world: &World, oauth: &OauthConfig) -> Result<Vec<u8>, String> {
+async fn trusted_cas(world: &World, oauth: &OauthConfig) -> Result<Vec<u8>, String> {
     if let Some(path) = &oauth.ca {
         return read(world, path).await;
     }
-    for path in SYSTEM_AUTHORITIES.map(Path::new) {
+    for path in SYSTEM_CA_BUNDLES.map(Path::new) {
         if world.disk().exists(path).await.is_ok_and(|exists| exists) {
             return read(world, path).await;
         }
@@ -147,24 +149,24 @@ async fn authorities(world: &World, oauth: &OauthConfig) -> Result<Vec<u8>, Stri
 
 /// Connects to the first of the host's addresses that accepts the connection.
 async fn connect(world: &World, host: &str, at: &[SocketAddr]) -> Result<Stream, String> {
-    let mut refused = format!("{host} has no address");
+    let mut last_error = format!("{host} has no address");
     for address in at {
-        match world.timeout(CONNECT_WITHIN, world.connect(*address)).await {
+        match world.timeout(CONNECT_TIMEOUT, world.connect(*address)).await {
             Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => refused = format!("{host} ({address}): {error}"),
-            Err(_elapsed) => refused = format!("{host} ({address}) did not respond in time"),
+            Ok(Err(error)) => last_error = format!("{host} ({address}): {error}"),
+            Err(_elapsed) => last_error = format!("{host} ({address}) did not respond in time"),
         }
     }
-    Err(refused)
+    Err(last_error)
 }
 
 /// Returns the status code and body of an HTTP response once it is complete. A response that
 /// declares no length ends when the connection closes (`is_eof`).
-fn take_apart(answer: &[u8], is_over: bool) -> Option<(u16, Vec<u8>)> {
+fn parse_response(response: &[u8], is_eof: bool) -> Option<(u16, Vec<u8>)> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut head = httparse::Response::new(&mut headers);
-    let Ok(Status::Complete(body_at)) = head.parse(answer) else { return None };
-    let (code, body) = (head.code?, &answer[body_at..]);
+    let Ok(Status::Complete(body_at)) = head.parse(response) else { return None };
+    let (code, body) = (head.code?, &response[body_at..]);
     let header = |name: &str| {
         let named = head.headers.iter().find(|it| it.name.eq_ignore_ascii_case(name));
         named.and_then(|it| std::str::from_utf8(it.value).ok()).map(str::trim)
@@ -173,8 +175,8 @@ fn take_apart(answer: &[u8], is_over: bool) -> Option<(u16, Vec<u8>)> {
         return Some((code, join_chunks(body)?));
     }
     let length: Option<usize> = header("content-length").and_then(|it| it.parse().ok());
-    let is_whole = is_over || length.is_some_and(|length| body.len() >= length);
-    is_whole.then(|| (code, body.to_vec()))
+    let is_complete = is_eof || length.is_some_and(|length| body.len() >= length);
+    is_complete.then(|| (code, body.to_vec()))
 }
 
 /// Decodes a body in chunked transfer encoding. Returns `None` if it is incomplete or malformed.
@@ -205,7 +207,7 @@ async fn fetch(
     let found = found.map_err(|error| format!("{host}: {error}"))?;
     let stream = connect(world, host, &found).await?;
     let (mut receiver, mut sender) = if is_secure {
-        let trust = Trust::new(&authorities(world, oauth).await?, None)?;
+        let trust = Trust::new(&trusted_cas(world, oauth).await?, None)?;
         let opened = Box::pin(tls::connect(world, stream, &trust, host)).await;
         let opened = opened.map_err(|error| format!("{host}: {error}"))?;
         (Receiver::Tls(Box::new(opened.receiver)), Sender::Tls(Box::new(opened.sender)))
@@ -218,31 +220,31 @@ async fn fetch(
         (true, 443) | (false, 80) => host.to_owned(),
         _ => format!("{host}:{port}"),
     };
-    let question = format!(
+    let request = format!(
         "GET {path} HTTP/1.1\r\nHost: {authority}\r\nAccept: application/json\r\nConnection: close\r\n\r\n"
     );
-    sender.send(&mut [std::io::IoSlice::new(question.as_bytes())]).await.map_err(lost)?;
-    let mut answer = BytesMut::new();
+    sender.send(&mut [std::io::IoSlice::new(request.as_bytes())]).await.map_err(lost)?;
+    let mut response = BytesMut::new();
     loop {
-        answer.reserve(8 * 1024);
-        let is_over = receiver.read_buf(&mut answer).await.map_err(lost)? == 0;
-        if answer.len() > ANSWER_BYTES_MAX {
+        response.reserve(8 * 1024);
+        let is_eof = receiver.read_buf(&mut response).await.map_err(lost)? == 0;
+        if response.len() > RESPONSE_BYTES_MAX {
             return Err(format!("{host} sent a response larger than 1 MiB"));
         }
-        match take_apart(&answer, is_over) {
+        match parse_response(&response, is_eof) {
             Some((200, body)) => return Ok(body),
             Some((code, _)) => return Err(format!("{host} returned HTTP status {code}")),
-            None if is_over => return Err(format!("{host} did not send a valid HTTP response")),
+            None if is_eof => return Err(format!("{host} did not send a valid HTTP response")),
             None => {}
         }
     }
 }
 
 impl Shard {
-    fn learn_keys(&self, listener: &str, keys: Arc<KeySet>) {
-        let doors = self.network.doors.borrow();
+    fn set_token_keys(&self, listener: &str, keys: Arc<KeySet>) {
+        let listener_states = self.network.listener_states.borrow();
         if let Some(tokens) =
-            doors.iter().find(|it| it.name == listener).and_then(|it| it.tokens.as_ref())
+            listener_states.iter().find(|it| it.name == listener).and_then(|it| it.tokens.as_ref())
         {
             *tokens.keys.borrow_mut() = keys;
         }
@@ -250,9 +252,11 @@ impl Shard {
 
     /// Returns true if a token has referred to an unknown key since the last call.
     fn lacks_token_key(&self, listener: &str) -> bool {
-        let doors = self.network.doors.borrow();
-        let door = doors.iter().find(|it| it.name == listener);
-        door.and_then(|it| it.tokens.as_ref()).is_some_and(|tokens| tokens.lacks_key.take())
+        let listener_states = self.network.listener_states.borrow();
+        let listener_state = listener_states.iter().find(|it| it.name == listener);
+        listener_state
+            .and_then(|it| it.tokens.as_ref())
+            .is_some_and(|tokens| tokens.lacks_key.take())
     }
 }
 
@@ -264,36 +268,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_that_is_silent_leaves_time_for_the_next() {
-        let (silent, there) = (SocketAddr::from(([10, 0, 0, 1], 80)), ([10, 0, 0, 2], 80).into());
+    fn connect_tries_next_address_after_timeout() {
+        let (silent, reachable) =
+            (SocketAddr::from(([10, 0, 0, 1], 80)), ([10, 0, 0, 2], 80).into());
         let sim = Sim::new(1);
         let nodes = [NodeId(0), NodeId(1), NodeId(2)];
-        let others = [(sim.world(nodes[1]), silent), (sim.world(nodes[2]), there)];
+        let others = [(sim.world(nodes[1]), silent), (sim.world(nodes[2]), reachable)];
         sim.net().set_cut(nodes[0], nodes[1], true);
         let connected = sim.run(|world| async move {
             let mut listeners = Vec::new();
             for (other, at) in others {
                 listeners.push(other.listen(at, ListenOptions::default()).await.unwrap());
             }
-            let addresses = [silent, there];
+            let addresses = [silent, reachable];
             let connected = connect(&world, "keys", &addresses);
-            world.timeout(ANSWER_WITHIN, connected).await.map(|it| it.map(|_stream| ()))
+            world.timeout(FETCH_TIMEOUT, connected).await.map(|it| it.map(|_stream| ()))
         });
         assert!(matches!(connected, Ok(Ok(Ok(())))), "{connected:?}");
     }
 
     #[test]
-    fn an_answer_may_come_in_chunks() {
+    fn chunked_response_is_decoded() {
         let head = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
         let whole = format!("{head}4;some=more\r\n{{\"ke\r\nA\r\nys\":[1,2]}}\r\n0\r\n\r\n");
         let body = br#"{"keys":[1,2]}"#.to_vec();
-        assert_eq!(take_apart(whole.as_bytes(), false), Some((200, body)));
+        assert_eq!(parse_response(whole.as_bytes(), false), Some((200, body)));
         // Every prefix that ends before the final chunk's size is incomplete.
         for cut in 0..whole.len() - 5 {
-            assert_eq!(take_apart(&whole.as_bytes()[..cut], true), None, "cut at {cut}");
+            assert_eq!(parse_response(&whole.as_bytes()[..cut], true), None, "cut at {cut}");
         }
-        for wrong in ["ffffffffffffffff\r\n1", "-1\r\n1", "1\r\n12\r\n0\r\n\r\n"] {
-            assert_eq!(take_apart(format!("{head}{wrong}").as_bytes(), true), None, "{wrong}");
+        for invalid in ["ffffffffffffffff\r\n1", "-1\r\n1", "1\r\n12\r\n0\r\n\r\n"] {
+            assert_eq!(
+                parse_response(format!("{head}{invalid}").as_bytes(), true),
+                None,
+                "{invalid}"
+            );
         }
     }
 }

@@ -7,22 +7,22 @@ use std::time::Duration;
 
 use metadata::Endpoint;
 use runtime::{PortClaim, ShardId, TaskClass, World};
-use security::tls::{Contents, Files, FilesError, Identity, Version};
+use security::tls::{Contents, FilesDigest, FilesError, Identity, TlsFiles};
 
 use crate::config::{BrokerConfig, ListenerConfig, StartError};
 use crate::shard::Shard;
-use crate::shard::listener::{KAFKA_LISTENER, NATIVE_LISTENER, Renewed};
+use crate::shard::listener::{KAFKA_LISTENER, NATIVE_LISTENER, Reloadable};
 
 /// Interval between checks of the certificate files, so that a new certificate is served within a
 /// second.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A listener whose certificate is loaded, ready to be opened on every shard.
 #[derive(Clone)]
-pub(super) struct Prepared {
+pub(super) struct PreparedListener {
     pub(super) config: ListenerConfig,
     pub(super) identity: Option<Identity>,
-    version: Option<Version>,
+    version: Option<FilesDigest>,
 }
 
 /// Loads the certificates of all listeners.
@@ -32,7 +32,7 @@ pub(super) struct Prepared {
 pub(super) async fn prepare(
     world: &World,
     config: &BrokerConfig,
-) -> Result<Arc<[Prepared]>, StartError> {
+) -> Result<Arc<[PreparedListener]>, StartError> {
     for (what, at) in [("kafka", config.kafka), ("native", config.native)] {
         if !at.ip().is_loopback() {
             tracing::warn!(
@@ -52,14 +52,14 @@ pub(super) async fn prepare(
             reason: error.to_string(),
         })?;
         let (identity, version) = loaded.unzip();
-        prepared.push(Prepared { config: listener.clone(), identity, version });
+        prepared.push(PreparedListener { config: listener.clone(), identity, version });
     }
     Ok(prepared.into())
 }
 
-async fn load(world: &World, files: &Files) -> Result<(Identity, Version), FilesError> {
+async fn load(world: &World, files: &TlsFiles) -> Result<(Identity, FilesDigest), FilesError> {
     let contents = files.read(&world.disk()).await?;
-    let version = contents.version();
+    let version = contents.digest();
     Ok((files.open(world, contents).await?, version))
 }
 
@@ -102,24 +102,25 @@ pub(super) fn endpoints(
 
 /// Starts tasks that reload certificates when their files change; new connections then use the new
 /// certificate. Runs on shard 0, which updates the other shards.
-pub(super) fn watch(shard: &Rc<Shard>, listeners: &[Prepared]) {
+pub(super) fn watch(shard: &Rc<Shard>, listeners: &[PreparedListener]) {
     for listener in listeners.iter().filter(|it| it.config.tls.is_some()) {
         let (shard, listener) = (Rc::clone(shard), listener.clone());
-        shard.world.clone().spawn(TaskClass::Background, renew(shard, listener));
+        shard.world.clone().spawn(TaskClass::Background, reload_loop(shard, listener));
     }
 }
 
-async fn renew(shard: Rc<Shard>, listener: Prepared) {
-    let Prepared { config: ListenerConfig { name, tls: Some(files), .. }, version, .. } = listener
+async fn reload_loop(shard: Rc<Shard>, listener: PreparedListener) {
+    let PreparedListener { config: ListenerConfig { name, tls: Some(files), .. }, version, .. } =
+        listener
     else {
         return;
     };
-    let (mut serving, mut refused, mut complaint) = (version, None, String::new());
+    let (mut serving, mut rejected, mut last_error) = (version, None, String::new());
     while !shard.is_stopping() {
-        shard.world.sleep(LOOK_EVERY).await;
+        shard.world.sleep(POLL_INTERVAL).await;
         let read = files.read(&shard.world.disk()).await;
-        let version = read.as_ref().ok().map(Contents::version);
-        if version.is_some() && version == refused {
+        let version = read.as_ref().ok().map(Contents::digest);
+        if version.is_some() && version == rejected {
             // These contents already failed to load, and parsing them again can be slow.
             continue;
         }
@@ -128,32 +129,37 @@ async fn renew(shard: Rc<Shard>, listener: Prepared) {
             Ok(contents) => files.open(&shard.world, contents).await.map(Some),
             Err(error) => Err(error),
         };
-        shard.note_stale(&name, Renewed::Certificate, opened.is_err());
-        refused = version.clone().filter(|_| opened.is_err());
+        shard.set_stale(&name, Reloadable::Certificate, opened.is_err());
+        rejected = version.clone().filter(|_| opened.is_err());
         match opened {
-            Ok(None) => complaint.clear(),
+            Ok(None) => last_error.clear(),
             Ok(Some(identity)) => {
                 for id in ShardId::all(shard.count()) {
                     let (name, identity) = (name.clone(), identity.clone());
                     // A stopped shard does not need the certificate.
                     let _gone = shard
-                        .on(id, move |there: Rc<Shard>| async move { there.renew(&name, identity) })
+                        .on(id, move |target_shard: Rc<Shard>| async move {
+                            target_shard.set_listener_identity(&name, identity)
+                        })
                         .await;
                 }
-                tracing::info!(listener = name, "certificate reloaded; new connections get the new certificate");
-                (serving, complaint) = (version, String::new());
+                tracing::info!(
+                    listener = name,
+                    "certificate reloaded; new connections get the new certificate"
+                );
+                (serving, last_error) = (version, String::new());
             }
             Err(error) => {
                 // A partly written file is complete a moment later, but an invalid one keeps
                 // failing, so log each error once.
                 let error = error.to_string();
-                if error != complaint {
+                if error != last_error {
                     tracing::warn!(
                         listener = name,
                         error,
                         "failed to reload the certificate; keeping the previous one"
                     );
-                    complaint = error;
+                    last_error = error;
                 }
             }
         }
@@ -161,10 +167,12 @@ async fn renew(shard: Rc<Shard>, listener: Prepared) {
 }
 
 impl Shard {
-    fn renew(&self, name: &str, identity: Identity) {
-        let doors = self.network.doors.borrow();
-        if let Some(door) = doors.iter().find(|door| door.name == name) {
-            *door.identity.borrow_mut() = Some(identity);
+    fn set_listener_identity(&self, name: &str, identity: Identity) {
+        let listener_states = self.network.listener_states.borrow();
+        if let Some(listener_state) =
+            listener_states.iter().find(|listener_state| listener_state.name == name)
+        {
+            *listener_state.identity.borrow_mut() = Some(identity);
         }
     }
 }

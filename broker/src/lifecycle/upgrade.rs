@@ -30,7 +30,7 @@ const READ_BYTES: usize = 1 << 20;
 
 /// Cluster metadata read from a standalone broker's data directory.
 #[derive(Debug, Default)]
-pub struct OwnMetadata {
+pub struct LegacyMetadata {
     /// The cluster's id.
     pub cluster_id: Option<String>,
     /// The image version that `records` produce.
@@ -45,25 +45,25 @@ pub struct OwnMetadata {
 /// # Errors
 /// Fails if the directory cannot be opened, its metadata is damaged, or it has logs but no
 /// metadata.
-pub fn own_metadata(config: &BrokerConfig) -> Result<OwnMetadata, StartError> {
+pub fn read_legacy_metadata(config: &BrokerConfig) -> Result<LegacyMetadata, StartError> {
     let unusable = |reason| StartError::Directory { dir: config.dir.clone(), reason };
-    let there = config.clone();
-    let read = block_on(|world| async move { read(&world, &there).await });
+    let owned_config = config.clone();
+    let read = block_on(|world| async move { read(&world, &owned_config).await });
     read.map_err(|error| StartError::Machine(error.to_string()))?.map_err(unusable)
 }
 
-async fn read(world: &World, config: &BrokerConfig) -> Result<OwnMetadata, String> {
+async fn read(world: &World, config: &BrokerConfig) -> Result<LegacyMetadata, String> {
     let dir = &config.dir;
-    directory::fit(world, config).await?;
+    directory::check_file_system(world, config).await?;
     let manifest = match Manifest::read(world, dir).await {
         Ok(manifest) => manifest,
-        Err(OpenError::Manifest("missing")) => return Ok(OwnMetadata::default()),
+        Err(OpenError::Manifest("missing")) => return Ok(LegacyMetadata::default()),
         Err(error) => return Err(error.to_string()),
     };
     let cluster_id = Some(manifest.identity.cluster.clone());
     // Keep the directory locked while reading it.
-    let held = DataDir::open(world, dir, &manifest.identity, manifest.shards).await;
-    let _held = held.map_err(|error| error.to_string())?;
+    let lock = DataDir::open(world, dir, &manifest.identity, manifest.shards).await;
+    let _lock = lock.map_err(|error| error.to_string())?;
     let mut is_used = false;
     for shard in ShardId::all(manifest.shards as usize) {
         let store = StoreConfig {
@@ -82,7 +82,7 @@ async fn read(world: &World, config: &BrokerConfig) -> Result<OwnMetadata, Strin
         if let Some(image) = image {
             tracing::info!(version = %image.version(), "migrating the broker's metadata to a coordinator");
             let (version, records) = (image.version(), image.snapshot());
-            return Ok(OwnMetadata { cluster_id, version, records });
+            return Ok(LegacyMetadata { cluster_id, version, records });
         }
     }
     if is_used {
@@ -90,7 +90,7 @@ async fn read(world: &World, config: &BrokerConfig) -> Result<OwnMetadata, Strin
                     'corelog broker'; if not, restore the whole directory"
             .to_owned());
     }
-    Ok(OwnMetadata { cluster_id, ..OwnMetadata::default() })
+    Ok(LegacyMetadata { cluster_id, ..LegacyMetadata::default() })
 }
 
 /// Rebuilds the image at the log's end from the newest snapshot and the records after it.
@@ -115,8 +115,8 @@ async fn load(store: &Store, log: &Log, report: &RecoveryReport) -> Result<Image
         let records = records::read_batch(&batch).map_err(|error| error.to_string())?;
         // The snapshot may end within a batch.
         let known = image.version().since(batch.base_offset()) as usize;
-        let news = records.get(known..).unwrap_or_default();
-        image.apply_all(news).map_err(|error| error.to_string())
+        let new_records = records.get(known..).unwrap_or_default();
+        image.apply_all(new_records).map_err(|error| error.to_string())
     })
     .await?;
     Ok(image)
@@ -150,31 +150,32 @@ async fn read_all(
 ) -> Result<(), String> {
     let end = log.durable_offset();
     while from < end {
-        let wrong = |reason: String| format!("its metadata cannot be read at {from}: {reason}");
+        let read_error =
+            |reason: String| format!("its metadata cannot be read at {from}: {reason}");
         let limit = ReadLimit { max_bytes: READ_BYTES, end, at_least_one: true };
         let read = match log.read(from, limit).await {
             Ok(read) => read,
             Err(ReadError::Lost(lost)) => {
                 let next = Offset::new(lost.end).filter(|next| *next > from);
-                let next = next.ok_or_else(|| wrong("no data at this offset".to_owned()))?;
-                take(Read::Lost(lost)).map_err(wrong)?;
+                let next = next.ok_or_else(|| read_error("no data at this offset".to_owned()))?;
+                take(Read::Lost(lost)).map_err(read_error)?;
                 from = next;
                 continue;
             }
-            Err(error) => return Err(wrong(error.to_string())),
+            Err(error) => return Err(read_error(error.to_string())),
         };
         let bytes: Vec<u8> = read.slices.iter().flat_map(|slice| slice.iter().copied()).collect();
         let (mut rest, mut next) = (&bytes[..], from);
         while !rest.is_empty() {
             let (batch, after) =
-                RawBatch::split_first(rest).map_err(|error| wrong(error.to_string()))?;
-            let batch = batch.check().map_err(|error| wrong(error.to_string()))?;
+                RawBatch::split_first(rest).map_err(|error| read_error(error.to_string()))?;
+            let batch = batch.check().map_err(|error| read_error(error.to_string()))?;
             next = batch.base_offset().plus(batch.offset_count());
-            take(Read::Batch(batch)).map_err(wrong)?;
+            take(Read::Batch(batch)).map_err(read_error)?;
             rest = after;
         }
         if next <= from {
-            return Err(wrong("no batch at this offset".to_owned()));
+            return Err(read_error("no batch at this offset".to_owned()));
         }
         from = next;
     }

@@ -7,7 +7,7 @@ use metadata::control::{AlterScram, Command, Reply};
 use metadata::{ScramMechanism, SecretBytes};
 use security::scram;
 
-use crate::controller::decide::decide;
+use crate::controller_client::decide::decide;
 use crate::shard::Shard;
 
 /// Creates the configured users, but only if the cluster has never had any: a restart must not
@@ -15,7 +15,7 @@ use crate::shard::Shard;
 ///
 /// # Errors
 /// Fails if the controller rejects the request or does not respond.
-pub(super) async fn make(shard: &Rc<Shard>) -> Result<(), String> {
+pub(super) async fn create_initial(shard: &Rc<Shard>) -> Result<(), String> {
     let image = shard.view.image();
     let is_new = |name: &str| ScramMechanism::ALL.iter().all(|it| image.scram(name, *it).is_none());
     let mut users = shard.config.users.clone();
@@ -50,13 +50,13 @@ pub(super) async fn make(shard: &Rc<Shard>) -> Result<(), String> {
     let alter = AlterScram { deletions: Vec::new(), upsertions, decoy_key };
     match decide(shard, Command::AlterScram(alter)).await {
         Ok(Reply::AlteredScram(results)) => {
-            let refused = results.into_iter().find_map(|(name, it)| it.err().map(|it| (name, it)));
-            if let Some((name, refusal)) = refused {
-                return Err(format!("user {name}: {refusal}"));
+            let rejected = results.into_iter().find_map(|(name, it)| it.err().map(|it| (name, it)));
+            if let Some((name, api_error)) = rejected {
+                return Err(format!("user {name}: {api_error}"));
             }
         }
         Ok(_) => return Err("unexpected response from the controller".to_owned()),
-        Err(refusal) => return Err(refusal.to_string()),
+        Err(api_error) => return Err(api_error.to_string()),
     }
     tracing::info!(users = names, "created the initial users");
     Ok(())

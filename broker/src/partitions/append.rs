@@ -7,24 +7,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::{BrokerId, ErrorCode, TopicPartition};
-use runtime::sync::OneReceiver;
+use runtime::sync::OneshotReceiver;
 use runtime::{Nanos, ShardId};
 use storage::Ticket;
 
-use crate::partitions::partition::{Acks, Author, Landed, Partition, Placed, Refusal, is_bulk};
+use crate::partitions::partition::{
+    Acks, AppendedBatch, BatchOrigin, LogAppendInfo, Partition, ProduceError, is_bulk,
+};
 use crate::shard::Shard;
 use crate::shard::metrics::{Count, Stage};
 
 /// Upper bound on the wait for replication, regardless of the client's timeout.
-const COMMIT_MAX: Duration = Duration::from_secs(60);
+const COMMIT_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// Timeout for replicating a batch that the broker itself produces, in milliseconds.
-const OWN_COMMIT_MS_MAX: i32 = 5_000;
+const INTERNAL_COMMIT_TIMEOUT_MS: i32 = 5_000;
 
 /// The result of appending one partition's records.
-pub(crate) type Outcome = Result<Landed, Refusal>;
+pub(crate) type PartitionProduceResult = Result<LogAppendInfo, ProduceError>;
 
 /// Records for a partition owned by another shard.
-struct Parcel {
+struct RemoteBatch {
     slot: usize,
     partition: TopicPartition,
     records: Bytes,
@@ -50,15 +52,15 @@ impl Uncommitted {
     async fn settle(&self, shard: &Shard, deadline: Nanos) -> Result<(), ErrorCode> {
         if !self.is_settled() {
             let left = deadline - shard.world.now();
-            let risen = self.partition.on_high_watermark(self.at - 1);
+            let advanced = self.partition.on_high_watermark(self.at - 1);
             // The result is determined below, whether or not the wait timed out.
-            let _in_time = shard.world.timeout(left, risen).await;
+            let _in_time = shard.world.timeout(left, advanced).await;
         }
         if self.partition.high_watermark() >= self.at {
             Ok(())
         } else if !self.partition.serves_clients() {
             Err(ErrorCode::NotLeaderOrFollower)
-        } else if self.partition.has_enough() {
+        } else if self.partition.has_min_isr() {
             Err(ErrorCode::RequestTimedOut)
         } else {
             Err(ErrorCode::NotEnoughReplicasAfterAppend)
@@ -74,61 +76,61 @@ impl Uncommitted {
 pub(crate) async fn until_committed(
     shard: &Shard,
     partition: Rc<Partition>,
-    placed: &Placed,
-    patience: Duration,
+    appended: &AppendedBatch,
+    timeout: Duration,
 ) -> Result<(), ErrorCode> {
-    if shard.store.durable(placed.ticket).await.is_err() {
+    if shard.store.durable(appended.ticket).await.is_err() {
         return Err(ErrorCode::KafkaStorageError);
     }
-    let Some(at) = placed.commits_at else { return Ok(()) };
+    let Some(at) = appended.commits_at else { return Ok(()) };
     let batch = Uncommitted { slot: 0, partition, at };
-    batch.settle(shard, shard.world.now() + patience).await
+    batch.settle(shard, shard.world.now() + timeout).await
 }
 
 /// The pending results from another shard, and the slots they belong to.
-type Remote = (OneReceiver<Box<dyn Any + Send>>, Vec<usize>);
+type RemoteResults = (OneshotReceiver<Box<dyn Any + Send>>, Vec<usize>);
 
 /// Initial capacity for the partitions of a request.
-const PARTITIONS_AT_FIRST: usize = 4;
+const INITIAL_PARTITION_CAPACITY: usize = 4;
 
 /// The batches of one produce request until they are durable. A *slot* is a partition's position in
 /// the request.
-pub(crate) struct Appending {
+pub(crate) struct PendingProduce {
     acks: Acks,
-    author: Author,
-    outcomes: Vec<Outcome>,
+    author: BatchOrigin,
+    outcomes: Vec<PartitionProduceResult>,
     ticket: Option<Ticket>,
-    parcels: Vec<(ShardId, Vec<Parcel>)>,
-    remote: Vec<Remote>,
+    remote_batches: Vec<(ShardId, Vec<RemoteBatch>)>,
+    remote: Vec<RemoteResults>,
     /// Batches waiting for other in-sync replicas.
     uncommitted: Vec<Uncommitted>,
     /// How long to wait for the other replicas.
-    patience: Duration,
+    timeout: Duration,
     ordered_at: Nanos,
     settled: bool,
 }
 
-impl Appending {
+impl PendingProduce {
     /// Creates an empty produce operation.
-    pub(crate) fn new(acks: Acks, author: Author) -> Self {
+    pub(crate) fn new(acks: Acks, author: BatchOrigin) -> Self {
         Self {
             acks,
             author,
-            outcomes: Vec::with_capacity(PARTITIONS_AT_FIRST),
+            outcomes: Vec::with_capacity(INITIAL_PARTITION_CAPACITY),
             ticket: None,
-            parcels: Vec::new(),
+            remote_batches: Vec::new(),
             remote: Vec::new(),
             uncommitted: Vec::new(),
-            patience: COMMIT_MAX,
+            timeout: COMMIT_TIMEOUT_MAX,
             ordered_at: Nanos::ZERO,
             settled: false,
         }
     }
 
     /// Limits the wait for other replicas to the request's `timeout_ms`.
-    pub(crate) fn wait_at_most(&mut self, timeout_ms: i32) {
+    pub(crate) fn set_timeout(&mut self, timeout_ms: i32) {
         let request = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-        self.patience = request.min(COMMIT_MAX);
+        self.timeout = request.min(COMMIT_TIMEOUT_MAX);
     }
 
     /// Appends `records` to `partition`, or queues them for its owning shard, and uses the next
@@ -141,51 +143,51 @@ impl Appending {
         records: &[u8],
     ) {
         let is_bulk = is_bulk(records, frame);
-        match shard.view.home(partition) {
-            Some(home) if home == shard.id => {
+        match shard.view.owner(partition) {
+            Some(owner) if owner == shard.id => {
                 let memory = is_bulk.then_some(frame);
-                let outcome = self.append_here(shard, partition, records, memory);
+                let outcome = self.append_local(shard, partition, records, memory);
                 self.outcomes.push(outcome);
             }
-            Some(home) => {
+            Some(owner) => {
                 // A placeholder that remains only if the owning shard never responds.
                 self.outcomes.push(Err(ErrorCode::NotLeaderOrFollower.into()));
                 let (slot, records) = (self.outcomes.len() - 1, frame.slice_ref(records));
-                self.post(home, Parcel { slot, partition, records, is_bulk });
+                self.queue_for_shard(owner, RemoteBatch { slot, partition, records, is_bulk });
             }
-            None => self.refuse(shard.view.absent(partition).into()),
+            None => self.reject(shard.view.not_served_error(partition).into()),
         }
     }
 
     /// Records an error in the next slot.
-    pub(crate) fn refuse(&mut self, refusal: Refusal) {
-        self.outcomes.push(Err(refusal));
+    pub(crate) fn reject(&mut self, api_error: ProduceError) {
+        self.outcomes.push(Err(api_error));
     }
 
     /// `memory` is the buffer that holds the records, if the log may keep it instead of copying.
-    fn append_here(
+    fn append_local(
         &mut self,
         shard: &Shard,
         id: TopicPartition,
         records: &[u8],
         memory: Option<&Bytes>,
-    ) -> Outcome {
+    ) -> PartitionProduceResult {
         let Some(partition) = shard.partition(id) else {
-            return Err(shard.view.absent(id).into());
+            return Err(shard.view.not_served_error(id).into());
         };
-        let placed = partition.append(shard, (records, memory), self.acks, self.author)?;
-        self.ticket = self.ticket.max(Some(placed.ticket));
-        if let Some(at) = placed.commits_at {
+        let appended = partition.append(shard, (records, memory), self.acks, self.author)?;
+        self.ticket = self.ticket.max(Some(appended.ticket));
+        if let Some(at) = appended.commits_at {
             // The caller stores this result in the next slot.
             self.uncommitted.push(Uncommitted { slot: self.outcomes.len(), partition, at });
         }
-        Ok(placed.landed)
+        Ok(appended.info)
     }
 
-    fn post(&mut self, home: ShardId, parcel: Parcel) {
-        match self.parcels.iter_mut().find(|(shard, _)| *shard == home) {
-            Some((_, parcels)) => parcels.push(parcel),
-            None => self.parcels.push((home, vec![parcel])),
+    fn queue_for_shard(&mut self, owner: ShardId, remote_batch: RemoteBatch) {
+        match self.remote_batches.iter_mut().find(|(shard, _)| *shard == owner) {
+            Some((_, remote_batches)) => remote_batches.push(remote_batch),
+            None => self.remote_batches.push((owner, vec![remote_batch])),
         }
     }
 
@@ -193,39 +195,40 @@ impl Appending {
     /// fixed, although other shards may assign their offsets later.
     pub(crate) fn dispatch(&mut self, shard: &Rc<Shard>) {
         self.ordered_at = shard.world.now();
-        for (home, parcels) in std::mem::take(&mut self.parcels) {
-            let slots = parcels.iter().map(|parcel| parcel.slot).collect();
-            let (acks, author, patience) = (self.acks, self.author, self.patience);
+        for (owner, remote_batches) in std::mem::take(&mut self.remote_batches) {
+            let slots = remote_batches.iter().map(|remote_batch| remote_batch.slot).collect();
+            let (acks, author, timeout) = (self.acks, self.author, self.timeout);
             if acks == Acks::None {
                 // The client cannot retry a batch that finds the store full, so wait for capacity
                 // first. The order holds because its connection waits for these outcomes.
-                let outcomes = shard.send(home, move |shard: Rc<Shard>| async move {
-                    shard.room().await;
-                    let mut there = Self::new(acks, author);
-                    there.append_parcels(&shard, parcels);
-                    there.outcomes
+                let outcomes = shard.send(owner, move |shard: Rc<Shard>| async move {
+                    shard.wait_for_capacity().await;
+                    let mut remote_produce = Self::new(acks, author);
+                    remote_produce.append_parcels(&shard, remote_batches);
+                    remote_produce.outcomes
                 });
                 self.remote.push((outcomes, slots));
                 continue;
             }
-            let answer = shard.send(home, move |shard: Rc<Shard>| {
-                let mut there = Self { patience, ..Self::new(acks, author) };
-                there.append_parcels(&shard, parcels);
+            let response = shard.send(owner, move |shard: Rc<Shard>| {
+                let mut remote_produce = Self { timeout, ..Self::new(acks, author) };
+                remote_produce.append_parcels(&shard, remote_batches);
                 async move {
-                    there.settle(&shard).await;
+                    remote_produce.settle(&shard).await;
                     // Backpressure could not be applied before these appends, so delay the response
                     // instead.
-                    shard.room().await;
-                    there.outcomes
+                    shard.wait_for_capacity().await;
+                    remote_produce.outcomes
                 }
             });
-            self.remote.push((answer, slots));
+            self.remote.push((response, slots));
         }
     }
 
-    fn append_parcels(&mut self, shard: &Shard, parcels: Vec<Parcel>) {
-        for Parcel { partition, records, is_bulk, .. } in parcels {
-            let outcome = self.append_here(shard, partition, &records, is_bulk.then_some(&records));
+    fn append_parcels(&mut self, shard: &Shard, remote_batches: Vec<RemoteBatch>) {
+        for RemoteBatch { partition, records, is_bulk, .. } in remote_batches {
+            let outcome =
+                self.append_local(shard, partition, &records, is_bulk.then_some(&records));
             self.outcomes.push(outcome);
         }
     }
@@ -257,7 +260,7 @@ impl Appending {
             self.fence();
         }
         let since = if self.ordered_at > Nanos::ZERO { self.ordered_at } else { shard.world.now() };
-        let deadline = since + self.patience;
+        let deadline = since + self.timeout;
         for batch in std::mem::take(&mut self.uncommitted) {
             if self.outcomes[batch.slot].is_ok()
                 && let Err(code) = batch.settle(shard, deadline).await
@@ -265,10 +268,10 @@ impl Appending {
                 self.outcomes[batch.slot] = Err(code.into());
             }
         }
-        for (answer, slots) in std::mem::take(&mut self.remote) {
+        for (response, slots) in std::mem::take(&mut self.remote) {
             // If the owning shard has stopped, the placeholder errors remain.
-            let Ok(value) = answer.await else { continue };
-            let Ok(outcomes) = value.downcast::<Vec<Outcome>>() else { continue };
+            let Ok(value) = response.await else { continue };
+            let Ok(outcomes) = value.downcast::<Vec<PartitionProduceResult>>() else { continue };
             for (slot, outcome) in slots.into_iter().zip(*outcomes) {
                 self.outcomes[slot] = outcome;
             }
@@ -277,9 +280,9 @@ impl Appending {
         if self.ordered_at > Nanos::ZERO && self.acks != Acks::None {
             shard.metrics.time(Stage::ProduceDurable, shard.world.now().since(self.ordered_at));
         }
-        let refused = self.outcomes.iter().filter(|outcome| outcome.is_err()).count();
-        if refused > 0 {
-            shard.metrics.add(Count::ProduceRefused, refused as u64);
+        let rejected = self.outcomes.iter().filter(|outcome| outcome.is_err()).count();
+        if rejected > 0 {
+            shard.metrics.add(Count::ProduceErrors, rejected as u64);
         }
     }
 
@@ -298,7 +301,7 @@ impl Appending {
     }
 
     /// The results, indexed by slot. Final once settled.
-    pub(crate) fn outcomes(&self) -> &[Outcome] {
+    pub(crate) fn outcomes(&self) -> &[PartitionProduceResult] {
         &self.outcomes
     }
 }
@@ -308,7 +311,7 @@ impl Appending {
 ///
 /// # Errors
 /// Returns the error code that a producer would receive.
-pub(crate) async fn append_own(
+pub(crate) async fn append_internal(
     shard: &Rc<Shard>,
     partition: TopicPartition,
     leader: Option<BrokerId>,
@@ -318,15 +321,15 @@ pub(crate) async fn append_own(
     if leader != shard.node.broker_id {
         return shard.network.peers.produce(shard, leader, partition, batch).await;
     }
-    shard.room().await;
-    let mut appending = Appending::new(Acks::InSync, Author::Broker);
-    appending.wait_at_most(OWN_COMMIT_MS_MAX);
-    appending.append(shard, partition, &batch, &batch);
-    appending.dispatch(shard);
-    appending.settle(shard).await;
-    match appending.outcomes().first() {
-        Some(Ok(_landed)) => Ok(()),
-        Some(Err(refusal)) => Err(refusal.code),
+    shard.wait_for_capacity().await;
+    let mut produce = PendingProduce::new(Acks::InSync, BatchOrigin::Broker);
+    produce.set_timeout(INTERNAL_COMMIT_TIMEOUT_MS);
+    produce.append(shard, partition, &batch, &batch);
+    produce.dispatch(shard);
+    produce.settle(shard).await;
+    match produce.outcomes().first() {
+        Some(Ok(_info)) => Ok(()),
+        Some(Err(api_error)) => Err(api_error.code),
         None => Err(ErrorCode::UnknownServerError),
     }
 }

@@ -11,7 +11,7 @@ use protocol::{BrokerId, TopicPartition};
 
 /// The replica that serves a consumer's fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum ReadSource {
     /// This broker, provided that it leads the partition.
     Leader,
     /// This broker, which is a follower in the consumer's rack.
@@ -28,31 +28,33 @@ pub(crate) fn source(
     broker: BrokerId,
     rack: &str,
     partition: TopicPartition,
-) -> Source {
+) -> ReadSource {
     if rack.is_empty() {
-        return Source::Leader;
+        return ReadSource::Leader;
     }
-    let stands_there = |id: &BrokerId| {
+    let is_in_rack = |id: &BrokerId| {
         image.broker(*id).is_some_and(|known| {
             known.state == BrokerState::Serving && known.rack.as_deref() == Some(rack)
         })
     };
-    let Some(placed) = image.partition(partition.topic, partition.index) else {
-        return Source::Leader;
+    let Some(assignment) = image.partition(partition.topic, partition.index) else {
+        return ReadSource::Leader;
     };
-    let is_near = stands_there(&broker);
-    if placed.leader != Some(broker) {
-        let serves = is_near && placed.in_sync.contains(&broker);
-        return if serves { Source::Follower } else { Source::Leader };
+    let is_near = is_in_rack(&broker);
+    if assignment.leader != Some(broker) {
+        let serves = is_near && assignment.in_sync.contains(&broker);
+        return if serves { ReadSource::Follower } else { ReadSource::Leader };
     }
     if is_near {
-        return Source::Leader;
+        return ReadSource::Leader;
     }
     // Choose by partition index: this spreads partitions over the rack's brokers, while all
     // consumers of one partition share one follower's cache.
-    let near: Vec<BrokerId> = placed.in_sync.iter().copied().filter(stands_there).collect();
-    let turn = usize::try_from(partition.index.get()).unwrap_or(0).checked_rem(near.len());
-    turn.and_then(|turn| near.get(turn)).map_or(Source::Leader, |near| Source::Preferred(*near))
+    let near: Vec<BrokerId> = assignment.in_sync.iter().copied().filter(is_in_rack).collect();
+    let choice = usize::try_from(partition.index.get()).unwrap_or(0).checked_rem(near.len());
+    choice
+        .and_then(|choice| near.get(choice))
+        .map_or(ReadSource::Leader, |near| ReadSource::Preferred(*near))
 }
 
 #[cfg(test)]
@@ -112,59 +114,66 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_sends_readers_to_followers_in_their_rack() {
+    fn leader_redirects_consumers_to_follower_in_their_rack() {
         let image = image();
-        let told = |rack, index| source(&image, id(1), rack, partition(index));
-        assert_eq!(told("b", 0), Source::Preferred(id(2)));
-        assert_eq!(told("b", 1), Source::Preferred(id(2)), "broker 3 is out of sync");
-        assert_eq!(told("a", 0), Source::Leader, "the leader is in the same rack");
-        assert_eq!(told("c", 0), Source::Leader, "4 is fenced");
-        assert_eq!(told("d", 0), Source::Leader, "no broker is in rack d");
-        assert_eq!(told("", 0), Source::Leader, "an empty rack matches no broker");
-        assert_eq!(told("b", 7), Source::Leader, "there is no such partition");
+        let choose = |rack, index| source(&image, id(1), rack, partition(index));
+        assert_eq!(choose("b", 0), ReadSource::Preferred(id(2)));
+        assert_eq!(choose("b", 1), ReadSource::Preferred(id(2)), "broker 3 is out of sync");
+        assert_eq!(choose("a", 0), ReadSource::Leader, "the leader is in the same rack");
+        assert_eq!(choose("c", 0), ReadSource::Leader, "4 is fenced");
+        assert_eq!(choose("d", 0), ReadSource::Leader, "no broker is in rack d");
+        assert_eq!(choose("", 0), ReadSource::Leader, "an empty rack matches no broker");
+        assert_eq!(choose("b", 7), ReadSource::Leader, "there is no such partition");
     }
 
     #[test]
-    fn nobody_is_sent_to_a_broker_that_is_about_to_stop() {
+    fn consumers_are_not_redirected_to_a_stopping_broker() {
         let mut image = image();
         let leaving = BrokerRecord {
             state: BrokerState::Leaving,
             ..image.broker(id(2)).expect("it is registered").clone()
         };
         image.apply(&Record::BrokerRegistered(leaving)).expect("a valid record");
-        assert_eq!(source(&image, id(1), "b", partition(0)), Source::Preferred(id(3)));
-        assert_eq!(source(&image, id(1), "b", partition(1)), Source::Leader, "broker 3 is out of sync");
+        assert_eq!(source(&image, id(1), "b", partition(0)), ReadSource::Preferred(id(3)));
+        assert_eq!(
+            source(&image, id(1), "b", partition(1)),
+            ReadSource::Leader,
+            "broker 3 is out of sync"
+        );
     }
 
     #[test]
     fn partitions_are_spread_over_the_brokers_of_a_rack() {
         let mut image = image();
-        let placed = image.partition(TOPIC, partition(0).index).expect("it exists").clone();
+        let assignment = image.partition(TOPIC, partition(0).index).expect("it exists").clone();
         let record = PartitionRecord {
             topic: TOPIC,
             index: partition(1).index,
-            replicas: placed.replicas.to_vec(),
-            in_sync: placed.in_sync.to_vec(),
-            leader: placed.leader,
-            leader_epoch: placed.leader_epoch,
+            replicas: assignment.replicas.to_vec(),
+            in_sync: assignment.in_sync.to_vec(),
+            leader: assignment.leader,
+            leader_epoch: assignment.leader_epoch,
             partition_epoch: 1,
             eligible: vec![],
             target: vec![],
             adding: vec![],
         };
         image.apply(&Record::Partition(record)).expect("a valid record");
-        let told = |index| source(&image, id(1), "b", partition(index));
-        assert_eq!((told(0), told(1)), (Source::Preferred(id(2)), Source::Preferred(id(3))));
+        let choose = |index| source(&image, id(1), "b", partition(index));
+        assert_eq!(
+            (choose(0), choose(1)),
+            (ReadSource::Preferred(id(2)), ReadSource::Preferred(id(3)))
+        );
     }
 
     #[test]
-    fn followers_serve_readers_of_their_rack_while_they_are_in_sync() {
+    fn in_sync_follower_serves_consumers_in_its_rack() {
         let image = image();
-        let told = |broker, rack, index| source(&image, id(broker), rack, partition(index));
-        assert_eq!(told(2, "b", 0), Source::Follower);
-        assert_eq!(told(3, "b", 0), Source::Follower);
-        assert_eq!(told(3, "b", 1), Source::Leader, "the follower is out of sync");
-        assert_eq!(told(2, "a", 0), Source::Leader, "the consumer is in another rack");
-        assert_eq!(told(2, "", 0), Source::Leader, "the consumer has no rack");
+        let choose = |broker, rack, index| source(&image, id(broker), rack, partition(index));
+        assert_eq!(choose(2, "b", 0), ReadSource::Follower);
+        assert_eq!(choose(3, "b", 0), ReadSource::Follower);
+        assert_eq!(choose(3, "b", 1), ReadSource::Leader, "the follower is out of sync");
+        assert_eq!(choose(2, "a", 0), ReadSource::Leader, "the consumer is in another rack");
+        assert_eq!(choose(2, "", 0), ReadSource::Leader, "the consumer has no rack");
     }
 }

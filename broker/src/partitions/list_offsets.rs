@@ -10,7 +10,7 @@ use crate::shard::Shard;
 
 /// The offset to look up in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Sought {
+pub(crate) enum OffsetSpec {
     /// The next offset that a consumer would read.
     Latest,
     /// The log start offset.
@@ -27,24 +27,24 @@ pub(crate) enum Sought {
 
 /// An offset with its timestamp and leader epoch. Each is -1 if unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct OffsetAndTimestamp {
     pub(crate) offset: i64,
     pub(crate) timestamp: i64,
     pub(crate) epoch: i32,
 }
 
-impl Place {
+impl OffsetAndTimestamp {
     /// The result when no offset matches.
     pub(crate) const NONE: Self = Self { offset: -1, timestamp: -1, epoch: -1 };
 }
 
 /// An offset lookup in one partition.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Question {
+pub(crate) struct OffsetQuery {
     /// The client's current leader epoch, or -1.
     pub(crate) epoch: i32,
     /// The offset to look up. An error here is returned only if the epoch check passes.
-    pub(crate) sought: Result<Sought, ErrorCode>,
+    pub(crate) spec: Result<OffsetSpec, ErrorCode>,
     /// Whether the lookup ends at the last stable offset (`read_committed`).
     pub(crate) committed: bool,
 }
@@ -57,36 +57,40 @@ pub(crate) struct Question {
 pub(crate) async fn look_up(
     shard: Rc<Shard>,
     partition: Rc<Partition>,
-    Question { epoch: current, sought, committed }: Question,
-) -> Result<Place, ErrorCode> {
+    OffsetQuery { epoch: current, spec, committed }: OffsetQuery,
+) -> Result<OffsetAndTimestamp, ErrorCode> {
     partition.check_epoch(current)?;
     let end = if committed { partition.last_stable_offset() } else { partition.high_watermark() };
     let epoch = partition.epoch().get();
-    let at = |offset| Place { offset, timestamp: -1, epoch };
-    let sought = sought?;
-    let asks_for_end = !matches!(sought, Sought::Earliest | Sought::Remote);
-    if asks_for_end && !partition.is_current() {
+    let at = |offset| OffsetAndTimestamp { offset, timestamp: -1, epoch };
+    let spec = spec?;
+    let depends_on_end = !matches!(spec, OffsetSpec::Earliest | OffsetSpec::Remote);
+    if depends_on_end && !partition.is_current() {
         // A previous leader may have exposed a higher offset than this broker's high watermark
         // (KIP-207).
         return Err(ErrorCode::OffsetNotAvailable);
     }
-    if asks_for_end && partition.is_in_doubt(&shard) {
+    if depends_on_end && partition.is_leadership_uncertain(&shard) {
         // A newer leader may have exposed a higher offset, too.
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    let found = match sought {
-        Sought::Latest => return Ok(at(end)),
-        Sought::Earliest => return Ok(at(partition.log.log_start_offset().get())),
-        Sought::Remote => return Ok(Place::NONE),
-        Sought::LargestTimestamp => partition.max_timestamp().await?,
-        Sought::From(timestamp) | Sought::FromOrLatest(timestamp) => {
+    let found = match spec {
+        OffsetSpec::Latest => return Ok(at(end)),
+        OffsetSpec::Earliest => return Ok(at(partition.log.log_start_offset().get())),
+        OffsetSpec::Remote => return Ok(OffsetAndTimestamp::NONE),
+        OffsetSpec::LargestTimestamp => partition.max_timestamp().await?,
+        OffsetSpec::From(timestamp) | OffsetSpec::FromOrLatest(timestamp) => {
             partition.offset_for_time(timestamp).await?
         }
     };
     // Ignore records that consumers cannot read yet.
     let found = found.filter(|(offset, _)| offset.get() < end);
-    let otherwise = if matches!(sought, Sought::FromOrLatest(_)) { at(end) } else { Place::NONE };
-    Ok(found.map_or(otherwise, |(offset, timestamp)| Place {
+    let otherwise = if matches!(spec, OffsetSpec::FromOrLatest(_)) {
+        at(end)
+    } else {
+        OffsetAndTimestamp::NONE
+    };
+    Ok(found.map_or(otherwise, |(offset, timestamp)| OffsetAndTimestamp {
         offset: offset.get(),
         timestamp,
         epoch,

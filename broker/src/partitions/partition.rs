@@ -18,24 +18,24 @@ use protocol::mutation::{self, Bug};
 use protocol::native::PAYLOAD_BYTES_MAX;
 use protocol::{ErrorCode, LeaderEpoch, TopicPartition};
 use runtime::Nanos;
-use storage::{AppendContext, AppendError, Log, Origin, Ticket};
+use storage::{AppendContext, AppendError, AppendOrigin, Log, Ticket};
 
 use crate::partitions::read::check_epoch;
-use crate::partitions::read::visible::Visible;
+use crate::partitions::read::visible::VisibleLog;
 use crate::partitions::recompress::recompress;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 use crate::shard::settings;
 
-use put_off::PutOff;
-use replicas::Replicas;
+use rejections::RecentRejections;
+use replicas::ReplicationState;
 
 mod lookup;
-mod put_off;
+mod rejections;
 mod replicas;
 mod transactions;
 
-pub(crate) use transactions::Joiner;
+pub(crate) use transactions::TransactionalProducer;
 
 /// The acknowledgement that a producer requires (`acks` on the wire).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Acks {
 
 /// The origin of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Author {
+pub(crate) enum BatchOrigin {
     /// A client.
     Client,
     /// A client with a transactional id, whose transaction includes this partition.
@@ -73,7 +73,7 @@ pub(crate) enum Author {
 
 /// The offsets and timestamp of an appended batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Landed {
+pub(crate) struct LogAppendInfo {
     /// The offset of the batch's first record.
     pub(crate) base_offset: i64,
     /// The broker's timestamp in milliseconds if the topic uses `LogAppendTime`, otherwise -1.
@@ -84,14 +84,14 @@ pub(crate) struct Landed {
 
 /// Why a batch was not appended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Refusal {
+pub(crate) struct ProduceError {
     pub(crate) code: ErrorCode,
     pub(crate) message: Option<String>,
     /// The invalid records, each with its index in the batch and the reason (KIP-467).
     pub(crate) records: Vec<(u32, String)>,
 }
 
-impl Refusal {
+impl ProduceError {
     /// Creates an error with a human-readable message.
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: Some(message.into()), records: Vec::new() }
@@ -106,7 +106,7 @@ impl Refusal {
     }
 }
 
-impl From<ErrorCode> for Refusal {
+impl From<ErrorCode> for ProduceError {
     fn from(code: ErrorCode) -> Self {
         Self { code, message: None, records: Vec::new() }
     }
@@ -127,18 +127,18 @@ pub(crate) struct Partition {
     epoch: LeaderEpoch,
     config: RefCell<Rc<TopicConfig>>,
     /// Replication state; unset while the partition has only one replica.
-    replicas: OnceCell<Replicas>,
+    replicas: OnceCell<ReplicationState>,
     was_alone: Cell<bool>,
     resigned: Cell<bool>,
     /// See [`Partition::set_isolated`].
-    is_cut_off: Cell<bool>,
-    put_off: PutOff,
-    joining: transactions::Joining,
+    is_isolated: Cell<bool>,
+    rejections: RecentRejections,
+    verifications: transactions::Verifications,
 }
 
 /// A batch that has its offset but may not be durable yet.
-pub(crate) struct Placed {
-    pub(crate) landed: Landed,
+pub(crate) struct AppendedBatch {
+    pub(crate) info: LogAppendInfo,
     /// The batch is on this broker's disk once this ticket is durable.
     pub(crate) ticket: Ticket,
     /// The high watermark at which the batch is committed, if the producer waits for other
@@ -164,39 +164,43 @@ impl Partition {
             replicas: OnceCell::new(),
             was_alone: Cell::new(false),
             resigned: Cell::new(false),
-            is_cut_off: Cell::new(false),
-            put_off: PutOff::default(),
-            joining: transactions::Joining::default(),
+            is_isolated: Cell::new(false),
+            rejections: RecentRejections::default(),
+            verifications: transactions::Verifications::default(),
         })
     }
 
     /// Rejects a batch with a retriable error and records the rejection.
-    fn put_off(&self, now: Nanos, code: ErrorCode, records: &[u8]) -> Refusal {
+    fn reject_retriable(&self, now: Nanos, code: ErrorCode, records: &[u8]) -> ProduceError {
         let header = BatchHeader::peek(records);
         let stamp = header.map(|it| (it.producer_id(), it.base_sequence()));
-        self.put_off.note(now, code, stamp.filter(|(_, sequence)| *sequence >= 0));
+        self.rejections.record(now, code, stamp.filter(|(_, sequence)| *sequence >= 0));
         code.into()
     }
 
     /// Returns the error for a sequence gap: retriable if the missing batch may have been rejected
     /// recently, otherwise the log's own error.
-    fn gap(&self, now: Nanos, error: &AppendError) -> Refusal {
-        self.put_off.code(now).map_or_else(|| refusal(error), Refusal::from)
+    fn sequence_gap_error(&self, now: Nanos, error: &AppendError) -> ProduceError {
+        self.rejections.code(now).map_or_else(|| append_error(error), ProduceError::from)
     }
 
     /// Rejects a batch that may follow a recently rejected one when its producer is unknown to the
     /// log, which therefore cannot detect the gap.
-    fn check_unknown(&self, shard: &Shard, batch: &CheckedBatch<'_>) -> Result<(), ErrorCode> {
-        if self.put_off.is_over() || self.put_off.code(shard.world.now()).is_none() {
+    fn check_unknown_producer(
+        &self,
+        shard: &Shard,
+        batch: &CheckedBatch<'_>,
+    ) -> Result<(), ErrorCode> {
+        if self.rejections.is_empty() || self.rejections.code(shard.world.now()).is_none() {
             return Ok(());
         }
         let Some(producer) = batch.producer() else { return Ok(()) };
         let Some(sequence) = producer.base_sequence else { return Ok(()) };
-        if self.log.knows_producer(producer.id) {
+        if self.log.has_producer(producer.id) {
             return Ok(());
         }
         let stamp = (producer.id.get(), sequence);
-        self.put_off.code_for_unknown(shard.world.now(), stamp).map_or(Ok(()), Err)
+        self.rejections.code_for_unknown(shard.world.now(), stamp).map_or(Ok(()), Err)
     }
 
     /// The current leader epoch.
@@ -211,20 +215,20 @@ impl Partition {
 
     /// Applies a changed topic configuration.
     pub(crate) fn configure(&self, config: Rc<TopicConfig>) {
-        let mut of_log = settings::log_config(&config);
+        let mut log_config = settings::log_config(&config);
         if self.is_internal {
             // Only the broker writes to internal topics, and a group, share or transaction
             // coordinator would be stuck if its records were rejected. The frame size still bounds
             // them.
-            of_log.max_message_bytes = usize::MAX;
+            log_config.max_message_bytes = usize::MAX;
         }
-        self.log.configure(of_log);
+        self.log.configure(log_config);
         *self.config.borrow_mut() = config;
     }
 
     /// Validates the client's leader epoch (KIP-320); -1 skips the check.
-    pub(crate) fn check_epoch(&self, theirs: i32) -> Result<(), ErrorCode> {
-        check_epoch(theirs, self.epoch())
+    pub(crate) fn check_epoch(&self, client_epoch: i32) -> Result<(), ErrorCode> {
+        check_epoch(client_epoch, self.epoch())
     }
 
     /// Validates and appends the single batch in `records`. The batch is durable once the returned
@@ -234,18 +238,26 @@ impl Partition {
         shard: &Shard,
         (records, mut memory): (&[u8], Option<&Bytes>),
         acks: Acks,
-        author: Author,
-    ) -> Result<Placed, Refusal> {
-        if self.is_internal && author != Author::Broker {
+        author: BatchOrigin,
+    ) -> Result<AppendedBatch, ProduceError> {
+        if self.is_internal && author != BatchOrigin::Broker {
             let text = "only the broker itself appends to an internal topic";
-            return Err(Refusal::new(ErrorCode::InvalidTopicException, text));
+            return Err(ProduceError::new(ErrorCode::InvalidTopicException, text));
         }
         if !self.serves_clients() {
-            return Err(self.put_off(shard.world.now(), ErrorCode::NotLeaderOrFollower, records));
+            return Err(self.reject_retriable(
+                shard.world.now(),
+                ErrorCode::NotLeaderOrFollower,
+                records,
+            ));
         }
         let config = self.config.borrow();
-        if acks == Acks::InSync && !self.has_enough() {
-            return Err(self.put_off(shard.world.now(), ErrorCode::NotEnoughReplicas, records));
+        if acks == Acks::InSync && !self.has_min_isr() {
+            return Err(self.reject_retriable(
+                shard.world.now(),
+                ErrorCode::NotEnoughReplicas,
+                records,
+            ));
         }
         if self.is_replicated() && records.len() > PAYLOAD_BYTES_MAX {
             // The batch would not fit into a replication frame.
@@ -254,7 +266,7 @@ impl Partition {
         if mutation::on(Bug::ExtraRecordCopy) {
             std::hint::black_box(records.to_vec());
         }
-        let (batch, mut max_timestamp) = checked(records, Inspect::of(&config))?;
+        let (batch, mut max_timestamp) = validate_batch(records, RecordChecks::of(&config))?;
         if batch.is_transactional() {
             self.check_transaction(shard.world.now(), &batch, author)?;
         }
@@ -264,40 +276,42 @@ impl Partition {
                 let actual_max;
                 (recompressed, actual_max) = recompress(&batch, codec, level)?;
                 (memory, max_timestamp) = (None, Some(actual_max));
-                checked(&recompressed, Inspect::default())?.0
+                validate_batch(&recompressed, RecordChecks::default())?.0
             }
             _ => batch,
         };
-        self.check_unknown(shard, &batch)?;
+        self.check_unknown_producer(shard, &batch)?;
         let context = AppendContext {
             epoch: self.epoch(),
             now_ms: shard.world.wall_ms(),
-            origin: Origin::Client,
+            origin: AppendOrigin::Client,
             max_timestamp,
         };
         let appended =
             self.log.append_received(&batch, context, memory).map_err(|error| match error {
-                AppendError::OutOfOrderSequence { .. } => self.gap(shard.world.now(), &error),
-                _ => refusal(&error),
+                AppendError::OutOfOrderSequence { .. } => {
+                    self.sequence_gap_error(shard.world.now(), &error)
+                }
+                _ => append_error(&error),
             })?;
         if !appended.duplicate {
             shard.metrics.add(Count::ProduceBatches, 1);
             shard.metrics.add(Count::ProduceRecords, u64::from(batch.record_count()));
             shard.metrics.add(Count::ProduceBytes, batch.bytes().len() as u64);
         }
-        let landed = Landed {
+        let info = LogAppendInfo {
             base_offset: appended.base_offset.get(),
             log_append_time_ms: appended.log_append_time_ms.unwrap_or(-1),
             log_start_offset: self.log.log_start_offset().get(),
         };
         let waits = acks == Acks::InSync && self.is_replicated();
         let commits_at = waits.then(|| appended.next_offset.get());
-        Ok(Placed { landed, ticket: appended.ticket, commits_at })
+        Ok(AppendedBatch { info, ticket: appended.ticket, commits_at })
     }
 
     /// Returns the part of the log that consumers may read; `committed` selects `read_committed`.
-    pub(crate) fn visible(&self, committed: bool) -> Visible<'_> {
-        Visible {
+    pub(crate) fn visible(&self, committed: bool) -> VisibleLog<'_> {
+        VisibleLog {
             log: &self.log,
             high_watermark: self.high_watermark(),
             is_current: self.is_current(),
@@ -308,14 +322,14 @@ impl Partition {
 
 /// Per-record checks that a topic requires, for which a compressed batch must be decompressed.
 #[derive(Debug, Clone, Copy, Default)]
-struct Inspect {
+struct RecordChecks {
     /// Every record must have a key.
     keys: bool,
     /// Maximum size of a decompressed record, in bytes.
     bytes_max: Option<u32>,
 }
 
-impl Inspect {
+impl RecordChecks {
     fn of(config: &TopicConfig) -> Self {
         Self { keys: config.cleanup.compact, bytes_max: config.decompressed_record_max }
     }
@@ -324,53 +338,57 @@ impl Inspect {
 /// Validates produced records: exactly one complete batch that Kafka would also accept, whose
 /// records pass `checks`. Also returns the actual maximum timestamp if the records were inspected
 /// and the header's value is wrong.
-fn checked(records: &[u8], want: Inspect) -> Result<(CheckedBatch<'_>, Option<i64>), Refusal> {
+fn validate_batch(
+    records: &[u8],
+    checks: RecordChecks,
+) -> Result<(CheckedBatch<'_>, Option<i64>), ProduceError> {
     if records.is_empty() {
-        return Err(Refusal::new(ErrorCode::InvalidRecord, "there is no record batch"));
+        return Err(ProduceError::new(ErrorCode::InvalidRecord, "there is no record batch"));
     }
-    let (batch, rest) = RawBatch::split_first(records).map_err(|error| batch_refusal(&error))?;
+    let (batch, rest) = RawBatch::split_first(records).map_err(|error| batch_error(&error))?;
     if !rest.is_empty() {
         let text = "a produce request carries exactly one record batch per partition";
-        return Err(Refusal::new(ErrorCode::InvalidRecord, text));
+        return Err(ProduceError::new(ErrorCode::InvalidRecord, text));
     }
-    let batch = batch.check_produced().map_err(|error| batch_refusal(&error))?;
-    let unpacked;
+    let batch = batch.check_produced().map_err(|error| batch_error(&error))?;
+    let decompressed;
     let (walk, section) = if batch.compression() == Compression::None {
         (batch.walk(), batch.record_bytes())
     } else {
-        let packed = batch.record_bytes();
-        let corrupt = |error: DecompressError| Refusal::new(error.code(), error.to_string());
+        let compressed = batch.record_bytes();
+        let corrupt = |error: DecompressError| ProduceError::new(error.code(), error.to_string());
         // The compression framing must be readable by every consumer.
-        check_framing(batch.compression(), packed).map_err(corrupt)?;
-        let topic_needs_records = want.keys || want.bytes_max.is_some();
+        check_framing(batch.compression(), compressed).map_err(corrupt)?;
+        let topic_needs_records = checks.keys || checks.bytes_max.is_some();
         // Older sarama versions leave the max timestamp at -1. A wrong value that is not below
         // the first timestamp could only be detected by decompressing every batch.
         let first_timestamp = batch.header().base_timestamp();
         if !topic_needs_records && batch.max_timestamp() >= first_timestamp.max(0) {
             return Ok((batch, None));
         }
-        unpacked = match decompress(batch.compression(), packed, output_limit(packed.len())) {
-            // The batch may be valid, so store it with the best lower bound.
-            Err(DecompressError::TooLarge { .. } | DecompressError::Unsupported(_))
-                if !topic_needs_records =>
-            {
-                return Ok((batch, Some(first_timestamp)));
-            }
-            unpacked => unpacked.map_err(corrupt)?,
-        };
-        let walk = batch.walk_decompressed(&unpacked);
+        decompressed =
+            match decompress(batch.compression(), compressed, output_limit(compressed.len())) {
+                // The batch may be valid, so store it with the best lower bound.
+                Err(DecompressError::TooLarge { .. } | DecompressError::Unsupported(_))
+                    if !topic_needs_records =>
+                {
+                    return Ok((batch, Some(first_timestamp)));
+                }
+                decompressed => decompressed.map_err(corrupt)?,
+            };
+        let walk = batch.walk_decompressed(&decompressed);
         if walk.is_ok()
-            && let Some(most) = want.bytes_max
-            && largest_record(&unpacked) > most
+            && let Some(max_bytes) = checks.bytes_max
+            && largest_record(&decompressed) > max_bytes
         {
             // Kafka returns this error without a message, too.
             return Err(ErrorCode::InvalidRecord.into());
         }
-        (walk, &unpacked[..])
+        (walk, &decompressed[..])
     };
-    let walk = walk.map_err(|error| Refusal::of_records(&[error]))?;
-    if want.keys && walk.first_null_key.is_some() {
-        return Err(keyless(Records::new(batch.header(), section)));
+    let walk = walk.map_err(|error| ProduceError::of_records(&[error]))?;
+    if checks.keys && walk.first_null_key.is_some() {
+        return Err(null_key_error(Records::new(batch.header(), section)));
     }
     let corrected = (walk.max_timestamp != batch.max_timestamp()).then_some(walk.max_timestamp);
     Ok((batch, corrected))
@@ -378,21 +396,21 @@ fn checked(records: &[u8], want: Inspect) -> Result<(CheckedBatch<'_>, Option<i6
 
 /// Maximum number of record errors in one response. The client treats the rest of the batch as
 /// rejected anyway.
-const RECORDS_NAMED_MAX: usize = 1_000;
+const RECORD_ERRORS_MAX: usize = 1_000;
 
 /// Builds the error for records without a key, which a compacted topic requires.
-fn keyless(records: Records<'_>) -> Refusal {
+fn null_key_error(records: Records<'_>) -> ProduceError {
     let nulls = (0..).zip(records).filter(|(_, it)| it.is_ok_and(|record| record.key.is_none()));
     let errors = nulls.map(|(index, _)| RecordError { index, fault: RecordFault::NoKey });
-    Refusal::of_records(&errors.take(RECORDS_NAMED_MAX).collect::<Vec<_>>())
+    ProduceError::of_records(&errors.take(RECORD_ERRORS_MAX).collect::<Vec<_>>())
 }
 
-fn batch_refusal(error: &BatchError) -> Refusal {
-    Refusal::new(error.code(), error.to_string())
+fn batch_error(error: &BatchError) -> ProduceError {
+    ProduceError::new(error.code(), error.to_string())
 }
 
 /// Maps an append error to the error that Kafka would return.
-fn refusal(error: &AppendError) -> Refusal {
+fn append_error(error: &AppendError) -> ProduceError {
     let code = match error {
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
         AppendError::ProducerFenced { .. } => ErrorCode::InvalidProducerEpoch,
@@ -408,5 +426,5 @@ fn refusal(error: &AppendError) -> Refusal {
         AppendError::Busy => ErrorCode::NotLeaderOrFollower,
         AppendError::Deleted => ErrorCode::UnknownTopicOrPartition,
     };
-    Refusal::new(code, error.to_string())
+    ProduceError::new(code, error.to_string())
 }

@@ -12,24 +12,24 @@ use runtime::sync::Permit;
 use runtime::{Map, Nanos, ShardId};
 use storage::AbortedTransaction;
 
-use crate::partitions::answer::Piece;
-use crate::partitions::closest_replica::Source;
+use crate::partitions::closest_replica::ReadSource;
+use crate::partitions::response::RecordSlice;
 use crate::shard::metrics::{Count, Stage};
 use crate::shard::{LocalFuture, Shard};
 
-pub(crate) mod away;
-pub(crate) mod patience;
+pub(crate) mod cancellation;
+pub(crate) mod remote;
 pub(crate) mod visible;
 pub(crate) mod walk;
 
-use patience::Patience;
+use cancellation::CancellationToken;
 
 /// Upper bound on how long a fetch waits for records.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60 * 5);
 
 /// A fetch request for one partition.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Wanted {
+pub(crate) struct PartitionFetch {
     pub(crate) partition: TopicPartition,
     /// The fetch offset.
     pub(crate) offset: i64,
@@ -38,7 +38,7 @@ pub(crate) struct Wanted {
     /// The client's current leader epoch, or -1. An older epoch is fenced (KIP-320).
     pub(crate) current_epoch: i32,
     /// The replica to read from. If another replica is preferred, only offsets are returned.
-    pub(crate) source: Source,
+    pub(crate) source: ReadSource,
     /// Whether the isolation level is `read_committed`: open transactions are excluded and aborted
     /// ones are listed.
     pub(crate) committed: bool,
@@ -46,7 +46,7 @@ pub(crate) struct Wanted {
 
 /// Size and wait limits of a whole fetch request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Bounds {
+pub(crate) struct FetchLimits {
     pub(crate) max_bytes: u32,
     pub(crate) min_bytes: u32,
     pub(crate) max_wait: Duration,
@@ -54,12 +54,12 @@ pub(crate) struct Bounds {
 
 /// The result of fetching one partition.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct PartitionFetchResult {
     pub(crate) error: ErrorCode,
     pub(crate) high_watermark: i64,
     pub(crate) last_stable_offset: i64,
     pub(crate) log_start_offset: i64,
-    pub(crate) pieces: Vec<Piece>,
+    pub(crate) pieces: Vec<RecordSlice>,
     pub(crate) bytes: usize,
     /// Aborted transactions that overlap the returned records, ordered by first offset.
     pub(crate) aborted: Vec<AbortedTransaction>,
@@ -67,7 +67,7 @@ pub(crate) struct Found {
     pub(crate) preferred: Option<BrokerId>,
 }
 
-impl Found {
+impl PartitionFetchResult {
     /// Creates a result that holds only an error.
     pub(crate) const fn error(error: ErrorCode) -> Self {
         Self {
@@ -92,7 +92,7 @@ impl Found {
 
 /// A [`PartitionFetchResult`] that can be sent between shards, because its records are copied out
 /// of the cache.
-struct Sent {
+struct SendableResult {
     error: ErrorCode,
     offsets: [i64; 3],
     records: Vec<Bytes>,
@@ -105,77 +105,82 @@ struct Sent {
 /// any partition or a client disconnect ends the wait immediately.
 pub(crate) async fn read(
     shard: &Rc<Shard>,
-    wanted: &[Wanted],
-    bounds: Bounds,
-    client: &Rc<Patience>,
-) -> (Vec<Found>, Option<Permit>) {
-    let most: u64 = wanted.iter().map(|want| u64::from(want.max_bytes)).sum();
-    let most = most.min(u64::from(bounds.max_bytes));
+    fetches: &[PartitionFetch],
+    bounds: FetchLimits,
+    client: &Rc<CancellationToken>,
+) -> (Vec<PartitionFetchResult>, Option<Permit>) {
+    let max_bytes: u64 = fetches.iter().map(|fetch| u64::from(fetch.max_bytes)).sum();
+    let max_bytes = max_bytes.min(u64::from(bounds.max_bytes));
     let deadline = shard.world.now() + bounds.max_wait;
     let mut waited = false;
     loop {
-        let mut loan = shard.reads.fetch_memory.acquire(most).await;
+        let mut permit = shard.reads.fetch_memory.acquire(max_bytes).await;
         let began = shard.world.now();
-        let found = read_now(shard, wanted, bounds).await;
+        let results = read_now(shard, fetches, bounds).await;
         let now = shard.world.now();
         shard.metrics.time(Stage::FetchRead, now.since(began));
 
-        let bytes: usize = found.iter().map(|found| found.bytes).sum();
-        let failed = found.iter().any(|found| found.error != ErrorCode::None);
-        let is_over = now >= deadline || shard.is_stopping() || client.has_left();
+        let bytes: usize = results.iter().map(|result| result.bytes).sum();
+        let failed = results.iter().any(|result| result.error != ErrorCode::None);
+        let is_over = now >= deadline || shard.is_stopping() || client.is_cancelled();
         if failed || bytes >= bounds.min_bytes as usize || is_over {
-            loan.release(loan.units().saturating_sub(bytes as u64));
-            return (found, Some(loan));
+            permit.release(permit.units().saturating_sub(bytes as u64));
+            return (results, Some(permit));
         }
-        drop(loan);
+        drop(permit);
         if shard.reads.waiting_fetches.get() >= shard.config.limits.waiting_fetches_max {
-            return (found, None);
+            return (results, None);
         }
         if !waited {
             waited = true;
             shard.metrics.add(Count::FetchWaits, 1);
         }
         shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() + 1);
-        wait(shard, wanted, &found, (deadline, client)).await;
+        wait(shard, fetches, &results, (deadline, client)).await;
         shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() - 1);
     }
 }
 
 /// Reads the records that are available now, without waiting.
-async fn read_now(shard: &Rc<Shard>, wanted: &[Wanted], bounds: Bounds) -> Vec<Found> {
-    let mut found = Vec::with_capacity(wanted.len());
+async fn read_now(
+    shard: &Rc<Shard>,
+    fetches: &[PartitionFetch],
+    bounds: FetchLimits,
+) -> Vec<PartitionFetchResult> {
+    let mut results = Vec::with_capacity(fetches.len());
     let mut left_bytes = bounds.max_bytes as usize;
-    let mut away: Map<ShardId, Vec<(usize, Wanted)>> = Map::default();
+    let mut remote: Map<ShardId, Vec<(usize, PartitionFetch)>> = Map::default();
     let mut any = false;
 
-    for (at, want) in wanted.iter().enumerate() {
-        match shard.view.home(want.partition) {
-            Some(home) if home == shard.id => {
-                let here = read_here(shard, want, left_bytes, !any).await;
-                left_bytes = left_bytes.saturating_sub(here.bytes);
-                any |= here.bytes > 0;
-                found.push(here);
+    for (at, fetch) in fetches.iter().enumerate() {
+        match shard.view.owner(fetch.partition) {
+            Some(owner) if owner == shard.id => {
+                let result = read_local(shard, fetch, left_bytes, !any).await;
+                left_bytes = left_bytes.saturating_sub(result.bytes);
+                any |= result.bytes > 0;
+                results.push(result);
             }
-            Some(home) => {
-                away.entry(home).or_default().push((at, *want));
-                found.push(Found::error(ErrorCode::UnknownTopicOrPartition));
+            Some(owner) => {
+                remote.entry(owner).or_default().push((at, *fetch));
+                results.push(PartitionFetchResult::error(ErrorCode::UnknownTopicOrPartition));
             }
-            None => found.push(Found::error(shard.view.absent(want.partition))),
+            None => results
+                .push(PartitionFetchResult::error(shard.view.not_served_error(fetch.partition))),
         }
     }
-    for (home, parts) in away {
+    for (owner, parts) in remote {
         let slots: Vec<usize> = parts.iter().map(|(at, _)| *at).collect();
         let first = !any;
         let sent = shard
-            .on(home, move |there: Rc<Shard>| async move {
+            .on(owner, move |target_shard: Rc<Shard>| async move {
                 let mut left_bytes = left_bytes;
                 let mut sent = Vec::with_capacity(parts.len());
                 let mut any = !first;
-                for (_, want) in &parts {
-                    let here = read_here(&there, want, left_bytes, !any).await;
-                    left_bytes = left_bytes.saturating_sub(here.bytes);
-                    any |= here.bytes > 0;
-                    sent.push(here.pack());
+                for (_, fetch) in &parts {
+                    let result = read_local(&target_shard, fetch, left_bytes, !any).await;
+                    left_bytes = left_bytes.saturating_sub(result.bytes);
+                    any |= result.bytes > 0;
+                    sent.push(result.pack());
                 }
                 sent
             })
@@ -183,66 +188,71 @@ async fn read_now(shard: &Rc<Shard>, wanted: &[Wanted], bounds: Bounds) -> Vec<F
         match sent {
             Ok(sent) => {
                 for (at, sent) in slots.into_iter().zip(sent) {
-                    let there = sent.unpack();
-                    left_bytes = left_bytes.saturating_sub(there.bytes);
-                    any |= there.bytes > 0;
-                    found[at] = there;
+                    let result = sent.unpack();
+                    left_bytes = left_bytes.saturating_sub(result.bytes);
+                    any |= result.bytes > 0;
+                    results[at] = result;
                 }
             }
             Err(gone) => {
                 for at in slots {
-                    found[at] = Found::error(gone.code());
+                    results[at] = PartitionFetchResult::error(gone.code());
                 }
             }
         }
     }
-    found
+    results
 }
 
 /// Reads a partition that this shard owns. If `first` is set, one batch is returned regardless of
 /// its size (KIP-74).
-async fn read_here(shard: &Rc<Shard>, want: &Wanted, left_bytes: usize, first: bool) -> Found {
-    let max_bytes = left_bytes.min(want.max_bytes as usize);
-    if want.source == Source::Follower
-        && let Some(copy) = shard.copy(want.partition)
+async fn read_local(
+    shard: &Rc<Shard>,
+    fetch: &PartitionFetch,
+    left_bytes: usize,
+    first: bool,
+) -> PartitionFetchResult {
+    let max_bytes = left_bytes.min(fetch.max_bytes as usize);
+    if fetch.source == ReadSource::Follower
+        && let Some(copy) = shard.follower_log(fetch.partition)
     {
-        return copy.read(shard, want, max_bytes, first).await;
+        return copy.read(shard, fetch, max_bytes, first).await;
     }
-    let Some(partition) = shard.partition(want.partition) else {
-        return Found::error(shard.view.absent(want.partition));
+    let Some(partition) = shard.partition(fetch.partition) else {
+        return PartitionFetchResult::error(shard.view.not_served_error(fetch.partition));
     };
     if !partition.serves_clients() {
-        return Found::error(ErrorCode::NotLeaderOrFollower);
+        return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);
     }
-    if let Err(code) = partition.check_epoch(want.current_epoch) {
-        return Found::error(code);
+    if let Err(code) = partition.check_epoch(fetch.current_epoch) {
+        return PartitionFetchResult::error(code);
     }
-    let (max_bytes, first, preferred) = match want.source {
-        Source::Preferred(near) => (0, false, Some(near)),
-        Source::Leader | Source::Follower => (max_bytes, first, None),
+    let (max_bytes, first, preferred) = match fetch.source {
+        ReadSource::Preferred(near) => (0, false, Some(near)),
+        ReadSource::Leader | ReadSource::Follower => (max_bytes, first, None),
     };
-    let visible = partition.visible(want.committed);
-    let mut found = visible.read(shard, want.offset, max_bytes, first).await;
-    found.preferred = preferred.filter(|_| found.error == ErrorCode::None);
-    found
+    let visible = partition.visible(fetch.committed);
+    let mut result = visible.read(shard, fetch.offset, max_bytes, first).await;
+    result.preferred = preferred.filter(|_| result.error == ErrorCode::None);
+    result
 }
 
 /// Validates the client's leader epoch against the broker's (KIP-320); -1 skips the check.
-pub(crate) fn check_epoch(theirs: i32, ours: LeaderEpoch) -> Result<(), ErrorCode> {
-    match theirs {
+pub(crate) fn check_epoch(client_epoch: i32, leader_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+    match client_epoch {
         -1 => Ok(()),
-        epoch if epoch < ours.get() => Err(ErrorCode::FencedLeaderEpoch),
-        epoch if epoch > ours.get() => Err(ErrorCode::UnknownLeaderEpoch),
+        epoch if epoch < leader_epoch.get() => Err(ErrorCode::FencedLeaderEpoch),
+        epoch if epoch > leader_epoch.get() => Err(ErrorCode::UnknownLeaderEpoch),
         _ => Ok(()),
     }
 }
 
-impl Found {
+impl PartitionFetchResult {
     /// Converts the result so that it can be sent to another shard.
-    fn pack(mut self) -> Sent {
-        let records = self.pieces.drain(..).map(Piece::into_bytes).collect();
+    fn pack(mut self) -> SendableResult {
+        let records = self.pieces.drain(..).map(RecordSlice::into_bytes).collect();
         let offsets = [self.high_watermark, self.last_stable_offset, self.log_start_offset];
-        Sent {
+        SendableResult {
             error: self.error,
             offsets,
             records,
@@ -253,15 +263,15 @@ impl Found {
     }
 }
 
-impl Sent {
-    fn unpack(self) -> Found {
+impl SendableResult {
+    fn unpack(self) -> PartitionFetchResult {
         let [high_watermark, last_stable_offset, log_start_offset] = self.offsets;
-        Found {
+        PartitionFetchResult {
             error: self.error,
             high_watermark,
             last_stable_offset,
             log_start_offset,
-            pieces: self.records.into_iter().map(Piece::Bytes).collect(),
+            pieces: self.records.into_iter().map(RecordSlice::Bytes).collect(),
             bytes: self.bytes,
             aborted: self.aborted,
             preferred: self.preferred,
@@ -273,39 +283,41 @@ impl Sent {
 /// disconnects.
 async fn wait(
     shard: &Rc<Shard>,
-    wanted: &[Wanted],
-    found: &[Found],
-    (deadline, client): (Nanos, &Rc<Patience>),
+    fetches: &[PartitionFetch],
+    results: &[PartitionFetchResult],
+    (deadline, client): (Nanos, &Rc<CancellationToken>),
 ) {
-    let mut news: Vec<LocalFuture<()>> = Vec::with_capacity(wanted.len() + 3);
-    let mut away: Map<ShardId, Vec<Awaited>> = Map::default();
-    for (want, found) in wanted.iter().zip(found) {
-        let seen = if want.committed { found.last_stable_offset } else { found.high_watermark };
-        let awaited = (want.partition, seen, want.committed);
-        match shard.view.home(want.partition) {
-            Some(home) if home == shard.id => news.push(rise(shard, awaited)),
-            Some(home) => away.entry(home).or_default().push(awaited),
+    let mut wakeups: Vec<LocalFuture<()>> = Vec::with_capacity(fetches.len() + 3);
+    let mut remote: Map<ShardId, Vec<Awaited>> = Map::default();
+    for (fetch, result) in fetches.iter().zip(results) {
+        let seen = if fetch.committed { result.last_stable_offset } else { result.high_watermark };
+        let awaited = (fetch.partition, seen, fetch.committed);
+        match shard.view.owner(fetch.partition) {
+            Some(owner) if owner == shard.id => wakeups.push(on_new_records(shard, awaited)),
+            Some(owner) => remote.entry(owner).or_default().push(awaited),
             None => {}
         }
     }
-    for (home, parts) in away {
-        let risen = |there: &Rc<Shard>| parts.into_iter().map(|it| rise(there, it)).collect();
-        news.push(Box::pin(away::wait(Rc::clone(shard), home, deadline, risen)));
+    for (owner, parts) in remote {
+        let make_wakeups = |target_shard: &Rc<Shard>| {
+            parts.into_iter().map(|it| on_new_records(target_shard, it)).collect()
+        };
+        wakeups.push(Box::pin(remote::wait(Rc::clone(shard), owner, deadline, make_wakeups)));
     }
-    until_news(shard, news, (deadline, client)).await;
+    wait_for_any(shard, wakeups, (deadline, client)).await;
 }
 
 /// Waits until one of `wakeups` completes, the deadline passes, the broker stops, or the client
 /// disconnects.
-pub(crate) async fn until_news(
+pub(crate) async fn wait_for_any(
     shard: &Rc<Shard>,
-    mut news: Vec<LocalFuture<()>>,
-    (deadline, client): (Nanos, &Rc<Patience>),
+    mut wakeups: Vec<LocalFuture<()>>,
+    (deadline, client): (Nanos, &Rc<CancellationToken>),
 ) {
-    news.extend(end_of_patience(shard, deadline));
+    wakeups.extend(deadline_or_shutdown(shard, deadline));
     let client = Rc::clone(client);
-    news.push(Box::pin(async move { client.until_left().await }));
-    first_of(news).await;
+    wakeups.push(Box::pin(async move { client.until_cancelled().await }));
+    first_of(wakeups).await;
 }
 
 /// A partition, the offset up to which the consumer has seen it, and whether the consumer uses
@@ -313,8 +325,8 @@ pub(crate) async fn until_news(
 type Awaited = (TopicPartition, i64, bool);
 
 /// Completes when the consumer can read further, or when this shard no longer serves the partition.
-fn rise(shard: &Shard, (id, seen, committed): Awaited) -> LocalFuture<()> {
-    let (partition, copy) = (shard.partition(id), shard.copy(id));
+fn on_new_records(shard: &Shard, (id, seen, committed): Awaited) -> LocalFuture<()> {
+    let (partition, copy) = (shard.partition(id), shard.follower_log(id));
     Box::pin(async move {
         if let Some(partition) = partition.as_ref().filter(|_| committed) {
             partition.on_stable(seen).await;
@@ -326,7 +338,7 @@ fn rise(shard: &Shard, (id, seen, committed): Awaited) -> LocalFuture<()> {
     })
 }
 
-fn end_of_patience(shard: &Rc<Shard>, deadline: Nanos) -> [LocalFuture<()>; 2] {
+fn deadline_or_shutdown(shard: &Rc<Shard>, deadline: Nanos) -> [LocalFuture<()>; 2] {
     let (clock, stop) = (shard.world.clone(), Rc::clone(shard));
     [
         Box::pin(async move { clock.sleep_until(deadline).await }),

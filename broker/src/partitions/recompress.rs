@@ -11,7 +11,7 @@ use protocol::batch::{
 };
 use protocol::crc::crc32c;
 
-use crate::partitions::partition::Refusal;
+use crate::partitions::partition::ProduceError;
 
 /// Byte position of the attributes field in a batch.
 const ATTRIBUTES_AT: usize = CRC_COVERS_FROM;
@@ -22,21 +22,21 @@ pub(crate) fn recompress(
     batch: &CheckedBatch<'_>,
     codec: Compression,
     level: Option<i32>,
-) -> Result<(Vec<u8>, i64), Refusal> {
+) -> Result<(Vec<u8>, i64), ProduceError> {
     let packed = batch.record_bytes();
     let records = decompress(batch.compression(), packed, output_limit(packed.len()))
-        .map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+        .map_err(|error| ProduceError::new(error.code(), error.to_string()))?;
     let walk = batch
         .walk_decompressed(&records)
-        .map_err(|error| Refusal::new(ErrorCode::InvalidRecord, error.to_string()))?;
+        .map_err(|error| ProduceError::new(ErrorCode::InvalidRecord, error.to_string()))?;
 
     let mut out = Vec::with_capacity(HEADER_BYTES + records.len());
     out.extend_from_slice(&batch.bytes()[..HEADER_BYTES]);
     compress(codec, &records, level, &mut out)
-        .map_err(|error| Refusal::new(ErrorCode::CorruptMessage, error.to_string()))?;
+        .map_err(|error| ProduceError::new(ErrorCode::CorruptMessage, error.to_string()))?;
 
     let length = i32::try_from(out.len() - LENGTH_COVERS_FROM)
-        .map_err(|_too_large| Refusal::from(ErrorCode::MessageTooLarge))?;
+        .map_err(|_too_large| ProduceError::from(ErrorCode::MessageTooLarge))?;
     out[LENGTH_AT..LENGTH_COVERS_FROM].copy_from_slice(&length.to_be_bytes());
     let kept = batch.header().attributes().0 & !Attributes::COMPRESSION;
     let attributes = kept | codec.id();

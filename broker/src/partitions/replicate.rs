@@ -28,15 +28,15 @@ use self::fetcher::Fetcher;
 use self::follower_log::FollowerLog;
 use self::isr::IsrManager;
 use self::session::Session;
-use self::throttle::Pace;
+use self::throttle::ReplicationThrottle;
 
-pub(crate) mod ends;
 pub(crate) mod feed;
 mod fetcher;
 pub(crate) mod follower;
 pub(crate) mod follower_log;
 pub(crate) mod isr;
 pub(crate) mod leader;
+pub(crate) mod log_bounds;
 mod progress;
 pub(crate) mod session;
 #[cfg(test)]
@@ -44,7 +44,7 @@ mod tests;
 pub(crate) mod throttle;
 
 /// Resolution of the time of the last follower fetch.
-const NOTE_EVERY: Duration = Duration::from_millis(100);
+const LAST_FETCH_RESOLUTION: Duration = Duration::from_millis(100);
 
 /// One shard's replication state.
 pub(crate) struct Replication {
@@ -56,7 +56,7 @@ pub(crate) struct Replication {
     /// The id of the newest session.
     newest_session: Cell<u64>,
     /// The partitions that this shard follows, and the fetcher for each leader broker.
-    copies: RefCell<Map<TopicPartition, Rc<FollowerLog>>>,
+    follower_logs: RefCell<Map<TopicPartition, Rc<FollowerLog>>>,
     fetchers: RefCell<BTreeMap<BrokerId, Rc<Fetcher>>>,
     /// Maintains the ISRs of the partitions that this shard leads.
     pub(crate) isr_manager: IsrManager,
@@ -67,39 +67,39 @@ pub(crate) struct Replication {
 #[derive(Debug, Default)]
 pub(crate) struct Followers {
     /// The bytes sent to throttled followers.
-    pace: Pace,
+    pace: ReplicationThrottle,
     /// The time of the last follower fetch, as [`Nanos`].
-    heard: AtomicU64,
+    last_fetch: AtomicU64,
     /// See [`Self::extend_lease`].
-    counts_until: AtomicU64,
+    lease_expiry: AtomicU64,
 }
 
 impl Followers {
     /// Records a follower fetch.
-    fn note(&self, now: Nanos) {
+    fn record_fetch(&self, now: Nanos) {
         // Limit writes, because other shards read this value far more often than it needs to
         // change.
-        if now.since(self.heard()) > NOTE_EVERY {
-            self.heard.store(now.get(), Ordering::Relaxed);
+        if now.since(self.last_fetch()) > LAST_FETCH_RESOLUTION {
+            self.last_fetch.store(now.get(), Ordering::Relaxed);
         }
     }
 
     /// Extends the leadership lease: shard 0 has established that no other broker takes over this
     /// broker's partitions before `until`. A process that was paused for longer finds the lease
     /// expired even before it receives any message.
-    pub(crate) fn set_counts_until(&self, until: Nanos) {
-        self.counts_until.fetch_max(until.get(), Ordering::Relaxed);
+    pub(crate) fn extend_lease(&self, until: Nanos) {
+        self.lease_expiry.fetch_max(until.get(), Ordering::Relaxed);
     }
 
     /// Returns true if the lease has expired, so other brokers may have taken over this broker's
     /// replicated partitions.
-    pub(crate) fn is_in_doubt(&self, now: Nanos) -> bool {
-        now.get() > self.counts_until.load(Ordering::Relaxed)
+    pub(crate) fn is_lease_expired(&self, now: Nanos) -> bool {
+        now.get() > self.lease_expiry.load(Ordering::Relaxed)
     }
 
     /// The time of the last follower fetch, accurate to 100 ms.
-    pub(crate) fn heard(&self) -> Nanos {
-        Nanos::ZERO + Duration::from_nanos(self.heard.load(Ordering::Relaxed))
+    pub(crate) fn last_fetch(&self) -> Nanos {
+        Nanos::ZERO + Duration::from_nanos(self.last_fetch.load(Ordering::Relaxed))
     }
 }
 
@@ -110,7 +110,7 @@ impl Replication {
             feeds: RefCell::default(),
             sessions: RefCell::default(),
             newest_session: Cell::default(),
-            copies: RefCell::default(),
+            follower_logs: RefCell::default(),
             fetchers: RefCell::default(),
             isr_manager: IsrManager::default(),
             followers,

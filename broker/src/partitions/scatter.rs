@@ -20,7 +20,7 @@ pub(crate) fn find(image: &Image, topic: &str, index: i32) -> Option<TopicPartit
 }
 
 /// A shard, the result slots of its queries, and the queries themselves.
-type AtHome<Q> = (ShardId, Vec<usize>, Vec<(TopicPartition, Q)>);
+type ShardQueries<Q> = (ShardId, Vec<usize>, Vec<(TopicPartition, Q)>);
 
 /// Runs `handler` for each query on the shard that owns its partition, and returns the results in
 /// query order.
@@ -28,8 +28,8 @@ type AtHome<Q> = (ShardId, Vec<usize>, Vec<(TopicPartition, Q)>);
 /// An unknown partition, or one whose shard has stopped, yields an error code.
 pub(crate) async fn each<Q, A, W, F>(
     shard: &Rc<Shard>,
-    questions: Vec<(Option<TopicPartition>, Q)>,
-    answer: W,
+    queries: Vec<(Option<TopicPartition>, Q)>,
+    handler: W,
 ) -> Vec<Result<A, ErrorCode>>
 where
     Q: Send + 'static,
@@ -37,18 +37,18 @@ where
     W: Fn(Rc<Shard>, Rc<Partition>, Q) -> F + Copy + Send + 'static,
     F: Future<Output = Result<A, ErrorCode>> + 'static,
 {
-    let on_leader = move |shard: Rc<Shard>, id, question| async move {
-        let partition = shard.partition(id).ok_or_else(|| shard.view.absent(id))?;
-        answer(shard, partition, question).await
+    let on_leader = move |shard: Rc<Shard>, id, query| async move {
+        let partition = shard.partition(id).ok_or_else(|| shard.view.not_served_error(id))?;
+        handler(shard, partition, query).await
     };
-    each_replica(shard, questions, on_leader).await
+    each_replica(shard, queries, on_leader).await
 }
 
 /// Like [`each`], but also for partitions of which this broker is a follower.
 pub(crate) async fn each_replica<Q, A, W, F>(
     shard: &Rc<Shard>,
-    questions: Vec<(Option<TopicPartition>, Q)>,
-    answer: W,
+    queries: Vec<(Option<TopicPartition>, Q)>,
+    handler: W,
 ) -> Vec<Result<A, ErrorCode>>
 where
     Q: Send + 'static,
@@ -56,65 +56,66 @@ where
     W: Fn(Rc<Shard>, TopicPartition, Q) -> F + Copy + Send + 'static,
     F: Future<Output = Result<A, ErrorCode>> + 'static,
 {
-    let mut answers = Vec::with_capacity(questions.len());
-    let mut by_home: Vec<AtHome<Q>> = Vec::new();
-    for (slot, (partition, question)) in questions.into_iter().enumerate() {
-        let absent =
-            partition.map_or(ErrorCode::UnknownTopicOrPartition, |id| shard.view.absent(id));
-        answers.push(Err(absent));
-        let home = partition.and_then(|id| shard.view.home(id).map(|home| (id, home)));
-        let Some((id, home)) = home else { continue };
-        match by_home.iter_mut().find(|(shard, ..)| *shard == home) {
-            Some((_, slots, asked)) => {
+    let mut results = Vec::with_capacity(queries.len());
+    let mut by_owner: Vec<ShardQueries<Q>> = Vec::new();
+    for (slot, (partition, query)) in queries.into_iter().enumerate() {
+        let absent = partition
+            .map_or(ErrorCode::UnknownTopicOrPartition, |id| shard.view.not_served_error(id));
+        results.push(Err(absent));
+        let owner = partition.and_then(|id| shard.view.owner(id).map(|owner| (id, owner)));
+        let Some((id, owner)) = owner else { continue };
+        match by_owner.iter_mut().find(|(shard, ..)| *shard == owner) {
+            Some((_, slots, shard_queries)) => {
                 slots.push(slot);
-                asked.push((id, question));
+                shard_queries.push((id, query));
             }
-            None => by_home.push((home, vec![slot], vec![(id, question)])),
+            None => by_owner.push((owner, vec![slot], vec![(id, query)])),
         }
     }
-    let mut away = Vec::new();
-    for (home, slots, asked) in by_home {
-        if home == shard.id {
-            let here = answer_all(Rc::clone(shard), asked, answer).await;
-            fill(&mut answers, slots, here);
+    let mut remote = Vec::new();
+    for (owner, slots, shard_queries) in by_owner {
+        if owner == shard.id {
+            let local_results = run_all(Rc::clone(shard), shard_queries, handler).await;
+            fill(&mut results, slots, local_results);
         } else {
-            let sent = shard.send(home, move |there| answer_all(there, asked, answer));
-            away.push((sent, slots));
+            let sent = shard
+                .send(owner, move |target_shard| run_all(target_shard, shard_queries, handler));
+            remote.push((sent, slots));
         }
     }
-    for (sent, slots) in away {
+    for (sent, slots) in remote {
         let Ok(value) = sent.await else {
             for slot in slots {
-                answers[slot] = Err(ErrorCode::NotLeaderOrFollower);
+                results[slot] = Err(ErrorCode::NotLeaderOrFollower);
             }
             continue;
         };
         let value: Box<dyn Any + Send> = value;
-        if let Ok(there) = value.downcast::<Vec<Result<A, ErrorCode>>>() {
-            fill(&mut answers, slots, *there);
+        if let Ok(remote_results) = value.downcast::<Vec<Result<A, ErrorCode>>>() {
+            fill(&mut results, slots, *remote_results);
         }
     }
-    answers
+    results
 }
 
-fn fill<A>(answers: &mut [A], slots: Vec<usize>, given: Vec<A>) {
-    for (slot, given) in slots.into_iter().zip(given) {
-        answers[slot] = given;
+fn fill<A>(results: &mut [A], slots: Vec<usize>, values: Vec<A>) {
+    for (slot, result) in slots.into_iter().zip(values) {
+        results[slot] = result;
     }
 }
 
-async fn answer_all<Q, A, W, F>(
+async fn run_all<Q, A, W, F>(
     shard: Rc<Shard>,
-    asked: Vec<(TopicPartition, Q)>,
-    answer: W,
+    shard_queries: Vec<(TopicPartition, Q)>,
+    handler: W,
 ) -> Vec<Result<A, ErrorCode>>
 where
     W: Fn(Rc<Shard>, TopicPartition, Q) -> F,
     F: Future<Output = Result<A, ErrorCode>>,
 {
-    let mut answers = Vec::with_capacity(asked.len());
-    for (id, question) in asked {
-        answers.push(answer(Rc::clone(&shard), id, question).await);
+    let mut results = Vec::with_capacity(shard_queries.len());
+    for (id, query) in shard_queries {
+        results.push(handler(Rc::clone(&shard), id, query).await);
     }
-    answers
+    results
 }

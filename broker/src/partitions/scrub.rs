@@ -23,10 +23,10 @@ use crate::shard::Shard;
 const PIECE_BYTES: usize = 64 << 10;
 /// A pause lasts at least this multiple of the preceding read, limiting scrubbing to 2% of the
 /// time.
-const REST_FACTOR: u32 = 49;
-const REST_MAX: Duration = Duration::from_millis(200);
+const PAUSE_FACTOR: u32 = 49;
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// Interval between checks for replicas with lost data; also the minimum duration of a round.
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One pass over all logs, spread evenly over the interval so that an idle broker stays nearly
 /// idle.
@@ -52,17 +52,17 @@ impl Round {
 
     /// Returns the pause after a read that took `work`: until the next read is due, but at least
     /// the minimum pause.
-    fn rest(&mut self, now: Nanos, work: Duration) -> Duration {
+    fn next_pause(&mut self, now: Nanos, work: Duration) -> Duration {
         self.done = (self.done + 1).min(self.pieces);
         let due = self.interval.mul_f64(self.done as f64 / self.pieces as f64);
-        due.saturating_sub(now.since(self.began)).max((work * REST_FACTOR).min(REST_MAX))
+        due.saturating_sub(now.since(self.began)).max((work * PAUSE_FACTOR).min(PAUSE_MAX))
     }
 }
 
 /// Verifies all logs of the shard repeatedly, one round per `interval` if 2% of the time is enough
 /// for that.
 pub(crate) async fn run(shard: Rc<Shard>, interval: Duration) {
-    let interval = interval.max(REPORT_EVERY);
+    let interval = interval.max(REPORT_INTERVAL);
     while !shard.is_stopping() {
         let mut logs = shard.store.logs();
         let mut round = Round::new(shard.world.now(), interval, &logs);
@@ -84,7 +84,7 @@ pub(crate) async fn run(shard: Rc<Shard>, interval: Duration) {
                     }
                 };
                 let now = shard.world.now();
-                pause(&shard, round.rest(now, now.since(since))).await;
+                pause(&shard, round.next_pause(now, now.since(since))).await;
                 if shard.is_stopping() {
                     return;
                 }
@@ -95,16 +95,16 @@ pub(crate) async fn run(shard: Rc<Shard>, interval: Duration) {
 }
 
 /// Sleeps for `duration`, or until the broker stops.
-async fn pause(shard: &Shard, rest: Duration) {
+async fn pause(shard: &Shard, duration: Duration) {
     // Both the timeout and shutdown end the pause.
-    let _elapsed = shard.world.timeout(rest, shard.until_stopping()).await;
+    let _elapsed = shard.world.timeout(duration, shard.until_stopping()).await;
 }
 
 /// Reports to the controller the replicas that have lost data, until they are restarted, and those
 /// that have no log yet.
 pub(crate) async fn report(shard: Rc<Shard>) {
-    while shard.world.timeout(REPORT_EVERY, shard.until_stopping()).await.is_err() {
-        let logs = unsound(&shard);
+    while shard.world.timeout(REPORT_INTERVAL, shard.until_stopping()).await.is_err() {
+        let logs = damaged_replicas(&shard);
         let Some(first) = logs.first() else { continue };
         tracing::warn!(%first, count = logs.len(), "replicas lack records; reporting the loss so that other replicas take over");
         let broker = shard.node.broker_id;
@@ -118,17 +118,17 @@ pub(crate) async fn report(shard: Rc<Shard>) {
 /// Returns this broker's replicas that lack records and for which another broker is in sync. A
 /// damaged replica outside the ISR is included because it could rejoin at any moment; one without a
 /// log cannot.
-fn unsound(shard: &Shard) -> Vec<TopicPartition> {
-    let (image, ours) = (shard.view.image(), shard.node.broker_id);
-    let counts = |id: &TopicPartition, without_us: bool| {
-        image.partition(id.topic, id.index).is_some_and(|placed| {
-            let others = placed.in_sync.iter().any(|member| *member != ours);
-            others && (without_us || placed.in_sync.contains(&ours))
+fn damaged_replicas(shard: &Shard) -> Vec<TopicPartition> {
+    let (image, own_id) = (shard.view.image(), shard.node.broker_id);
+    let should_report = |id: &TopicPartition, even_outside_isr: bool| {
+        image.partition(id.topic, id.index).is_some_and(|assignment| {
+            let others = assignment.in_sync.iter().any(|member| *member != own_id);
+            others && (even_outside_isr || assignment.in_sync.contains(&own_id))
         })
     };
-    let lost = shard.store.logs().into_iter().filter(Log::has_lost).map(|log| log.partition());
-    let unmade = shard.view.unmade().into_iter().filter(|id| counts(id, false));
-    lost.filter(|id| counts(id, true)).chain(unmade).collect()
+    let lost = shard.store.logs().into_iter().filter(Log::has_lost_data).map(|log| log.partition());
+    let missing = shard.view.missing_logs().into_iter().filter(|id| should_report(id, false));
+    lost.filter(|id| should_report(id, true)).chain(missing).collect()
 }
 
 #[cfg(test)]
@@ -136,29 +136,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_is_spread_over_its_time_and_takes_two_percent_at_most() {
+    fn round_is_spread_over_interval_and_uses_at_most_two_percent() {
         let second = Duration::from_secs(1);
         let began = Nanos::new(5_000_000_000);
         let mut round = Round { began, interval: 100 * second, pieces: 10, done: 0 };
         let work = Duration::from_millis(1);
-        assert_eq!(round.rest(began + work, work), 10 * second - work, "a tenth of the time each");
+        assert_eq!(
+            round.next_pause(began + work, work),
+            10 * second - work,
+            "a tenth of the time each"
+        );
         let late = began + 50 * second;
         assert_eq!(
-            round.rest(late, work),
+            round.next_pause(late, work),
             49 * work,
             "a late round speeds up only to the 2% limit"
         );
         assert_eq!(
-            round.rest(late, second),
-            REST_MAX,
+            round.next_pause(late, second),
+            PAUSE_MAX,
             "one slow read does not cause a long pause"
         );
         for _ in 0..20 {
-            let rest = round.rest(began + 99 * second, work);
-            assert!(
-                rest <= second,
-                "data written during the round does not extend it: {rest:?}"
-            );
+            let rest = round.next_pause(began + 99 * second, work);
+            assert!(rest <= second, "data written during the round does not extend it: {rest:?}");
         }
         assert_eq!(round.left(began + 99 * second), second);
     }

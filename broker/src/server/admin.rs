@@ -14,19 +14,19 @@ use std::time::Duration;
 use bytes::BytesMut;
 use metadata::acl::Operation;
 use runtime::sync::Semaphore;
-use runtime::{Io, Listener, ShardId, Stream, TaskClass};
+use runtime::{IoBackend, Listener, ShardId, Stream, TaskClass};
 use security::base64;
-use security::lobby::Lobby;
+use security::preauth::PreAuthLimiter;
 
-use crate::server::account::may_connect;
+use crate::server::authorizer::Authorizer;
 use crate::server::caller::{Caller, Principal};
-use crate::server::connection::handshake::{self, Open};
-use crate::server::login;
-use crate::server::rights::Rights;
+use crate::server::client_quotas::may_connect;
+use crate::server::connection::handshake::{self, OpenConnection};
+use crate::server::sasl_session;
 use crate::shard::Shard;
-use crate::shard::listener::Listener as ListenerSettings;
+use crate::shard::listener::ListenerState as ListenerSettings;
 use crate::shard::metrics::{self, Count, Gauges, Snapshot};
-use health::Question;
+use health::Probe;
 
 mod health;
 
@@ -34,20 +34,20 @@ mod health;
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
 const HEADERS_MAX: usize = 64;
 /// Time allowed for receiving a request and sending its response.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The 401 status line, followed by the header that names the authentication scheme.
 const UNAUTHORIZED: &str = "401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"corelog\"";
 /// Maximum number of concurrent requests.
-const AT_ONCE_MAX: usize = 64;
+const CONCURRENT_MAX: usize = 64;
 /// Backoff after an accept error, such as running out of file descriptors.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Serves the admin port until the listener is closed.
 pub(crate) async fn serve(shard: Rc<Shard>, listener: Rc<Listener>) {
-    let lobby = Lobby::new(AT_ONCE_MAX);
+    let limiter = PreAuthLimiter::new(CONCURRENT_MAX);
     // A task finishes its page even if the limiter has closed its connection, so bound the tasks
     // separately.
-    let tasks = Semaphore::new(2 * AT_ONCE_MAX as u64);
+    let tasks = Semaphore::new(2 * CONCURRENT_MAX as u64);
     loop {
         let permit = tasks.acquire(1).await;
         let stream = match listener.accept().await {
@@ -55,16 +55,17 @@ pub(crate) async fn serve(shard: Rc<Shard>, listener: Rc<Listener>) {
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionAborted => return,
             Err(error) => {
                 tracing::warn!(%error, "failed to accept a connection on the admin port");
-                shard.world.sleep(ACCEPT_AGAIN).await;
+                shard.world.sleep(ACCEPT_BACKOFF).await;
                 continue;
             }
         };
-        let closer = lobby.enter(&stream);
+        let closer = limiter.register(&stream);
         let shard_here = Rc::clone(&shard);
         shard.world.spawn(TaskClass::Serve, async move {
             let (world, _permit) = (shard_here.world.clone(), permit);
-            let answered = async { answer(&shard_here, handshake::plain(stream), None).await };
-            if world.timeout(PATIENCE, answered).await.is_err() {
+            let exchange =
+                async { handle_request(&shard_here, handshake::plain(stream), None).await };
+            if world.timeout(REQUEST_TIMEOUT, exchange).await.is_err() {
                 closer.shutdown(Shutdown::Both);
             }
         });
@@ -72,34 +73,38 @@ pub(crate) async fn serve(shard: Rc<Shard>, listener: Rc<Listener>) {
 }
 
 /// Serves one connection of a configured admin listener.
-pub(crate) async fn visit(shard: Rc<Shard>, stream: Stream, door: Rc<ListenerSettings>) {
+pub(crate) async fn serve_connection(
+    shard: Rc<Shard>,
+    stream: Stream,
+    listener_state: Rc<ListenerSettings>,
+) {
     let (peer, closer) = (stream.peer_addr(), stream.closer());
-    let may = may_connect(&shard, peer.ip());
-    let Some(_pulse) =
-        may.then(|| shard.network.connections.enter(&shard, &stream, true)).flatten()
+    let is_allowed = may_connect(&shard, peer.ip());
+    let Some(_handle) =
+        is_allowed.then(|| shard.network.connections.enter(&shard, &stream, true)).flatten()
     else {
-        shard.metrics.add(Count::Refused, 1);
+        shard.metrics.add(Count::ConnectionsRejected, 1);
         stream.shutdown(Shutdown::Both);
         return;
     };
-    let answered = async {
-        match handshake::secured(&shard, stream, &door).await {
-            Ok(open) => answer(&shard, open, Some((peer, &door))).await,
+    let exchange = async {
+        match handshake::secured(&shard, stream, &listener_state).await {
+            Ok(open) => handle_request(&shard, open, Some((peer, &listener_state))).await,
             Err(reason) => {
-                shard.metrics.add(Count::NotAdmitted, 1);
-                tracing::info!(%peer, listener = door.name, %reason, "connection closed");
+                shard.metrics.add(Count::AuthenticationFailed, 1);
+                tracing::info!(%peer, listener = listener_state.name, %reason, "connection closed");
             }
         }
     };
-    if shard.world.timeout(PATIENCE, answered).await.is_err() {
+    if shard.world.timeout(REQUEST_TIMEOUT, exchange).await.is_err() {
         closer.shutdown(Shutdown::Both);
     }
 }
 
-async fn answer(
+async fn handle_request(
     shard: &Rc<Shard>,
-    Open { mut receiver, mut sender, principal, .. }: Open,
-    by: Option<(SocketAddr, &Rc<ListenerSettings>)>,
+    OpenConnection { mut receiver, mut sender, principal, .. }: OpenConnection,
+    via: Option<(SocketAddr, &Rc<ListenerSettings>)>,
 ) {
     let mut buffer = BytesMut::with_capacity(1024);
     let response = loop {
@@ -108,18 +113,18 @@ async fn answer(
             Ok(_) => {}
         }
         match route(&buffer) {
-            Some(Route::Metrics(login)) => {
-                let refused = match by {
-                    Some(by) => refused(shard, by, principal, login).await,
+            Some(Route::Metrics(credentials)) => {
+                let rejection = match via {
+                    Some(via) => check_metrics_access(shard, via, principal, credentials).await,
                     None => None,
                 };
-                break match refused {
+                break match rejection {
                     Some((status, text)) => response(status, "text/plain", text),
                     None => metrics_page(shard).await,
                 };
             }
-            Some(Route::Health(question)) => break health::answer(shard, question).await,
-            Some(Route::Wrong(status, text)) => break response(status, "text/plain", text),
+            Some(Route::Health(probe)) => break health::respond(shard, probe).await,
+            Some(Route::Error(status, text)) => break response(status, "text/plain", text),
             None if buffer.len() >= REQUEST_BYTES_MAX => {
                 break response("431 Request Header Fields Too Large", "text/plain", "too large\n");
             }
@@ -134,32 +139,34 @@ async fn answer(
 
 /// Authenticates and authorizes a metrics request. Returns the HTTP status and body if it is
 /// denied. `credentials` is the user name and password in SASL PLAIN format.
-async fn refused(
+async fn check_metrics_access(
     shard: &Rc<Shard>,
-    (peer, door): (SocketAddr, &Rc<ListenerSettings>),
+    (peer, listener_state): (SocketAddr, &Rc<ListenerSettings>),
     principal: Principal,
-    login: Option<Vec<u8>>,
+    credentials: Option<Vec<u8>>,
 ) -> Option<(&'static str, &'static str)> {
-    let principal = if door.mechanisms.is_empty() {
+    let principal = if listener_state.mechanisms.is_empty() {
         principal
     } else {
-        let user = match login {
-            Some(login) => login::visitor(shard, peer, &login).await,
+        let user = match credentials {
+            Some(credentials) => sasl_session::authenticate_basic(shard, peer, &credentials).await,
             None => None,
         };
         let Some(user) = user else { return Some((UNAUTHORIZED, "authentication required\n")) };
         Principal::user(&user)
     };
-    let caller = Rc::new(Caller::new(principal, (peer, shard.world.now()), Rc::clone(door)));
-    let may = Rights::of(shard, &caller).cluster(Operation::Describe);
-    (!may).then_some(("403 Forbidden", "this requires the Describe permission on the cluster\n"))
+    let caller =
+        Rc::new(Caller::new(principal, (peer, shard.world.now()), Rc::clone(listener_state)));
+    let is_allowed = Authorizer::of(shard, &caller).authorize_cluster(Operation::Describe);
+    (!is_allowed)
+        .then_some(("403 Forbidden", "this requires the Describe permission on the cluster\n"))
 }
 
 enum Route {
     /// `/metrics`, with the Basic credentials if the request has any.
     Metrics(Option<Vec<u8>>),
-    Health(Question),
-    Wrong(&'static str, &'static str),
+    Health(Probe),
+    Error(&'static str, &'static str),
 }
 
 /// Parses and routes a request. Returns `None` while the request is incomplete.
@@ -168,17 +175,17 @@ fn route(bytes: &[u8]) -> Option<Route> {
     let mut request = httparse::Request::new(&mut headers);
     match request.parse(bytes) {
         Ok(httparse::Status::Partial) => None,
-        Err(_) => Some(Route::Wrong("400 Bad Request", "not an HTTP request\n")),
+        Err(_) => Some(Route::Error("400 Bad Request", "not an HTTP request\n")),
         Ok(httparse::Status::Complete(_)) => {
             let path = request.path.unwrap_or_default();
             let path = path.split_once('?').map_or(path, |(path, _query)| path);
             Some(match (request.method.unwrap_or_default(), path) {
                 ("GET", "/metrics") => Route::Metrics(basic(request.headers)),
-                ("GET", path) => match Question::of(path) {
-                    Some(question) => Route::Health(question),
-                    None => Route::Wrong("404 Not Found", "try /metrics or /health\n"),
+                ("GET", path) => match Probe::of(path) {
+                    Some(probe) => Route::Health(probe),
+                    None => Route::Error("404 Not Found", "try /metrics or /health\n"),
                 },
-                _ => Route::Wrong("405 Method Not Allowed", "only GET is served\n"),
+                _ => Route::Error("405 Method Not Allowed", "only GET is served\n"),
             })
         }
     }
@@ -202,9 +209,9 @@ async fn metrics_page(shard: &Rc<Shard>) -> Vec<u8> {
 async fn snapshots(shard: &Rc<Shard>) -> Vec<Snapshot> {
     let mut all = Vec::with_capacity(shard.count());
     for id in ShardId::all(shard.count()) {
-        let snapshot = shard.on(id, |there| async move {
-            super::limits::sample(&there);
-            there.metrics.snapshot(gauges(&there))
+        let snapshot = shard.on(id, |target_shard| async move {
+            super::limits::sample(&target_shard);
+            target_shard.metrics.snapshot(gauges(&target_shard))
         });
         if let Ok(snapshot) = snapshot.await {
             all.push(snapshot);
@@ -238,17 +245,17 @@ fn gauges(shard: &Shard) -> Gauges {
             shard.shares.lag() as f64,
         ),
         ("corelog_transactional_ids", "Transactional ids loaded.", shard.transactions.len() as f64),
-        (
-            "corelog_transactions_open",
-            "Open transactions.",
-            shard.transactions.open() as f64,
-        ),
+        ("corelog_transactions_open", "Open transactions.", shard.transactions.open() as f64),
         (
             "corelog_known_producers",
             "Idempotent producers tracked by partitions.",
             count(store.producers),
         ),
-        ("corelog_waiting_fetches", "Fetches waiting for records.", shard.reads.waiting_fetches.get() as f64),
+        (
+            "corelog_waiting_fetches",
+            "Fetches waiting for records.",
+            shard.reads.waiting_fetches.get() as f64,
+        ),
         (
             "corelog_listeners_stale",
             "Certificates and JWKS key sets that failed to reload; the previous version stays in use.",
@@ -257,19 +264,23 @@ fn gauges(shard: &Shard) -> Gauges {
         (
             "corelog_io_uring",
             "1 if the shard uses io_uring, 0 if it uses epoll, which costs more CPU.",
-            count(u64::from(shard.world.io() == Some(Io::Uring))),
+            count(u64::from(shard.world.io() == Some(IoBackend::Uring))),
         ),
         (
             "corelog_waiting_cross_shard_fetches",
             "Fetches from other shards waiting for this shard's records.",
-            shard.reads.away_waits.len() as f64,
+            shard.reads.remote_waits.len() as f64,
         ),
         (
             "corelog_store_fenced",
             "1 if the store is fenced.",
             count(u64::from(shard.store.fenced().is_some())),
         ),
-        ("corelog_journal_groups_total", "Group commits written to the journal.", count(store.groups)),
+        (
+            "corelog_journal_groups_total",
+            "Group commits written to the journal.",
+            count(store.groups),
+        ),
         (
             "corelog_journal_bytes_total",
             "Bytes written to the journal.",
@@ -303,7 +314,7 @@ fn gauges(shard: &Shard) -> Gauges {
         (
             "corelog_unknown_producer_batches_total",
             "Batches accepted from idempotent producers for which the partition had no state.",
-            count(store.trusted_producers),
+            count(store.unknown_producer_batches),
         ),
         (
             "corelog_compactions_total",
@@ -364,14 +375,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_passwords_come_as_http_has_them() {
-        let login = |value: &str| {
+    fn basic_credentials_are_converted_to_plain_format() {
+        let credentials = |value: &str| {
             basic(&[httparse::Header { name: "authorization", value: value.as_bytes() }])
         };
-        let said = format!("Basic {}", base64::encode(b"alice:open:sesame"));
-        assert_eq!(login(&said).as_deref(), Some(&b"\0alice\0open:sesame"[..]));
-        for wrong in ["Basic", "Basic !", "Bearer YTpi", "Basic YQ=="] {
-            assert_eq!(login(wrong), None, "{wrong}");
+        let header = format!("Basic {}", base64::encode(b"alice:open:sesame"));
+        assert_eq!(credentials(&header).as_deref(), Some(&b"\0alice\0open:sesame"[..]));
+        for invalid in ["Basic", "Basic !", "Bearer YTpi", "Basic YQ=="] {
+            assert_eq!(credentials(invalid), None, "{invalid}");
         }
     }
 
@@ -390,7 +401,7 @@ mod tests {
             let routed = route(request.as_bytes()).map(|route| match route {
                 Route::Metrics(_) => "metrics",
                 Route::Health(_) => "health",
-                Route::Wrong(status, _) => status,
+                Route::Error(status, _) => status,
             });
             assert_eq!(routed, expected, "{request:?}");
         }

@@ -24,7 +24,7 @@ use crate::shard::metrics::Count;
 pub(crate) mod topic;
 
 /// Maximum number of events per second that a shard logs for each rate limiter.
-const REFUSALS_PER_SECOND: u32 = 20;
+const EVENTS_PER_SECOND: u32 = 20;
 /// Maximum number of names in one line.
 const NAMES_MAX: usize = 20;
 /// Maximum logged length of a name, since unauthenticated clients control it.
@@ -33,23 +33,23 @@ const NAME_BYTES_MAX: usize = 256;
 /// A shard's audit rate limiters and its queue for the audit topic.
 #[derive(Default)]
 pub(crate) struct Audit {
-    refusals: Budget,
+    denials: RateLimiter,
     /// A separate limiter, so that unauthenticated clients cannot crowd out the denials of
     /// authenticated users.
-    failed_logins: Budget,
+    failed_authentications: RateLimiter,
     queue: topic::Queue,
 }
 
 /// Limits events to `EVENTS_PER_SECOND`.
 #[derive(Default)]
-struct Budget {
+struct RateLimiter {
     second: Cell<Option<Nanos>>,
     written: Cell<u32>,
     /// Events dropped since the last logged line.
     dropped: Cell<u64>,
 }
 
-impl Budget {
+impl RateLimiter {
     /// Returns `None` if the event must be dropped, otherwise the number of events dropped since
     /// the last logged one.
     fn admit(&self, now: Nanos) -> Option<u64> {
@@ -58,7 +58,7 @@ impl Budget {
             self.second.set(Some(now));
             self.written.set(0);
         }
-        if self.written.get() >= REFUSALS_PER_SECOND {
+        if self.written.get() >= EVENTS_PER_SECOND {
             self.dropped.set(self.dropped.get() + 1);
             return None;
         }
@@ -68,10 +68,10 @@ impl Budget {
 }
 
 /// Logs a successful authentication with a SASL mechanism or `SSL`.
-pub(crate) fn logged_in(shard: &Shard, peer: SocketAddr, user: &str, mechanism: &str) {
-    let user = brief(user);
+pub(crate) fn authenticated(shard: &Shard, peer: SocketAddr, user: &str, mechanism: &str) {
+    let user = truncate_name(user);
     tracing::info!(target: "audit", %peer, user, mechanism, "authenticated");
-    topic::note(
+    topic::record(
         shard,
         "login",
         || json!({ "principal": format!("User:{user}"), "host": peer.ip(), "mechanism": mechanism }),
@@ -79,13 +79,13 @@ pub(crate) fn logged_in(shard: &Shard, peer: SocketAddr, user: &str, mechanism: 
 }
 
 /// Logs a failed authentication. `user` is empty if the client had not sent a user name yet.
-pub(crate) fn login_failed(shard: &Shard, peer: SocketAddr, user: &str, reason: &str) {
-    let Some(dropped) = shard.audit.failed_logins.admit(shard.world.now()) else {
+pub(crate) fn authentication_failed(shard: &Shard, peer: SocketAddr, user: &str, reason: &str) {
+    let Some(dropped) = shard.audit.failed_authentications.admit(shard.world.now()) else {
         return shard.metrics.add(Count::AuditDropped, 1);
     };
-    let (user, reason) = (brief(user), brief(reason));
+    let (user, reason) = (truncate_name(user), truncate_name(reason));
     tracing::warn!(target: "audit", %peer, user, reason, dropped, "authentication failed");
-    topic::note(
+    topic::record(
         shard,
         "login-failed",
         || json!({ "user": user, "host": peer.ip(), "reason": reason, "dropped": dropped }),
@@ -93,18 +93,18 @@ pub(crate) fn login_failed(shard: &Shard, peer: SocketAddr, user: &str, reason: 
 }
 
 /// Logs an operation that was denied by the authorizer.
-pub(crate) fn refused(
+pub(crate) fn denied(
     shard: &Shard,
     (principal, host): (&str, &str),
     operation: Operation,
     (resource, name): (ResourceType, &str),
 ) {
     shard.metrics.add(Count::Unauthorized, 1);
-    match shard.audit.refusals.admit(shard.world.now()) {
+    match shard.audit.denials.admit(shard.world.now()) {
         Some(dropped) => {
-            let name = brief(name);
+            let name = truncate_name(name);
             tracing::info!(target: "audit", principal, host, %operation, %resource, name, dropped, "denied");
-            topic::note(shard, "refused", || {
+            topic::record(shard, "refused", || {
                 json!({
                     "principal": principal, "host": host, "operation": operation.to_string(),
                     "resource": resource.to_string(), "name": name, "dropped": dropped,
@@ -123,32 +123,37 @@ pub(crate) fn changed<'a>(
     outcomes: impl Iterator<Item = (&'a str, ErrorCode)>,
 ) {
     if shard.config.authorization.is_some() {
-        log_change(shard, caller, what, tell(outcomes));
+        log_change(shard, caller, what, summarize(outcomes));
     }
 }
 
-fn log_change(shard: &Shard, caller: &Caller, what: &str, Told { done, failed }: Told) {
+fn log_change(
+    shard: &Shard,
+    caller: &Caller,
+    what: &str,
+    ChangeSummary { done, failed }: ChangeSummary,
+) {
     let (principal, host) = (&caller.principal, caller.peer.ip());
     let fields = |names: &str, dropped: u64| {
         let principal = principal.to_string();
         json!({ "principal": principal, "host": host, "api": what, "names": names, "dropped": dropped })
     };
-    for told in done {
-        tracing::info!(target: "audit", principal = principal.to_string(), %host, what, told, "changed");
-        topic::note(shard, "changed", || fields(&told, 0));
+    for names in done {
+        tracing::info!(target: "audit", principal = principal.to_string(), %host, what, names, "changed");
+        topic::record(shard, "changed", || fields(&names, 0));
     }
-    let Some(told) = failed else { return };
-    match shard.audit.refusals.admit(shard.world.now()) {
+    let Some(names) = failed else { return };
+    match shard.audit.denials.admit(shard.world.now()) {
         Some(dropped) => {
-            tracing::info!(target: "audit", principal = principal.to_string(), %host, what, told, dropped, "failed");
-            topic::note(shard, "change-failed", || fields(&told, dropped));
+            tracing::info!(target: "audit", principal = principal.to_string(), %host, what, names, dropped, "failed");
+            topic::record(shard, "change-failed", || fields(&names, dropped));
         }
         None => shard.metrics.add(Count::AuditDropped, 1),
     }
 }
 
 /// The names to log for one change request.
-struct Told {
+struct ChangeSummary {
     /// All successfully changed names, split over as many lines as needed.
     done: Vec<String>,
     /// The failed names that fit into one line: `billing: NOT_CONTROLLER, orders: NOT_CONTROLLER
@@ -158,29 +163,30 @@ struct Told {
 
 /// Summarizes the outcomes, listing each name once however many of its partitions the request
 /// contains.
-fn tell<'a>(outcomes: impl Iterator<Item = (&'a str, ErrorCode)>) -> Told {
+fn summarize<'a>(outcomes: impl Iterator<Item = (&'a str, ErrorCode)>) -> ChangeSummary {
     let (mut done, mut failed) = (BTreeSet::new(), BTreeMap::new());
     for (name, code) in outcomes {
         if code.is_error() {
             failed.entry(name).or_insert(code);
         } else {
-            done.insert(brief(name));
+            done.insert(truncate_name(name));
         }
     }
     let done: Vec<&str> = done.into_iter().collect();
     let first = failed.iter().take(NAMES_MAX);
-    let first: Vec<_> = first.map(|(name, code)| format!("{}: {code}", brief(name))).collect();
+    let first: Vec<_> =
+        first.map(|(name, code)| format!("{}: {code}", truncate_name(name))).collect();
     let more = match failed.len() - first.len() {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    Told {
+    ChangeSummary {
         done: done.chunks(NAMES_MAX).map(|names| names.join(", ")).collect(),
         failed: (!first.is_empty()).then(|| first.join(", ") + &more),
     }
 }
 
-fn brief(name: &str) -> &str {
+fn truncate_name(name: &str) -> &str {
     &name[..name.floor_char_boundary(NAME_BYTES_MAX)]
 }
 
@@ -189,36 +195,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_of_refusals_is_counted_and_not_written() {
-        let audit = Budget::default();
+    fn excess_denials_are_counted_but_not_logged() {
+        let audit = RateLimiter::default();
         let at = |millis| Nanos::ZERO + Duration::from_millis(millis);
         let written = (0..1_000).filter(|_| audit.admit(at(5)).is_some()).count();
-        assert_eq!(written, REFUSALS_PER_SECOND as usize);
+        assert_eq!(written, EVENTS_PER_SECOND as usize);
         assert_eq!(audit.admit(at(1_004)), None);
-        let dropped = 1_000 - u64::from(REFUSALS_PER_SECOND) + 1;
+        let dropped = 1_000 - u64::from(EVENTS_PER_SECOND) + 1;
         assert_eq!(audit.admit(at(1_005)), Some(dropped));
         assert_eq!(audit.admit(at(1_006)), Some(0));
     }
 
     #[test]
-    fn what_was_changed_is_told_in_full_whatever_stands_beside_it() {
+    fn successful_changes_are_never_truncated_by_failures() {
         let names: Vec<String> = (10..35).map(|number| format!("t{number}")).collect();
         let with = |code| names.iter().map(move |name| (name.as_str(), code));
         let orders = ("orders", ErrorCode::None);
         // The topic name is repeated for each partition.
-        let told = tell(std::iter::repeat_n(("billing", ErrorCode::None), 100).chain([orders]));
-        assert_eq!((told.done, told.failed), (vec!["billing, orders".to_owned()], None));
+        let summary =
+            summarize(std::iter::repeat_n(("billing", ErrorCode::None), 100).chain([orders]));
+        assert_eq!((summary.done, summary.failed), (vec!["billing, orders".to_owned()], None));
 
-        let told = tell(with(ErrorCode::UnknownTopicOrPartition).chain([orders]));
-        assert_eq!(told.done, ["orders"]);
-        let failed = told.failed.expect("the unknown names failed");
+        let summary = summarize(with(ErrorCode::UnknownTopicOrPartition).chain([orders]));
+        assert_eq!(summary.done, ["orders"]);
+        let failed = summary.failed.expect("the unknown names failed");
         assert!(failed.starts_with("t10: "), "{failed}");
         assert!(failed.ends_with(" and 5 more"), "{failed}");
 
-        let told = tell(with(ErrorCode::None));
-        assert_eq!(told.done.len(), 2);
-        assert!(told.done[1].ends_with("t33, t34"), "{:?}", told.done);
+        let summary = summarize(with(ErrorCode::None));
+        assert_eq!(summary.done.len(), 2);
+        assert!(summary.done[1].ends_with("t33, t34"), "{:?}", summary.done);
         let long = "é".repeat(1_000);
-        assert_eq!(tell([(long.as_str(), ErrorCode::None)].into_iter()).done[0].len(), 256);
+        assert_eq!(summarize([(long.as_str(), ErrorCode::None)].into_iter()).done[0].len(), 256);
     }
 }

@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use runtime::Nanos;
 
-use crate::server::rights::Decisions;
-use crate::shard::listener::Listener;
+use crate::server::authorizer::DecisionCache;
+use crate::shard::listener::ListenerState;
 
 /// A Kafka principal: a type and a name, written `User:alice`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -44,9 +44,9 @@ pub(crate) struct Caller {
     /// When the connection was opened.
     pub(crate) connected: Nanos,
     /// The listener that accepted the connection.
-    pub(crate) listener: Rc<Listener>,
+    pub(crate) listener: Rc<ListenerState>,
     /// Cached authorization decisions for this client.
-    pub(crate) decisions: Decisions,
+    pub(crate) decisions: DecisionCache,
 }
 
 impl Caller {
@@ -54,8 +54,8 @@ impl Caller {
     pub(crate) fn new(
         principal: Principal,
         (peer, connected): (SocketAddr, Nanos),
-        listener: Rc<Listener>,
+        listener: Rc<ListenerState>,
     ) -> Self {
-        Self { principal, peer, connected, listener, decisions: Decisions::default() }
+        Self { principal, peer, connected, listener, decisions: DecisionCache::default() }
     }
 }

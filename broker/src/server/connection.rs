@@ -24,32 +24,32 @@ use futures_lite::future::{or, poll_once};
 use protocol::frame::{self, FrameError};
 use runtime::sync::Notify;
 use runtime::{Nanos, Stream, TaskClass};
-use security::nodes::Nodes;
+use security::nodes::AllowedNodes;
 use security::stream::{Receiver, Sender};
 
-use crate::partitions::answer::Answer;
-use crate::partitions::append::Appending;
-use crate::partitions::read::patience::Patience;
+use crate::partitions::append::PendingProduce;
+use crate::partitions::read::cancellation::CancellationToken;
 use crate::partitions::replicate::session::Session;
-use crate::server::account::{Account, may_connect};
+use crate::partitions::response::EncodedResponse;
 use crate::server::caller::Caller;
-use crate::server::login::{Login, STRANGER_BYTES_MAX};
-use crate::server::pending::Pending;
+use crate::server::client_quotas::{ClientQuotas, may_connect};
+use crate::server::pending::PendingResponse;
+use crate::server::sasl_session::{SaslSession, UNAUTHENTICATED_BYTES_MAX};
 use crate::server::{kafka, native};
 use crate::shard::Shard;
-use crate::shard::listener::{Dialect, Listener};
+use crate::shard::listener::{ListenerState, WireProtocol};
 use crate::shard::membership::Challenge;
 use crate::shard::metrics::{Count, Stage};
-use intake::{Front, Intake};
+use receive_buffer::{NextFrame, ReceiveBuffer};
 
-pub(crate) mod census;
+pub(crate) mod counts;
 pub(crate) mod handshake;
-mod intake;
 mod log_limiter;
+mod receive_buffer;
 pub(crate) mod registry;
 
 /// Maximum number of responses, and of their bytes, sent with one system call.
-const GATHER_ANSWERS: usize = 64;
+const GATHER_RESPONSES: usize = 64;
 const GATHER_BYTES: usize = 1 << 20;
 /// How often a failed produce with acks=0 is logged for one address and error.
 const ACKS_ZERO_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -63,11 +63,11 @@ pub(crate) struct Connection {
     /// Whether the connection uses the native protocol instead of Kafka's.
     is_native: bool,
     /// The client's quota state, if any quotas are configured.
-    account: RefCell<Option<Rc<Account>>>,
+    client_quotas: RefCell<Option<Rc<ClientQuotas>>>,
     /// The SASL state, if the listener requires SASL.
-    pub(crate) login: Option<Rc<Login>>,
-    owed: RefCell<VecDeque<Owed>>,
-    owed_bytes: Cell<usize>,
+    pub(crate) sasl_session: Option<Rc<SaslSession>>,
+    queued: RefCell<VecDeque<QueuedResponse>>,
+    queued_bytes: Cell<usize>,
     /// Number of pending responses that are offset commits.
     commits: Cell<usize>,
     /// Notified when a response is queued or sent, or the connection closes.
@@ -76,11 +76,11 @@ pub(crate) struct Connection {
     sending: Cell<bool>,
     /// Whether no request other than ApiVersions has been handled yet.
     is_unused: Cell<bool>,
-    pulse: registry::Pulse,
+    registration: registry::ConnectionHandle,
     /// Cancelled when the client disconnects.
-    pub(crate) client: Rc<Patience>,
+    pub(crate) client: Rc<CancellationToken>,
     /// Whether a native peer has completed the handshake.
-    pub(crate) greeted: Cell<bool>,
+    pub(crate) has_handshake: Cell<bool>,
     /// The client id from a native client's hello, which selects its quotas.
     pub(crate) native_client_id: OnceCell<Box<str>>,
     /// The challenge that a peer claiming to be a broker must sign.
@@ -88,7 +88,7 @@ pub(crate) struct Connection {
     /// Whether the peer has authenticated as a broker.
     pub(crate) is_broker: Cell<bool>,
     /// The broker ids that the peer's certificate permits it to claim.
-    pub(crate) nodes: Nodes,
+    pub(crate) nodes: AllowedNodes,
     /// When the peer last sent a Kafka request over the native protocol, or else when it connected.
     pub(crate) last_call: Cell<Nanos>,
     /// The replication session, if a follower fetches over this connection.
@@ -96,16 +96,16 @@ pub(crate) struct Connection {
 }
 
 /// A response that has not been sent, and may not be complete yet.
-struct Owed {
-    pending: Pending,
+struct QueuedResponse {
+    pending: PendingResponse,
     stage: Stage,
     arrived: Nanos,
     bytes: usize,
 }
 
 /// A response being sent, with the data for its metrics.
-struct Sent {
-    answer: Answer,
+struct OutgoingResponse {
+    response: EncodedResponse,
     stage: Stage,
     arrived: Nanos,
     bytes: usize,
@@ -113,66 +113,67 @@ struct Sent {
 }
 
 /// The result of handling one request frame.
-pub(crate) enum Handled {
+pub(crate) enum RequestOutcome {
     /// Queue this response and record its latency under the given stage.
-    Owe(Pending, Stage),
+    Respond(PendingResponse, Stage),
     /// The request has no response.
-    Silent,
+    NoResponse,
     /// A produce with acks=0: it has no response, and a failure closes the connection.
-    Unacknowledged(Box<Appending>),
+    Unacknowledged(Box<PendingProduce>),
     /// Like [`RequestOutcome::Respond`], then close the connection.
-    Last(Pending, Stage),
+    RespondAndClose(PendingResponse, Stage),
     /// The peer does not keep to the protocol, for this reason. An empty reason means that the
     /// cause is already logged and counted.
     Close(&'static str),
 }
 
 /// Serves a connection until the peer disconnects or violates the protocol, or the broker stops.
-pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listener>) {
-    let has_strangers = listener.has_strangers();
-    let may = may_connect(&shard, stream.peer_addr().ip());
-    let entered =
-        may.then(|| shard.network.connections.enter(&shard, &stream, has_strangers)).flatten();
-    let Some(pulse) = entered else {
-        shard.metrics.add(Count::Refused, 1);
+pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<ListenerState>) {
+    let requires_authentication = listener.requires_authentication();
+    let is_allowed = may_connect(&shard, stream.peer_addr().ip());
+    let entered = is_allowed
+        .then(|| shard.network.connections.enter(&shard, &stream, requires_authentication))
+        .flatten();
+    let Some(registration) = entered else {
+        shard.metrics.add(Count::ConnectionsRejected, 1);
         stream.shutdown(Shutdown::Both);
         return;
     };
     shard.metrics.add(Count::Accepted, 1);
     let peer = stream.peer_addr();
-    let opened = match has_strangers {
+    let opened = match requires_authentication {
         false => Ok(handshake::plain(stream)),
         true => Box::pin(handshake::secured(&shard, stream, &listener)).await,
     };
-    let handshake::Open { receiver, sender, principal, nodes } = match opened {
+    let handshake::OpenConnection { receiver, sender, principal, nodes } = match opened {
         Ok(open) => open,
         Err(reason) => {
-            shard.metrics.add(Count::NotAdmitted, 1);
+            shard.metrics.add(Count::AuthenticationFailed, 1);
             tracing::info!(%peer, listener = listener.name, %reason, "connection closed");
             return;
         }
     };
-    let login = (!listener.mechanisms.is_empty()).then(|| Rc::new(Login::new()));
-    match &login {
-        Some(login) => pulse.expect_login(Rc::clone(login)),
-        None => pulse.admit(),
+    let sasl_session = (!listener.mechanisms.is_empty()).then(|| Rc::new(SaslSession::new()));
+    match &sasl_session {
+        Some(sasl_session) => registration.set_sasl_session(Rc::clone(sasl_session)),
+        None => registration.admit(),
     }
     let connection = Rc::new(Connection {
         peer,
-        login,
-        is_native: listener.dialect == Dialect::Native,
+        sasl_session,
+        is_native: listener.wire_protocol == WireProtocol::Native,
         caller: RefCell::new(Rc::new(Caller::new(principal, (peer, shard.world.now()), listener))),
-        account: RefCell::default(),
-        owed: RefCell::new(VecDeque::new()),
-        owed_bytes: Cell::new(0),
+        client_quotas: RefCell::default(),
+        queued: RefCell::new(VecDeque::new()),
+        queued_bytes: Cell::new(0),
         commits: Cell::new(0),
         changed: Notify::new(),
         reading: Cell::new(true),
         sending: Cell::new(true),
         is_unused: Cell::new(true),
-        pulse,
+        registration,
         client: Rc::default(),
-        greeted: Cell::new(false),
+        has_handshake: Cell::new(false),
         native_client_id: OnceCell::new(),
         challenge: Cell::new(None),
         is_broker: Cell::new(false),
@@ -189,16 +190,16 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
 
 impl Connection {
     async fn read_all(self: Rc<Self>, mut receiver: Receiver) {
-        let mut intake = Intake::new();
+        let mut receive_buffer = ReceiveBuffer::new();
         let reason = loop {
-            if let Err(reason) = self.take_frames(&mut intake, &mut receiver).await {
+            if let Err(reason) = self.take_frames(&mut receive_buffer, &mut receiver).await {
                 break reason;
             }
-            if !self.sending.get() || self.shard.is_stopping() || self.client.has_left() {
+            if !self.sending.get() || self.shard.is_stopping() || self.client.is_cancelled() {
                 break String::new();
             }
-            let read = intake.read(&self.shard.world, &mut receiver).await;
-            if !self.has_arrived(read) {
+            let read = receive_buffer.read(&self.shard.world, &mut receiver).await;
+            if !self.on_read(read) {
                 break String::new();
             }
         };
@@ -206,13 +207,13 @@ impl Connection {
             self.shard.metrics.add(Count::BadFrame, 1);
             tracing::info!(peer = %self.peer, reason, "connection closed");
         }
-        self.client.leave();
+        self.client.cancel();
         self.reading.set(false);
         self.changed.notify_all();
     }
 
     /// Records the result of a read. Returns false if the connection has ended.
-    fn has_arrived(&self, read: io::Result<usize>) -> bool {
+    fn on_read(&self, read: io::Result<usize>) -> bool {
         match read {
             Ok(0) => return false,
             Ok(count) => self.shard.metrics.add(Count::BytesReceived, count as u64),
@@ -221,58 +222,59 @@ impl Connection {
                 return false;
             }
         }
-        self.pulse.beat(self.shard.world.now());
+        self.registration.touch(self.shard.world.now());
         true
     }
 
     /// Handles every complete frame, then reserves buffer space for the rest of the next one.
     async fn take_frames(
         self: &Rc<Self>,
-        intake: &mut Intake,
+        receive_buffer: &mut ReceiveBuffer,
         receiver: &mut Receiver,
     ) -> Result<(), String> {
         loop {
-            match intake.take(|bytes| self.frame_bytes(bytes))? {
-                Front::Frame(frame) => {
-                    self.pulse.frame_ended();
-                    self.handle_and_listen(frame, intake, receiver).await?;
-                    self.wait_for_room().await;
-                    self.be_held_back().await;
+            match receive_buffer.take(|bytes| self.frame_bytes(bytes))? {
+                NextFrame::Frame(frame) => {
+                    self.registration.frame_ended();
+                    self.handle_and_watch(frame, receive_buffer, receiver).await?;
+                    self.wait_for_capacity().await;
+                    self.throttle().await;
                 }
-                Front::Part { have, total } => {
-                    self.pulse.frame_grew(self.shard.world.now(), have, total);
-                    self.make_room(intake, total).await;
+                NextFrame::Part { have, total } => {
+                    self.registration.frame_grew(self.shard.world.now(), have, total);
+                    self.reserve(receive_buffer, total).await;
                     return Ok(());
                 }
-                Front::Empty => {
-                    self.pulse.frame_ended();
-                    self.make_room(intake, 0).await;
+                NextFrame::Empty => {
+                    self.registration.frame_ended();
+                    self.reserve(receive_buffer, 0).await;
                     return Ok(());
                 }
             }
         }
     }
 
-    async fn make_room(&self, intake: &mut Intake, frame_bytes: usize) {
+    async fn reserve(&self, receive_buffer: &mut ReceiveBuffer, frame_bytes: usize) {
         let memory = (&self.shard.world, &self.shard.network.request_memory);
         let records_at: fn(&[u8]) -> Option<usize> = match self.is_native {
             false => kafka::records_at,
             true => protocol::native::payload_at,
         };
-        intake.make_room(frame_bytes, memory, records_at).await;
+        receive_buffer.reserve(frame_bytes, memory, records_at).await;
     }
 
     /// Returns the length, including the prefix, of the frame at the start of the buffer.
     fn frame_bytes(&self, buffer: &[u8]) -> Result<Option<usize>, String> {
-        let max_bytes = match &self.login {
-            Some(login) if login.is_stranger() => STRANGER_BYTES_MAX,
+        let max_bytes = match &self.sasl_session {
+            Some(sasl_session) if sasl_session.is_unauthenticated() => UNAUTHENTICATED_BYTES_MAX,
             _ => self.shard.config.limits.request_max_bytes,
         };
         match self.is_native {
             false => {
                 let Some((prefix, _)) = buffer.split_first_chunk() else { return Ok(None) };
                 // A raw SASL token has no request header and may be shorter than any request.
-                let is_bare = || self.login.as_ref().is_some_and(|login| login.is_bare());
+                let is_bare =
+                    || self.sasl_session.as_ref().is_some_and(|sasl_session| sasl_session.is_raw());
                 frame::request_bytes(*prefix, max_bytes as usize)
                     .or_else(|error| match error {
                         FrameError::TooSmall(bytes @ 1..) if is_bare() => {
@@ -288,23 +290,23 @@ impl Connection {
     }
 
     /// Handles a frame. While the request waits for records, keeps reading to detect a disconnect.
-    async fn handle_and_listen(
+    async fn handle_and_watch(
         self: &Rc<Self>,
         frame: Bytes,
-        intake: &mut Intake,
+        receive_buffer: &mut ReceiveBuffer,
         receiver: &mut Receiver,
     ) -> Result<(), String> {
         let began = self.shard.view.has_quotas().then(|| self.shard.world.now());
         let mut handling = pin!(self.handle(frame));
         // Most requests complete on the first poll.
         let handled = poll_once(handling.as_mut()).await;
-        self.note_time(began);
+        self.charge_request_time(began);
         if let Some(handled) = handled {
             return handled;
         }
         let mut listening = pin!(async {
-            while self.has_arrived(intake.read_ahead(receiver).await) {}
-            self.client.leave();
+            while self.on_read(receive_buffer.read_ahead(receiver).await) {}
+            self.client.cancel();
             pending::<()>().await;
         });
         // Skip the first poll: the future was just polled, and polling again would make a handler
@@ -315,7 +317,7 @@ impl Connection {
                 true => handling.as_mut().poll(context),
                 false => Poll::Pending,
             };
-            if handled.is_pending() && self.client.waits() {
+            if handled.is_pending() && self.client.has_waiter() {
                 let _never_ends = listening.as_mut().poll(context);
             }
             handled
@@ -324,11 +326,13 @@ impl Connection {
     }
 
     /// Charges the request-time quota for the time until the request completed or started waiting.
-    fn note_time(&self, began: Option<Nanos>) {
+    fn charge_request_time(&self, began: Option<Nanos>) {
         let Some(began) = began else { return };
-        let account = self.account.borrow();
-        if let Some(account) = account.as_ref().filter(|account| account.is_timed()) {
-            account.rest(began, self.shard.world.now());
+        let client_quotas = self.client_quotas.borrow();
+        if let Some(client_quotas) =
+            client_quotas.as_ref().filter(|client_quotas| client_quotas.is_timed())
+        {
+            client_quotas.end(began, self.shard.world.now());
         }
     }
 
@@ -341,20 +345,20 @@ impl Connection {
             true => native::handle(self, frame, arrived).await,
         };
         self.shard.metrics.add(Count::Requests, 1);
-        if is_first_use && !matches!(handled, Handled::Close(_)) {
+        if is_first_use && !matches!(handled, RequestOutcome::Close(_)) {
             self.is_unused.set(false);
         }
         match handled {
-            Handled::Owe(pending, stage) => self.owe(pending, stage, arrived),
-            Handled::Silent => {}
-            Handled::Unacknowledged(appending) => {
-                return Box::pin(self.finish_unacknowledged(appending, arrived)).await;
+            RequestOutcome::Respond(pending, stage) => self.queue_response(pending, stage, arrived),
+            RequestOutcome::NoResponse => {}
+            RequestOutcome::Unacknowledged(produce) => {
+                return Box::pin(self.finish_unacknowledged(produce, arrived)).await;
             }
-            Handled::Last(pending, stage) => {
-                self.owe(pending, stage, arrived);
+            RequestOutcome::RespondAndClose(pending, stage) => {
+                self.queue_response(pending, stage, arrived);
                 return Err(String::new());
             }
-            Handled::Close(reason) => return Err(reason.to_owned()),
+            RequestOutcome::Close(reason) => return Err(reason.to_owned()),
         }
         Ok(())
     }
@@ -364,13 +368,13 @@ impl Connection {
     /// in Kafka, a failure closes the connection, which makes the client refresh its metadata.
     async fn finish_unacknowledged(
         &self,
-        mut appending: Box<Appending>,
+        mut produce: Box<PendingProduce>,
         arrived: Nanos,
     ) -> Result<(), String> {
         let shard = &self.shard;
-        appending.settle_unacknowledged(shard).await;
+        produce.settle_unacknowledged(shard).await;
         shard.metrics.time(Stage::ProduceTotal, shard.world.now().since(arrived));
-        let Some(error) = appending.outcomes().iter().find_map(|it| it.as_ref().err()) else {
+        let Some(error) = produce.outcomes().iter().find_map(|it| it.as_ref().err()) else {
             return Ok(());
         };
         shard.metrics.add(Count::AcksZeroFailed, 1);
@@ -387,29 +391,29 @@ impl Connection {
 
     /// Whether to log a line about `key`: true once per `interval` in the whole broker.
     pub(crate) fn may_log(&self, key: impl Hash, interval: Duration) -> bool {
-        self.shard.network.connections.census.log_limiter.allows(
+        self.shard.network.connections.counts.log_limiter.allows(
             key,
             self.shard.world.now(),
             interval,
         )
     }
 
-    fn owe(&self, pending: Pending, stage: Stage, arrived: Nanos) {
+    fn queue_response(&self, pending: PendingResponse, stage: Stage, arrived: Nanos) {
         let bytes = pending.bytes();
-        if matches!(pending, Pending::Later(_)) {
+        if matches!(pending, PendingResponse::Deferred(_)) {
             self.commits.set(self.commits.get() + 1);
         }
-        self.owed_bytes.set(self.owed_bytes.get() + bytes);
-        self.owed.borrow_mut().push_back(Owed { pending, stage, arrived, bytes });
+        self.queued_bytes.set(self.queued_bytes.get() + bytes);
+        self.queued.borrow_mut().push_back(QueuedResponse { pending, stage, arrived, bytes });
         self.changed.notify_all();
     }
 
     /// Waits while the connection has too many pending responses.
-    async fn wait_for_room(&self) {
+    async fn wait_for_capacity(&self) {
         let limits = &self.shard.config.limits;
         while self.sending.get()
-            && (self.owed.borrow().len() >= limits.connection_in_flight_max
-                || self.owed_bytes.get() >= limits.connection_pending_bytes)
+            && (self.queued.borrow().len() >= limits.connection_in_flight_max
+                || self.queued_bytes.get() >= limits.connection_pending_bytes)
         {
             self.changed.notified().await;
         }
@@ -417,36 +421,37 @@ impl Connection {
 
     /// Returns the quota state for `client_id` on this connection, or `None` if no quotas are
     /// configured.
-    pub(crate) fn account(&self, client_id: &str) -> Option<Rc<Account>> {
+    pub(crate) fn client_quotas(&self, client_id: &str) -> Option<Rc<ClientQuotas>> {
         if !self.shard.view.has_quotas() {
             return None;
         }
         let caller = self.caller();
         let principal = &caller.principal;
-        let known = self.account.borrow().clone();
-        let known = known.filter(|known| known.is_of(&self.shard, principal, client_id));
-        let account =
-            known.unwrap_or_else(|| Rc::new(Account::open(&self.shard, principal, client_id)));
-        self.account.replace(Some(Rc::clone(&account)));
-        Some(account)
+        let known = self.client_quotas.borrow().clone();
+        let known = known.filter(|known| known.is_current_for(&self.shard, principal, client_id));
+        let client_quotas =
+            known.unwrap_or_else(|| Rc::new(ClientQuotas::open(&self.shard, principal, client_id)));
+        self.client_quotas.replace(Some(Rc::clone(&client_quotas)));
+        Some(client_quotas)
     }
 
-    /// [`Self::account`] for a native client.
-    pub(crate) fn native_account(&self) -> Option<Rc<Account>> {
-        self.account(self.native_client_id.get().map_or("", |id| id))
+    /// [`Self::client_quotas`] for a native client.
+    pub(crate) fn native_account(&self) -> Option<Rc<ClientQuotas>> {
+        self.client_quotas(self.native_client_id.get().map_or("", |id| id))
     }
 
     /// Mutes the connection for the client's throttle time (KIP-219).
-    async fn be_held_back(&self) {
+    async fn throttle(&self) {
         if !self.shard.view.has_quotas() {
             return;
         }
-        let account = self.account.borrow().clone();
-        let wait = account.map_or(Duration::ZERO, |account| account.take_held_back());
+        let client_quotas = self.client_quotas.borrow().clone();
+        let wait = client_quotas
+            .map_or(Duration::ZERO, |client_quotas| client_quotas.take_throttle_time());
         if wait.is_zero() {
             return;
         }
-        self.shard.metrics.add(Count::HeldBack, 1);
+        self.shard.metrics.add(Count::Throttled, 1);
         let gone = async {
             while self.sending.get() && !self.shard.is_stopping() {
                 self.changed.notified().await;
@@ -465,7 +470,7 @@ impl Connection {
     /// Sets the authenticated identity for all further requests.
     pub(crate) fn admit(&self, caller: Caller) {
         self.caller.replace(Rc::new(caller));
-        self.pulse.admit();
+        self.registration.admit();
     }
 
     /// Returns the replication session of this connection, creating it on first use.
@@ -481,10 +486,12 @@ impl Connection {
     }
 
     async fn write_all(self: Rc<Self>, mut sender: Sender) {
-        let mut ready = Vec::with_capacity(GATHER_ANSWERS);
-        while let Some(owed) = self.next_owed().await {
-            self.gather(owed, &mut ready).await;
-            let sent = Answer::send_all(&mut sender, ready.iter().map(|sent| &sent.answer)).await;
+        let mut ready = Vec::with_capacity(GATHER_RESPONSES);
+        while let Some(queued) = self.next_queued().await {
+            self.gather(queued, &mut ready).await;
+            let sent =
+                EncodedResponse::send_all(&mut sender, ready.iter().map(|sent| &sent.response))
+                    .await;
             match sent {
                 Ok(count) => self.shard.metrics.add(Count::BytesSent, count as u64),
                 Err(error) => {
@@ -492,16 +499,16 @@ impl Connection {
                     break;
                 }
             }
-            self.settled(&mut ready);
+            self.on_sent(&mut ready);
         }
         self.sending.set(false);
-        self.owed.borrow_mut().clear();
+        self.queued.borrow_mut().clear();
         self.changed.notify_all();
         // franz-go interprets a clean close before the first real response as missing
         // authentication and fails all buffered records. After a TCP reset it tries another broker
         // instead.
-        let is_away = self.shard.is_stopping() || self.shard.view.is_cut_off();
-        match self.is_unused.get() && is_away {
+        let is_unavailable = self.shard.is_stopping() || self.shard.view.is_isolated();
+        match self.is_unused.get() && is_unavailable {
             true => sender.reset(),
             false => sender.end().await,
         }
@@ -509,10 +516,10 @@ impl Connection {
 
     /// Returns the oldest pending response, or `None` once the reader has exited and the queue is
     /// empty.
-    async fn next_owed(&self) -> Option<Owed> {
+    async fn next_queued(&self) -> Option<QueuedResponse> {
         loop {
-            if let Some(owed) = self.owed.borrow_mut().pop_front() {
-                return Some(owed);
+            if let Some(queued) = self.queued.borrow_mut().pop_front() {
+                return Some(queued);
             }
             if !self.reading.get() {
                 return None;
@@ -522,18 +529,24 @@ impl Connection {
     }
 
     /// Waits for the `first` response, then adds the following ones that are already complete.
-    async fn gather(&self, first: Owed, ready: &mut Vec<Sent>) {
+    async fn gather(&self, first: QueuedResponse, ready: &mut Vec<OutgoingResponse>) {
         let mut bytes = 0;
         let mut next = Some(first);
-        while let Some(owed) = next.take() {
-            let Owed { pending, stage, arrived, bytes: owed_bytes } = owed;
-            let is_commit = matches!(pending, Pending::Later(_));
-            let answer = pending.settle(&self.shard).await;
-            bytes += answer.bytes();
-            ready.push(Sent { answer, stage, arrived, bytes: owed_bytes, is_commit });
-            if ready.len() < GATHER_ANSWERS && bytes < GATHER_BYTES {
-                let mut queue = self.owed.borrow_mut();
-                if queue.front_mut().is_some_and(|owed| owed.pending.is_ready(&self.shard)) {
+        while let Some(queued) = next.take() {
+            let QueuedResponse { pending, stage, arrived, bytes: queued_bytes } = queued;
+            let is_commit = matches!(pending, PendingResponse::Deferred(_));
+            let response = pending.settle(&self.shard).await;
+            bytes += response.bytes();
+            ready.push(OutgoingResponse {
+                response,
+                stage,
+                arrived,
+                bytes: queued_bytes,
+                is_commit,
+            });
+            if ready.len() < GATHER_RESPONSES && bytes < GATHER_BYTES {
+                let mut queue = self.queued.borrow_mut();
+                if queue.front_mut().is_some_and(|queued| queued.pending.is_ready(&self.shard)) {
                     next = queue.pop_front();
                 }
             }
@@ -541,14 +554,14 @@ impl Connection {
     }
 
     /// Records metrics for the sent responses and wakes the reader.
-    fn settled(&self, ready: &mut Vec<Sent>) {
+    fn on_sent(&self, ready: &mut Vec<OutgoingResponse>) {
         let now = self.shard.world.now();
         for sent in ready.drain(..) {
             self.shard.metrics.time(sent.stage, now.since(sent.arrived));
-            self.owed_bytes.set(self.owed_bytes.get() - sent.bytes);
+            self.queued_bytes.set(self.queued_bytes.get() - sent.bytes);
             self.commits.set(self.commits.get() - usize::from(sent.is_commit));
         }
-        self.pulse.beat(now);
+        self.registration.touch(now);
         self.changed.notify_all();
     }
 }

@@ -19,15 +19,15 @@ use protocol::reader::{DecodeError, Reader};
 use protocol::wire::{Version, Wire};
 use runtime::Nanos;
 
-use crate::partitions::answer::Answer;
-use crate::partitions::read::patience::Patience;
-use crate::server::account::Account;
+use crate::partitions::read::cancellation::CancellationToken;
+use crate::partitions::response::EncodedResponse;
 use crate::server::audit;
+use crate::server::authorizer::Authorizer;
 use crate::server::caller::Caller;
-use crate::server::connection::{Connection, Handled};
-use crate::server::login::{self, Login};
-use crate::server::pending::Pending;
-use crate::server::rights::Rights;
+use crate::server::client_quotas::ClientQuotas;
+use crate::server::connection::{Connection, RequestOutcome};
+use crate::server::pending::PendingResponse;
+use crate::server::sasl_session::{self, SaslSession};
 use crate::shard::Shard;
 use crate::shard::metrics::{Count, Stage};
 
@@ -118,20 +118,20 @@ pub(crate) struct Request {
     pub(crate) arrived: Nanos,
     pub(crate) caller: Rc<Caller>,
     /// Cancelled when the client disconnects.
-    pub(crate) client: Rc<Patience>,
+    pub(crate) client: Rc<CancellationToken>,
     /// The client's quota state, if any quotas are configured.
-    pub(crate) account: Option<Rc<Account>>,
+    pub(crate) client_quotas: Option<Rc<ClientQuotas>>,
 }
 
 /// A failure that closes the connection without a response.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Broken {
+pub(crate) enum RequestError {
     #[error("the request cannot be decoded: {0}")]
     Decode(#[from] DecodeError),
     #[error("the response cannot be encoded: {0}")]
     Encode(#[from] protocol::wire::EncodeError),
     #[error("this broker is isolated from its cluster; use another broker")]
-    CutOff,
+    Isolated,
     #[error("the response of {0} bytes exceeds the maximum frame size")]
     TooLarge(usize),
     #[error("EndTxn arrived on an older connection than its transaction used; the client retries")]
@@ -153,44 +153,46 @@ impl Request {
     }
 
     /// Returns the authorizer for the request's sender.
-    fn rights(&self) -> Rights {
-        Rights::of(&self.shard, &self.caller)
+    fn authorizer(&self) -> Authorizer {
+        Authorizer::of(&self.shard, &self.caller)
     }
 
     /// Applies `charge` and returns the response's `throttle_time_ms`.
-    fn held_back(&self, charge: impl FnOnce(&Account, Nanos) -> Duration) -> i32 {
-        let Some(account) = &self.account else { return 0 };
-        let wait = charge(account, self.shard.world.now());
+    fn throttle_time_ms(&self, charge: impl FnOnce(&ClientQuotas, Nanos) -> Duration) -> i32 {
+        let Some(client_quotas) = &self.client_quotas else { return 0 };
+        let wait = charge(client_quotas, self.shard.world.now());
         i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
     }
 
     /// Checks the client's controller mutation quota.
-    fn may_change(&self) -> Result<(), Refusal> {
-        let account = self.account.as_ref();
-        account.map_or(Ok(()), |account| account.may_change(self.shard.world.now()))
+    fn check_mutation_quota(&self) -> Result<(), Refusal> {
+        let client_quotas = self.client_quotas.as_ref();
+        client_quotas.map_or(Ok(()), |client_quotas| {
+            client_quotas.check_mutation_quota(self.shard.world.now())
+        })
     }
 
     /// Charges the controller mutation quota for created or deleted partitions.
-    fn changed(&self, partitions: usize) {
-        if let Some(account) = &self.account {
-            account.changed(self.shard.world.now(), partitions);
+    fn charge_mutations(&self, partitions: usize) {
+        if let Some(client_quotas) = &self.client_quotas {
+            client_quotas.charge_mutations(self.shard.world.now(), partitions);
         }
     }
 
     /// Writes the requested changes and their results to the audit log.
-    fn note<'a, T: 'a>(
+    fn audit<'a, T: 'a>(
         &self,
         names: impl Iterator<Item = &'a str>,
         results: impl IntoIterator<Item = &'a Result<T, Refusal>>,
     ) {
         let code = |result: &Result<T, Refusal>| {
-            result.as_ref().err().map_or(ErrorCode::None, |refusal| refusal.code)
+            result.as_ref().err().map_or(ErrorCode::None, |api_error| api_error.code)
         };
-        self.note_codes(names.zip(results).map(|(name, result)| (name, code(result))));
+        self.audit_codes(names.zip(results).map(|(name, result)| (name, code(result))));
     }
 
     /// Like [`Self::audit`], for results that are plain error codes.
-    fn note_codes<'a>(&self, outcomes: impl Iterator<Item = (&'a str, ErrorCode)>) {
+    fn audit_codes<'a>(&self, outcomes: impl Iterator<Item = (&'a str, ErrorCode)>) {
         audit::changed(&self.shard, &self.caller, self.api.name(), outcomes);
     }
 
@@ -206,7 +208,7 @@ impl Request {
     }
 
     /// Starts a response: a four-byte length placeholder, then the response header.
-    pub(crate) fn answer_head(&self) -> Vec<u8> {
+    pub(crate) fn response_header(&self) -> Vec<u8> {
         let mut head = Vec::with_capacity(256);
         head.extend_from_slice(&[0; 4]);
         head.extend_from_slice(&self.correlation_id.to_be_bytes());
@@ -226,30 +228,34 @@ impl Request {
     }
 
     /// Encodes a complete response with `body`.
-    pub(crate) fn answer<'a, T: Wire<'a>>(&self, body: &T) -> Result<Answer, Broken> {
-        let mut bytes = self.answer_head();
+    pub(crate) fn encode_response<'a, T: Wire<'a>>(
+        &self,
+        body: &T,
+    ) -> Result<EncodedResponse, RequestError> {
+        let mut bytes = self.response_header();
         let body_at = bytes.len();
         body.encode(&mut bytes, self.version)?;
-        i32::try_from(bytes.len()).map_err(|_overflow| Broken::TooLarge(bytes.len()))?;
-        if self.account.is_some() && T::begins_with_throttle_time(self.version) {
-            self.say_held_back(&mut bytes[body_at..]);
+        i32::try_from(bytes.len()).map_err(|_overflow| RequestError::TooLarge(bytes.len()))?;
+        if self.client_quotas.is_some() && T::begins_with_throttle_time(self.version) {
+            self.patch_throttle_time(&mut bytes[body_at..]);
         }
-        Ok(Answer::new(with_length(bytes, 0)))
+        Ok(EncodedResponse::new(with_length(bytes, 0)))
     }
 
     /// Raises the `throttle_time_ms` at the start of `body` to the client's current throttle time.
-    fn say_held_back(&self, body: &mut [u8]) {
-        let held_back = self.held_back(Account::held_back);
-        if let Some(said) = body.first_chunk_mut().filter(|it| i32::from_be_bytes(**it) < held_back)
+    fn patch_throttle_time(&self, body: &mut [u8]) {
+        let throttle_time = self.throttle_time_ms(ClientQuotas::throttle_time);
+        if let Some(field) =
+            body.first_chunk_mut().filter(|it| i32::from_be_bytes(**it) < throttle_time)
         {
-            *said = held_back.to_be_bytes();
+            *field = throttle_time.to_be_bytes();
         }
     }
 }
 
 /// Removes duplicate names, so that a small request that repeats a name cannot cause a huge
 /// response.
-fn once_each<'a>(names: &[&'a str]) -> Vec<&'a str> {
+fn dedup_names<'a>(names: &[&'a str]) -> Vec<&'a str> {
     let mut seen = BTreeSet::new();
     names.iter().copied().filter(|name| seen.insert(*name)).collect()
 }
@@ -281,9 +287,15 @@ pub(crate) fn is_api_versions(frame: &[u8]) -> bool {
 }
 
 /// Handles one frame without its length prefix.
-pub(crate) async fn handle(connection: &Rc<Connection>, frame: Bytes, arrived: Nanos) -> Handled {
-    if let Some(login) = connection.login.as_ref().filter(|login| login.is_bare()) {
-        return Box::pin(login::handle_bare(login, connection, &frame)).await;
+pub(crate) async fn handle(
+    connection: &Rc<Connection>,
+    frame: Bytes,
+    arrived: Nanos,
+) -> RequestOutcome {
+    if let Some(sasl_session) =
+        connection.sasl_session.as_ref().filter(|sasl_session| sasl_session.is_raw())
+    {
+        return Box::pin(sasl_session::handle_raw(sasl_session, connection, &frame)).await;
     }
     let mut reader = Reader::request(&frame);
     let decoded = RequestHeader::decode(&mut reader);
@@ -292,17 +304,20 @@ pub(crate) async fn handle(connection: &Rc<Connection>, frame: Bytes, arrived: N
     match decoded {
         Ok(header) => {
             let RequestHeader { api, version, correlation_id, client_id } = header;
-            let account = connection.account(client_id.unwrap_or_default());
-            if let Some(account) = &account {
-                account.begin(arrived);
+            let client_quotas = connection.client_quotas(client_id.unwrap_or_default());
+            if let Some(client_quotas) = &client_quotas {
+                client_quotas.begin(arrived);
             }
             if !matches!(api, Api::OffsetCommit | Api::Produce | Api::Heartbeat) {
                 connection.wait_for_commits().await;
             }
             if api == Api::Produce {
-                shard.room().await;
+                shard.wait_for_capacity().await;
             }
-            let login = connection.login.as_ref().filter(|login| login.takes(api, arrived));
+            let sasl_session = connection
+                .sasl_session
+                .as_ref()
+                .filter(|sasl_session| sasl_session.intercepts(api, arrived));
             let shard = Rc::clone(shard);
             let (caller, client) = (connection.caller(), Rc::clone(&connection.client));
             let request = Request {
@@ -315,23 +330,25 @@ pub(crate) async fn handle(connection: &Rc<Connection>, frame: Bytes, arrived: N
                 arrived,
                 caller,
                 client,
-                account,
+                client_quotas,
             };
-            if let Some(login) = login {
-                return Box::pin(log_in(connection, login, &request)).await;
+            if let Some(sasl_session) = sasl_session {
+                return Box::pin(authenticate(connection, sasl_session, &request)).await;
             }
             if api == Api::Produce && produce::is_transactional(&request) {
                 // The request may have to wait for the transaction coordinator, and later requests
                 // must wait for it.
-                let rights = request.rights();
-                return Box::pin(produce::handle_transactional(request, rights)).await;
+                let authorizer = request.authorizer();
+                return Box::pin(produce::handle_transactional(request, authorizer)).await;
             }
             serve(request).await
         }
         Err(HeaderError::UnsupportedVersion { api: Api::ApiVersions, head }) => {
-            owe(Api::ApiVersions, api_versions::unknown_version(head.correlation_id))
+            respond(Api::ApiVersions, api_versions::unknown_version(head.correlation_id))
         }
-        Err(HeaderError::Malformed(_)) => Handled::Close("the request header cannot be decoded"),
+        Err(HeaderError::Malformed(_)) => {
+            RequestOutcome::Close("the request header cannot be decoded")
+        }
         Err(error) => reject_unsupported(connection, &frame, &error),
     }
 }
@@ -339,7 +356,11 @@ pub(crate) async fn handle(connection: &Rc<Connection>, frame: Bytes, arrived: N
 /// Closes the connection, as Kafka does. Clients retry without naming the cause, so the log line
 /// identifies the client, but only once.
 #[cold]
-fn reject_unsupported(connection: &Connection, frame: &[u8], error: &HeaderError) -> Handled {
+fn reject_unsupported(
+    connection: &Connection,
+    frame: &[u8],
+    error: &HeaderError,
+) -> RequestOutcome {
     connection.shard.metrics.add(Count::UnsupportedRequests, 1);
     let client_id = peek_client_id(frame).unwrap_or_default();
     let client_id = &client_id[..client_id.floor_char_boundary(LOGGED_CLIENT_ID_BYTES_MAX)];
@@ -354,22 +375,22 @@ fn reject_unsupported(connection: &Connection, frame: &[u8], error: &HeaderError
             "unsupported request; the connection is closed and the client may need an upgrade"
         );
     }
-    Handled::Close("")
+    RequestOutcome::Close("")
 }
 
 /// Returns true for the Kafka APIs that native clients send wrapped in native frames, because
 /// native equivalents would be identical: coordinator lookup and transaction control.
-pub(in crate::server) const fn is_carried(api: Api) -> bool {
+pub(in crate::server) const fn is_tunneled(api: Api) -> bool {
     matches!(api, Api::FindCoordinator | Api::InitProducerId | Api::TxnOffsetCommit | Api::EndTxn)
 }
 
 /// Serves a tunneled Kafka request, given its body, and returns the response body.
-pub(in crate::server) async fn serve_carried(
+pub(in crate::server) async fn serve_tunneled(
     connection: &Connection,
     (api, version): (Api, Version),
     body: Bytes,
     arrived: Nanos,
-) -> Result<Vec<u8>, Broken> {
+) -> Result<Vec<u8>, RequestError> {
     let request = Request {
         shard: Rc::clone(&connection.shard),
         api,
@@ -380,28 +401,33 @@ pub(in crate::server) async fn serve_carried(
         arrived,
         caller: connection.caller(),
         client: Rc::clone(&connection.client),
-        account: connection.native_account(),
+        client_quotas: connection.native_account(),
     };
-    let rights = request.rights();
-    let answer = match api {
-        Api::InitProducerId => init_producer_id::handle(&request, &rights).await,
-        Api::TxnOffsetCommit => txn_offset_commit::handle(&request, &rights).await,
-        Api::EndTxn => end_txn::handle(&request, &rights).await,
-        _ => find_coordinator::handle(&request, &rights).await,
+    let authorizer = request.authorizer();
+    let response = match api {
+        Api::InitProducerId => init_producer_id::handle(&request, &authorizer).await,
+        Api::TxnOffsetCommit => txn_offset_commit::handle(&request, &authorizer).await,
+        Api::EndTxn => end_txn::handle(&request, &authorizer).await,
+        _ => find_coordinator::handle(&request, &authorizer).await,
     };
-    Ok(answer?.into_head().split_off(request.answer_head().len()))
+    Ok(response?.into_head().split_off(request.response_header().len()))
 }
 
 /// Routes a SASL request, or one that requires authentication first, to the SASL session.
-async fn log_in(connection: &Connection, login: &Login, request: &Request) -> Handled {
+async fn authenticate(
+    connection: &Connection,
+    sasl_session: &SaslSession,
+    request: &Request,
+) -> RequestOutcome {
     let body = &request.frame[request.body_at..];
-    let message = login::Message { connection, api: request.api, version: request.version, body };
-    match login::handle(login, &message).await {
-        Err(reason) => Handled::Close(reason),
+    let message =
+        sasl_session::SaslRequest { connection, api: request.api, version: request.version, body };
+    match sasl_session::handle(sasl_session, &message).await {
+        Err(reason) => RequestOutcome::Close(reason),
         Ok(reply) => {
-            let mut bytes = request.answer_head();
+            let mut bytes = request.response_header();
             bytes.extend_from_slice(&reply.body);
-            reply.handled(Answer::new(with_length(bytes, 0)))
+            reply.handled(EncodedResponse::new(with_length(bytes, 0)))
         }
     }
 }
@@ -417,22 +443,22 @@ macro_rules! serve {
         /// The APIs that are served and advertised.
         const SERVED: &[Api] = &[$(Api::$api),*];
 
-        async fn serve(request: Request) -> Handled {
+        async fn serve(request: Request) -> RequestOutcome {
             match request.api {
                 $(Api::$api => serve!(@ request $file $($way)?),)*
-                $(Api::$inner)|* => Handled::Close("an inter-broker request on a client listener"),
+                $(Api::$inner)|* => RequestOutcome::Close("an inter-broker request on a client listener"),
             }
         }
     };
     (@ $request:ident $file:ident) => {
-        owe($request.api, $file::handle(&$request, &$request.rights()).await)
+        respond($request.api, $file::handle(&$request, &$request.authorizer()).await)
     };
     (@ $request:ident $file:ident free) => {
-        owe($request.api, $file::handle(&$request).await)
+        respond($request.api, $file::handle(&$request).await)
     };
     (@ $request:ident $file:ident queued) => {{
-        let rights = $request.rights();
-        $file::handle($request, rights)
+        let authorizer = $request.authorizer();
+        $file::handle($request, authorizer)
     }};
 }
 
@@ -507,20 +533,20 @@ serve! {
     UnregisterController => unregister_controller;
 }
 
-fn owe(api: Api, answer: Result<Answer, Broken>) -> Handled {
+fn respond(api: Api, response: Result<EncodedResponse, RequestError>) -> RequestOutcome {
     let stage = if api == Api::Fetch { Stage::FetchTotal } else { Stage::OtherTotal };
-    match answer {
-        Ok(answer) => Handled::Owe(Pending::Ready(answer), stage),
+    match response {
+        Ok(response) => RequestOutcome::Respond(PendingResponse::Ready(response), stage),
         Err(error) => close(&error),
     }
 }
 
-fn close(error: &Broken) -> Handled {
+fn close(error: &RequestError) -> RequestOutcome {
     tracing::info!(%error, "request failed; closing the connection");
-    Handled::Close(match error {
-        Broken::Decode(_) => "the request cannot be decoded",
-        Broken::Encode(_) | Broken::TooLarge(_) => "the response cannot be encoded",
-        Broken::StaleConnection => "EndTxn on an older connection than its transaction used",
-        Broken::CutOff => "this broker is isolated from its cluster",
+    RequestOutcome::Close(match error {
+        RequestError::Decode(_) => "the request cannot be decoded",
+        RequestError::Encode(_) | RequestError::TooLarge(_) => "the response cannot be encoded",
+        RequestError::StaleConnection => "EndTxn on an older connection than its transaction used",
+        RequestError::Isolated => "this broker is isolated from its cluster",
     })
 }

@@ -10,37 +10,37 @@ use std::rc::Rc;
 use ::metadata::Image;
 use ::metadata::control;
 use bytes::Bytes;
+use protocol::native::error_response::ErrorResponse;
 use protocol::native::outcomes::Outcome;
-use protocol::native::refusal::Refusal;
 use protocol::native::{Encoder, FRAME_BYTES_MAX, Frame, FrameError, Kind, frame_size};
 use protocol::{ErrorCode, TopicPartition};
 use runtime::Nanos;
 
-use crate::partitions::answer::Answer;
-use crate::server::account::Account;
+use crate::partitions::response::EncodedResponse;
 use crate::server::audit;
-use crate::server::connection::{Connection, Handled};
-use crate::server::pending::Pending;
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
+use crate::server::client_quotas::ClientQuotas;
+use crate::server::connection::{Connection, RequestOutcome};
+use crate::server::pending::PendingResponse;
 use crate::shard::Shard;
 use crate::shard::listener::NATIVE_LISTENER;
 use crate::shard::metrics::Stage;
 
 mod configs;
 mod fetch;
-mod hello;
+mod handshake;
 mod kafka_call;
-mod login;
 mod metadata;
 mod offsets;
 mod produce;
 mod producer;
 mod replica;
+mod sasl_session;
 mod topics;
 
 /// Maximum frame size before the handshake and authentication are complete: far more than any
 /// handshake needs, far less than a produce.
-const STRANGER_BYTES_MAX: usize = 64 * 1024;
+const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of an error message in a response, in bytes. Some messages quote client input.
 const MESSAGE_BYTES_MAX: usize = 512;
 /// The shard's encoder is replaced if it grows beyond this size.
@@ -55,24 +55,24 @@ struct Request<'a> {
     frame: Frame<'a>,
     arrived: Nanos,
     /// Authorizes the peer's operations.
-    rights: Rights,
+    authorizer: Authorizer,
     /// The client's quota state, if any quotas are configured.
-    account: Option<Rc<Account>>,
+    client_quotas: Option<Rc<ClientQuotas>>,
 }
 
 /// A failure that results in an error response or closes the connection.
 #[derive(Debug, thiserror::Error)]
-enum Fault {
+enum NativeError {
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
-    Refused(#[from] control::Refusal),
+    Rejected(#[from] control::Refusal),
 }
 
-impl Fault {
+impl NativeError {
     /// Creates an error that rejects the whole request.
-    fn refused(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self::Refused(control::Refusal { code, message: message.into() })
+    fn rejected(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self::Rejected(control::Refusal { code, message: message.into() })
     }
 }
 
@@ -82,26 +82,26 @@ impl Request<'_> {
         &self,
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
     ) -> Result<Vec<u8>, FrameError> {
-        encode_answer(self.shard, self.frame.correlation(), encode)
+        encode_head(self.shard, self.frame.correlation(), encode)
     }
 
     /// Encodes a response without a payload.
-    fn answer(
+    fn encode_response(
         &self,
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
-    ) -> Result<Answer, Fault> {
-        Ok(Answer::new(self.encode(encode)?))
+    ) -> Result<EncodedResponse, NativeError> {
+        Ok(EncodedResponse::new(self.encode(encode)?))
     }
 
     /// Writes the requested changes and their results to the audit log.
-    fn note<'n>(&self, names: impl Iterator<Item = &'n str>, outcomes: &[Outcome<'_>]) {
+    fn audit<'n>(&self, names: impl Iterator<Item = &'n str>, outcomes: &[Outcome<'_>]) {
         let what = format!("{:?}", self.frame.kind());
-        let told = names.zip(outcomes.iter().map(|it| it.error));
-        audit::changed(self.shard, &self.connection.caller(), &what, told);
+        let results = names.zip(outcomes.iter().map(|it| it.error));
+        audit::changed(self.shard, &self.connection.caller(), &what, results);
     }
 }
 
-fn encode_answer(
+fn encode_head(
     shard: &Shard,
     correlation: u64,
     encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
@@ -116,11 +116,14 @@ fn encode_answer(
 
 /// Returns the length of the frame at the start of the buffer, if its prefix has arrived.
 pub(crate) fn frame_bytes(connection: &Connection, buffer: &[u8]) -> Result<Option<usize>, String> {
-    let is_stranger = connection.login.as_ref().is_some_and(|login| login.is_stranger());
-    let max_bytes = if connection.greeted.get() && !is_stranger {
+    let is_unauthenticated = connection
+        .sasl_session
+        .as_ref()
+        .is_some_and(|sasl_session| sasl_session.is_unauthenticated());
+    let max_bytes = if connection.has_handshake.get() && !is_unauthenticated {
         frame_bytes_max(&connection.shard)
     } else {
-        STRANGER_BYTES_MAX
+        UNAUTHENTICATED_BYTES_MAX
     };
     frame_size(buffer, max_bytes).map_err(|error| error.to_string())
 }
@@ -131,50 +134,62 @@ fn frame_bytes_max(shard: &Shard) -> usize {
 }
 
 /// Handles one frame.
-pub(crate) async fn handle(connection: &Rc<Connection>, bytes: Bytes, arrived: Nanos) -> Handled {
+pub(crate) async fn handle(
+    connection: &Rc<Connection>,
+    bytes: Bytes,
+    arrived: Nanos,
+) -> RequestOutcome {
     let shard = &connection.shard;
     let frame = match Frame::parse(&bytes) {
         Ok(frame) => frame,
         Err(error @ FrameError::UnknownKind { correlation, .. }) => {
-            return refuse(shard, correlation, &Fault::Frame(error));
+            return reject(shard, correlation, &NativeError::Frame(error));
         }
         Err(error) => return close(connection, &error),
     };
-    if frame.is_answer() {
-        return Handled::Close("unexpected response frame");
+    if frame.is_response() {
+        return RequestOutcome::Close("unexpected response frame");
     }
-    if let Some(login) = connection.login.as_ref().filter(|_| connection.greeted.get()) {
-        match login::call(&frame) {
-            Some(call) => return Box::pin(login::handle(connection, login, call, frame)).await,
-            None if login.holds(arrived) => {}
-            None => return Handled::Close(login.missing()),
+    if let Some(sasl_session) =
+        connection.sasl_session.as_ref().filter(|_| connection.has_handshake.get())
+    {
+        match sasl_session::call(&frame) {
+            Some(call) => {
+                return Box::pin(sasl_session::handle(connection, sasl_session, call, frame)).await;
+            }
+            None if sasl_session.is_valid(arrived) => {}
+            None => return RequestOutcome::Close(sasl_session.close_reason()),
         }
     }
-    let rights = match connection.is_broker.get() {
-        true => Rights::all(),
-        false => Rights::of(shard, &connection.caller()),
+    let authorizer = match connection.is_broker.get() {
+        true => Authorizer::allow_all(),
+        false => Authorizer::of(shard, &connection.caller()),
     };
     // Frames that brokers send are exempt from quotas, even before the broker has authenticated.
-    let is_free = matches!(frame.kind(), Kind::Hello | Kind::KafkaCall | Kind::ReplicaFetch);
-    let account =
-        if is_free || connection.is_broker.get() { None } else { connection.native_account() };
-    let request = Request { connection, shard, bytes: &bytes, frame, arrived, rights, account };
+    let is_exempt = matches!(frame.kind(), Kind::Hello | Kind::KafkaCall | Kind::ReplicaFetch);
+    let client_quotas =
+        if is_exempt || connection.is_broker.get() { None } else { connection.native_account() };
+    let request =
+        Request { connection, shard, bytes: &bytes, frame, arrived, authorizer, client_quotas };
     match serve(&request).await {
         Ok(handled) => handled,
-        Err(Fault::Frame(error)) if error.is_fatal() => close(connection, &error),
-        Err(fault) => refuse(shard, frame.correlation(), &fault),
+        Err(NativeError::Frame(error)) if error.is_fatal() => close(connection, &error),
+        Err(fault) => reject(shard, frame.correlation(), &fault),
     }
 }
 
-fn close(connection: &Connection, error: &FrameError) -> Handled {
+fn close(connection: &Connection, error: &FrameError) -> RequestOutcome {
     tracing::info!(peer = %connection.peer, %error, "invalid frame");
-    Handled::Close("invalid frame")
+    RequestOutcome::Close("invalid frame")
 }
 
-async fn serve(request: &Request<'_>) -> Result<Handled, Fault> {
+async fn serve(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
     let kind = request.frame.kind();
-    if kind != Kind::Hello && !request.connection.greeted.get() {
-        return Err(Fault::refused(ErrorCode::InvalidRequest, "the first frame must be a hello"));
+    if kind != Kind::Hello && !request.connection.has_handshake.get() {
+        return Err(NativeError::rejected(
+            ErrorCode::InvalidRequest,
+            "the first frame must be a hello",
+        ));
     }
     let is_for_brokers = match kind {
         Kind::ReplicaFetch => true,
@@ -184,29 +199,31 @@ async fn serve(request: &Request<'_>) -> Result<Handled, Fault> {
     // Brokers of older releases do not authenticate, but they also support neither ACLs nor
     // additional listeners.
     let needs_proof = || {
-        request.rights.are_checked() || request.connection.caller().listener.name != NATIVE_LISTENER
+        request.authorizer.is_enabled()
+            || request.connection.caller().listener.name != NATIVE_LISTENER
     };
     if is_for_brokers && !request.connection.is_broker.get() && needs_proof() {
         // Close the connection; a real broker reconnects and authenticates.
-        request.connection.client.leave();
-        let message = "this request is only for brokers, and the sender has not authenticated as one";
-        return Err(Fault::refused(ErrorCode::ClusterAuthorizationFailed, message));
+        request.connection.client.cancel();
+        let message =
+            "this request is only for brokers, and the sender has not authenticated as one";
+        return Err(NativeError::rejected(ErrorCode::ClusterAuthorizationFailed, message));
     }
-    let answer = match kind {
+    let response = match kind {
         Kind::Produce => {
-            request.shard.room().await;
+            request.shard.wait_for_capacity().await;
             return produce::handle(request).await;
         }
-        Kind::Fetch => return Ok(owe(fetch::handle(request).await?, Stage::FetchTotal)),
+        Kind::Fetch => return Ok(respond(fetch::handle(request).await?, Stage::FetchTotal)),
         Kind::ReplicaFetch => return replica::handle(request),
-        Kind::Hello => hello::handle(request),
+        Kind::Hello => handshake::handle(request),
         Kind::Metadata => metadata::handle(request).await,
         Kind::ListOffsets => offsets::list(request).await,
         Kind::DeleteRecords => offsets::delete_records(request).await,
         Kind::InitProducer => producer::handle(request).await,
         Kind::CreateTopics => topics::create(request).await,
         Kind::DeleteTopics => topics::delete(request).await,
-        Kind::CreatePartitions => topics::grow(request).await,
+        Kind::CreatePartitions => topics::create_partitions(request).await,
         Kind::DescribeConfigs => configs::describe(request),
         Kind::AlterConfigs => configs::alter(request).await,
         Kind::KafkaCall => kafka_call::handle(request).await,
@@ -216,39 +233,41 @@ async fn serve(request: &Request<'_>) -> Result<Handled, Fault> {
         | Kind::Raft
         | Kind::SnapshotPiece
         | Kind::Greet
-        | Kind::Quorum => {
-            Err(Fault::refused(ErrorCode::MismatchedEndpointType, "this request is for a coordinator, not a broker"))
-        }
-        Kind::Error => {
-            Err(Fault::refused(ErrorCode::InvalidRequest, "an error frame is not a valid request"))
-        }
+        | Kind::Quorum => Err(NativeError::rejected(
+            ErrorCode::MismatchedEndpointType,
+            "this request is for a coordinator, not a broker",
+        )),
+        Kind::Error => Err(NativeError::rejected(
+            ErrorCode::InvalidRequest,
+            "an error frame is not a valid request",
+        )),
     };
-    Ok(owe(answer?, Stage::OtherTotal))
+    Ok(respond(response?, Stage::OtherTotal))
 }
 
-fn owe(answer: Answer, stage: Stage) -> Handled {
-    Handled::Owe(Pending::Ready(answer), stage)
+fn respond(response: EncodedResponse, stage: Stage) -> RequestOutcome {
+    RequestOutcome::Respond(PendingResponse::Ready(response), stage)
 }
 
-fn refuse(shard: &Shard, correlation: u64, fault: &Fault) -> Handled {
-    owe(refusal(shard, correlation, fault), Stage::OtherTotal)
+fn reject(shard: &Shard, correlation: u64, fault: &NativeError) -> RequestOutcome {
+    respond(error_response(shard, correlation, fault), Stage::OtherTotal)
 }
 
 /// Builds the error response for a request that failed as a whole.
-fn refusal(shard: &Shard, correlation: u64, fault: &Fault) -> Answer {
+fn error_response(shard: &Shard, correlation: u64, fault: &NativeError) -> EncodedResponse {
     let (code, message) = match fault {
-        Fault::Frame(error) => (error.code(), error.to_string()),
-        Fault::Refused(refusal) => (refusal.code, refusal.message.clone()),
+        NativeError::Frame(error) => (error.code(), error.to_string()),
+        NativeError::Rejected(api_error) => (api_error.code, api_error.message.clone()),
     };
-    let refusal = Refusal { code, message: brief(&message) };
-    let head = encode_answer(shard, correlation, |correlation, encoder| {
-        refusal.encode(correlation, encoder)
+    let api_error = ErrorResponse { code, message: truncate_message(&message) };
+    let head = encode_head(shard, correlation, |correlation, encoder| {
+        api_error.encode(correlation, encoder)
     });
-    Answer::new(head.expect("a code and a short message fit every frame"))
+    EncodedResponse::new(head.expect("a code and a short message fit every frame"))
 }
 
 /// Truncates an error message to `MESSAGE_BYTES_MAX`.
-fn brief(message: &str) -> &str {
+fn truncate_message(message: &str) -> &str {
     &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]
 }
 

@@ -4,63 +4,66 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use crate::partitions::answer::Answer;
-use crate::partitions::append::Appending;
+use crate::partitions::append::PendingProduce;
+use crate::partitions::response::EncodedResponse;
 use crate::shard::Shard;
 
 /// Encodes the results of a produce in one wire protocol.
 pub(crate) trait AppendReply {
     /// Encodes the response. `produce` must be settled.
-    fn answer(&self, appending: &Appending) -> Answer;
+    fn encode_response(&self, produce: &PendingProduce) -> EncodedResponse;
 }
 
 /// The pending response to one request.
-pub(crate) enum Pending {
+pub(crate) enum PendingResponse {
     /// A complete response.
-    Ready(Answer),
+    Ready(EncodedResponse),
     /// A produce whose batches have offsets but are not durable yet. Boxed because this enum is
     /// moved about a dozen times per request.
-    Append { appending: Box<Appending>, reply: Box<dyn AppendReply> },
+    Append { produce: Box<PendingProduce>, reply: Box<dyn AppendReply> },
     /// Any other request whose order is fixed but whose response is not complete yet.
-    Later(Later),
+    Deferred(DeferredResponse),
 }
 
 /// A response that a future is still computing.
-pub(crate) struct Later {
-    making: Pin<Box<dyn Future<Output = Answer>>>,
-    made: Option<Answer>,
+pub(crate) struct DeferredResponse {
+    future: Pin<Box<dyn Future<Output = EncodedResponse>>>,
+    output: Option<EncodedResponse>,
     /// The memory held meanwhile, in bytes.
     bytes: usize,
 }
 
-impl Later {
+impl DeferredResponse {
     /// Starts `future` by polling it once. Its code up to the first await runs before this returns,
     /// which preserves the order of requests.
-    pub(crate) fn begin(making: impl Future<Output = Answer> + 'static, bytes: usize) -> Self {
-        let mut later = Self { making: Box::pin(making), made: None, bytes };
-        later.is_made();
-        later
+    pub(crate) fn begin(
+        future: impl Future<Output = EncodedResponse> + 'static,
+        bytes: usize,
+    ) -> Self {
+        let mut deferred = Self { future: Box::pin(future), output: None, bytes };
+        deferred.poll_ready();
+        deferred
     }
 
-    fn is_made(&mut self) -> bool {
+    fn poll_ready(&mut self) -> bool {
         // A no-op waker is enough: the task that awaits the response polls again with its own.
-        let mut nobody = Context::from_waker(Waker::noop());
-        if self.made.is_none()
-            && let Poll::Ready(answer) = self.making.as_mut().poll(&mut nobody)
+        let mut context = Context::from_waker(Waker::noop());
+        if self.output.is_none()
+            && let Poll::Ready(response) = self.future.as_mut().poll(&mut context)
         {
-            self.made = Some(answer);
+            self.output = Some(response);
         }
-        self.made.is_some()
+        self.output.is_some()
     }
 }
 
-impl Pending {
+impl PendingResponse {
     /// The memory held by this response, as far as it is known, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Self::Ready(answer) => answer.bytes(),
+            Self::Ready(response) => response.bytes(),
             Self::Append { .. } => 256,
-            Self::Later(later) => later.bytes,
+            Self::Deferred(deferred) => deferred.bytes,
         }
     }
 
@@ -68,22 +71,22 @@ impl Pending {
     pub(crate) fn is_ready(&mut self, shard: &Shard) -> bool {
         match self {
             Self::Ready(_) => true,
-            Self::Append { appending, .. } => appending.is_settled(shard),
-            Self::Later(later) => later.is_made(),
+            Self::Append { produce, .. } => produce.is_settled(shard),
+            Self::Deferred(deferred) => deferred.poll_ready(),
         }
     }
 
     /// Waits for the response and returns it.
-    pub(crate) async fn settle(self, shard: &Rc<Shard>) -> Answer {
+    pub(crate) async fn settle(self, shard: &Rc<Shard>) -> EncodedResponse {
         match self {
-            Self::Ready(answer) => answer,
-            Self::Append { mut appending, reply } => {
-                appending.settle(shard).await;
-                reply.answer(&appending)
+            Self::Ready(response) => response,
+            Self::Append { mut produce, reply } => {
+                produce.settle(shard).await;
+                reply.encode_response(&produce)
             }
-            Self::Later(Later { making, made, .. }) => match made {
-                Some(answer) => answer,
-                None => making.await,
+            Self::Deferred(DeferredResponse { future, output, .. }) => match output {
+                Some(response) => response,
+                None => future.await,
             },
         }
     }

@@ -24,25 +24,25 @@ pub(crate) const PROOF: i16 = 1;
 pub(crate) type Challenge = [u8; 32];
 
 /// The signed message: a domain separator, the verifying broker's id and the challenge.
-fn statement(asked: BrokerId, challenge: &Challenge) -> Vec<u8> {
-    [&b"corelog broker"[..], &asked.get().to_be_bytes(), challenge].concat()
+fn statement(verifier: BrokerId, challenge: &Challenge) -> Vec<u8> {
+    [&b"corelog broker"[..], &verifier.get().to_be_bytes(), challenge].concat()
 }
 
 /// Computes the proof for the broker `verifier`, which cannot replay it to another broker.
-pub(crate) fn prove(key: MemberKey, asked: BrokerId, challenge: &Challenge) -> Vec<u8> {
+pub(crate) fn prove(key: MemberKey, verifier: BrokerId, challenge: &Challenge) -> Vec<u8> {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &key.0);
-    hmac::sign(&key, &statement(asked, challenge)).as_ref().to_vec()
+    hmac::sign(&key, &statement(verifier, challenge)).as_ref().to_vec()
 }
 
 /// Verifies a proof in constant time.
 pub(crate) fn is_proven(
     key: MemberKey,
-    asked: BrokerId,
+    verifier: BrokerId,
     challenge: &Challenge,
     proof: &[u8],
 ) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &key.0);
-    hmac::verify(&key, &statement(asked, challenge), proof).is_ok()
+    hmac::verify(&key, &statement(verifier, challenge), proof).is_ok()
 }
 
 #[cfg(test)]
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_key_proves_it_and_only_to_whom_it_is_meant() {
+    fn proof_requires_the_key_and_is_bound_to_broker_and_challenge() {
         let [one, two] = [1, 2].map(|id| BrokerId::new(id).expect("not negative"));
         let (key, challenge) = (MemberKey([7; 32]), [9; 32]);
         let proof = prove(key, one, &challenge);

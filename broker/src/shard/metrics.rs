@@ -69,7 +69,7 @@ macro_rules! counters {
 counters! {
     Accepted "corelog_connections_accepted_total"
         "Connections accepted.";
-    Refused "corelog_connections_rejected_total"
+    ConnectionsRejected "corelog_connections_rejected_total"
         "Connections closed at once because a limit was reached.";
     Unauthorized "corelog_unauthorized_total"
         "Operations denied by authorization.";
@@ -77,7 +77,7 @@ counters! {
         "Denials, failed authentications and failed changes dropped from the audit log by rate limiting.";
     AuditLost "corelog_audit_lost_total"
         "Audit events dropped because the audit topic could not be written for too long.";
-    HeldBack "corelog_connections_throttled_total"
+    Throttled "corelog_connections_throttled_total"
         "Times a connection was muted because its client exceeded a quota.";
     IdleClosed "corelog_connections_idle_closed_total"
         "Connections closed for being idle.";
@@ -85,13 +85,13 @@ counters! {
         "Connections closed because of an invalid frame.";
     SlowFrame "corelog_frames_slow_total"
         "Connections closed because a frame did not arrive in time.";
-    NotAdmitted "corelog_authentication_failures_total"
+    AuthenticationFailed "corelog_authentication_failures_total"
         "Connections closed because authentication failed.";
-    LoggedIn "corelog_authentications_total"
+    Authenticated "corelog_authentications_total"
         "Successful SASL authentications.";
-    LoggedOut "corelog_sasl_sessions_revoked_total"
+    SessionRevoked "corelog_sasl_sessions_revoked_total"
         "Connections closed because the user's credential was changed or removed.";
-    SlowLogin "corelog_authentication_timeouts_total"
+    AuthenticationTimedOut "corelog_authentication_timeouts_total"
         "Connections closed because authentication timed out.";
     Requests "corelog_requests_total"
         "Requests handled, of all types.";
@@ -105,7 +105,7 @@ counters! {
         "Records appended.";
     ProduceBytes "corelog_produce_bytes_total"
         "Bytes of record batches appended.";
-    ProduceRefused "corelog_produce_errors_total"
+    ProduceErrors "corelog_produce_errors_total"
         "Partitions in produce requests that failed with an error.";
     ProduceConversions "corelog_produce_conversions_total"
         "Message sets of formats 0 and 1 that were converted to record batches.";

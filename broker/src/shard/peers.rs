@@ -8,7 +8,7 @@ use bytes::Bytes;
 use client::{ClientError, Peer, PeerConfig};
 use metadata::record::MemberKey;
 use protocol::kafka::{Api, Request};
-use protocol::native::kafka_call::{Answer, Call};
+use protocol::native::kafka_call::{KafkaCallRequest, KafkaCallResponse};
 use protocol::native::{Encoder, Frame, FrameError, produce};
 use protocol::reader::Reader;
 use protocol::wire::{Version, Wire};
@@ -19,12 +19,13 @@ use runtime::sync::Semaphore;
 use crate::shard::listener::NATIVE_LISTENER;
 use crate::shard::{Shard, membership};
 
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a call, which includes the other broker's wait for replication.
-const ANSWER_MAX: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// A call received within this time of the previous one on its connection cannot have timed out
 /// yet, because it was sent after that one's response.
-pub(crate) const STILL_AWAITED: Duration = ANSWER_MAX.saturating_sub(Duration::from_secs(5));
+pub(crate) const FRESH_CALL_WINDOW: Duration =
+    REQUEST_TIMEOUT.saturating_sub(Duration::from_secs(5));
 /// Maximum concurrent calls of one kind to one broker, divided among the shards, because each
 /// connection counts towards that broker's limits.
 const CALLS_MAX: u64 = 64;
@@ -66,7 +67,7 @@ pub(crate) async fn connect(shard: &Shard, broker: BrokerId) -> Result<Peer, Str
     let config = PeerConfig {
         name: format!("broker-{}-shard-{}", shard.node.broker_id, shard.id),
         cluster_id: Some(shard.node.cluster_id.clone()),
-        connect_timeout: CONNECT_MAX,
+        connect_timeout: CONNECT_TIMEOUT,
         trust: shard.config.membership.trust(),
     };
     let peer = Peer::connect(&shard.world, &address, config).await;
@@ -79,26 +80,28 @@ pub(crate) async fn connect(shard: &Shard, broker: BrokerId) -> Result<Peer, Str
 
 /// Authenticates this broker to the peer with the cluster key.
 async fn prove_membership(peer: &Peer, key: MemberKey, broker: BrokerId) -> Result<(), String> {
-    let ask = async |version, payload: Vec<u8>| {
-        let call = Call { api: membership::PROVE, version };
+    let send = async |version, payload: Vec<u8>| {
+        let call = KafkaCallRequest { api: membership::PROVE, version };
         let bytes = payload.len();
-        let answer = peer.call(CONNECT_MAX, vec![Bytes::from(payload)], |correlation, encoder| {
-            call.encode(bytes, correlation, encoder)
-        });
-        let answer = match answer.await {
+        let response =
+            peer.call(CONNECT_TIMEOUT, vec![Bytes::from(payload)], |correlation, encoder| {
+                call.encode(bytes, correlation, encoder)
+            });
+        let response = match response.await {
             // The peer runs an older release without inter-broker authentication.
-            Err(ClientError::Refused { code: ErrorCode::UnsupportedVersion, .. }) => {
+            Err(ClientError::Rejected { code: ErrorCode::UnsupportedVersion, .. }) => {
                 return Ok(None);
             }
-            answer => answer.map_err(|error| error.to_string())?,
+            response => response.map_err(|error| error.to_string())?,
         };
-        let frame = Frame::parse(&answer).map_err(|error| error.to_string())?;
+        let frame = Frame::parse(&response).map_err(|error| error.to_string())?;
         Ok::<_, String>(Some(frame.payload().to_vec()))
     };
-    let Some(challenge) = ask(membership::CHALLENGE, Vec::new()).await? else { return Ok(()) };
+    let Some(challenge) = send(membership::CHALLENGE, Vec::new()).await? else { return Ok(()) };
     let challenge = challenge.as_slice().try_into();
-    let challenge = challenge.map_err(|_length| "the broker sent an invalid challenge".to_owned())?;
-    ask(membership::PROOF, membership::prove(key, broker, challenge)).await?;
+    let challenge =
+        challenge.map_err(|_length| "the broker sent an invalid challenge".to_owned())?;
+    send(membership::PROOF, membership::prove(key, broker, challenge)).await?;
     Ok(())
 }
 
@@ -126,7 +129,7 @@ impl Peers {
     ///
     /// # Errors
     /// Fails if the broker is unreachable, rejects the call, or sends a malformed response.
-    pub(crate) async fn ask<'q, Q: Request + Wire<'q>, T>(
+    pub(crate) async fn send_request<'q, Q: Request + Wire<'q>, T>(
         &self,
         shard: &Shard,
         broker: BrokerId,
@@ -136,16 +139,17 @@ impl Peers {
         let version = inter_broker_version(Q::API).ok_or(ErrorCode::UnsupportedVersion)?;
         let mut body = Vec::new();
         request.encode(&mut body, version).map_err(|_too_long| ErrorCode::InvalidRequest)?;
-        let call = Call { api: Q::API.key(), version: version.number };
+        let call = KafkaCallRequest { api: Q::API.key(), version: version.number };
         let bytes = body.len();
         let lane = if Q::API == Api::WriteTxnMarkers { Lane::Markers } else { Lane::Others };
-        let answer = self.call(shard, (broker, lane), Bytes::from(body), |correlation, encoder| {
-            call.encode(bytes, correlation, encoder)
-        });
-        let answer = answer.await?;
-        let wrong = |_error| ErrorCode::UnknownServerError;
-        let frame = Frame::parse(&answer).map_err(wrong)?;
-        Answer::read(&frame).map_err(wrong)?;
+        let response =
+            self.call(shard, (broker, lane), Bytes::from(body), |correlation, encoder| {
+                call.encode(bytes, correlation, encoder)
+            });
+        let response = response.await?;
+        let to_error = |_error| ErrorCode::UnknownServerError;
+        let frame = Frame::parse(&response).map_err(to_error)?;
+        KafkaCallResponse::read(&frame).map_err(to_error)?;
         let response = Wire::decode(&mut Reader::response(frame.payload()), version);
         response.map(read).map_err(|_error| ErrorCode::UnknownServerError)
     }
@@ -164,11 +168,11 @@ impl Peers {
         const ALL: i16 = -1;
         let batch_bytes =
             u32::try_from(batch.len()).map_err(|_error| ErrorCode::MessageTooLarge)?;
-        let entries = [produce::Entry { partition, batch_bytes }];
-        let timeout_ms = i32::try_from(ANSWER_MAX.as_millis()).unwrap_or(i32::MAX) / 2;
-        let answer =
+        let entries = [produce::ProduceEntry { partition, batch_bytes }];
+        let timeout_ms = i32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(i32::MAX) / 2;
+        let response =
             self.call(shard, (broker, Lane::Others), batch, move |correlation, encoder| {
-                let request = produce::Request {
+                let request = produce::ProduceRequest {
                     acks: ALL,
                     timeout_ms,
                     transactional_id: None,
@@ -176,10 +180,10 @@ impl Peers {
                 };
                 request.encode(correlation, encoder)
             });
-        let answer = answer.await?;
-        let wrong = |_error| ErrorCode::UnknownServerError;
-        let frame = Frame::parse(&answer).map_err(wrong)?;
-        let mut outcomes = produce::AnswerView::read(&frame).map_err(wrong)?.outcomes();
+        let response = response.await?;
+        let to_error = |_error| ErrorCode::UnknownServerError;
+        let frame = Frame::parse(&response).map_err(to_error)?;
+        let mut outcomes = produce::ProduceResponseView::read(&frame).map_err(to_error)?.outcomes();
         match outcomes.next().map(|outcome| outcome.error) {
             Some(ErrorCode::None) => Ok(()),
             Some(code) => Err(code),
@@ -201,21 +205,22 @@ impl Peers {
         let calls = (CALLS_MAX / shard.count() as u64).max(2);
         let new = || Rc::new(Pool { idle: RefCell::default(), calls: Semaphore::new(calls) });
         let pool = Rc::clone(self.0.borrow_mut().entry((broker, lane)).or_insert_with(new));
-        let turn = shard.world.timeout(ANSWER_MAX, pool.calls.acquire(1)).await;
-        let _turn = turn.map_err(|_elapsed| failed("timed out waiting for a free connection".to_owned()))?;
+        let permit = shard.world.timeout(REQUEST_TIMEOUT, pool.calls.acquire(1)).await;
+        let _permit = permit
+            .map_err(|_elapsed| failed("timed out waiting for a free connection".to_owned()))?;
         let idle = std::iter::from_fn(|| pool.idle.borrow_mut().pop()).find(Peer::is_alive);
         let peer = match idle {
             Some(peer) => peer,
             None => connect(shard, broker).await.map_err(failed)?,
         };
-        let answer = peer.call(ANSWER_MAX, vec![payload], encode).await;
-        match &answer {
-            Ok(_) | Err(ClientError::Refused { .. }) => pool.idle.borrow_mut().push(peer),
+        let response = peer.call(REQUEST_TIMEOUT, vec![payload], encode).await;
+        match &response {
+            Ok(_) | Err(ClientError::Rejected { .. }) => pool.idle.borrow_mut().push(peer),
             // The other idle connections go to the same broker, and each would take as long to
             // fail.
             Err(_) => pool.idle.borrow_mut().clear(),
         }
-        answer.map_err(|error| failed(error.to_string()))
+        response.map_err(|error| failed(error.to_string()))
     }
 }
 

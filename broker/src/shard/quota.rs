@@ -21,7 +21,7 @@ pub(crate) struct Quota {
     /// The refill rate; `None` means unlimited.
     per_second: Option<f64>,
     /// The bucket's capacity in tokens.
-    most: f64,
+    capacity: f64,
     left: Cell<f64>,
     filled_at: Cell<Nanos>,
 }
@@ -29,9 +29,9 @@ pub(crate) struct Quota {
 impl Quota {
     /// Creates a full bucket that holds `burst` worth of tokens. A rate of zero means unlimited.
     pub(crate) fn new(per_second: f64, burst: Duration) -> Self {
-        let most = per_second * burst.as_secs_f64();
+        let capacity = per_second * burst.as_secs_f64();
         let per_second = (per_second > 0.0).then_some(per_second);
-        Self { per_second, most, left: Cell::new(most), filled_at: Cell::new(Nanos::ZERO) }
+        Self { per_second, capacity, left: Cell::new(capacity), filled_at: Cell::new(Nanos::ZERO) }
     }
 
     /// Takes `cost` tokens if any remain.
@@ -51,7 +51,7 @@ impl Quota {
 
     /// Takes `cost` tokens for work that has already been done, and returns the time until the debt
     /// is repaid.
-    pub(crate) fn owe(&self, now: Nanos, cost: usize) -> Duration {
+    pub(crate) fn charge(&self, now: Nanos, cost: usize) -> Duration {
         let Some(per_second) = self.per_second else { return Duration::ZERO };
         self.fill(now, per_second);
         let left = self.left.get() - cost as f64;
@@ -62,12 +62,12 @@ impl Quota {
     /// How many tokens of a burst are used, and its size; `None` without a limit.
     pub(crate) fn usage(&self, now: Nanos) -> Option<(u64, u64)> {
         self.fill(now, self.per_second?);
-        Some(((self.most - self.left.get()) as u64, self.most.round() as u64))
+        Some(((self.capacity - self.left.get()) as u64, self.capacity.round() as u64))
     }
 
     fn fill(&self, now: Nanos, per_second: f64) {
         let time = now.since(self.filled_at.replace(now));
-        self.left.set((self.left.get() + time.as_secs_f64() * per_second).min(self.most));
+        self.left.set((self.left.get() + time.as_secs_f64() * per_second).min(self.capacity));
     }
 }
 
@@ -79,12 +79,12 @@ impl Quota {
 pub(crate) fn check_changes(quota: &Quota, now: Nanos, command: &Command) -> Result<(), Reply> {
     match quota.take(now, 0) {
         Ok(()) => Ok(()),
-        Err(wait) => refused(command, wait).map_or(Ok(()), Err),
+        Err(wait) => throttled_reply(command, wait).map_or(Ok(()), Err),
     }
 }
 
 /// The error for a request that exceeds a quota.
-pub(crate) fn refusal(wait: Duration) -> Refusal {
+pub(crate) fn throttled_error(wait: Duration) -> Refusal {
     Refusal {
         code: ErrorCode::ThrottlingQuotaExceeded,
         message: format!("The quota is used up; try again in {} ms.", wait.as_millis()),
@@ -102,11 +102,12 @@ pub(crate) fn changed_partitions(command: &Command, reply: &Reply, before: &Imag
             let created = counted.filter_map(|(_, created)| created.as_ref().ok());
             created.map(|it| usize::try_from(it.partitions).unwrap_or(0)).sum()
         }
-        (Command::AddPartitions(wanted, Mode::Apply), Reply::AddPartitions(added)) => {
-            let added = wanted.iter().zip(added).filter(|(_, added)| added.is_ok());
-            let more = added.map(|(wanted, _)| {
-                let now = before.topic_by_name(&wanted.topic).map_or(0, |it| it.partitions.len());
-                usize::try_from(wanted.count).unwrap_or(0).saturating_sub(now)
+        (Command::AddPartitions(requested, Mode::Apply), Reply::AddPartitions(added)) => {
+            let added = requested.iter().zip(added).filter(|(_, added)| added.is_ok());
+            let more = added.map(|(requested, _)| {
+                let now =
+                    before.topic_by_name(&requested.topic).map_or(0, |it| it.partitions.len());
+                usize::try_from(requested.count).unwrap_or(0).saturating_sub(now)
             });
             more.sum()
         }
@@ -119,9 +120,9 @@ pub(crate) fn changed_partitions(command: &Command, reply: &Reply, before: &Imag
 
 /// Builds a reply that rejects every item of `command` as throttled. Returns `None` if the quota
 /// does not apply to the command.
-fn refused(command: &Command, wait: Duration) -> Option<Reply> {
+fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
     fn all<T>(count: usize, wait: Duration) -> Vec<Result<T, Refusal>> {
-        std::iter::repeat_with(|| Err(refusal(wait))).take(count).collect()
+        std::iter::repeat_with(|| Err(throttled_error(wait))).take(count).collect()
     }
     match command {
         Command::CreateTopics(topics, Mode::Apply)
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_goes_through_and_then_the_rate_counts() {
+    fn burst_is_admitted_and_then_rate_applies() {
         let quota = Quota::new(10.0, BURST);
         // The burst allowance is ten seconds' worth, and the last request may exceed the remaining
         // tokens.
@@ -188,31 +189,31 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_refused_is_paid_for_later() {
+    fn charged_debt_delays_later_requests() {
         let quota = Quota::new(100.0, BURST);
-        assert_eq!(quota.owe(at(0.0), 1000), Duration::ZERO);
-        assert_eq!(quota.owe(at(0.0), 50), Duration::from_millis(500));
-        assert_eq!(quota.owe(at(0.5), 1), Duration::from_millis(10));
+        assert_eq!(quota.charge(at(0.0), 1000), Duration::ZERO);
+        assert_eq!(quota.charge(at(0.0), 50), Duration::from_millis(500));
+        assert_eq!(quota.charge(at(0.5), 1), Duration::from_millis(10));
     }
 
     #[test]
-    fn no_rate_is_no_limit() {
+    fn zero_rate_means_unlimited() {
         let quota = Quota::new(0.0, BURST);
         for _ in 0..1000 {
             assert_eq!(quota.take(at(0.0), usize::MAX), Ok(()));
-            assert_eq!(quota.owe(at(0.0), usize::MAX), Duration::ZERO);
+            assert_eq!(quota.charge(at(0.0), usize::MAX), Duration::ZERO);
         }
     }
 
     #[test]
-    fn validation_and_internal_topics_are_never_refused() {
+    fn dry_runs_and_internal_topics_are_never_throttled() {
         let create = |name: &str, mode| {
             let name = name.to_owned();
             let topic = NewTopic { name, ..Default::default() };
             Command::CreateTopics(vec![topic], mode)
         };
         let quota = Quota::new(1.0, BURST);
-        quota.owe(at(0.0), 1000);
+        quota.charge(at(0.0), 1000);
         let check = |command: &Command| check_changes(&quota, at(0.0), command).is_ok();
         assert!(!check(&create("a", Mode::Apply)));
         assert!(check(&create("a", Mode::Validate)));
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_created_and_deleted_is_counted_and_internal_topics_are_not() {
+    fn partition_mutations_are_counted_except_for_internal_topics() {
         let orders = TopicId::new([1; 16]);
         let one = BrokerId::new(1).expect("not negative");
         let partition = |index| {
@@ -242,23 +243,23 @@ mod tests {
         image.apply_all(&[created, partition(0), partition(1)]).expect("valid records");
 
         let named = |name: &str| NewTopic { name: name.to_owned(), ..Default::default() };
-        let wanted = vec![named("a"), named("b"), named("__consumer_offsets")];
+        let requested = vec![named("a"), named("b"), named("__consumer_offsets")];
         let made = |partitions| CreatedTopic {
             id: TopicId::new([2; 16]),
             partitions,
             replication_factor: 1,
             configs: ConfigMap::new(),
         };
-        let refused = refusal(Duration::ZERO);
-        let reply = Reply::CreateTopics(vec![Ok(made(3)), Err(refused.clone()), Ok(made(50))]);
+        let rejected = throttled_error(Duration::ZERO);
+        let reply = Reply::CreateTopics(vec![Ok(made(3)), Err(rejected.clone()), Ok(made(50))]);
         let count = |command: &Command, reply: &Reply| changed_partitions(command, reply, &image);
-        assert_eq!(count(&Command::CreateTopics(wanted.clone(), Mode::Apply), &reply), 3);
-        assert_eq!(count(&Command::CreateTopics(wanted, Mode::Validate), &reply), 0);
+        assert_eq!(count(&Command::CreateTopics(requested.clone(), Mode::Apply), &reply), 3);
+        assert_eq!(count(&Command::CreateTopics(requested, Mode::Validate), &reply), 0);
 
         let more = AddPartitions { topic: "orders".to_owned(), count: 7, assignments: None };
         let more = Command::AddPartitions(vec![more], Mode::Apply);
         assert_eq!(count(&more, &Reply::AddPartitions(vec![Ok(())])), 5);
-        assert_eq!(count(&more, &Reply::AddPartitions(vec![Err(refused)])), 0);
+        assert_eq!(count(&more, &Reply::AddPartitions(vec![Err(rejected)])), 0);
 
         let gone = Reply::DeleteTopics(vec![Ok((orders, "orders".to_owned()))]);
         assert_eq!(count(&Command::DeleteTopics(vec![]), &gone), 2);

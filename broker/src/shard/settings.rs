@@ -4,15 +4,15 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use metadata::config::{
-    CompressionType, Layers, Role, TimestampType, TopicConfig, at_start, broker_key,
-    connections_by_address,
+    CompressionType, Layers, Role, TimestampType, TopicConfig, broker_key, connections_by_address,
+    validate_startup_settings,
 };
 use metadata::image::ConfigMap;
 use metadata::{Image, Topic};
 use protocol::batch::Compression;
 use storage::{CompactionConfig, CompactionLimits, LogConfig};
 
-use crate::config::{BrokerConfig, Serving};
+use crate::config::{BrokerConfig, ServingInfo};
 use crate::shard::Shard;
 use crate::shard::listener::KAFKA_LISTENER;
 
@@ -34,8 +34,8 @@ const COMPACTION_BYTES_MIN: u64 = 1 << 20;
 /// # Errors
 /// Returns one line that names each unknown or invalid setting and the reason.
 pub(crate) fn check(config: &mut BrokerConfig) -> Result<(), String> {
-    let role = if config.membership.has_companion { Role::Both } else { Role::Broker };
-    let checked = at_start(&config.kafka_settings, role)?;
+    let role = if config.membership.has_embedded_coordinator { Role::Both } else { Role::Broker };
+    let checked = validate_startup_settings(&config.kafka_settings, role)?;
     for note in checked.notes {
         tracing::warn!("{note}");
     }
@@ -55,7 +55,7 @@ pub(crate) fn check(config: &mut BrokerConfig) -> Result<(), String> {
 }
 
 /// Adds the broker's id, addresses, directory and limits to the settings that it reports.
-pub(crate) fn complete(config: &mut BrokerConfig, serving: &Serving) {
+pub(crate) fn complete(config: &mut BrokerConfig, serving: &ServingInfo) {
     let (host, port) = config
         .advertise
         .clone()
@@ -69,7 +69,7 @@ pub(crate) fn complete(config: &mut BrokerConfig, serving: &Serving) {
     }
     let limits = &config.limits;
     let accepted = u64::from(limits.connections_per_second) * config.shards as u64;
-    let facts = [
+    let derived = [
         ("node.id", config.broker_id.to_string()),
         ("broker.id", config.broker_id.to_string()),
         ("process.roles", "broker,controller".to_owned()),
@@ -84,7 +84,7 @@ pub(crate) fn complete(config: &mut BrokerConfig, serving: &Serving) {
         ("connections.max.idle.ms", limits.idle_ms.to_string()),
     ];
     let rack = config.rack.clone().map(|rack| ("broker.rack", rack));
-    for (name, value) in facts.into_iter().chain(rack) {
+    for (name, value) in derived.into_iter().chain(rack) {
         // Leave default values unset, so that their source is reported as the default.
         if broker_key(name).and_then(|key| key.default) != Some(value.as_str()) {
             config.kafka_settings.entry(name.to_owned()).or_insert(value);
@@ -107,7 +107,7 @@ pub(crate) fn connections_max(shard: &Shard, from: IpAddr) -> (usize, usize) {
         .and_then(connections_by_address)
         .unwrap_or_default();
     let own = overrides.into_iter().find(|(address, _)| *address == from.to_canonical());
-    let from_address = own.map_or_else(|| number(MAX_CONNECTIONS_PER_IP), |(_, most)| most);
+    let from_address = own.map_or_else(|| number(MAX_CONNECTIONS_PER_IP), |(_, limit)| limit);
     (number(MAX_CONNECTIONS), from_address)
 }
 
@@ -125,17 +125,17 @@ pub(crate) fn topic_config(shard: &Shard, image: &Image, topic: &Topic) -> Topic
 
 /// Converts a topic configuration to the storage layer's log configuration.
 pub(crate) fn log_config(config: &TopicConfig) -> LogConfig {
-    let forever = |limit: Option<u64>| limit.map_or(-1, capped);
+    let or_unlimited = |limit: Option<u64>| limit.map_or(-1, capped);
     // Without the `delete` cleanup policy, time and size retention do not apply.
-    let kept = |limit| if config.cleanup.delete { forever(limit) } else { -1 };
+    let retention = |limit| if config.cleanup.delete { or_unlimited(limit) } else { -1 };
     LogConfig {
-        retention_ms: kept(config.retention_ms),
-        retention_bytes: kept(config.retention_bytes),
+        retention_ms: retention(config.retention_ms),
+        retention_bytes: retention(config.retention_bytes),
         segment_bytes: config.segment_bytes,
         segment_ms: capped(config.segment_ms),
         segment_jitter_ms: capped(config.segment_jitter_ms),
         max_message_bytes: config.max_message_bytes as usize
-            + usize::from(config.takes_dead_letters) * DEAD_LETTER_HEADER_BYTES,
+            + usize::from(config.dlq_enabled) * DEAD_LETTER_HEADER_BYTES,
         timestamp_type: match config.timestamp_type {
             TimestampType::CreateTime => storage::TimestampType::Create,
             TimestampType::LogAppendTime => storage::TimestampType::LogAppend,
@@ -161,7 +161,7 @@ pub(crate) fn compaction_backoff(shard: &Shard) -> Duration {
 }
 
 /// How long a partition keeps the state of an idle idempotent producer, in milliseconds.
-pub(crate) fn producer_silence_max_ms(shard: &Shard) -> i64 {
+pub(crate) fn producer_expiration_ms(shard: &Shard) -> i64 {
     let image = shard.view.image();
     layers(shard, &image).number("producer.id.expiration.ms").unwrap_or(24 * 60 * 60 * 1000)
 }

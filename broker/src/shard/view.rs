@@ -15,7 +15,7 @@ use runtime::{Map, Nanos, ShardId};
 
 /// This broker's identity as advertised to clients.
 #[derive(Debug, Clone)]
-pub(crate) struct Node {
+pub(crate) struct NodeInfo {
     /// The cluster's id, as text.
     pub(crate) cluster_id: String,
     /// This broker's id.
@@ -28,14 +28,14 @@ pub(crate) struct Node {
 
 /// A metadata update that can be sent to other shards.
 #[derive(Debug, Clone)]
-pub(crate) enum Next {
+pub(crate) enum MetadataChange {
     /// The next records of the metadata log.
     Records(Arc<[Record]>),
     /// A snapshot that replaces the current image: its version and the records that build it.
     Image(Offset, Arc<[Record]>),
 }
 
-impl Next {
+impl MetadataChange {
     /// Creates a snapshot of `image`.
     pub(crate) fn image(image: &Image) -> Self {
         Self::Image(image.version(), image.snapshot().into())
@@ -54,11 +54,11 @@ impl Next {
 pub(crate) struct View {
     image: RefCell<Rc<Image>>,
     advanced: Notify,
-    homes: RefCell<Map<TopicPartition, ShardId>>,
-    is_cut_off: Cell<bool>,
+    owners: RefCell<Map<TopicPartition, ShardId>>,
+    is_isolated: Cell<bool>,
     has_quotas: Cell<bool>,
     /// This broker's replicas whose logs could not be created yet. Tracked only on shard 0.
-    unmade: RefCell<BTreeSet<TopicPartition>>,
+    missing_logs: RefCell<BTreeSet<TopicPartition>>,
     /// Brokers that were last fenced for missing heartbeats, and when this broker applied that
     /// change.
     silent: RefCell<BTreeMap<BrokerId, Nanos>>,
@@ -86,11 +86,11 @@ impl View {
     }
 
     /// Applies a metadata update and returns what changed.
-    pub(crate) fn advance(&self, now: Nanos, next: &Next) -> Result<Changes, ApplyError> {
+    pub(crate) fn advance(&self, now: Nanos, next: &MetadataChange) -> Result<Changes, ApplyError> {
         let mut image = self.image.borrow_mut();
         let changes = match next {
-            Next::Records(records) => Rc::make_mut(&mut image).advance(records)?,
-            Next::Image(version, records) => {
+            MetadataChange::Records(records) => Rc::make_mut(&mut image).advance(records)?,
+            MetadataChange::Image(version, records) => {
                 let next = Image::restore(*version, &**records)?;
                 let changes = Changes::between(&image, &next);
                 *image = Rc::new(next);
@@ -121,37 +121,37 @@ impl View {
     }
 
     /// Sets whether this broker is isolated from the cluster.
-    pub(crate) fn note_cut_off(&self, is_cut_off: bool) {
-        self.is_cut_off.set(is_cut_off);
+    pub(crate) fn set_isolated(&self, is_isolated: bool) {
+        self.is_isolated.set(is_isolated);
     }
 
     /// Returns true if this broker is isolated from the cluster.
-    pub(crate) fn is_cut_off(&self) -> bool {
-        self.is_cut_off.get()
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.is_isolated.get()
     }
 
     /// Returns true if this broker, `broker`, is isolated while the image lists it as leader of a
     /// replicated partition, which has probably moved by now.
     pub(crate) fn is_outdated(&self, broker: BrokerId) -> bool {
-        let counts_on_others = |it: &Partition| it.leader == Some(broker) && it.in_sync.len() > 1;
+        let is_replicated_here = |it: &Partition| it.leader == Some(broker) && it.in_sync.len() > 1;
         let image = self.image();
         let mut led = image.topics().flat_map(|topic| &topic.partitions);
-        self.is_cut_off.get() && led.any(counts_on_others)
+        self.is_isolated.get() && led.any(is_replicated_here)
     }
 
     /// Returns the shard that owns one of this broker's partitions.
-    pub(crate) fn home(&self, partition: TopicPartition) -> Option<ShardId> {
-        self.homes.borrow().get(&partition).copied()
+    pub(crate) fn owner(&self, partition: TopicPartition) -> Option<ShardId> {
+        self.owners.borrow().get(&partition).copied()
     }
 
     /// Records the owning shards of partitions.
-    pub(crate) fn settle(&self, homes: &[(TopicPartition, ShardId)]) {
-        self.homes.borrow_mut().extend(homes.iter().copied());
+    pub(crate) fn set_owners(&self, owners: &[(TopicPartition, ShardId)]) {
+        self.owners.borrow_mut().extend(owners.iter().copied());
     }
 
     /// Returns the error for a partition that this broker does not serve, depending on whether the
     /// partition exists.
-    pub(crate) fn absent(&self, partition: TopicPartition) -> ErrorCode {
+    pub(crate) fn not_served_error(&self, partition: TopicPartition) -> ErrorCode {
         match self.image.borrow().partition(partition.topic, partition.index) {
             Some(_) => ErrorCode::NotLeaderOrFollower,
             None => ErrorCode::UnknownTopicOrPartition,
@@ -159,26 +159,26 @@ impl View {
     }
 
     /// Sets the replicas of this broker that have no log yet.
-    pub(crate) fn note_unmade(&self, replicas: BTreeSet<TopicPartition>) {
-        *self.unmade.borrow_mut() = replicas;
+    pub(crate) fn set_missing_logs(&self, replicas: BTreeSet<TopicPartition>) {
+        *self.missing_logs.borrow_mut() = replicas;
     }
 
     /// Returns the replicas of this broker that have no log yet.
-    pub(crate) fn unmade(&self) -> BTreeSet<TopicPartition> {
-        self.unmade.borrow().clone()
+    pub(crate) fn missing_logs(&self) -> BTreeSet<TopicPartition> {
+        self.missing_logs.borrow().clone()
     }
 
     /// Removes the ownership entry of a partition that this broker no longer holds, and returns the
     /// former owner.
-    pub(crate) fn forget(&self, partition: TopicPartition) -> Option<ShardId> {
-        self.homes.borrow_mut().remove(&partition)
+    pub(crate) fn remove_owner(&self, partition: TopicPartition) -> Option<ShardId> {
+        self.owners.borrow_mut().remove(&partition)
     }
 
     /// Returns the number of partitions that each of the `shards` shards owns.
     pub(crate) fn load(&self, shards: usize) -> Vec<usize> {
         let mut load = vec![0; shards];
-        for home in self.homes.borrow().values() {
-            if let Some(count) = load.get_mut(home.index()) {
+        for owner in self.owners.borrow().values() {
+            if let Some(count) = load.get_mut(owner.index()) {
                 *count += 1;
             }
         }

@@ -4,15 +4,15 @@ use std::io::Write;
 
 use clap::{Args, Subcommand};
 use client::acl::{
-    ANY, Acl, AclFilter, CLUSTER, Entry, Operation, Pattern, PatternFilter, Permission,
+    ANY, Acl, AclEntry, AclFilter, CLUSTER, Operation, Pattern, PatternFilter, Permission,
     ResourceType,
 };
 use client::{Admin, Cluster};
 
 use crate::support::args::ClusterArgs;
+use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
-use crate::support::print::{new_table, say};
-use crate::support::reach::{cluster_config, with_cluster};
+use crate::support::print::{new_table, print_line};
 
 mod apply;
 mod explain;
@@ -117,7 +117,7 @@ pub(crate) struct RuleArgs {
     deny: Vec<String>,
     /// Operations: read, write, create, delete, alter, describe, alter-configs, describe-configs,
     /// all, ...
-    #[arg(long, value_name = "OPERATION,...", value_delimiter = ',', value_parser = operation)]
+    #[arg(long, value_name = "OPERATION,...", value_delimiter = ',', value_parser = parse_operation)]
     operation: Vec<Operation>,
     /// From which IP address, or range such as 10.0.0.0/8 [default: any].
     #[arg(long, value_name = "ADDRESS")]
@@ -178,7 +178,7 @@ pub(crate) fn run(command: AclCommand, out: &mut dyn Write) -> Result<(), CliErr
 
 /// Parses an ACL operation, ignoring case, hyphens and underscores so that Kafka's spellings work
 /// too.
-fn operation(text: &str) -> Result<Operation, String> {
+fn parse_operation(text: &str) -> Result<Operation, String> {
     let plain = |text: &str| text.replace(['-', '_'], "").to_lowercase();
     let found = Operation::ALL.iter().find(|one| plain(one.word()) == plain(text));
     found.copied().ok_or_else(|| {
@@ -194,7 +194,7 @@ fn principal(text: &str) -> String {
 
 impl ResourceArgs {
     /// Returns the type and name of each selected resource.
-    fn named(&self) -> Vec<(ResourceType, &str)> {
+    fn selected(&self) -> Vec<(ResourceType, &str)> {
         let cluster = self.cluster_wide.then_some(CLUSTER);
         let all = [
             (ResourceType::Topic, self.topic.as_deref()),
@@ -210,7 +210,7 @@ impl ResourceArgs {
         if !self.prefixed {
             return Ok(Pattern::Literal);
         }
-        match self.named().iter().find(|(_, name)| *name == ANY) {
+        match self.selected().iter().find(|(_, name)| *name == ANY) {
             Some((kind, _)) => Err(CliError::Usage(format!(
                 "'*' with --prefixed matches names that begin with an asterisk; omit --prefixed to match every {kind}"
             ))),
@@ -225,7 +225,7 @@ impl ResourceArgs {
 async fn list(admin: &Admin, args: &ListArgs, out: &mut dyn Write) -> Result<(), CliError> {
     let principal = args.principal.as_deref().map(principal);
     let mut acls = Vec::new();
-    let named = args.resource.named();
+    let named = args.resource.selected();
     let pattern = match args.resource.pattern()? {
         Pattern::Prefixed => PatternFilter::Only(Pattern::Prefixed),
         // List all ACLs that apply to the name, including wildcard and prefixed ACLs.
@@ -246,13 +246,13 @@ async fn list(admin: &Admin, args: &ListArgs, out: &mut dyn Write) -> Result<(),
         acls = admin.list_acls(&AclFilter { principal, ..AclFilter::default() }).await?;
     }
     if args.toml {
-        return say(out, apply::to_toml(&acls)?.trim_end());
+        return print_line(out, apply::to_toml(&acls)?.trim_end());
     }
-    show(&acls, args.json, out)
+    print_acls(&acls, args.json, out)
 }
 
 /// Prints one ACL per line, as a table or as JSON.
-fn show(acls: &[Acl], as_json: bool, out: &mut dyn Write) -> Result<(), CliError> {
+fn print_acls(acls: &[Acl], as_json: bool, out: &mut dyn Write) -> Result<(), CliError> {
     if as_json {
         for acl in acls {
             let line = serde_json::json!({
@@ -264,7 +264,7 @@ fn show(acls: &[Acl], as_json: bool, out: &mut dyn Write) -> Result<(), CliError
                 "name": acl.name,
                 "pattern": acl.pattern.word(),
             });
-            say(out, &line.to_string())?;
+            print_line(out, &line.to_string())?;
         }
         return Ok(());
     }
@@ -281,22 +281,22 @@ fn show(acls: &[Acl], as_json: bool, out: &mut dyn Write) -> Result<(), CliError
             pattern.word(),
         ]);
     }
-    say(out, &table.trim_fmt())
+    print_line(out, &table.trim_fmt())
 }
 
 async fn add(admin: &Admin, args: &AddArgs, out: &mut dyn Write) -> Result<(), CliError> {
-    let acls = rules(&args.rule, &args.resource)?;
+    let acls = build_acls(&args.rule, &args.resource)?;
     admin.create_acls(&acls).await?;
     for acl in &acls {
-        say(out, &format!("added: {acl}"))?;
+        print_line(out, &format!("added: {acl}"))?;
     }
     Ok(())
 }
 
 /// Builds one ACL for each combination of principal, operation and resource.
-fn rules(rule: &RuleArgs, resource: &ResourceArgs) -> Result<Vec<Acl>, CliError> {
+fn build_acls(rule: &RuleArgs, resource: &ResourceArgs) -> Result<Vec<Acl>, CliError> {
     let missing = |what: &str| Err(CliError::Usage(what.to_owned()));
-    let (pattern, named) = (resource.pattern()?, resource.named());
+    let (pattern, named) = (resource.pattern()?, resource.selected());
     if rule.allow.is_empty() && rule.deny.is_empty() {
         return missing("specify a principal: --allow User:NAME or --deny User:NAME");
     }
@@ -306,14 +306,14 @@ fn rules(rule: &RuleArgs, resource: &ResourceArgs) -> Result<Vec<Acl>, CliError>
     if named.is_empty() {
         return missing("specify a resource: --topic, --group, --transactional-id or --cluster");
     }
-    let allowed = rule.allow.iter().map(|who| (who, Permission::Allow));
-    let denied = rule.deny.iter().map(|who| (who, Permission::Deny));
+    let allowed = rule.allow.iter().map(|user| (user, Permission::Allow));
+    let denied = rule.deny.iter().map(|user| (user, Permission::Deny));
     let mut acls = Vec::new();
-    for (who, permission) in allowed.chain(denied) {
+    for (user, permission) in allowed.chain(denied) {
         for &operation in &rule.operation {
             for &(resource, name) in &named {
-                let entry = Entry {
-                    principal: principal(who),
+                let entry = AclEntry {
+                    principal: principal(user),
                     host: rule.host.clone().unwrap_or_else(|| ANY.to_owned()),
                     operation,
                     permission,
@@ -322,7 +322,7 @@ fn rules(rule: &RuleArgs, resource: &ResourceArgs) -> Result<Vec<Acl>, CliError>
             }
         }
     }
-    if let Some(acl) = acls.iter().find(|acl| !makes_sense(acl)) {
+    if let Some(acl) = acls.iter().find(|acl| !is_valid_operation(acl)) {
         let words: Vec<&str> = acl.resource.operations().iter().map(|one| one.word()).collect();
         return Err(CliError::Usage(format!(
             "{} is not a valid operation on a {}; valid operations: all, {}",
@@ -335,7 +335,7 @@ fn rules(rule: &RuleArgs, resource: &ResourceArgs) -> Result<Vec<Acl>, CliError>
 }
 
 /// Returns whether the ACL's operation exists for its resource type.
-fn makes_sense(acl: &Acl) -> bool {
+fn is_valid_operation(acl: &Acl) -> bool {
     let operation = acl.entry.operation;
     operation == Operation::All || acl.resource.operations().contains(&operation)
 }
@@ -344,7 +344,7 @@ async fn remove(admin: &Admin, args: &RemoveArgs, out: &mut dyn Write) -> Result
     let filters = filters(args)?;
     let removed = admin.delete_acls(&filters).await?;
     for acl in &removed {
-        say(out, &format!("removed: {acl}"))?;
+        print_line(out, &format!("removed: {acl}"))?;
     }
     if removed.is_empty() {
         return Err(CliError::Unfinished(
@@ -357,17 +357,16 @@ async fn remove(admin: &Admin, args: &RemoveArgs, out: &mut dyn Write) -> Result
 /// Builds the filters for `acl remove`. An omitted flag matches anything, but a principal or a
 /// resource is required.
 fn filters(args: &RemoveArgs) -> Result<Vec<AclFilter>, CliError> {
-    let (rule, pattern, named) = (&args.rule, args.resource.pattern()?, args.resource.named());
-    let whom = |who: &Vec<String>, permission| {
-        let one = move |who: &String| (Some(principal(who)), Some(permission));
-        who.iter().map(one).collect::<Vec<_>>()
+    let (rule, pattern, named) = (&args.rule, args.resource.pattern()?, args.resource.selected());
+    let with_permission = |user: &Vec<String>, permission| {
+        let one = move |user: &String| (Some(principal(user)), Some(permission));
+        user.iter().map(one).collect::<Vec<_>>()
     };
-    let mut principals = whom(&rule.allow, Permission::Allow);
-    principals.extend(whom(&rule.deny, Permission::Deny));
-    principals.extend(args.principal.iter().map(|who| (Some(principal(who)), None)));
+    let mut principals = with_permission(&rule.allow, Permission::Allow);
+    principals.extend(with_permission(&rule.deny, Permission::Deny));
+    principals.extend(args.principal.iter().map(|user| (Some(principal(user)), None)));
     if principals.is_empty() && named.is_empty() {
-        let what =
-            "specify which ACLs to remove: pass --allow, --deny, --principal or a resource";
+        let what = "specify which ACLs to remove: pass --allow, --deny, --principal or a resource";
         return Err(CliError::Usage(what.to_owned()));
     }
     if principals.is_empty() {
@@ -375,7 +374,7 @@ fn filters(args: &RemoveArgs) -> Result<Vec<AclFilter>, CliError> {
     }
     let or_any = |count: usize| count.max(1);
     let mut filters = Vec::new();
-    for (who, permission) in &principals {
+    for (user, permission) in &principals {
         for operation in 0..or_any(rule.operation.len()) {
             for resource in 0..or_any(named.len()) {
                 let named = named.get(resource);
@@ -383,7 +382,7 @@ fn filters(args: &RemoveArgs) -> Result<Vec<AclFilter>, CliError> {
                     resource: named.map(|(kind, _)| *kind),
                     pattern: named.map_or(PatternFilter::Any, |_| PatternFilter::Only(pattern)),
                     name: named.map(|(_, name)| (*name).to_owned()),
-                    principal: who.clone(),
+                    principal: user.clone(),
                     host: rule.host.clone(),
                     operation: rule.operation.get(operation).copied(),
                     permission: *permission,

@@ -257,10 +257,10 @@ pub(crate) fn run(command: BenchCommand, out: &mut impl Write) -> Result<(), Cli
         }
         BenchCommand::Matrix(args) => return Err(matrix(&args)),
     };
-    let cluster = crate::support::reach::cluster_config(&common.cluster)?;
+    let cluster = crate::support::connect::cluster_config(&common.cluster)?;
     let plan = Plan {
         bootstrap: cluster.bootstrap,
-        protocol: cluster.dialect,
+        protocol: cluster.wire_protocol,
         topic: common.topic,
         partitions: common.partitions,
         produce,
@@ -271,11 +271,11 @@ pub(crate) fn run(command: BenchCommand, out: &mut impl Write) -> Result<(), Cli
     };
     crate::support::logs::to_stderr("warn");
     let watch = Watch { broker_pid: common.broker_pid };
-    let outcome = carry_out(&plan, watch, common.hdr_log.as_deref())?;
+    let outcome = run_plan(&plan, watch, common.hdr_log.as_deref())?;
     let row = outcome.row();
     let line = serde_json::to_string(&row).map_err(|error| CliError::Stdout(error.into()))?;
     if let Some(path) = &common.svg {
-        std::fs::write(path, outcome.svg()).map_err(in_file(path))?;
+        std::fs::write(path, outcome.svg()).map_err(file_error(path))?;
     }
     match common.json.as_deref() {
         Some(path) if path == Path::new("-") => {
@@ -283,7 +283,7 @@ pub(crate) fn run(command: BenchCommand, out: &mut impl Write) -> Result<(), Cli
         }
         Some(path) => {
             let file = OpenOptions::new().create(true).append(true).open(path);
-            file.and_then(|mut file| writeln!(file, "{line}")).map_err(in_file(path))?;
+            file.and_then(|mut file| writeln!(file, "{line}")).map_err(file_error(path))?;
         }
         None => {}
     }
@@ -300,7 +300,7 @@ fn matrix(args: &MatrixArgs) -> CliError {
     // Either path is enough to find the source tree. If both fail, the usage error below applies.
     let program = std::env::current_exe().ok();
     let here = std::env::current_dir().ok();
-    let Some(harness) = program.iter().chain(&here).find_map(|path| harness_near(path)) else {
+    let Some(harness) = program.iter().chain(&here).find_map(|path| find_harness(path)) else {
         return CliError::Usage(
             "bench matrix needs Corelog's source tree: run it inside a checkout, or use a binary built there"
                 .into(),
@@ -311,31 +311,31 @@ fn matrix(args: &MatrixArgs) -> CliError {
 }
 
 /// Finds `ci/side-by-side` in the source tree that contains `path`.
-fn harness_near(path: &Path) -> Option<PathBuf> {
+fn find_harness(path: &Path) -> Option<PathBuf> {
     let roots = path.ancestors().filter(|root| root.join("bench/peers/Cargo.toml").is_file());
     roots.map(|root| root.join("ci/side-by-side")).find(|harness| harness.is_file())
 }
 
-fn carry_out(plan: &Plan, watch: Watch, log: Option<&Path>) -> Result<Outcome, CliError> {
-    let file = log.map(|path| File::create(path).map_err(in_file(path))).transpose()?;
+fn run_plan(plan: &Plan, watch: Watch, log: Option<&Path>) -> Result<Outcome, CliError> {
+    let file = log.map(|path| File::create(path).map_err(file_error(path))).transpose()?;
     let outcome = ::bench::block_on(|world| async move {
         let mut log = file.map(|file| HdrLog::new(Box::new(file)));
-        ::bench::run(&world, plan, watch, log.as_mut(), show).await
+        ::bench::run(&world, plan, watch, log.as_mut(), show_progress).await
     });
     if std::io::stderr().is_terminal() {
         eprint!("\r\x1b[K");
     }
-    outcome.map_err(CliError::Machine)?.map_err(|error: BenchError| error.into())
+    outcome.map_err(CliError::Runtime)?.map_err(|error: BenchError| error.into())
 }
 
-fn in_file(path: &Path) -> impl Fn(std::io::Error) -> CliError {
+fn file_error(path: &Path) -> impl Fn(std::io::Error) -> CliError {
     move |error| CliError::File { path: path.to_owned(), error }
 }
 
 fn produce_plan(args: &LoadArgs, rate: u64) -> Result<ProducePlan, CliError> {
     Ok(ProducePlan {
-        record_bytes: small("--record-bytes", args.record_bytes)?,
-        batch_bytes: small("--batch-bytes", args.batch_bytes)?,
+        record_bytes: wire_size("--record-bytes", args.record_bytes)?,
+        batch_bytes: wire_size("--batch-bytes", args.batch_bytes)?,
         request_batches: args.request_batches,
         linger: args.linger,
         acks: args.acks,
@@ -361,30 +361,30 @@ fn produce_plan(args: &LoadArgs, rate: u64) -> Result<ProducePlan, CliError> {
 fn consume_plan(args: &ReadArgs) -> Result<ConsumePlan, CliError> {
     Ok(ConsumePlan {
         consumers: args.consumers,
-        fetch_bytes: small("--fetch-bytes", args.fetch_bytes)?,
-        partition_bytes: small("--partition-bytes", args.partition_bytes)?,
-        fetch_bytes_min: small("--fetch-bytes-min", args.fetch_bytes_min)?,
+        fetch_bytes: wire_size("--fetch-bytes", args.fetch_bytes)?,
+        partition_bytes: wire_size("--partition-bytes", args.partition_bytes)?,
+        fetch_bytes_min: wire_size("--fetch-bytes-min", args.fetch_bytes_min)?,
         fetch_wait: args.fetch_wait,
     })
 }
 
 /// Checks that `size` fits in the signed 32-bit size fields of the wire protocols.
-fn small(flag: &str, size: Size) -> Result<u32, CliError> {
+fn wire_size(flag: &str, size: Size) -> Result<u32, CliError> {
     let fits = i32::try_from(size.0).ok().map(i32::cast_unsigned);
     fits.ok_or_else(|| CliError::Usage(format!("{flag} must be less than 2 GiB")))
 }
 
-fn show(progress: Progress) {
+fn show_progress(progress: Progress) {
     if !std::io::stderr().is_terminal() {
         return;
     }
-    let (gone, whole) = (progress.gone.as_secs(), progress.whole.as_secs());
+    let (elapsed, total) = (progress.elapsed.as_secs(), progress.total.as_secs());
     if progress.is_warm {
         let p99_ms = progress.p99 as f64 / 1e6;
         let rate = progress.records_per_second;
-        eprint!("\r\x1b[K{gone:>4} of {whole} s  {rate:>12.0} records/s  p99 {p99_ms:.2} ms");
+        eprint!("\r\x1b[K{elapsed:>4} of {total} s  {rate:>12.0} records/s  p99 {p99_ms:.2} ms");
     } else {
-        eprint!("\r\x1b[K{gone:>4} of {whole} s  warming up");
+        eprint!("\r\x1b[K{elapsed:>4} of {total} s  warming up");
     }
 }
 
@@ -393,10 +393,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_harness_is_found_from_anywhere_in_the_source_tree_and_nowhere_else() {
+    fn harness_is_found_only_inside_source_tree() {
         let source = Path::new(env!("CARGO_MANIFEST_DIR"));
         let root = source.parent().unwrap();
-        assert_eq!(harness_near(&source.join("src")), Some(root.join("ci/side-by-side")));
-        assert_eq!(harness_near(Path::new("/usr/bin/corelog")), None);
+        assert_eq!(find_harness(&source.join("src")), Some(root.join("ci/side-by-side")));
+        assert_eq!(find_harness(Path::new("/usr/bin/corelog")), None);
     }
 }

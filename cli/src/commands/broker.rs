@@ -54,6 +54,7 @@ pub(crate) fn run(args: &BrokerArgs) -> Result<(), CliError> {
         return Err(missing("--dir"));
     }
     let coordinators = std::mem::take(&mut file.coordinators);
-    let membership = Membership { coordinators, has_companion: false, members: None };
+    let membership =
+        Membership { coordinators, has_embedded_coordinator: false, cluster_tls: None };
     serve::run(serve::merge(&args.serve, file, id, membership)?)
 }

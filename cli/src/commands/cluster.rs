@@ -6,17 +6,17 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use client::{Admin, Broker, Cluster, Place};
+use client::{Admin, Broker, Cluster, NamedPartition};
 use serde::{Deserialize, Serialize};
 
-use self::plan::{Held, Move, plan};
+use self::plan::{Assignment, Move, plan};
 use self::reassign::reassign;
-use self::throttle::Throttled;
+use self::throttle::ThrottleScope;
 use crate::support::args::ClusterArgs;
+use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
 use crate::support::members::{self, CertificatesArgs};
-use crate::support::print::{new_table, say};
-use crate::support::reach::{cluster_config, with_cluster};
+use crate::support::print::{new_table, print_line};
 use crate::support::size::{Size, human_bytes};
 
 mod formats;
@@ -162,8 +162,8 @@ pub(crate) struct UnthrottleArgs {
 #[derive(Debug, Args)]
 pub(crate) struct AddCoordinatorArgs {
     /// Id of the coordinator and the address at which other nodes reach it.
-    #[arg(value_name = "N@HOST:PORT", value_parser = quorum::member)]
-    member: quorum::Member,
+    #[arg(value_name = "N@HOST:PORT", value_parser = quorum::parse_endpoint)]
+    member: quorum::CoordinatorEndpoint,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -192,27 +192,27 @@ pub(crate) struct FinalizeArgs {
 #[derive(Debug, Args)]
 pub(crate) struct ElectArgs {
     /// Leaderless partitions, as TOPIC:NUMBER, for which any live replica may be elected.
-    #[arg(long, value_name = "TOPIC:NUMBER", value_parser = place)]
-    unclean: Vec<Place>,
+    #[arg(long, value_name = "TOPIC:NUMBER", value_parser = parse_topic_partition)]
+    unclean: Vec<NamedPartition>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
 /// The JSON file format of `kafka-reassign-partitions`.
 #[derive(Debug, Serialize, Deserialize)]
-struct MovesFile {
+struct ReassignmentFile {
     version: u32,
-    partitions: Vec<MovesPartition>,
+    partitions: Vec<ReassignmentEntry>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct MovesPartition {
+struct ReassignmentEntry {
     topic: String,
     partition: i32,
     replicas: Vec<i32>,
 }
 
-fn place(text: &str) -> Result<Place, String> {
+fn parse_topic_partition(text: &str) -> Result<NamedPartition, String> {
     let wrong = || format!("{text:?} is not a partition; expected TOPIC:NUMBER, such as orders:3");
     let (topic, number) = text.rsplit_once(':').ok_or_else(wrong)?;
     let number = number.parse().ok().filter(|number| *number >= 0).ok_or_else(wrong)?;
@@ -239,11 +239,13 @@ impl ClusterCommand {
 /// Runs the subcommand and writes its output to `out`.
 pub(crate) fn run(command: ClusterCommand, out: &mut dyn Write) -> Result<(), CliError> {
     let config = match (&command, command.cluster()) {
-        (ClusterCommand::Certificates(args), _) => return members::certify(args, out),
+        (ClusterCommand::Certificates(args), _) => {
+            return members::generate_certificates(args, out);
+        }
         (_, args) => cluster_config(args.unwrap_or(&ClusterArgs::default()))?,
     };
     with_cluster(config, async |cluster: Cluster| match command {
-        ClusterCommand::Certificates(args) => members::certify(&args, out),
+        ClusterCommand::Certificates(args) => members::generate_certificates(&args, out),
         ClusterCommand::Describe(args) => describe(&cluster, &args, out).await,
         ClusterCommand::Plan(args) => show_plan(&cluster, &args, out).await,
         ClusterCommand::Reassign(args) => reassign(&cluster, &args, out).await,
@@ -258,14 +260,18 @@ pub(crate) fn run(command: ClusterCommand, out: &mut dyn Write) -> Result<(), Cl
 }
 
 /// Fetches the replica assignment and size of every partition.
-async fn held(admin: &Admin) -> Result<Vec<Held>, CliError> {
+async fn current_assignments(admin: &Admin) -> Result<Vec<Assignment>, CliError> {
     let sizes = admin.partition_bytes().await?;
     let mut all = Vec::new();
     for topic in admin.list_topics().await? {
         for partition in &admin.describe_topic(&topic.name).await?.partitions {
-            let place = (topic.name.clone(), partition.index);
-            let bytes = sizes.get(&place).copied().unwrap_or_default();
-            all.push(Held { place, replicas: partition.replicas.clone(), bytes });
+            let topic_partition = (topic.name.clone(), partition.index);
+            let bytes = sizes.get(&topic_partition).copied().unwrap_or_default();
+            all.push(Assignment {
+                partition: topic_partition,
+                replicas: partition.replicas.clone(),
+                bytes,
+            });
         }
     }
     Ok(all)
@@ -273,10 +279,10 @@ async fn held(admin: &Admin) -> Result<Vec<Held>, CliError> {
 
 /// Replica counts and data size of one broker.
 #[derive(Debug, Default, Clone, Copy)]
-struct Carried {
-    leads: usize,
+struct BrokerLoad {
+    leaders: usize,
     replicas: usize,
-    behind: usize,
+    out_of_sync: usize,
     bytes: u64,
 }
 
@@ -287,82 +293,82 @@ async fn describe(
 ) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
     let (view, quorum) = (admin.describe_cluster().await?, admin.describe_quorum().await?);
-    let formats = formats::look(&admin).await?;
+    let formats = formats::status(&admin).await?;
     let sizes = admin.partition_bytes().await?;
-    let mut carried: BTreeMap<i32, Carried> = BTreeMap::new();
+    let mut loads: BTreeMap<i32, BrokerLoad> = BTreeMap::new();
     let mut leaderless = 0;
     for topic in admin.list_topics().await? {
         for partition in &admin.describe_topic(&topic.name).await?.partitions {
             let bytes = sizes.get(&(topic.name.clone(), partition.index)).copied();
             leaderless += usize::from(partition.leader.is_none());
             for id in &partition.replicas {
-                let broker = carried.entry(*id).or_default();
+                let broker = loads.entry(*id).or_default();
                 broker.replicas += 1;
-                broker.leads += usize::from(partition.leader == Some(*id));
-                broker.behind += usize::from(!partition.in_sync.contains(id));
+                broker.leaders += usize::from(partition.leader == Some(*id));
+                broker.out_of_sync += usize::from(!partition.in_sync.contains(id));
                 broker.bytes += bytes.unwrap_or_default();
             }
         }
     }
     if args.json {
         // A broker that is down has no address, but it still has replicas assigned.
-        let there = view.brokers.iter().map(|broker| broker.id);
-        let all: BTreeSet<i32> = there.chain(carried.keys().copied()).collect();
+        let live = view.brokers.iter().map(|broker| broker.id);
+        let all: BTreeSet<i32> = live.chain(loads.keys().copied()).collect();
         let brokers = all.into_iter().map(|id| {
-            let it = carried.get(&id).copied().unwrap_or_default();
+            let it = loads.get(&id).copied().unwrap_or_default();
             let broker = view.brokers.iter().find(|broker| broker.id == id);
             let (address, rack) =
                 (broker.map(Broker::address), broker.and_then(|it| it.rack.as_ref()));
             serde_json::json!({
-                "id": id, "address": address, "rack": rack, "leads": it.leads,
-                "replicas": it.replicas, "behind": it.behind, "bytes": it.bytes,
+                "id": id, "address": address, "rack": rack, "leads": it.leaders,
+                "replicas": it.replicas, "behind": it.out_of_sync, "bytes": it.bytes,
             })
         });
         let coordinators = quorum.iter().map(|member| {
             serde_json::json!({
-                "id": member.id, "controller": member.leads, "votes": member.votes, "end": member.end,
+                "id": member.id, "controller": member.is_leader, "votes": member.is_voter, "end": member.log_end_offset,
             })
         });
         let line = serde_json::json!({
             "cluster": view.cluster_id, "leaderless": leaderless, "formats": formats.json(),
             "coordinators": coordinators.collect::<Vec<_>>(), "brokers": brokers.collect::<Vec<_>>(),
         });
-        return say(out, &line.to_string());
+        return print_line(out, &line.to_string());
     }
-    say(out, &format!("cluster {}", view.cluster_id.as_deref().unwrap_or("(no id)")))?;
-    say(out, &formats.to_string())?;
+    print_line(out, &format!("cluster {}", view.cluster_id.as_deref().unwrap_or("(no id)")))?;
+    print_line(out, &formats.to_string())?;
     let mut table = new_table(&["COORDINATOR", "ROLE", "OFFSET"]);
     for member in &quorum {
-        let part = match (member.leads, member.votes) {
+        let role = match (member.is_leader, member.is_voter) {
             (true, _) => "controller",
             (false, true) => "voter",
             (false, false) => "catching up",
         };
-        table.add_row([member.id.to_string(), part.to_owned(), member.end.to_string()]);
+        table.add_row([member.id.to_string(), role.to_owned(), member.log_end_offset.to_string()]);
     }
-    say(out, &table.trim_fmt())?;
+    print_line(out, &table.trim_fmt())?;
     let header = ["BROKER", "ADDRESS", "RACK", "LEADERS", "REPLICAS", "OUT OF SYNC", "SIZE"];
     let mut table = new_table(&header);
     for broker in &view.brokers {
-        let it = carried.remove(&broker.id).unwrap_or_default();
+        let it = loads.remove(&broker.id).unwrap_or_default();
         table.add_row([
             broker.id.to_string(),
             broker.address(),
             broker.rack.clone().unwrap_or_default(),
-            it.leads.to_string(),
+            it.leaders.to_string(),
             it.replicas.to_string(),
-            it.behind.to_string(),
+            it.out_of_sync.to_string(),
             human_bytes(it.bytes),
         ]);
     }
-    for (id, it) in carried {
-        let away = [id.to_string(), "down".to_owned(), String::new(), "0".to_owned()];
-        let rest = [it.replicas.to_string(), it.behind.to_string(), human_bytes(it.bytes)];
-        table.add_row(away.into_iter().chain(rest));
+    for (id, it) in loads {
+        let down = [id.to_string(), "down".to_owned(), String::new(), "0".to_owned()];
+        let rest = [it.replicas.to_string(), it.out_of_sync.to_string(), human_bytes(it.bytes)];
+        table.add_row(down.into_iter().chain(rest));
     }
-    say(out, &table.trim_fmt())?;
+    print_line(out, &table.trim_fmt())?;
     if leaderless > 0 {
-        say(out, &format!("{leaderless} partitions have no leader"))?;
+        print_line(out, &format!("{leaderless} partitions have no leader"))?;
     }
     Ok(())
 }
@@ -371,7 +377,7 @@ async fn make_plan(admin: &Admin, options: &PlanOptions) -> Result<Vec<Move>, Cl
     let brokers = admin.describe_cluster().await?.brokers;
     let draining: BTreeSet<i32> = options.drain.iter().copied().collect();
     let factor = options.replication_factor;
-    plan(&held(admin).await?, &brokers, &draining, factor).map_err(CliError::Usage)
+    plan(&current_assignments(admin).await?, &brokers, &draining, factor).map_err(CliError::Usage)
 }
 
 async fn show_plan(
@@ -380,41 +386,44 @@ async fn show_plan(
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
     let moves = make_plan(&Admin::new(cluster), &args.options).await?;
-    tell_moves(&moves, args.rate.map_or(COPY_BYTES_PER_SECOND, |rate| rate.0.max(1)), out)?;
+    print_moves(&moves, args.rate.map_or(COPY_BYTES_PER_SECOND, |rate| rate.0.max(1)), out)?;
     let Some(path) = &args.out else { return Ok(()) };
-    let partitions = moves.iter().map(|it| MovesPartition {
-        topic: it.held.place.0.clone(),
-        partition: it.held.place.1,
+    let partitions = moves.iter().map(|it| ReassignmentEntry {
+        topic: it.current.partition.0.clone(),
+        partition: it.current.partition.1,
         replicas: it.to.clone(),
     });
-    let file = MovesFile { version: 1, partitions: partitions.collect() };
+    let file = ReassignmentFile { version: 1, partitions: partitions.collect() };
     let text = serde_json::to_string_pretty(&file).expect("strings and integers always serialize");
     std::fs::write(path, text).map_err(|error| CliError::File { path: path.clone(), error })
 }
 
-fn tell_moves(moves: &[Move], rate: u64, out: &mut dyn Write) -> Result<(), CliError> {
+fn print_moves(moves: &[Move], rate: u64, out: &mut dyn Write) -> Result<(), CliError> {
     if moves.is_empty() {
-        return say(out, "no partitions need to move");
+        return print_line(out, "no partitions need to move");
     }
     let list =
         |brokers: &[i32]| brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let mut table = new_table(&["TOPIC", "PARTITION", "FROM", "TO", "TO COPY"]);
     for it in moves {
-        let (topic, partition) = it.held.place.clone();
-        let (from, to) = (list(&it.held.replicas), list(&it.to));
+        let (topic, partition) = it.current.partition.clone();
+        let (from, to) = (list(&it.current.replicas), list(&it.to));
         table.add_row([topic, partition.to_string(), from, to, human_bytes(it.copied_bytes())]);
     }
-    say(out, &table.trim_fmt())?;
+    print_line(out, &table.trim_fmt())?;
     let bytes: u64 = moves.iter().map(Move::copied_bytes).sum();
     let (count, size, seconds) = (moves.len(), human_bytes(bytes), bytes / rate);
     let rate = human_bytes(rate);
-    say(out, &format!("{count} partitions to move, {size} to copy: about {seconds} s at {rate}/s"))
+    print_line(
+        out,
+        &format!("{count} partitions to move, {size} to copy: about {seconds} s at {rate}/s"),
+    )
 }
 
 async fn unthrottle(cluster: &Cluster, out: &mut dyn Write) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
-    Throttled::everything(&admin).await?.lift(&admin).await?;
-    say(out, "replication throttles removed")
+    ThrottleScope::everything(&admin).await?.remove(&admin).await?;
+    print_line(out, "replication throttles removed")
 }
 
 async fn elect(cluster: &Cluster, args: &ElectArgs, out: &mut dyn Write) -> Result<(), CliError> {
@@ -424,5 +433,5 @@ async fn elect(cluster: &Cluster, args: &ElectArgs, out: &mut dyn Write) -> Resu
     } else {
         admin.elect_unclean(&args.unclean).await?
     };
-    say(out, &format!("{elected} partitions have a new leader"))
+    print_line(out, &format!("{elected} partitions have a new leader"))
 }

@@ -14,16 +14,16 @@ use client::{
 };
 
 use crate::support::args::ClusterArgs;
+use crate::support::connect::{cluster_config, with_cluster, with_cluster_until_stopped};
 use crate::support::error::CliError;
 use crate::support::instant::Moment;
 use crate::support::output::{Format, separator, write};
 use crate::support::progress::Progress;
-use crate::support::reach::{cluster_config, with_cluster, with_cluster_until_stopped};
 use crate::support::size::{Size, duration};
 use crate::support::start::Start;
 
 /// Poll timeout, which bounds how long it takes to notice a stop condition.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `corelog consume`.
 #[derive(Debug, Clone, Args)]
@@ -254,14 +254,14 @@ impl<'a> Run<'a> {
     async fn read(mut self) -> Result<(), CliError> {
         let mut idle = Duration::ZERO;
         while !self.is_done() {
-            match self.consumer.poll(LOOK_EVERY).await? {
+            match self.consumer.poll(POLL_INTERVAL).await? {
                 Some(fetched) => {
                     idle = Duration::ZERO;
                     self.write(&fetched)?;
                 }
                 None => {
                     self.out.flush().map_err(CliError::Stdout)?;
-                    idle += LOOK_EVERY;
+                    idle += POLL_INTERVAL;
                     if self.args.idle_timeout.is_some_and(|limit| idle >= limit) {
                         break;
                     }

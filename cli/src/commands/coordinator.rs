@@ -6,19 +6,19 @@ use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ::broker::config::FileMembers;
+use ::broker::config::FileClusterTls;
 use clap::Args;
 use coordinator::{CoordinatorConfig, Quorum};
-use metadata::config::{Role, at_start};
-use runtime::Io;
+use metadata::config::{Role, validate_startup_settings};
+use runtime::IoBackend;
 use security::nodes::Node;
 use serde::Deserialize;
 
 use crate::support::error::CliError;
 use crate::support::members;
 use crate::support::ordinal::ordinal;
-use crate::support::serve::io_of;
-use crate::support::settings::in_one_line;
+use crate::support::serve::parse_io;
+use crate::support::settings::format_toml_error;
 
 /// Arguments of `corelog coordinator`.
 #[derive(Debug, Args)]
@@ -48,7 +48,7 @@ pub(crate) struct CoordinatorArgs {
     quorum: String,
     /// The I/O backend [default: uring, or epoll where io_uring is forbidden].
     #[arg(long, value_name = "uring|epoll", env = "CORELOG_IO")]
-    io: Option<Io>,
+    io: Option<IoBackend>,
     /// Read settings from this TOML file; unknown keys are errors.
     #[arg(long, value_name = "FILE", env = "CORELOG_COORDINATOR_CONFIG")]
     config: Option<PathBuf>,
@@ -64,7 +64,7 @@ struct FileConfig {
     balance_ms: Option<u64>,
     partitions_max: Option<usize>,
     any_file_system: bool,
-    members: Option<FileMembers>,
+    members: Option<FileClusterTls>,
     defaults: BTreeMap<String, toml::Value>,
 }
 
@@ -76,8 +76,8 @@ pub(crate) fn run(args: &CoordinatorArgs) -> Result<(), CliError> {
     coordinator::run(config(args, file)?, move |address| {
         crate::support::notify::ready();
         let mut out = std::io::stdout().lock();
-        let said = writeln!(out, "ready: coordinator {id} on {address}");
-        if said.and_then(|()| out.flush()).is_err() {
+        let written = writeln!(out, "ready: coordinator {id} on {address}");
+        if written.and_then(|()| out.flush()).is_err() {
             tracing::warn!("cannot write to standard output; continuing to serve");
         }
     })
@@ -86,14 +86,15 @@ pub(crate) fn run(args: &CoordinatorArgs) -> Result<(), CliError> {
 
 fn config(args: &CoordinatorArgs, file: FileConfig) -> Result<CoordinatorConfig, CliError> {
     let quorum = Quorum::parse(&args.quorum).map_err(|error| CliError::Usage(error.to_string()))?;
-    let wrong = |reason: &str| {
+    let invalid = |reason: &str| {
         CliError::Usage(format!("{:?} is not a HOST:PORT address: {reason}", args.listen))
     };
-    let found = args.listen.to_socket_addrs().map_err(|error| wrong(&error.to_string()))?;
-    let listen = found.into_iter().next().ok_or_else(|| wrong("the host name did not resolve"))?;
+    let found = args.listen.to_socket_addrs().map_err(|error| invalid(&error.to_string()))?;
+    let listen =
+        found.into_iter().next().ok_or_else(|| invalid("the host name did not resolve"))?;
     let mut config = CoordinatorConfig::new(args.id, &args.dir, listen, quorum);
     let time = |millis: Option<u64>, default| millis.map_or(default, Duration::from_millis);
-    config.io = args.io.map_or_else(|| io_of(file.io.as_deref()), |io| Ok(Some(io)))?;
+    config.io = args.io.map_or_else(|| parse_io(file.io.as_deref()), |io| Ok(Some(io)))?;
     config.session_timeout = time(file.session_ms, config.session_timeout);
     config.reconnect_timeout = time(file.reconnect_ms, config.reconnect_timeout);
     config.balance_interval = time(file.balance_ms, config.balance_interval);
@@ -109,7 +110,8 @@ fn config(args: &CoordinatorArgs, file: FileConfig) -> Result<CoordinatorConfig,
         other => other.to_string(),
     };
     let settings = file.defaults.into_iter().map(|(key, value)| (key, text(value))).collect();
-    let checked = at_start(&settings, Role::Coordinator).map_err(CliError::Usage)?;
+    let checked =
+        validate_startup_settings(&settings, Role::Coordinator).map_err(CliError::Usage)?;
     for note in checked.notes {
         tracing::warn!("{note}");
     }
@@ -118,7 +120,7 @@ fn config(args: &CoordinatorArgs, file: FileConfig) -> Result<CoordinatorConfig,
 }
 
 fn read_file(path: &Path) -> Result<FileConfig, CliError> {
-    let named = |what: String| CliError::Config { path: path.to_owned(), what };
-    let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
-    toml::from_str(&text).map_err(|error| named(in_one_line(&error, &text)))
+    let config_error = |what: String| CliError::Config { path: path.to_owned(), what };
+    let text = std::fs::read_to_string(path).map_err(|error| config_error(error.to_string()))?;
+    toml::from_str(&text).map_err(|error| config_error(format_toml_error(&error, &text)))
 }

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use broker::config::{BrokerConfig, Membership};
 use clap::Args;
-use coordinator::{Beginning, Companion, CoordinatorConfig, Quorum};
-use metadata::config::{Role, at_start};
+use coordinator::{CoordinatorConfig, EmbeddedCoordinator, InitialState, Quorum};
+use metadata::config::{Role, validate_startup_settings};
 use protocol::BrokerId;
 use security::nodes::Node;
 
@@ -13,7 +13,7 @@ use crate::support::error::CliError;
 use crate::support::serve::{self, ServeArgs, socket_addr};
 
 /// The id of both the broker and its embedded coordinator.
-const NUMBER: u32 = 1;
+const NODE_ID: u32 = 1;
 
 /// Arguments of `corelog dev`.
 #[derive(Debug, Args)]
@@ -46,11 +46,12 @@ pub(crate) fn run(args: &DevArgs) -> Result<(), CliError> {
     crate::support::logs::to_stderr("info");
     let file = args.serve.file()?;
     let named = args.coordinator.clone().or_else(|| file.coordinator.clone());
-    let id = i32::try_from(NUMBER).ok().and_then(BrokerId::new).expect("1 is a valid broker id");
-    let membership = Membership { coordinators: Vec::new(), has_companion: true, members: None };
+    let id = i32::try_from(NODE_ID).ok().and_then(BrokerId::new).expect("1 is a valid broker id");
+    let membership =
+        Membership { coordinators: Vec::new(), has_embedded_coordinator: true, cluster_tls: None };
     let mut config = serve::merge(&args.serve, file, id, membership)?;
-    let companion = coordinator_of(&config, named.as_deref())?;
-    let companion = Companion::start(companion).map_err(CliError::Coordinator)?;
+    let companion = coordinator_config(&config, named.as_deref())?;
+    let companion = EmbeddedCoordinator::start(companion).map_err(CliError::Coordinator)?;
     config.membership.coordinators = vec![reachable(companion.address).to_string()];
     config.cluster_id.get_or_insert_with(|| companion.cluster_id.clone());
     let served = serve::run(config);
@@ -60,7 +61,7 @@ pub(crate) fn run(args: &DevArgs) -> Result<(), CliError> {
 }
 
 /// Derives the embedded coordinator's configuration from the broker's.
-fn coordinator_of(
+fn coordinator_config(
     config: &BrokerConfig,
     named: Option<&str>,
 ) -> Result<CoordinatorConfig, CliError> {
@@ -84,22 +85,24 @@ fn coordinator_of(
     };
     // The broker runs the same validation later, but the coordinator must not start with invalid
     // settings.
-    let settings = at_start(&config.kafka_settings, Role::Both).map_err(CliError::Usage)?.settings;
+    let settings = validate_startup_settings(&config.kafka_settings, Role::Both)
+        .map_err(CliError::Usage)?
+        .settings;
     let mut coordinator =
-        CoordinatorConfig::new(NUMBER, &dir, listen, Quorum::alone(NUMBER, address));
+        CoordinatorConfig::new(NODE_ID, &dir, listen, Quorum::alone(NODE_ID, address));
     coordinator.io = config.io;
     coordinator.settings = settings;
     coordinator.partitions_max = config.limits.partitions_max * config.shards;
     coordinator.any_file_system = config.any_file_system;
-    coordinator.members.clone_from(&config.membership.members);
+    coordinator.members.clone_from(&config.membership.cluster_tls);
     if let Some(members) = &coordinator.members {
-        members.nodes.check(Node::Coordinator(NUMBER)).map_err(CliError::Usage)?;
+        members.nodes.check(Node::Coordinator(NODE_ID)).map_err(CliError::Usage)?;
     }
     if !coordinator::has_cluster(&dir).map_err(CliError::Coordinator)? {
-        let own = broker::own_metadata(config)?;
+        let own = broker::read_legacy_metadata(config)?;
         let cluster_id = own.cluster_id.or_else(|| config.cluster_id.clone());
-        coordinator.beginning =
-            Beginning { cluster_id, version: own.version, records: own.records };
+        coordinator.initial_state =
+            InitialState { cluster_id, version: own.version, records: own.records };
     }
     Ok(coordinator)
 }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Args;
 
 use crate::support::error::CliError;
-use crate::support::print::{new_table, say};
+use crate::support::print::{new_table, print_line};
 
 mod disk;
 mod machine;
@@ -54,7 +54,7 @@ impl State {
 /// One line of the report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Finding {
-    what: &'static str,
+    check: &'static str,
     state: State,
     /// The observed value.
     found: String,
@@ -63,16 +63,16 @@ struct Finding {
 }
 
 impl Finding {
-    fn ok(what: &'static str, found: impl Into<String>) -> Self {
-        Self { what, state: State::Ok, found: found.into(), advice: String::new() }
+    fn ok(check: &'static str, found: impl Into<String>) -> Self {
+        Self { check, state: State::Ok, found: found.into(), advice: String::new() }
     }
 
-    fn slow(what: &'static str, found: impl Into<String>, advice: impl Into<String>) -> Self {
-        Self { what, state: State::Slow, found: found.into(), advice: advice.into() }
+    fn slow(check: &'static str, found: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { check, state: State::Slow, found: found.into(), advice: advice.into() }
     }
 
-    fn missing(what: &'static str, found: impl Into<String>, advice: impl Into<String>) -> Self {
-        Self { what, state: State::Missing, found: found.into(), advice: advice.into() }
+    fn missing(check: &'static str, found: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { check, state: State::Missing, found: found.into(), advice: advice.into() }
     }
 }
 
@@ -80,21 +80,21 @@ impl Finding {
 pub(crate) fn run(args: &DoctorArgs, out: &mut dyn Write) -> Result<ExitCode, CliError> {
     // The report already covers the warnings that the runtime would log.
     crate::support::logs::to_stderr("off");
-    let mut findings = machine::look();
-    findings.extend(disk::look(&args.dir));
+    let mut findings = machine::check();
+    findings.extend(disk::check(&args.dir));
     if args.json {
-        for Finding { what, state, found, advice } in &findings {
+        for Finding { check, state, found, advice } in &findings {
             let line = serde_json::json!({
-                "what": what, "state": state.name(), "found": found, "advice": advice,
+                "what": check, "state": state.name(), "found": found, "advice": advice,
             });
-            say(out, &line.to_string())?;
+            print_line(out, &line.to_string())?;
         }
     } else {
         let mut table = new_table(&["", "CHECK", "FOUND", "ADVICE"]);
-        for Finding { what, state, found, advice } in &findings {
-            table.add_row([state.name(), what, found, advice]);
+        for Finding { check, state, found, advice } in &findings {
+            table.add_row([state.name(), check, found, advice]);
         }
-        say(out, &table.trim_fmt())?;
+        print_line(out, &table.trim_fmt())?;
     }
     let worst = findings.iter().map(|finding| finding.state).max();
     Ok(if worst == Some(State::Missing) { ExitCode::FAILURE } else { ExitCode::SUCCESS })

@@ -13,12 +13,12 @@ use client::{
 
 use crate::support::args::ClusterArgs;
 use crate::support::configs::{changes, key_value, settings_json, settings_text};
+use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
 use crate::support::instant::Moment;
-use crate::support::print::{new_table, say};
-use crate::support::reach::{cluster_config, with_cluster};
+use crate::support::print::{new_table, print_line};
 use crate::support::start::Start;
-use crate::support::unread::{self, Oldest, human_span};
+use crate::support::unread::{self, OldestUnread, human_duration};
 
 /// Subcommands of `corelog group`, for consumer groups and share groups.
 #[derive(Debug, Subcommand)]
@@ -172,7 +172,7 @@ async fn list(cluster: &Cluster, args: &ListArgs, out: &mut dyn Write) -> Result
                 "protocol_type": group.protocol_type,
                 "type": group.kind,
             });
-            say(out, &line.to_string())?;
+            print_line(out, &line.to_string())?;
         }
         return Ok(());
     }
@@ -180,7 +180,7 @@ async fn list(cluster: &Cluster, args: &ListArgs, out: &mut dyn Write) -> Result
     for group in groups {
         table.add_row([group.id, group.state, group.protocol_type, group.kind]);
     }
-    say(out, &table.trim_fmt())
+    print_line(out, &table.trim_fmt())
 }
 
 /// A consumer group's progress in one partition.
@@ -194,7 +194,7 @@ struct Progress {
     end: Option<i64>,
     /// Id of the member that the partition is assigned to.
     member: Option<String>,
-    oldest: Oldest,
+    oldest: OldestUnread,
 }
 
 impl Progress {
@@ -215,7 +215,7 @@ impl Progress {
     }
 
     /// Returns the age of the oldest unread record in milliseconds, or 0 if there is no lag.
-    fn behind_ms(&self, now_ms: i64) -> Option<i64> {
+    fn time_lag_ms(&self, now_ms: i64) -> Option<i64> {
         let is_read = || (self.lag()? == 0).then_some(0);
         self.oldest.age_ms(now_ms).or_else(is_read)
     }
@@ -234,16 +234,16 @@ async fn describe(
             GroupKind::Share => share::describe(cluster, &view, &configs).await?,
             _ => {
                 let mut progress = progress(&admin, &view, &admin.group_offsets(name).await?).await;
-                look_at_unread(cluster, &admin, &mut progress).await?;
+                fill_oldest_unread(cluster, &admin, &mut progress).await?;
                 let now_ms = cluster.world().wall_ms();
                 (describe_json(&view, &progress, now_ms), describe_text(&view, &progress, now_ms))
             }
         };
         if args.json {
             json["configs"] = settings_json(&configs);
-            say(out, &json.to_string())?;
+            print_line(out, &json.to_string())?;
         } else {
-            say(out, &(text + &settings_text(&configs)))?;
+            print_line(out, &(text + &settings_text(&configs)))?;
         }
     }
     Ok(())
@@ -253,7 +253,7 @@ async fn describe(
 async fn settings(admin: &Admin, group: &str, all: bool) -> Result<Vec<ConfigEntry>, CliError> {
     let mut configs = match admin.describe_group_configs(group).await {
         // DESCRIBE on a group does not imply DESCRIBE_CONFIGS.
-        Err(ClientError::Refused { .. }) if !all => Vec::new(),
+        Err(ClientError::Rejected { .. }) if !all => Vec::new(),
         configs => configs?,
     };
     configs.retain(|config| all || config.source == ConfigSource::Group);
@@ -262,12 +262,18 @@ async fn settings(admin: &Admin, group: &str, all: bool) -> Result<Vec<ConfigEnt
 
 async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
-    let queue = args.settings.iter().rfind(|(key, _)| key == share::QUEUE).map(|it| it.1.clone());
+    let queue = args
+        .settings
+        .iter()
+        .rfind(|(key, _)| key == share::DLQ_TOPIC_SETTING)
+        .map(|it| it.1.clone());
     let changes = changes(args.settings, args.reset);
     admin.alter_group_configs(&args.name, &changes).await?;
-    say(out, &format!("changed {} settings of group {}", changes.len(), args.name))?;
+    print_line(out, &format!("changed {} settings of group {}", changes.len(), args.name))?;
     match queue.filter(|topic| !topic.is_empty()) {
-        Some(topic) => share::warning(&admin, &topic).await?.map_or(Ok(()), |it| say(out, &it)),
+        Some(topic) => share::dead_letter_warning(&admin, &topic)
+            .await?
+            .map_or(Ok(()), |it| print_line(out, &it)),
         None => Ok(()),
     }
 }
@@ -276,30 +282,31 @@ async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Resul
 async fn progress(admin: &Admin, view: &GroupView, offsets: &[GroupOffset]) -> Vec<Progress> {
     let mut all: BTreeMap<(String, i32), (Option<i64>, Option<String>)> = BTreeMap::new();
     for offset in offsets {
-        let place = (offset.topic.clone(), offset.partition);
-        all.entry(place).or_default().0 = Some(offset.offset);
+        let key = (offset.topic.clone(), offset.partition);
+        all.entry(key).or_default().0 = Some(offset.offset);
     }
     for member in &view.members {
-        for place in &member.partitions {
-            all.entry(place.clone()).or_default().1 = Some(member.id.clone());
+        for key in &member.partitions {
+            all.entry(key.clone()).or_default().1 = Some(member.id.clone());
         }
     }
     let mut found = Vec::with_capacity(all.len());
     for ((topic, partition), (committed, member)) in all {
         // A deleted topic has no start or end offset, but is still listed.
-        let ask = async |query| {
+        let list_offset = async |query| {
             let found = admin.list_offset(&topic, partition, query).await;
             found.ok().and_then(|found| found.offset)
         };
-        let (start, end) = (ask(OffsetQuery::Earliest).await, ask(OffsetQuery::Latest).await);
-        let oldest = Oldest::default();
+        let (start, end) =
+            (list_offset(OffsetQuery::Earliest).await, list_offset(OffsetQuery::Latest).await);
+        let oldest = OldestUnread::default();
         found.push(Progress { topic, partition, committed, start, end, member, oldest });
     }
     found
 }
 
 /// Fills in the age and expiry of each partition's oldest unread record.
-async fn look_at_unread(
+async fn fill_oldest_unread(
     cluster: &Cluster,
     admin: &Admin,
     progress: &mut [Progress],
@@ -308,11 +315,11 @@ async fn look_at_unread(
         let from = one.unread_from()?;
         Some((one.topic.clone(), one.partition, from))
     });
-    let unread: Vec<unread::Place> = unread.collect();
-    let oldest = unread::look(cluster, admin, &unread).await?;
+    let unread: Vec<unread::UnreadPosition> = unread.collect();
+    let oldest = unread::fetch_oldest(cluster, admin, &unread).await?;
     for one in progress {
-        let place = (one.topic.clone(), one.partition);
-        one.oldest = oldest.get(&place).copied().unwrap_or_default();
+        let key = (one.topic.clone(), one.partition);
+        one.oldest = oldest.get(&key).copied().unwrap_or_default();
     }
     Ok(())
 }
@@ -325,8 +332,8 @@ fn describe_json(view: &GroupView, progress: &[Progress], now_ms: i64) -> serde_
             "committed": one.committed,
             "end": one.end,
             "lag": one.lag(),
-            "lag_seconds": one.behind_ms(now_ms).map(|ms| ms / 1000),
-            "kept_until_ms": one.oldest.kept_until_ms(),
+            "lag_seconds": one.time_lag_ms(now_ms).map(|ms| ms / 1000),
+            "kept_until_ms": one.oldest.expires_at_ms(),
             "kept_by_size": one.oldest.retention.map(|it| it.by_size),
             "deleted_unread": one.deleted(),
             "member": one.member,
@@ -340,7 +347,7 @@ fn describe_json(view: &GroupView, progress: &[Progress], now_ms: i64) -> serde_
         "members": members_json(view),
         "partitions": partitions.collect::<Vec<_>>(),
         "lag": progress.iter().filter_map(Progress::lag).sum::<i64>(),
-        "lag_seconds": longest_ms(progress, now_ms).map(|ms| ms / 1000),
+        "lag_seconds": max_time_lag_ms(progress, now_ms).map(|ms| ms / 1000),
     })
 }
 
@@ -375,8 +382,8 @@ fn members_text(view: &GroupView) -> String {
 }
 
 /// Returns the largest time lag of any partition, in milliseconds.
-fn longest_ms(progress: &[Progress], now_ms: i64) -> Option<i64> {
-    progress.iter().filter_map(|one| one.behind_ms(now_ms)).max()
+fn max_time_lag_ms(progress: &[Progress], now_ms: i64) -> Option<i64> {
+    progress.iter().filter_map(|one| one.time_lag_ms(now_ms)).max()
 }
 
 fn describe_text(view: &GroupView, progress: &[Progress], now_ms: i64) -> String {
@@ -388,8 +395,8 @@ fn describe_text(view: &GroupView, progress: &[Progress], now_ms: i64) -> String
         view.state,
         view.members.len(),
     );
-    if let Some(behind) = longest_ms(progress, now_ms).filter(|_| lag > 0) {
-        text.push_str(&format!(", {}", human_span(behind)));
+    if let Some(behind) = max_time_lag_ms(progress, now_ms).filter(|_| lag > 0) {
+        text.push_str(&format!(", {}", human_duration(behind)));
     }
     let deleted: i64 = progress.iter().map(Progress::deleted).sum();
     if deleted > 0 {
@@ -413,8 +420,8 @@ fn describe_text(view: &GroupView, progress: &[Progress], now_ms: i64) -> String
                 number(one.committed),
                 number(one.end),
                 number(one.lag()),
-                one.behind_ms(now_ms).map_or_else(|| "-".to_owned(), human_span),
-                one.oldest.kept_for(now_ms),
+                one.time_lag_ms(now_ms).map_or_else(|| "-".to_owned(), human_duration),
+                one.oldest.expires_in(now_ms),
                 one.member.clone().unwrap_or_else(|| "-".to_owned()),
             ]);
         }
@@ -465,14 +472,14 @@ async fn reset(cluster: &Cluster, args: &ResetArgs, out: &mut dyn Write) -> Resu
         table.add_row([one.topic.clone(), one.partition.to_string(), one.offset.to_string()]);
     }
     let done = if args.dry_run { "proposed offsets" } else { "new offsets" };
-    say(out, &format!("{done} of group {}\n{}", args.name, table.trim_fmt()))
+    print_line(out, &format!("{done} of group {}\n{}", args.name, table.trim_fmt()))
 }
 
 async fn delete(cluster: &Cluster, args: &DeleteArgs, out: &mut dyn Write) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
     for name in &args.names {
         admin.delete_group(name).await?;
-        say(out, &format!("deleted group {name}"))?;
+        print_line(out, &format!("deleted group {name}"))?;
     }
     Ok(())
 }

@@ -65,9 +65,12 @@ pub(crate) fn run(command: &LogCommand) -> Result<ExitCode, CliError> {
     let code = match command {
         LogCommand::Verify(args) => match verify::check(&args.dir) {
             Ok(report) => {
-                let said =
-                    if args.json { say_json(&report, &mut out) } else { say(&report, &mut out) };
-                said.map_err(CliError::Stdout)?;
+                let written = if args.json {
+                    print_report_json(&report, &mut out)
+                } else {
+                    print_report(&report, &mut out)
+                };
+                written.map_err(CliError::Stdout)?;
                 ExitCode::from(if report.findings.is_empty() { 0 } else { FINDINGS })
             }
             Err(error) => {
@@ -86,7 +89,7 @@ pub(crate) fn run(command: &LogCommand) -> Result<ExitCode, CliError> {
     Ok(code)
 }
 
-fn say(report: &Report, out: &mut impl Write) -> std::io::Result<()> {
+fn print_report(report: &Report, out: &mut impl Write) -> std::io::Result<()> {
     for finding in &report.findings {
         writeln!(out, "finding: {finding}")?;
     }
@@ -113,13 +116,13 @@ fn say(report: &Report, out: &mut impl Write) -> std::io::Result<()> {
     }
 }
 
-fn say_json(report: &Report, out: &mut impl Write) -> std::io::Result<()> {
+fn print_report_json(report: &Report, out: &mut impl Write) -> std::io::Result<()> {
     for finding in &report.findings {
         let line = serde_json::json!({
             "file": finding.file.display().to_string(),
             "position": finding.position,
             "offsets": finding.offsets.map(|(first, next)| [first, next]),
-            "finding": finding.what,
+            "finding": finding.message,
         });
         writeln!(out, "{line}")?;
     }

@@ -13,11 +13,11 @@ use futures_lite::future::or;
 
 use crate::support::args::ClusterArgs;
 use crate::support::configs::key_value;
+use crate::support::connect::{cluster_config, with_cluster, with_cluster_until_stopped};
 use crate::support::error::CliError;
-use crate::support::input::{Cut, InputFormat, Parsed, Splitter, parse_json, split_key};
+use crate::support::input::{Framing, InputFormat, ParsedRecord, Splitter, parse_json, split_key};
 use crate::support::output::separator;
 use crate::support::progress::Progress;
-use crate::support::reach::{cluster_config, with_cluster, with_cluster_until_stopped};
 use crate::support::size::{Size, duration};
 
 /// Size of each read from standard input.
@@ -175,7 +175,7 @@ async fn write(args: ProduceArgs, cluster: Cluster) -> Result<(), CliError> {
         written?;
     } else {
         run.read_all().await?;
-        run.settle_all().await?;
+        run.wait_for_all().await?;
     }
     run.report();
     drop(run);
@@ -283,11 +283,10 @@ impl<'a> Run<'a> {
     }
 
     async fn read_all(&mut self) -> Result<(), CliError> {
-        let cut = self
-            .args
-            .chunk
-            .map_or(Cut::Lines, |size| Cut::Bytes(usize::try_from(size.0).unwrap_or(usize::MAX)));
-        let mut splitter = Splitter::new(cut);
+        let framing = self.args.chunk.map_or(Framing::Lines, |size| {
+            Framing::Bytes(usize::try_from(size.0).unwrap_or(usize::MAX))
+        });
+        let mut splitter = Splitter::new(framing);
         let mut buffer = Vec::new();
         loop {
             // Read on another thread: standard input may block indefinitely, and batches must still
@@ -301,23 +300,23 @@ impl<'a> Run<'a> {
             splitter.push(&buffer);
             loop {
                 let number = self.sent + 1;
-                let complain = |what| CliError::Input { number, what };
-                let Some(record) = splitter.next().map_err(complain)? else { break };
-                self.take(record).await?;
+                let input_error = |what| CliError::Input { number, what };
+                let Some(record) = splitter.next().map_err(input_error)? else { break };
+                self.send_input(record).await?;
             }
-            self.settle_done()?;
-            self.cluster.world().turn_if_needed().await;
+            self.collect_completed()?;
+            self.cluster.world().yield_if_needed().await;
         }
         if let Some(record) = splitter.rest() {
-            self.take(record).await?;
+            self.send_input(record).await?;
         }
         Ok(())
     }
 
-    async fn take(&mut self, bytes: &[u8]) -> Result<(), CliError> {
-        let complain = |what| CliError::Input { number: self.sent + 1, what };
+    async fn send_input(&mut self, bytes: &[u8]) -> Result<(), CliError> {
+        let input_error = |what| CliError::Input { number: self.sent + 1, what };
         if self.args.format == InputFormat::Json && self.args.chunk.is_none() {
-            let parsed = parse_json(bytes).map_err(complain)?;
+            let parsed = parse_json(bytes).map_err(input_error)?;
             return self.send_parsed(&parsed).await;
         }
         let (key, value) = match &self.args.key_separator {
@@ -325,7 +324,7 @@ impl<'a> Run<'a> {
             Some(separator) => {
                 let split = split_key(bytes, separator.as_bytes());
                 let split = split.ok_or_else(|| {
-                    complain(format!("the separator {separator:?} is not in the line"))
+                    input_error(format!("the separator {separator:?} is not in the line"))
                 })?;
                 (Some(split.0), split.1)
             }
@@ -340,7 +339,7 @@ impl<'a> Run<'a> {
         .await
     }
 
-    async fn send_parsed(&mut self, parsed: &Parsed) -> Result<(), CliError> {
+    async fn send_parsed(&mut self, parsed: &ParsedRecord) -> Result<(), CliError> {
         let headers: Vec<Header<'_>> = parsed
             .headers
             .iter()
@@ -392,13 +391,13 @@ impl<'a> Run<'a> {
         }
         self.receipts.push_back(receipt);
         if self.receipts.len() >= RECEIPTS_MAX {
-            self.settle_first().await?;
+            self.wait_for_oldest().await?;
         }
         Ok(())
     }
 
     /// Removes completed receipts from the front of the queue and returns the first delivery error.
-    fn settle_done(&mut self) -> Result<(), CliError> {
+    fn collect_completed(&mut self) -> Result<(), CliError> {
         while let Some(outcome) = self.receipts.front().and_then(Receipt::outcome) {
             self.receipts.pop_front();
             self.delivered += 1;
@@ -409,19 +408,19 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    async fn settle_first(&mut self) -> Result<(), CliError> {
+    async fn wait_for_oldest(&mut self) -> Result<(), CliError> {
         if let Some(receipt) = self.receipts.pop_front() {
             self.delivered += 1;
             let number = self.delivered;
             receipt.await.map_err(|error| CliError::Send { number, error })?;
         }
-        self.settle_done()
+        self.collect_completed()
     }
 
-    async fn settle_all(&mut self) -> Result<(), CliError> {
+    async fn wait_for_all(&mut self) -> Result<(), CliError> {
         self.producer.flush().await;
         while !self.receipts.is_empty() {
-            self.settle_first().await?;
+            self.wait_for_oldest().await?;
         }
         Ok(())
     }

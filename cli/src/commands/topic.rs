@@ -9,9 +9,9 @@ use client::{
 
 use crate::support::args::ClusterArgs;
 use crate::support::configs::{changes, key_value, settings_json, settings_text};
+use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
-use crate::support::print::{new_table, say};
-use crate::support::reach::{cluster_config, with_cluster};
+use crate::support::print::{new_table, print_line};
 
 /// Subcommands of `corelog topic`.
 #[derive(Debug, Subcommand)]
@@ -165,11 +165,11 @@ async fn create(cluster: &Cluster, args: CreateArgs, out: &mut dyn Write) -> Res
         validate_only: false,
     };
     match Admin::new(cluster).create_topic(&topic).await {
-        Ok(()) => say(out, &format!("created topic {}", topic.name)),
-        Err(ClientError::Refused { code: ErrorCode::TopicAlreadyExists, .. })
+        Ok(()) => print_line(out, &format!("created topic {}", topic.name)),
+        Err(ClientError::Rejected { code: ErrorCode::TopicAlreadyExists, .. })
             if args.if_not_exists =>
         {
-            say(out, &format!("topic {} already exists", topic.name))
+            print_line(out, &format!("topic {} already exists", topic.name))
         }
         Err(error) => Err(error.into()),
     }
@@ -186,7 +186,7 @@ async fn list(cluster: &Cluster, args: &ListArgs, out: &mut dyn Write) -> Result
                 "partitions": topic.partition_count,
                 "internal": topic.is_internal,
             });
-            say(out, &line.to_string())?;
+            print_line(out, &line.to_string())?;
         }
         return Ok(());
     }
@@ -195,7 +195,7 @@ async fn list(cluster: &Cluster, args: &ListArgs, out: &mut dyn Write) -> Result
         let cells = [topic.name.clone(), topic.partition_count.to_string(), topic.id.to_string()];
         table.add_row(cells);
     }
-    say(out, &table.trim_fmt())
+    print_line(out, &table.trim_fmt())
 }
 
 async fn describe(
@@ -218,19 +218,19 @@ async fn describe(
         let mut configs = admin.describe_configs(name).await?;
         configs.retain(|config| args.all || config.source == ConfigSource::Topic);
         if args.json {
-            say(out, &describe_json(&view, &ends, &configs).to_string())?;
+            print_line(out, &describe_json(&view, &ends, &configs).to_string())?;
         } else {
-            say(out, &describe_text(&view, &ends, &configs))?;
+            print_line(out, &describe_text(&view, &ends, &configs))?;
         }
     }
     Ok(())
 }
 
-type Ends = (Option<i64>, Option<i64>);
+type OffsetRange = (Option<i64>, Option<i64>);
 
 fn describe_json(
     view: &client::TopicView,
-    ends: &[Ends],
+    ends: &[OffsetRange],
     configs: &[ConfigEntry],
 ) -> serde_json::Value {
     let partitions: Vec<serde_json::Value> = view
@@ -258,7 +258,11 @@ fn describe_json(
     })
 }
 
-fn describe_text(view: &client::TopicView, ends: &[Ends], configs: &[ConfigEntry]) -> String {
+fn describe_text(
+    view: &client::TopicView,
+    ends: &[OffsetRange],
+    configs: &[ConfigEntry],
+) -> String {
     let number = |number: Option<i64>| number.map_or_else(|| "-".to_owned(), |it| it.to_string());
     let list = |ids: &[i32]| ids.iter().map(ToString::to_string).collect::<Vec<String>>().join(",");
     let mut table =
@@ -284,11 +288,11 @@ async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Resul
     let changes = changes(args.settings, args.reset);
     if !changes.is_empty() {
         admin.alter_configs(&args.name, &changes).await?;
-        say(out, &format!("changed {} settings of topic {}", changes.len(), args.name))?;
+        print_line(out, &format!("changed {} settings of topic {}", changes.len(), args.name))?;
     }
     if let Some(count) = args.partitions {
         admin.create_partitions(&args.name, count).await?;
-        say(out, &format!("topic {} has {count} partitions", args.name))?;
+        print_line(out, &format!("topic {} has {count} partitions", args.name))?;
     }
     Ok(())
 }
@@ -297,9 +301,9 @@ async fn delete(cluster: &Cluster, args: &DeleteArgs, out: &mut dyn Write) -> Re
     let admin = Admin::new(cluster);
     for name in &args.names {
         match admin.delete_topic(name).await {
-            Ok(()) => say(out, &format!("deleted topic {name}"))?,
+            Ok(()) => print_line(out, &format!("deleted topic {name}"))?,
             Err(ClientError::NoSuchTopic(_)) if args.if_exists => {
-                say(out, &format!("topic {name} does not exist"))?;
+                print_line(out, &format!("topic {name} does not exist"))?;
             }
             Err(error) => return Err(error.into()),
         }

@@ -9,11 +9,11 @@ use clap::{Args, Subcommand};
 use client::{Admin, Cluster, OpenTransaction, TransactionView};
 
 use crate::support::args::ClusterArgs;
+use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
-use crate::support::print::{new_table, say};
-use crate::support::reach::{cluster_config, with_cluster};
+use crate::support::print::{new_table, print_line};
 use crate::support::size::duration;
-use crate::support::unread::human_span;
+use crate::support::unread::human_duration;
 
 /// Subcommands of `corelog transaction`.
 #[derive(Debug, Subcommand)]
@@ -134,7 +134,7 @@ async fn list(cluster: &Cluster, args: &ListArgs, out: &mut dyn Write) -> Result
             let line = serde_json::json!({
                 "id": one.id, "state": one.state, "producer_id": one.producer_id,
             });
-            say(out, &line.to_string())?;
+            print_line(out, &line.to_string())?;
         }
         return Ok(());
     }
@@ -142,7 +142,7 @@ async fn list(cluster: &Cluster, args: &ListArgs, out: &mut dyn Write) -> Result
     for one in all {
         table.add_row([one.id, one.state, one.producer_id.to_string()]);
     }
-    say(out, &table.trim_fmt())
+    print_line(out, &table.trim_fmt())
 }
 
 async fn describe(
@@ -153,11 +153,11 @@ async fn describe(
     let admin = Admin::new(cluster);
     for id in &args.ids {
         let view = admin.describe_transaction(id).await?;
-        let open_ms = view.began_ms.map(|began| (cluster.world().wall_ms() - began).max(0));
+        let open_ms = view.start_time_ms.map(|began| (cluster.world().wall_ms() - began).max(0));
         if args.json {
-            say(out, &describe_json(&view, open_ms).to_string())?;
+            print_line(out, &describe_json(&view, open_ms).to_string())?;
         } else {
-            say(out, &describe_text(&view, open_ms))?;
+            print_line(out, &describe_text(&view, open_ms))?;
         }
     }
     Ok(())
@@ -186,10 +186,10 @@ fn describe_text(view: &TransactionView, open_ms: Option<i64>) -> String {
         view.state,
         view.producer_id,
         view.producer_epoch,
-        human_span(view.timeout_ms.into()),
+        human_duration(view.timeout_ms.into()),
     );
     if let Some(open) = open_ms {
-        text.push_str(&format!("  open for {}", human_span(open)));
+        text.push_str(&format!("  open for {}", human_duration(open)));
     }
     if !view.partitions.is_empty() {
         let mut table = new_table(&["TOPIC", "PARTITION"]);
@@ -205,9 +205,11 @@ async fn abort(cluster: &Cluster, args: &AbortArgs, out: &mut dyn Write) -> Resu
     let admin = Admin::new(cluster);
     for id in &args.ids {
         admin.abort_transaction(id).await?;
-        say(
+        print_line(
             out,
-            &format!("{id} no longer has an open transaction; its producer is fenced and must be restarted"),
+            &format!(
+                "{id} no longer has an open transaction; its producer is fenced and must be restarted"
+            ),
         )?;
     }
     Ok(())
@@ -228,11 +230,13 @@ async fn hanging(
     let mut old = Vec::new();
     for topic in topics {
         let open = admin.open_transactions(&topic).await?;
-        old.extend(open.into_iter().filter(|it| now_ms.saturating_sub(it.last_ms) > older_ms));
+        old.extend(
+            open.into_iter().filter(|it| now_ms.saturating_sub(it.last_timestamp_ms) > older_ms),
+        );
     }
-    let hanging = unknown(&admin, old).await?;
+    let hanging = unknown_to_coordinator(&admin, old).await?;
     if hanging.is_empty() {
-        return say(out, "no hanging transactions");
+        return print_line(out, "no hanging transactions");
     }
     let mut table = new_table(&["TOPIC", "PARTITION", "START OFFSET", "PRODUCER ID", "IDLE FOR"]);
     for one in &hanging {
@@ -240,20 +244,20 @@ async fn hanging(
             admin.abort_hanging(one).await?;
         }
         table.add_row([
-            one.place.0.clone(),
-            one.place.1.to_string(),
+            one.partition.0.clone(),
+            one.partition.1.to_string(),
             one.start_offset.to_string(),
             one.producer_id.to_string(),
-            human_span(now_ms - one.last_ms),
+            human_duration(now_ms - one.last_timestamp_ms),
         ]);
     }
     let done = if args.abort { "aborted" } else { "hanging; --abort ends them" };
-    say(out, &format!("{}\n{} {done}", table.trim_fmt(), hanging.len()))
+    print_line(out, &format!("{}\n{} {done}", table.trim_fmt(), hanging.len()))
 }
 
 /// Returns the transactions in `old` whose partition is not in any transaction coordinator's open
 /// transaction.
-async fn unknown(
+async fn unknown_to_coordinator(
     admin: &Admin,
     old: Vec<OpenTransaction>,
 ) -> Result<Vec<OpenTransaction>, CliError> {
@@ -263,9 +267,14 @@ async fn unknown(
         for one in admin.list_transactions().await? {
             if producers.contains(&one.producer_id) {
                 let view = admin.describe_transaction(&one.id).await?;
-                known.extend(view.partitions.into_iter().map(|place| (one.producer_id, place)));
+                known.extend(
+                    view.partitions.into_iter().map(|partition| (one.producer_id, partition)),
+                );
             }
         }
     }
-    Ok(old.into_iter().filter(|it| !known.contains(&(it.producer_id, it.place.clone()))).collect())
+    Ok(old
+        .into_iter()
+        .filter(|it| !known.contains(&(it.producer_id, it.partition.clone())))
+        .collect())
 }

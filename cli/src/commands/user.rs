@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 use client::{Admin, Cluster};
 
 use crate::support::args::ClusterArgs;
+use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
 use crate::support::password::password;
-use crate::support::print::{new_table, say};
-use crate::support::reach::{cluster_config, with_cluster};
+use crate::support::print::{new_table, print_line};
 
 /// Subcommands of `corelog user`.
 #[derive(Debug, Subcommand)]
@@ -76,12 +76,12 @@ pub(crate) fn run(command: UserCommand, out: &mut dyn Write) -> Result<(), CliEr
             UserCommand::Add(args) => {
                 let password = password(&args.password_file)?;
                 admin.set_password(&args.name, &password).await?;
-                say(out, &format!("user {} has a new password", args.name))
+                print_line(out, &format!("user {} has a new password", args.name))
             }
             UserCommand::List(args) => list(&admin, args.json, out).await,
             UserCommand::Remove(args) => {
                 admin.remove_user(&args.name).await?;
-                say(out, &format!("removed user {}", args.name))
+                print_line(out, &format!("removed user {}", args.name))
             }
         }
     })
@@ -92,7 +92,7 @@ async fn list(admin: &Admin, json: bool, out: &mut dyn Write) -> Result<(), CliE
     if json {
         for (name, mechanisms) in &users {
             let line = serde_json::json!({ "name": name, "mechanisms": mechanisms });
-            say(out, &line.to_string())?;
+            print_line(out, &line.to_string())?;
         }
         return Ok(());
     }
@@ -100,5 +100,5 @@ async fn list(admin: &Admin, json: bool, out: &mut dyn Write) -> Result<(), CliE
     for (name, mechanisms) in &users {
         table.add_row([name.clone(), mechanisms.join(", ")]);
     }
-    say(out, &table.trim_fmt())
+    print_line(out, &table.trim_fmt())
 }

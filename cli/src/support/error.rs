@@ -22,10 +22,10 @@ pub(crate) enum CliError {
     Unfinished(String),
     /// A health check failed or received no response.
     #[error("{0}")]
-    Unwell(String),
+    Unhealthy(String),
     /// The I/O runtime could not be started.
     #[error("cannot start the I/O runtime: {0}")]
-    Machine(std::io::Error),
+    Runtime(std::io::Error),
     /// A request to the cluster failed.
     #[error(transparent)]
     Client(#[from] client::ClientError),

@@ -14,18 +14,18 @@ pub(crate) const LINE_BYTES_MAX: usize = 64 << 20;
 /// Splits the byte stream from standard input into records.
 #[derive(Debug)]
 pub(crate) struct Splitter {
-    cut: Cut,
+    framing: Framing,
     /// Buffered input that has not been returned yet.
     pending: Vec<u8>,
     /// Index in `pending` at which the next record starts.
     start: usize,
     /// Index in `pending` up to which the search for a newline has advanced.
-    looked: usize,
+    scanned: usize,
 }
 
 /// How the input is divided into records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub(crate) enum Framing {
     /// One record per line, excluding the newline.
     Lines,
     /// One record per this many bytes.
@@ -33,14 +33,14 @@ pub(crate) enum Cut {
 }
 
 impl Splitter {
-    pub(crate) fn new(cut: Cut) -> Self {
-        Self { cut, pending: Vec::new(), start: 0, looked: 0 }
+    pub(crate) fn new(framing: Framing) -> Self {
+        Self { framing, pending: Vec::new(), start: 0, scanned: 0 }
     }
 
     /// Appends input to the buffer.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.pending.drain(..self.start);
-        self.looked -= self.start;
+        self.scanned -= self.start;
         self.start = 0;
         self.pending.extend_from_slice(bytes);
     }
@@ -50,26 +50,26 @@ impl Splitter {
     /// # Errors
     /// Fails if a line is longer than [`LINE_BYTES_MAX`].
     pub(crate) fn next(&mut self) -> Result<Option<&[u8]>, String> {
-        let end = match self.cut {
-            Cut::Lines => {
-                let rest = &self.pending[self.looked..];
+        let end = match self.framing {
+            Framing::Lines => {
+                let rest = &self.pending[self.scanned..];
                 match rest.iter().position(|&byte| byte == b'\n') {
-                    Some(place) => self.looked + place,
+                    Some(index) => self.scanned + index,
                     None => {
-                        self.looked = self.pending.len();
-                        if self.looked - self.start > LINE_BYTES_MAX {
+                        self.scanned = self.pending.len();
+                        if self.scanned - self.start > LINE_BYTES_MAX {
                             return Err(format!("a line of more than {LINE_BYTES_MAX} bytes"));
                         }
                         return Ok(None);
                     }
                 }
             }
-            Cut::Bytes(bytes) if self.pending.len() - self.start >= bytes => self.start + bytes,
-            Cut::Bytes(_) => return Ok(None),
+            Framing::Bytes(bytes) if self.pending.len() - self.start >= bytes => self.start + bytes,
+            Framing::Bytes(_) => return Ok(None),
         };
         let record = &self.pending[self.start..end];
-        self.start = if self.cut == Cut::Lines { end + 1 } else { end };
-        self.looked = self.start;
+        self.start = if self.framing == Framing::Lines { end + 1 } else { end };
+        self.scanned = self.start;
         Ok(Some(record))
     }
 
@@ -77,7 +77,7 @@ impl Splitter {
     pub(crate) fn rest(&mut self) -> Option<&[u8]> {
         let rest = &self.pending[self.start..];
         self.start = self.pending.len();
-        self.looked = self.start;
+        self.scanned = self.start;
         Some(rest).filter(|rest| !rest.is_empty())
     }
 }
@@ -93,7 +93,7 @@ pub(crate) enum InputFormat {
 
 /// A parsed input record. Fields that the input did not specify are `None`.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Parsed {
+pub(crate) struct ParsedRecord {
     pub(crate) key: Option<Vec<u8>>,
     pub(crate) value: Option<Vec<u8>>,
     pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -103,17 +103,17 @@ pub(crate) struct Parsed {
 
 /// Splits `key<separator>value`.
 pub(crate) fn split_key<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let place = line.windows(separator.len()).position(|window| window == separator)?;
-    Some((&line[..place], &line[place + separator.len()..]))
+    let index = line.windows(separator.len()).position(|window| window == separator)?;
+    Some((&line[..index], &line[index + separator.len()..]))
 }
 
 /// Parses a JSON object with the fields `key` and `value` (a string, null or `{"base64": ".."}`),
 /// `headers` (a list of `key` and `value` objects), `timestamp` and `partition`. `topic` and
 /// `offset` are ignored, so that consumed records can be produced again.
-pub(crate) fn parse_json(line: &[u8]) -> Result<Parsed, String> {
+pub(crate) fn parse_json(line: &[u8]) -> Result<ParsedRecord, String> {
     let object: serde_json::Map<String, Value> =
         serde_json::from_slice(line).map_err(|error| format!("not a JSON object: {error}"))?;
-    let mut parsed = Parsed::default();
+    let mut parsed = ParsedRecord::default();
     for (name, value) in &object {
         match name.as_str() {
             "key" => parsed.key = bytes_of(name, value)?,
@@ -125,7 +125,11 @@ pub(crate) fn parse_json(line: &[u8]) -> Result<Parsed, String> {
                 parsed.partition = Some(number.map_err(|_large| "partition is too large")?);
             }
             "topic" | "offset" => {}
-            unknown => return Err(format!("unknown field {unknown:?}; expected key, value, headers, timestamp or partition (omit --format json to send each line as the value)")),
+            unknown => {
+                return Err(format!(
+                    "unknown field {unknown:?}; expected key, value, headers, timestamp or partition (omit --format json to send each line as the value)"
+                ));
+            }
         }
     }
     Ok(parsed)
@@ -136,15 +140,15 @@ fn number_of(name: &str, value: &Value) -> Result<i64, String> {
 }
 
 fn bytes_of(name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
-    let complaint = || format!("{name} must be text, null or {{\"base64\": \"..\"}}");
+    let invalid = || format!("{name} must be text, null or {{\"base64\": \"..\"}}");
     match value {
         Value::Null => Ok(None),
         Value::String(text) => Ok(Some(text.clone().into_bytes())),
         Value::Object(object) if object.len() == 1 => {
-            let text = object.get("base64").and_then(Value::as_str).ok_or_else(complaint)?;
+            let text = object.get("base64").and_then(Value::as_str).ok_or_else(invalid)?;
             base64::decode(text).map(Some).ok_or_else(|| format!("{name} is not base64"))
         }
-        Value::Object(_) | Value::Bool(_) | Value::Number(_) | Value::Array(_) => Err(complaint()),
+        Value::Object(_) | Value::Bool(_) | Value::Number(_) | Value::Array(_) => Err(invalid()),
     }
 }
 
@@ -152,11 +156,11 @@ fn bytes_of(name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
 type Header = (Vec<u8>, Option<Vec<u8>>);
 
 fn headers_of(value: &Value) -> Result<Vec<Header>, String> {
-    let complaint = || "headers must be a list of {\"key\": .., \"value\": ..}".to_owned();
-    let list = value.as_array().ok_or_else(complaint)?;
+    let invalid = || "headers must be a list of {\"key\": .., \"value\": ..}".to_owned();
+    let list = value.as_array().ok_or_else(invalid)?;
     list.iter()
         .map(|header| {
-            let key = header.get("key").and_then(Value::as_str).ok_or_else(complaint)?;
+            let key = header.get("key").and_then(Value::as_str).ok_or_else(invalid)?;
             let value = bytes_of("a header's value", header.get("value").unwrap_or(&Value::Null))?;
             Ok((key.as_bytes().to_vec(), value))
         })

@@ -6,17 +6,17 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use ::broker::config::FileMembers;
+use ::broker::config::FileClusterTls;
 use clap::Args;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
 use security::nodes::Node;
-use security::tls::{MEMBER, Members};
+use security::tls::{InterBrokerTls, MEMBER};
 
 use crate::support::error::CliError;
-use crate::support::print::say;
+use crate::support::print::print_line;
 
 /// Arguments of `corelog cluster certificates`.
 #[derive(Debug, Args)]
@@ -33,14 +33,18 @@ pub(crate) struct CertificatesArgs {
 
 /// Loads the files named in `[members]` and checks that the certificate is valid for `node`.
 /// Relative paths are resolved against `folder`.
-pub(crate) fn load(file: &FileMembers, folder: &Path, node: Node) -> Result<Members, CliError> {
+pub(crate) fn load(
+    file: &FileClusterTls,
+    folder: &Path,
+    node: Node,
+) -> Result<InterBrokerTls, CliError> {
     let read = |path: &Path| {
         let path = folder.join(path);
         fs::read(&path).map_err(|error| CliError::File { path, error })
     };
     let (ca, certificate, key) = (read(&file.ca)?, read(&file.certificate)?, read(&file.key)?);
     let path = folder.join(&file.certificate);
-    let members = Members::new(&ca, &certificate, &key);
+    let members = InterBrokerTls::new(&ca, &certificate, &key);
     let members = members.and_then(|members| members.nodes.check(node).map(|()| members));
     members.map_err(|what| CliError::Config { path, what })
 }
@@ -54,7 +58,10 @@ fn nodes(name: &str) -> Result<Vec<Node>, CliError> {
 }
 
 /// Generates a certificate and key for each name, creating the CA first if there is none.
-pub(crate) fn certify(args: &CertificatesArgs, out: &mut dyn Write) -> Result<(), CliError> {
+pub(crate) fn generate_certificates(
+    args: &CertificatesArgs,
+    out: &mut dyn Write,
+) -> Result<(), CliError> {
     let (ca, ca_key) = (args.dir.join("ca.pem"), args.dir.join("ca.key"));
     let failed = |path: &Path| {
         let path = path.to_owned();
@@ -63,21 +70,24 @@ pub(crate) fn certify(args: &CertificatesArgs, out: &mut dyn Write) -> Result<()
     fs::create_dir_all(&args.dir).map_err(failed(&args.dir))?;
     if !ca.exists() {
         let key = new_key()?;
-        let mut params = CertificateParams::new([]).map_err(unfit)?;
+        let mut params = CertificateParams::new([]).map_err(certificate_error)?;
         params.distinguished_name.push(DnType::CommonName, "Corelog members");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         params.not_after = date_time_ymd(2100, 1, 1);
-        let signed = params.self_signed(&key).map_err(unfit)?;
+        let signed = params.self_signed(&key).map_err(certificate_error)?;
         write_secret(&ca_key, &key.serialize_pem()).map_err(failed(&ca_key))?;
         fs::write(&ca, signed.pem()).map_err(failed(&ca))?;
-        say(out, &format!("{}: CA certificate; do not copy its key to the nodes", ca.display()))?;
+        print_line(
+            out,
+            &format!("{}: CA certificate; do not copy its key to the nodes", ca.display()),
+        )?;
     }
     let key = fs::read_to_string(&ca_key).map_err(failed(&ca_key))?;
-    let key = KeyPair::from_pem(&key).map_err(unfit)?;
+    let key = KeyPair::from_pem(&key).map_err(certificate_error)?;
     // Node certificates take only the subject name from the CA certificate, so rebuilding that is
     // enough.
-    let mut params = CertificateParams::new([]).map_err(unfit)?;
+    let mut params = CertificateParams::new([]).map_err(certificate_error)?;
     params.distinguished_name.push(DnType::CommonName, "Corelog members");
     let issuer = Issuer::new(params, key);
     for name in &args.names {
@@ -85,29 +95,29 @@ pub(crate) fn certify(args: &CertificatesArgs, out: &mut dyn Write) -> Result<()
         let mut hosts = vec![MEMBER.to_owned(), "localhost".to_owned()];
         hosts.extend(nodes.iter().map(|node| node.dns_name()));
         hosts.extend(nodes.is_empty().then(|| name.clone()));
-        let mut params = CertificateParams::new(hosts).map_err(unfit)?;
+        let mut params = CertificateParams::new(hosts).map_err(certificate_error)?;
         params.distinguished_name.push(DnType::CommonName, name.as_str());
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.not_after = date_time_ymd(2100, 1, 1);
         let key = new_key()?;
-        let signed = params.signed_by(&key, &issuer).map_err(unfit)?;
+        let signed = params.signed_by(&key, &issuer).map_err(certificate_error)?;
         let (at, key_at) =
             (args.dir.join(format!("{name}.pem")), args.dir.join(format!("{name}.key")));
         write_secret(&key_at, &key.serialize_pem()).map_err(failed(&key_at))?;
         fs::write(&at, signed.pem()).map_err(failed(&at))?;
-        let whom = if nodes.is_empty() { "every broker and coordinator" } else { name };
-        say(out, &format!("{}: for {whom}", at.display()))?;
+        let valid_for = if nodes.is_empty() { "every broker and coordinator" } else { name };
+        print_line(out, &format!("{}: for {valid_for}", at.display()))?;
     }
     Ok(())
 }
 
 fn new_key() -> Result<KeyPair, CliError> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(unfit)
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(certificate_error)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
-fn unfit(error: rcgen::Error) -> CliError {
+fn certificate_error(error: rcgen::Error) -> CliError {
     CliError::Usage(error.to_string())
 }
 

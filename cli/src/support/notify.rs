@@ -10,12 +10,12 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 /// Sends `READY=1` if `NOTIFY_SOCKET` is set, which lets dependent units start.
 pub(crate) fn ready() {
     let Some(socket) = env::var_os("NOTIFY_SOCKET") else { return };
-    if let Err(error) = tell(&socket) {
+    if let Err(error) = send_ready(&socket) {
         tracing::warn!(%error, "failed to notify systemd of readiness");
     }
 }
 
-fn tell(socket: &OsStr) -> io::Result<()> {
+fn send_ready(socket: &OsStr) -> io::Result<()> {
     let address = match socket.as_bytes() {
         // A leading `@` denotes the abstract socket namespace.
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_kinds_of_sockets_are_told() {
+    fn readiness_is_sent_to_path_and_abstract_sockets() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let name = format!("corelog-notify-{}", std::process::id());
@@ -37,13 +37,13 @@ mod tests {
             (path.clone().into_os_string(), SocketAddr::from_pathname(&path).unwrap()),
             (format!("@{name}").into(), SocketAddr::from_abstract_name(&name).unwrap()),
         ];
-        for (told, address) in sockets {
+        for (socket_name, address) in sockets {
             let systemd = UnixDatagram::bind_addr(&address).unwrap();
-            tell(&told).unwrap();
-            let mut heard = [0; 16];
-            let count = systemd.recv(&mut heard).unwrap();
-            assert_eq!(&heard[..count], b"READY=1");
+            send_ready(&socket_name).unwrap();
+            let mut received = [0; 16];
+            let count = systemd.recv(&mut received).unwrap();
+            assert_eq!(&received[..count], b"READY=1");
         }
-        assert!(tell(OsStr::new("/nowhere/notify")).is_err());
+        assert!(send_ready(OsStr::new("/nowhere/notify")).is_err());
     }
 }

@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_is_known_by_the_end_of_its_name() {
+    fn id_is_parsed_from_pod_name_suffix() {
         let cases = [
             ("3", Some(3)),
             ("corelog-0", Some(0)),

@@ -21,12 +21,12 @@ pub(crate) enum Format {
     /// One JSON object per line.
     Json,
     /// A sequence of literal text and record fields.
-    Template(Vec<Piece>),
+    Template(Vec<TemplatePart>),
 }
 
 /// One element of a template: literal text or a record field.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Piece {
+pub(crate) enum TemplatePart {
     Text(String),
     Topic,
     Partition,
@@ -47,57 +47,57 @@ impl FromStr for Format {
             "value" => Ok(Self::Value),
             "raw" => Ok(Self::Raw),
             "json" => Ok(Self::Json),
-            template if template.contains('%') => template_of(template).map(Self::Template),
+            template if template.contains('%') => parse_template(template).map(Self::Template),
             _ => Err("use value, raw, json, or a template such as '%o %k=%v\\n'".to_owned()),
         }
     }
 }
 
-fn template_of(text: &str) -> Result<Vec<Piece>, String> {
-    let mut pieces = Vec::new();
+fn parse_template(text: &str) -> Result<Vec<TemplatePart>, String> {
+    let mut parts = Vec::new();
     let mut plain = String::new();
-    let mut letters = text.chars();
-    while let Some(letter) = letters.next() {
-        let piece = match letter {
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        let part = match character {
             '\\' => {
-                plain.push(escape(letters.next())?);
+                plain.push(escape(characters.next())?);
                 continue;
             }
-            '%' => match letters.next() {
+            '%' => match characters.next() {
                 Some('%') => {
                     plain.push('%');
                     continue;
                 }
-                Some('t') => Piece::Topic,
-                Some('p') => Piece::Partition,
-                Some('o') => Piece::Offset,
-                Some('T') => Piece::Timestamp,
-                Some('k') => Piece::Key,
-                Some('v' | 's') => Piece::Value,
-                Some('h') => Piece::Headers,
-                Some('K') => Piece::KeyLength,
-                Some('S') => Piece::ValueLength,
+                Some('t') => TemplatePart::Topic,
+                Some('p') => TemplatePart::Partition,
+                Some('o') => TemplatePart::Offset,
+                Some('T') => TemplatePart::Timestamp,
+                Some('k') => TemplatePart::Key,
+                Some('v' | 's') => TemplatePart::Value,
+                Some('h') => TemplatePart::Headers,
+                Some('K') => TemplatePart::KeyLength,
+                Some('S') => TemplatePart::ValueLength,
                 Some(other) => return Err(format!("%{other} is not a field; see --help")),
                 None => return Err("the template ends in the middle of a field".to_owned()),
             },
-            letter => {
-                plain.push(letter);
+            character => {
+                plain.push(character);
                 continue;
             }
         };
         if !plain.is_empty() {
-            pieces.push(Piece::Text(std::mem::take(&mut plain)));
+            parts.push(TemplatePart::Text(std::mem::take(&mut plain)));
         }
-        pieces.push(piece);
+        parts.push(part);
     }
     if !plain.is_empty() {
-        pieces.push(Piece::Text(plain));
+        parts.push(TemplatePart::Text(plain));
     }
-    Ok(pieces)
+    Ok(parts)
 }
 
-fn escape(letter: Option<char>) -> Result<char, String> {
-    match letter {
+fn escape(character: Option<char>) -> Result<char, String> {
+    match character {
         Some('n') => Ok('\n'),
         Some('t') => Ok('\t'),
         Some('r') => Ok('\r'),
@@ -110,9 +110,9 @@ fn escape(letter: Option<char>) -> Result<char, String> {
 /// Parses a separator, expanding escapes such as `\t`.
 pub(crate) fn separator(text: &str) -> Result<String, String> {
     let mut plain = String::new();
-    let mut letters = text.chars();
-    while let Some(letter) = letters.next() {
-        plain.push(if letter == '\\' { escape(letters.next())? } else { letter });
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        plain.push(if character == '\\' { escape(characters.next())? } else { character });
     }
     if plain.is_empty() { Err("a separator cannot be empty".to_owned()) } else { Ok(plain) }
 }
@@ -135,27 +135,31 @@ pub(crate) fn write(
         }
         Format::Raw => out.write_all(record.value.unwrap_or_default()),
         Format::Json => writeln!(out, "{}", json_of(record)),
-        Format::Template(pieces) => pieces.iter().try_for_each(|it| write_piece(out, record, it)),
+        Format::Template(parts) => parts.iter().try_for_each(|it| write_part(out, record, it)),
     }
 }
 
-fn write_piece(out: &mut impl Write, record: &RecordView<'_>, piece: &Piece) -> io::Result<()> {
+fn write_part(
+    out: &mut impl Write,
+    record: &RecordView<'_>,
+    part: &TemplatePart,
+) -> io::Result<()> {
     let length = |field: Option<&[u8]>| {
         field.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX))
     };
-    match piece {
-        Piece::Text(text) => out.write_all(text.as_bytes()),
-        Piece::Topic => out.write_all(record.topic.as_bytes()),
-        Piece::Partition => write!(out, "{}", record.partition),
-        Piece::Offset => write!(out, "{}", record.offset),
-        Piece::Timestamp => write!(out, "{}", record.timestamp_ms),
-        Piece::Key => out.write_all(record.key.unwrap_or_default()),
-        Piece::Value => out.write_all(record.value.unwrap_or_default()),
-        Piece::KeyLength => write!(out, "{}", length(record.key)),
-        Piece::ValueLength => write!(out, "{}", length(record.value)),
-        Piece::Headers => {
-            for (place, header) in record.headers.iter().enumerate() {
-                if place > 0 {
+    match part {
+        TemplatePart::Text(text) => out.write_all(text.as_bytes()),
+        TemplatePart::Topic => out.write_all(record.topic.as_bytes()),
+        TemplatePart::Partition => write!(out, "{}", record.partition),
+        TemplatePart::Offset => write!(out, "{}", record.offset),
+        TemplatePart::Timestamp => write!(out, "{}", record.timestamp_ms),
+        TemplatePart::Key => out.write_all(record.key.unwrap_or_default()),
+        TemplatePart::Value => out.write_all(record.value.unwrap_or_default()),
+        TemplatePart::KeyLength => write!(out, "{}", length(record.key)),
+        TemplatePart::ValueLength => write!(out, "{}", length(record.value)),
+        TemplatePart::Headers => {
+            for (index, header) in record.headers.iter().enumerate() {
+                if index > 0 {
                     out.write_all(b",")?;
                 }
                 out.write_all(header.key)?;

@@ -16,6 +16,6 @@ pub(crate) fn new_table(header: &[&str]) -> Table {
     table
 }
 
-pub(crate) fn say(out: &mut dyn Write, line: &str) -> Result<(), CliError> {
+pub(crate) fn print_line(out: &mut dyn Write, line: &str) -> Result<(), CliError> {
     writeln!(out, "{line}").map_err(CliError::Stdout)
 }

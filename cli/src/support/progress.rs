@@ -42,7 +42,7 @@ impl Progress {
     }
 
     /// Sets the number of completed steps.
-    pub(crate) fn at(&self, done: u64) {
+    pub(crate) fn set_position(&self, done: u64) {
         self.bar.set_position(done);
     }
 

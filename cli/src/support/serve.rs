@@ -7,22 +7,22 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use broker::Serving;
+use broker::ServingInfo;
 use broker::config::{
     BrokerConfig, ConfigError, FileConfig, Membership, Tuning, parse_advertised, parse_size,
 };
 use clap::Args;
 use protocol::BrokerId;
-use runtime::{Allowance, Io, UnknownIo};
+use runtime::{IoBackend, ResourceLimits, UnknownIoBackend};
 use security::nodes::Node;
 
 use crate::support::error::CliError;
 use crate::support::members;
 use crate::support::password::password;
-use crate::support::settings::in_one_line;
+use crate::support::settings::format_toml_error;
 use crate::support::size::Size;
 
-pub(crate) mod share;
+pub(crate) mod resources;
 
 /// Default maximum size of each shard's journal.
 const JOURNAL_BYTES: u64 = 512 << 20;
@@ -50,7 +50,7 @@ pub(crate) struct ServeArgs {
     shards: Option<usize>,
     /// The I/O backend [default: uring, or epoll where io_uring is forbidden].
     #[arg(long, value_name = "uring|epoll", env = "CORELOG_IO")]
-    io: Option<Io>,
+    io: Option<IoBackend>,
     /// Total cache memory across all shards [default: a quarter of the available memory, at most
     /// 1GiB].
     #[arg(long, value_name = "SIZE")]
@@ -88,28 +88,28 @@ pub(crate) fn run(config: BrokerConfig) -> Result<(), CliError> {
 }
 
 /// Notifies systemd and prints the `ready` line that scripts wait for.
-fn announce(serving: &Serving) {
+fn announce(serving: &ServingInfo) {
     crate::support::notify::ready();
     let mut out = std::io::stdout().lock();
-    let Serving { kafka, native, admin, listeners, cluster_id, shards, io } = serving;
+    let ServingInfo { kafka, native, admin, listeners, cluster_id, shards, io } = serving;
     let others: String =
         listeners.iter().map(|(name, address)| format!(", listener {name} {address}")).collect();
     let io = io.map_or_else(|| "simulated".to_owned(), |io| io.to_string());
-    let said = writeln!(
+    let written = writeln!(
         out,
         "ready: kafka {kafka}, native {native}, admin {admin}, cluster {cluster_id}, shards {shards}, io {io}{others}"
     );
-    if said.and_then(|()| out.flush()).is_err() {
+    if written.and_then(|()| out.flush()).is_err() {
         tracing::warn!("cannot write to standard output; continuing to serve");
     }
 }
 
 fn read_file(path: &Path) -> Result<FileConfig, CliError> {
-    let named = |what: String| CliError::Config { path: path.to_owned(), what };
-    let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
+    let config_error = |what: String| CliError::Config { path: path.to_owned(), what };
+    let text = std::fs::read_to_string(path).map_err(|error| config_error(error.to_string()))?;
     FileConfig::parse(&text).map_err(|error| match error {
-        ConfigError::Syntax(error) => named(in_one_line(&error, &text)),
-        error => named(error.to_string()),
+        ConfigError::Syntax(error) => config_error(format_toml_error(&error, &text)),
+        error => config_error(error.to_string()),
     })
 }
 
@@ -131,25 +131,25 @@ pub(crate) fn merge(
         (None, Some(text)) => parse_size(text).map_err(usage),
         (None, None) => Ok(default),
     };
-    let allowance = Allowance::of_this_process();
-    let shards = args.shards.or(file.shards).unwrap_or_else(|| share::shards(&allowance));
+    let allowance = ResourceLimits::of_this_process();
+    let shards = args.shards.or(file.shards).unwrap_or_else(|| resources::shards(&allowance));
     if shards == 0 {
         return Err(CliError::Usage("--shards must be at least 1".to_owned()));
     }
-    let io = args.io.map_or_else(|| io_of(file.io.as_deref()), |io| Ok(Some(io)))?;
+    let io = args.io.map_or_else(|| parse_io(file.io.as_deref()), |io| Ok(Some(io)))?;
     let advertise = args.advertise.as_ref().or(file.advertise.as_ref());
     // Relative paths in the configuration file are resolved against its directory.
     let folder = args.config.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
     let listeners = file.listeners.into_iter().map(|listener| {
         let address = socket_addr(&listener.address)?;
-        listener.meant(address, folder).map_err(|error| CliError::Usage(error.to_string()))
+        listener.validate(address, folder).map_err(|error| CliError::Usage(error.to_string()))
     });
     let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
     let users = file.users.into_iter().map(|(name, user)| (name, folder.join(user.password_file)));
     let users: BTreeMap<_, _> = users.chain(args.add_user.clone()).collect();
     let users =
         users.into_iter().map(|(name, file)| password(&file).map(|password| (name, password)));
-    membership.members = file
+    membership.cluster_tls = file
         .members
         .map(|it| members::load(&it, folder, Node::Broker(broker_id.get())))
         .transpose()?;
@@ -168,19 +168,19 @@ pub(crate) fn merge(
         rack: file.rack,
         shards,
         io,
-        memory_bytes: size(args.memory, file.memory.as_ref(), share::caches(&allowance))?,
+        memory_bytes: size(args.memory, file.memory.as_ref(), resources::caches(&allowance))?,
         journal_bytes: size(None, file.journal.as_ref(), JOURNAL_BYTES)?,
         cluster_id: file.cluster_id,
         scrub_interval,
         any_file_system: file.any_file_system,
         kafka_settings,
         authorization,
-        limits: share::limits(
+        limits: resources::limits(
             file.limits,
             &file.explicit_limits,
             &allowance,
             shards,
-            share::open_files(),
+            resources::open_files(),
         ),
         tuning: Tuning {
             group_interval: Duration::from_millis(interval_ms.into()),
@@ -190,9 +190,9 @@ pub(crate) fn merge(
 }
 
 /// Parses the `io` key of a configuration file.
-pub(crate) fn io_of(word: Option<&str>) -> Result<Option<Io>, CliError> {
+pub(crate) fn parse_io(word: Option<&str>) -> Result<Option<IoBackend>, CliError> {
     let io = word.map(str::parse).transpose();
-    io.map_err(|error: UnknownIo| CliError::Usage(error.to_string()))
+    io.map_err(|error: UnknownIoBackend| CliError::Usage(error.to_string()))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
@@ -201,10 +201,10 @@ pub(crate) fn usage(error: ConfigError) -> CliError {
 }
 
 pub(crate) fn socket_addr(text: &str) -> Result<SocketAddr, CliError> {
-    let wrong =
+    let invalid =
         |reason: &str| CliError::Usage(format!("{text:?} is not a HOST:PORT address: {reason}"));
-    let mut found = text.to_socket_addrs().map_err(|error| wrong(&error.to_string()))?;
-    found.next().ok_or_else(|| wrong("the host name did not resolve"))
+    let mut found = text.to_socket_addrs().map_err(|error| invalid(&error.to_string()))?;
+    found.next().ok_or_else(|| invalid("the host name did not resolve"))
 }
 
 #[cfg(test)]

@@ -36,13 +36,13 @@ impl Settings {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        toml::from_str(text).map_err(|error| in_one_line(&error, text))
+        toml::from_str(text).map_err(|error| format_toml_error(&error, text))
     }
 }
 
 /// Formats a TOML error as a line number and a message, instead of the `toml` crate's multi-line
 /// diagram.
-pub(crate) fn in_one_line(error: &toml::de::Error, text: &str) -> String {
+pub(crate) fn format_toml_error(error: &toml::de::Error, text: &str) -> String {
     let what = error.message().replace('\n', " ");
     match error.span().and_then(|span| text.get(..span.start)) {
         Some(before) => format!("line {}: {what}", before.matches('\n').count() + 1),

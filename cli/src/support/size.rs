@@ -36,8 +36,9 @@ impl FromStr for Size {
 
 /// Parses a duration. A number without a unit means milliseconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let (number, unit) = number_and_unit(text)
-        .ok_or_else(|| format!("{text:?} is not a duration; expected a value such as 500ms or 10m"))?;
+    let (number, unit) = number_and_unit(text).ok_or_else(|| {
+        format!("{text:?} is not a duration; expected a value such as 500ms or 10m")
+    })?;
     let milliseconds = match unit {
         "" | "ms" => 1,
         "s" => 1_000,

@@ -7,39 +7,39 @@ use client::{Admin, Cluster, ConfigEntry, ConsumeError, Consumer, ConsumerConfig
 
 /// How long to wait for the oldest unread records. Partitions that time out are shown without an
 /// age.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Fetch size per partition; only the first record is needed.
 const PARTITION_BYTES: usize = 16 << 10;
 
 /// A topic, a partition and its first unread offset.
-pub(crate) type Place = (String, i32, i64);
+pub(crate) type UnreadPosition = (String, i32, i64);
 
 /// The oldest unread record of a partition.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Oldest {
+pub(crate) struct OldestUnread {
     /// The record's timestamp, in milliseconds since the Unix epoch.
-    since_ms: Option<i64>,
+    timestamp_ms: Option<i64>,
     pub(crate) retention: Option<Retention>,
 }
 
-impl Oldest {
+impl OldestUnread {
     /// Returns the record's age in milliseconds.
     pub(crate) fn age_ms(&self, now_ms: i64) -> Option<i64> {
-        self.since_ms.map(|since| (now_ms - since).max(0))
+        self.timestamp_ms.map(|since| (now_ms - since).max(0))
     }
 
     /// Returns the earliest time, in Unix milliseconds, at which time-based retention may delete
     /// the record.
-    pub(crate) fn kept_until_ms(&self) -> Option<i64> {
-        self.retention?.keeps_until(self.since_ms?)
+    pub(crate) fn expires_at_ms(&self) -> Option<i64> {
+        self.retention?.expiry_ms(self.timestamp_ms?)
     }
 
     /// Formats the time until the record may be deleted, for the `EXPIRES IN` column.
-    pub(crate) fn kept_for(&self, now_ms: i64) -> String {
+    pub(crate) fn expires_in(&self, now_ms: i64) -> String {
         let by_size = if self.retention.is_some_and(|it| it.by_size) { " or size" } else { "" };
-        match self.kept_until_ms() {
-            Some(until) => format!("{}{by_size}", human_span(until - now_ms)),
-            None if self.since_ms.is_some() && !by_size.is_empty() => "by size".to_owned(),
+        match self.expires_at_ms() {
+            Some(until) => format!("{}{by_size}", human_duration(until - now_ms)),
+            None if self.timestamp_ms.is_some() && !by_size.is_empty() => "by size".to_owned(),
             None => "-".to_owned(),
         }
     }
@@ -50,17 +50,17 @@ impl Oldest {
 ///
 /// # Errors
 /// Fails if the cluster rejects a request.
-pub(crate) async fn look(
+pub(crate) async fn fetch_oldest(
     cluster: &Cluster,
     admin: &Admin,
-    places: &[Place],
-) -> Result<BTreeMap<(String, i32), Oldest>, ConsumeError> {
-    let times = first_timestamps(cluster, places).await?;
-    let retentions = retentions(admin, places.iter().map(|(topic, ..)| topic.as_str())).await;
-    let oldest = places.iter().map(|(topic, partition, _)| {
-        let place = (topic.clone(), *partition);
-        let since_ms = times.get(&place).copied().filter(|since| *since >= 0);
-        (place, Oldest { since_ms, retention: retentions.get(topic).copied() })
+    positions: &[UnreadPosition],
+) -> Result<BTreeMap<(String, i32), OldestUnread>, ConsumeError> {
+    let times = first_timestamps(cluster, positions).await?;
+    let retentions = retentions(admin, positions.iter().map(|(topic, ..)| topic.as_str())).await;
+    let oldest = positions.iter().map(|(topic, partition, _)| {
+        let key = (topic.clone(), *partition);
+        let timestamp_ms = times.get(&key).copied().filter(|since| *since >= 0);
+        (key, OldestUnread { timestamp_ms, retention: retentions.get(topic).copied() })
     });
     Ok(oldest.collect())
 }
@@ -72,28 +72,28 @@ pub(crate) async fn look(
 /// Fails if the cluster rejects a request.
 async fn first_timestamps(
     cluster: &Cluster,
-    places: &[Place],
+    positions: &[UnreadPosition],
 ) -> Result<BTreeMap<(String, i32), i64>, ConsumeError> {
     let mut found = BTreeMap::new();
-    if places.is_empty() {
+    if positions.is_empty() {
         return Ok(found);
     }
     let consumer = Consumer::new(
         cluster,
         ConsumerConfig { partition_bytes_max: PARTITION_BYTES, ..ConsumerConfig::default() },
     );
-    for (topic, partition, offset) in places {
+    for (topic, partition, offset) in positions {
         consumer.assign(topic, *partition, Seek::Offset(*offset)).await?;
     }
-    let deadline = cluster.world().now() + PATIENCE;
-    while found.len() < places.len() {
+    let deadline = cluster.world().now() + TIMEOUT;
+    while found.len() < positions.len() {
         let left = deadline.since(cluster.world().now());
         match consumer.poll(left).await {
             Ok(Some(fetched)) => {
                 let Some(record) = fetched.records().next() else { continue };
-                let place = (record.topic.to_owned(), record.partition);
-                consumer.pause(&place.0, place.1)?;
-                found.entry(place).or_insert(record.timestamp_ms);
+                let key = (record.topic.to_owned(), record.partition);
+                consumer.pause(&key.0, key.1)?;
+                found.entry(key).or_insert(record.timestamp_ms);
             }
             Ok(None) => break,
             // These errors affect only one partition, so keep reading the others.
@@ -132,7 +132,7 @@ impl Retention {
     /// Returns the earliest time, in Unix milliseconds, at which a record with this timestamp may
     /// be deleted. Whole segments are deleted based on their newest record, so the record may be
     /// kept longer.
-    fn keeps_until(self, timestamp_ms: i64) -> Option<i64> {
+    fn expiry_ms(self, timestamp_ms: i64) -> Option<i64> {
         Some(timestamp_ms.saturating_add(self.time_ms?))
     }
 }
@@ -155,7 +155,7 @@ async fn retentions<'a>(
 }
 
 /// Formats a duration using its two most significant units, such as `1h 5m`.
-pub(crate) fn human_span(milliseconds: i64) -> String {
+pub(crate) fn human_duration(milliseconds: i64) -> String {
     let seconds = milliseconds.max(0) / 1000;
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
     match seconds {
@@ -173,13 +173,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_told_in_two_units() {
-        let told = [0, 59_999, 61_000, 3_600_000, 90_000_000, -5].map(human_span);
-        assert_eq!(told, ["0s", "59s", "1m 1s", "1h 0m", "1d 1h", "0s"]);
+    fn durations_are_formatted_with_two_units() {
+        let formatted = [0, 59_999, 61_000, 3_600_000, 90_000_000, -5].map(human_duration);
+        assert_eq!(formatted, ["0s", "59s", "1m 1s", "1h 0m", "1d 1h", "0s"]);
     }
 
     #[test]
-    fn retention_is_what_the_topic_says() {
+    fn retention_follows_topic_configuration() {
         let of = |settings: &[(&str, &str)]| {
             let entries = settings.iter().map(|(name, value)| ConfigEntry {
                 name: (*name).to_owned(),
@@ -191,13 +191,13 @@ mod tests {
             Retention::of(&entries.collect::<Vec<_>>())
         };
         let week = of(&[("retention.ms", "604800000"), ("retention.bytes", "-1")]);
-        assert_eq!((week.keeps_until(1000), week.by_size), (Some(604_801_000), false));
+        assert_eq!((week.expiry_ms(1000), week.by_size), (Some(604_801_000), false));
         let both = [("cleanup.policy", "compact, delete"), ("retention.ms", "5")];
-        assert_eq!(of(&both).keeps_until(1), Some(6));
-        assert_eq!(of(&[("retention.ms", "-1")]).keeps_until(1), None);
+        assert_eq!(of(&both).expiry_ms(1), Some(6));
+        assert_eq!(of(&[("retention.ms", "-1")]).expiry_ms(1), None);
         let compacted =
             of(&[("cleanup.policy", "compact"), ("retention.ms", "5"), ("retention.bytes", "9")]);
-        assert_eq!((compacted.keeps_until(1), compacted.by_size), (None, false));
+        assert_eq!((compacted.expiry_ms(1), compacted.by_size), (None, false));
         assert!(of(&[("retention.bytes", "9")]).by_size);
     }
 }

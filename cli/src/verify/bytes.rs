@@ -5,7 +5,7 @@ pub(super) const BLOCK: usize = 4096;
 
 /// A cursor over a byte slice. Each read returns `None` if too few bytes remain.
 #[derive(Debug, Clone)]
-pub(super) struct Fields<'a>(pub(super) &'a [u8]);
+pub(super) struct FieldReader<'a>(pub(super) &'a [u8]);
 
 macro_rules! numbers {
     ($($name:ident $type:ty;)*) => {
@@ -17,7 +17,7 @@ macro_rules! numbers {
     };
 }
 
-impl<'a> Fields<'a> {
+impl<'a> FieldReader<'a> {
     numbers! {
         u8 u8;
         u16 u16;
@@ -61,12 +61,12 @@ impl<'a> Fields<'a> {
 
 /// Reads a little-endian `u32` at index `at`. Panics if `bytes` is too short.
 pub(super) fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    Fields(&bytes[at..]).u32().expect("the caller has checked the length")
+    FieldReader(&bytes[at..]).u32().expect("the caller has checked the length")
 }
 
 /// Like [`u32_at`], for a `u64`.
 pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    Fields(&bytes[at..]).u64().expect("the caller has checked the length")
+    FieldReader(&bytes[at..]).u64().expect("the caller has checked the length")
 }
 
 /// CRC-32C of `bytes` with the four bytes at `at` taken as zero.

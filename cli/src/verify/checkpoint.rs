@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::bytes::{Fields, crc_without, u32_at, u64_at};
-use super::{CannotCheck, Directory, Report};
+use super::bytes::{FieldReader, crc_without, u32_at, u64_at};
+use super::{Directory, Report, VerifyError};
 
 const HEADER_BYTES: usize = 64;
 const CRC_AT: usize = 12;
@@ -65,7 +65,7 @@ pub(super) struct IndexEntry {
 
 pub(super) const INDEX_ENTRY_BYTES: usize = 24;
 
-pub(super) fn index_entry(fields: &mut Fields<'_>) -> Option<IndexEntry> {
+pub(super) fn index_entry(fields: &mut FieldReader<'_>) -> Option<IndexEntry> {
     Some(IndexEntry {
         relative_offset: fields.u32()?,
         position: fields.u32()?,
@@ -82,22 +82,26 @@ pub(super) fn read(
     directory: &Directory,
     (shard_dir, number, uuid): (&Path, u64, [u8; 16]),
     report: &mut Report,
-) -> Result<Option<Vec<Partition>>, CannotCheck> {
+) -> Result<Option<Vec<Partition>>, VerifyError> {
     let mut good: Option<Vec<Partition>> = None;
     for copy in ["a", "b"] {
         let path = path_of(shard_dir, number, copy);
-        let Some(bytes) = directory.read_if_there(&path)? else {
-            report.find(&path, None, "this copy of the checkpoint is missing");
+        let Some(bytes) = directory.read_if_exists(&path)? else {
+            report.add_finding(&path, None, "this copy of the checkpoint is missing");
             continue;
         };
         match parse(&bytes, number, uuid) {
             Ok(partitions) => good = good.or(Some(partitions)),
-            Err((position, what)) => report.find(&path, position, what),
+            Err((position, what)) => report.add_finding(&path, position, what),
         }
     }
     if good.is_none() {
         let path = path_of(shard_dir, number, "a");
-        report.find(&path, None, "no copy of the checkpoint is valid: the shard cannot open");
+        report.add_finding(
+            &path,
+            None,
+            "no copy of the checkpoint is valid: the shard cannot open",
+        );
     }
     Ok(good)
 }
@@ -107,58 +111,62 @@ pub(super) fn path_of(shard_dir: &Path, number: u64, copy: &str) -> PathBuf {
 }
 
 /// A byte position and a description of the problem there.
-pub(super) type Complaint = (u64, String);
+pub(super) type ParseError = (u64, String);
 
 /// Parses and validates one copy of a checkpoint.
 pub(super) fn parse(
     bytes: &[u8],
     number: u64,
     uuid: [u8; 16],
-) -> Result<Vec<Partition>, Complaint> {
-    let wrong = |position: u64, what: &str| (position, what.to_owned());
+) -> Result<Vec<Partition>, ParseError> {
+    let invalid = |position: u64, what: &str| (position, what.to_owned());
     let Some(header) = bytes.get(..HEADER_BYTES) else {
-        return Err(wrong(0, "shorter than a checkpoint's header"));
+        return Err(invalid(0, "shorter than a checkpoint's header"));
     };
     if !header.starts_with(b"CORELOGC") || u32_at(header, 8) != 1 {
-        return Err(wrong(0, "this is not a checkpoint of a known version"));
+        return Err(invalid(0, "this is not a checkpoint of a known version"));
     }
     if u32_at(header, CRC_AT) != crc_without(header, CRC_AT) {
-        return Err(wrong(0, "the header's checksum does not match"));
+        return Err(invalid(0, "the header's checksum does not match"));
     }
     if header[16..32] != uuid || u64_at(header, 32) != number {
-        return Err(wrong(16, "the journal id or checkpoint number does not match the superblock"));
+        return Err(invalid(
+            16,
+            "the journal id or checkpoint number does not match the superblock",
+        ));
     }
     let size = usize::try_from(u64_at(header, 40)).unwrap_or(usize::MAX);
     let (body, padding) = bytes[HEADER_BYTES..]
         .split_at_checked(size)
-        .ok_or_else(|| wrong(40, "the body is truncated"))?;
+        .ok_or_else(|| invalid(40, "the body is truncated"))?;
     if u32_at(header, 48) != crc32c::crc32c(body) {
-        return Err(wrong(HEADER_BYTES as u64, "the body's checksum does not match"));
+        return Err(invalid(HEADER_BYTES as u64, "the body's checksum does not match"));
     }
     if padding.iter().any(|&byte| byte != 0) {
-        return Err(wrong((HEADER_BYTES + size) as u64, "the padding is not zero"));
+        return Err(invalid((HEADER_BYTES + size) as u64, "the padding is not zero"));
     }
-    let mut fields = Fields(body);
+    let mut fields = FieldReader(body);
     let mut partitions = Vec::new();
     while !fields.is_empty() {
         let position = (HEADER_BYTES + size - fields.0.len()) as u64;
         let parsed = partition(&mut fields);
-        partitions.push(parsed.ok_or_else(|| wrong(position, "a partition record is malformed"))?);
+        partitions
+            .push(parsed.ok_or_else(|| invalid(position, "a partition record is malformed"))?);
     }
     if partitions.len() as u64 != u64::from(u32_at(header, 52)) {
-        return Err(wrong(52, "the number of partitions does not match"));
+        return Err(invalid(52, "the number of partitions does not match"));
     }
     let next_log = u32_at(header, 56);
     if partitions.iter().any(|partition| partition.log >= next_log) {
-        return Err(wrong(56, "a partition has a log id that was not allocated yet"));
+        return Err(invalid(56, "a partition has a log id that was not allocated yet"));
     }
     Ok(partitions)
 }
 
 /// Reads one partition record.
-pub(super) fn partition(fields: &mut Fields<'_>) -> Option<Partition> {
+pub(super) fn partition(fields: &mut FieldReader<'_>) -> Option<Partition> {
     let size = usize::try_from(fields.u32()?).ok()?;
-    let mut record = Fields(fields.take(size)?);
+    let mut record = FieldReader(fields.take(size)?);
     let record = &mut record;
     let mut partition = Partition {
         log: record.u32()?,
@@ -192,7 +200,7 @@ pub(super) fn partition(fields: &mut Fields<'_>) -> Option<Partition> {
     record.is_empty().then_some(partition)
 }
 
-pub(super) fn segment(record: &mut Fields<'_>) -> Option<Segment> {
+pub(super) fn segment(record: &mut FieldReader<'_>) -> Option<Segment> {
     let (base, generation, end) = (record.i64()?, record.u32()?, record.i64()?);
     let (length, flushed) = (record.u32()?, record.u32()?);
     let (_timestamp, _offset_of_it, _created) = (record.i64()?, record.i64()?, record.i64()?);
@@ -214,7 +222,7 @@ pub(super) fn segment(record: &mut Fields<'_>) -> Option<Segment> {
 }
 
 /// Skips a producer state record. It is derived from the batches, so only its structure is checked.
-fn producer(record: &mut Fields<'_>) -> Option<()> {
+fn producer(record: &mut FieldReader<'_>) -> Option<()> {
     let (_id, _epoch, _zero, _last) = (record.i64()?, record.i16()?, record.u16()?, record.i64()?);
     let batches = record.list(32, |it| it.take(32))?;
     (batches.len() <= BATCHES_MAX).then_some(())

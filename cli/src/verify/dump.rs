@@ -8,7 +8,7 @@ use protocol::batch::compress::{Compression, decompress};
 use protocol::batch::records::Records;
 use protocol::batch::{BatchHeader, HEADER_BYTES, RawBatch};
 
-use super::bytes::{BLOCK, Fields, u32_at, u64_at, uuid_text};
+use super::bytes::{BLOCK, FieldReader, u32_at, u64_at, uuid_text};
 use super::entry::{self, Entry};
 use super::overlay::{Overlay, SegmentBytes};
 use super::segment::header_at;
@@ -54,7 +54,7 @@ fn manifest(bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
         return writeln!(out, "shorter than a block");
     };
     let uuid: [u8; 16] = block[16..32].try_into().expect("sixteen bytes");
-    let length = usize::from(Fields(&block[40..]).u16().unwrap_or(0)).min(BLOCK - 46);
+    let length = usize::from(FieldReader(&block[40..]).u16().unwrap_or(0)).min(BLOCK - 46);
     writeln!(
         out,
         "version {} directory {} broker {} shards {} in journal set {} cluster {:?}",
@@ -96,12 +96,12 @@ fn checkpoints(bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
         Err((position, what)) => writeln!(out, "at {position}: {what}"),
         Ok(partitions) => {
             writeln!(out, "checkpoint {number} of journal {}", uuid_text(uuid))?;
-            partitions.iter().try_for_each(|partition| recorded(partition, out))
+            partitions.iter().try_for_each(|partition| dump_partition(partition, out))
         }
     }
 }
 
-fn recorded(partition: &checkpoint::Partition, out: &mut impl Write) -> io::Result<()> {
+fn dump_partition(partition: &checkpoint::Partition, out: &mut impl Write) -> io::Result<()> {
     writeln!(
         out,
         "log {} = {}/{} state {} as of group {}: offsets {}..{} high watermark {} epoch {} compacted to {} epochs {:?} quarantined {:?}",
@@ -154,7 +154,7 @@ fn groups(path: &Path, bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
             group.durable_upto,
             group.entry_count,
         )?;
-        let mut payload = Fields(&block[group.entries_at()..group.payload_end()]);
+        let mut payload = FieldReader(&block[group.entries_at()..group.payload_end()]);
         for _ in 0..group.entry_count {
             match entry::next(&mut payload) {
                 Ok(entry) => show_entry(&entry, out)?,
@@ -187,7 +187,7 @@ fn show_entry(entry: &Entry<'_>, out: &mut impl Write) -> io::Result<()> {
         ),
         Entry::Adopt(partition) => {
             write!(out, "  adopt ")?;
-            recorded(partition, out)
+            dump_partition(partition, out)
         }
         other => writeln!(out, "  {other:?}"),
     }
@@ -241,10 +241,10 @@ fn batches(path: &Path, detail: Detail, out: &mut impl Write) -> io::Result<()> 
         };
         let Some(batch) = bytes.get(position, header.bytes as usize)? else { break };
         let checked = RawBatch(batch).check();
-        let verdict = checked.as_ref().map_or_else(ToString::to_string, |_| "valid".to_owned());
+        let status = checked.as_ref().map_or_else(ToString::to_string, |_| "valid".to_owned());
         writeln!(
             out,
-            "at {position}: offsets {}..{} records {} bytes {} epoch {} largest timestamp {} {verdict}",
+            "at {position}: offsets {}..{} records {} bytes {} epoch {} largest timestamp {} {status}",
             header.base,
             header.after(),
             header.count,
@@ -265,10 +265,10 @@ fn batches(path: &Path, detail: Detail, out: &mut impl Write) -> io::Result<()> 
 fn show_records(
     header: &BatchHeader,
     codec: Compression,
-    packed: &[u8],
+    compressed: &[u8],
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let plain = match decompress(codec, packed, UNPACKED_BYTES_MAX) {
+    let plain = match decompress(codec, compressed, UNPACKED_BYTES_MAX) {
         Ok(plain) => plain,
         Err(error) => return writeln!(out, "  {error}"),
     };

@@ -1,6 +1,6 @@
 //! Parses the entries of a journal group (`docs/format.md` 3.3).
 
-use super::bytes::Fields;
+use super::bytes::FieldReader;
 use super::checkpoint::{Partition, Segment, partition, segment};
 
 /// Size of a record batch header. An extent entry contains copies of its batches' headers.
@@ -112,7 +112,7 @@ pub(super) struct Row {
 }
 
 /// Reads the previous-group table from the start of a payload.
-pub(super) fn rows(payload: &mut Fields<'_>, count: u32) -> Option<Vec<Row>> {
+pub(super) fn rows(payload: &mut FieldReader<'_>, count: u32) -> Option<Vec<Row>> {
     let count = usize::try_from(count).ok()?;
     if count.checked_mul(24)? > payload.0.len() {
         return None;
@@ -129,21 +129,22 @@ pub(super) fn rows(payload: &mut Fields<'_>, count: u32) -> Option<Vec<Row>> {
 ///
 /// # Errors
 /// Fails if the entry is truncated, malformed or of an unknown kind.
-pub(super) fn next<'a>(payload: &mut Fields<'a>) -> Result<Entry<'a>, String> {
-    let cut = || "an entry is truncated".to_owned();
-    let kind = payload.u8().ok_or_else(cut)?;
-    let flags = payload.u8().ok_or_else(cut)?;
-    payload.u16().ok_or_else(cut)?;
-    let size = payload.u32().ok_or_else(cut)?;
-    let body = usize::try_from(size).ok().and_then(|size| payload.take(size)).ok_or_else(cut)?;
-    let mut body = Fields(body);
+pub(super) fn next<'a>(payload: &mut FieldReader<'a>) -> Result<Entry<'a>, String> {
+    let truncated = || "an entry is truncated".to_owned();
+    let kind = payload.u8().ok_or_else(truncated)?;
+    let flags = payload.u8().ok_or_else(truncated)?;
+    payload.u16().ok_or_else(truncated)?;
+    let size = payload.u32().ok_or_else(truncated)?;
+    let body =
+        usize::try_from(size).ok().and_then(|size| payload.take(size)).ok_or_else(truncated)?;
+    let mut body = FieldReader(body);
     let entry = parse(kind, flags, &mut body).ok_or_else(|| {
         format!("an entry of kind {kind} with {size} bytes is malformed or unknown")
     })?;
     if body.is_empty() { Ok(entry) } else { Err(format!("an entry of kind {kind} is too long")) }
 }
 
-fn parse<'a>(kind: u8, flags: u8, body: &mut Fields<'a>) -> Option<Entry<'a>> {
+fn parse<'a>(kind: u8, flags: u8, body: &mut FieldReader<'a>) -> Option<Entry<'a>> {
     Some(match kind {
         1 => {
             let (log, position) = (body.u32()?, body.u32()?);
@@ -174,23 +175,25 @@ fn parse<'a>(kind: u8, flags: u8, body: &mut Fields<'a>) -> Option<Entry<'a>> {
         }
         5 => Entry::EpochStart { log: body.u32()?, epoch: body.i32()?, start: body.i64()? },
         6 => {
-            let (log, offset) = (spaced(body)?, body.i64()?);
+            let (log, offset) = (padded_log_id(body)?, body.i64()?);
             let kept = if body.is_empty() { None } else { Some(segment(body)?) };
             Entry::Truncate { log, offset, emptied: flags & 1 != 0, kept }
         }
-        7 => Entry::LogStart { log: spaced(body)?, offset: body.i64()? },
+        7 => Entry::LogStart { log: padded_log_id(body)?, offset: body.i64()? },
         8 => {
             let (log, sealed_length) = (body.u32()?, body.u32()?);
             Entry::Roll { log, sealed_length, sealed_base: body.i64()?, new_base: body.i64()? }
         }
-        9 => Entry::HighWatermark { log: spaced(body)?, offset: body.i64()? },
+        9 => Entry::HighWatermark { log: padded_log_id(body)?, offset: body.i64()? },
         10 => {
             let incarnation = body.u32()?;
             let (_rules, _end) = (body.u32()?, body.u64()?);
             Entry::Opened { incarnation, durable_position: body.u64()? }
         }
         11 => Entry::CleanShutdown { end_sequence: body.u64()? },
-        12 => Entry::Quarantine { log: spaced(body)?, first: body.i64()?, next: body.i64()? },
+        12 => {
+            Entry::Quarantine { log: padded_log_id(body)?, first: body.i64()?, next: body.i64()? }
+        }
         13 => Entry::Adopt(Box::new(partition(body)?)),
         14 => {
             let log = body.u32()?;
@@ -198,16 +201,16 @@ fn parse<'a>(kind: u8, flags: u8, body: &mut Fields<'a>) -> Option<Entry<'a>> {
             Entry::Disown { log }
         }
         15 => {
-            let (log, from, to) = (spaced(body)?, body.i64()?, body.i64()?);
+            let (log, from, to) = (padded_log_id(body)?, body.i64()?, body.i64()?);
             Entry::Swap { log, from, to, segment: segment(body)? }
         }
-        16 => Entry::Cleaned { log: spaced(body)?, offset: body.i64()? },
+        16 => Entry::Cleaned { log: padded_log_id(body)?, offset: body.i64()? },
         _ => return None,
     })
 }
 
 /// Reads a log id followed by four bytes of padding.
-fn spaced(body: &mut Fields<'_>) -> Option<u32> {
+fn padded_log_id(body: &mut FieldReader<'_>) -> Option<u32> {
     let log = body.u32()?;
     body.u32()?;
     Some(log)

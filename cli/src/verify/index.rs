@@ -2,24 +2,24 @@
 
 use std::path::Path;
 
-use super::bytes::{BLOCK, Fields, crc_without, u32_at, u64_at};
+use super::bytes::{BLOCK, FieldReader, crc_without, u32_at, u64_at};
 use super::checkpoint::{INDEX_ENTRY_BYTES, IndexEntry, Segment, index_entry};
 use super::overlay::SegmentBytes;
 use super::segment::Batch;
-use super::{CannotCheck, Directory, Report};
+use super::{Directory, Report, VerifyError};
 
 const CRC_AT: usize = 8;
 const ENTRIES_AT: usize = 64;
 const ENTRIES_MAX: u16 = 168;
 
 /// The index file to check and the segment that it belongs to.
-pub(super) struct Subject<'a> {
+pub(super) struct IndexedSegment<'a> {
     pub(super) path: &'a Path,
     pub(super) segment: &'a Segment,
     pub(super) topic: [u8; 16],
     pub(super) partition: i32,
     /// Whether the segment was truncated, in which case the file may still contain stale pages.
-    pub(super) is_cut: bool,
+    pub(super) is_truncated: bool,
 }
 
 /// A valid index page.
@@ -32,7 +32,7 @@ pub(super) struct Page {
 }
 
 /// An index entry and the byte range that it covers.
-struct Claim<'a> {
+struct Region<'a> {
     entry: &'a IndexEntry,
     /// End position of the previous region.
     before: u64,
@@ -43,28 +43,28 @@ struct Claim<'a> {
 /// Checks the pages of an index file, and the entries that are only in the checkpoint.
 pub(super) fn check(
     directory: &Directory,
-    subject: &Subject<'_>,
+    subject: &IndexedSegment<'_>,
     (batches, bytes): (&[Batch], &mut SegmentBytes<'_>),
     report: &mut Report,
-) -> Result<(), CannotCheck> {
-    let file = directory.read_if_there(subject.path)?.unwrap_or_default();
+) -> Result<(), VerifyError> {
+    let file = directory.read_if_exists(subject.path)?.unwrap_or_default();
     let expected = subject.segment.index_pages as usize;
     if file.len() / BLOCK < expected {
         let what = format!("{} pages of {expected}: the index must be rebuilt", file.len() / BLOCK);
-        report.find(subject.path, None, what);
+        report.add_finding(subject.path, None, what);
     }
     let mut covered = 0;
     for (number, page) in file.chunks_exact(BLOCK).enumerate() {
         let at = (number * BLOCK) as u64;
         // Skip preallocated space and pages invalidated by a truncation.
-        if number >= expected && (subject.is_cut || page.iter().all(|&byte| byte == 0)) {
+        if number >= expected && (subject.is_truncated || page.iter().all(|&byte| byte == 0)) {
             continue;
         }
         let owner = (subject.topic, subject.partition, subject.segment.base);
         let page = match parse(page, number, owner) {
             Ok(page) => page,
             Err(what) => {
-                report.find(subject.path, at, what);
+                report.add_finding(subject.path, at, what);
                 covered = u64::MAX;
                 continue;
             }
@@ -84,13 +84,13 @@ pub(super) fn check(
                 "the page claims to end at offset {}, its last batch at {end_offset}",
                 page.end_offset
             );
-            report.find(subject.path, at, what);
+            report.add_finding(subject.path, at, what);
         }
         let pages_batches = batches.iter().filter(|batch| batch.end <= page.end_position.into());
         let max = pages_batches.map(|batch| batch.max_timestamp).max().unwrap_or(-1);
         if page.max_timestamp != max {
             let what = format!("the page's largest timestamp is {}, not {max}", page.max_timestamp);
-            report.find(subject.path, at, what);
+            report.add_finding(subject.path, at, what);
         }
         covered = page.end_position.into();
     }
@@ -116,21 +116,22 @@ pub(super) fn parse(
     if u32_at(page, CRC_AT) != crc_without(page, CRC_AT) {
         return Err("the page's checksum does not match".to_owned());
     }
-    let mut fields = Fields(&page[4..]);
+    let mut fields = FieldReader(&page[4..]);
     let (version, count) = (fields.u16(), fields.u16());
     let Some(count) = count.filter(|count| version == Some(1) && *count <= ENTRIES_MAX) else {
         return Err("a page of an unknown version, or with too many entries".to_owned());
     };
-    let is_its = page[16..32] == topic
+    let matches_segment = page[16..32] == topic
         && u32_at(page, 32) == partition.cast_unsigned()
         && u64_at(page, 40).cast_signed() == base;
-    if !is_its {
+    if !matches_segment {
         return Err("the page belongs to another partition or segment".to_owned());
     }
     if u64::from(u32_at(page, 12)) != number as u64 {
         return Err(format!("the page is number {}, not {number}", u32_at(page, 12)));
     }
-    let mut fields = Fields(&page[ENTRIES_AT..ENTRIES_AT + usize::from(count) * INDEX_ENTRY_BYTES]);
+    let mut fields =
+        FieldReader(&page[ENTRIES_AT..ENTRIES_AT + usize::from(count) * INDEX_ENTRY_BYTES]);
     let entries = (0..count).map_while(|_| index_entry(&mut fields)).collect();
     let end_offset = u64_at(page, 48).cast_signed();
     let (end_position, max_timestamp) = (u32_at(page, 36), u64_at(page, 56).cast_signed());
@@ -139,7 +140,7 @@ pub(super) fn parse(
 
 struct Check<'a, 'b> {
     directory: &'a Directory,
-    subject: &'a Subject<'a>,
+    subject: &'a IndexedSegment<'a>,
     batches: &'a [Batch],
     bytes: &'a mut SegmentBytes<'b>,
     report: &'a mut Report,
@@ -153,17 +154,17 @@ impl Check<'_, '_> {
         entries: &[IndexEntry],
         (covered, end): (u64, u64),
         at: u64,
-    ) -> Result<(), CannotCheck> {
+    ) -> Result<(), VerifyError> {
         let mut before = covered;
         for (nth, entry) in entries.iter().enumerate() {
             let next = entries.get(nth + 1);
             let region_end =
                 next.map_or(end, |next| u64::from(next.position.saturating_sub(next.gap)));
-            let claim = Claim { entry, before, end: region_end };
+            let claim = Region { entry, before, end: region_end };
             if let Some(what) = self.entry(&claim)? {
                 let base = self.subject.segment.base + i64::from(entry.relative_offset);
                 let what = format!("the entry for position {}: {what}", entry.position);
-                self.report.find_offsets((self.subject.path, at), (base, base), what);
+                self.report.add_offsets_finding((self.subject.path, at), (base, base), what);
             }
             before = region_end;
         }
@@ -171,8 +172,8 @@ impl Check<'_, '_> {
     }
 
     /// Checks one entry and returns a description of the first problem, if any.
-    fn entry(&mut self, claim: &Claim<'_>) -> Result<Option<String>, CannotCheck> {
-        let Claim { entry, before, end } = *claim;
+    fn entry(&mut self, claim: &Region<'_>) -> Result<Option<String>, VerifyError> {
+        let Region { entry, before, end } = *claim;
         let start = u64::from(entry.position);
         let first = self.batches.partition_point(|batch| batch.position < start);
         let last = self.batches.partition_point(|batch| batch.position < end);
@@ -202,8 +203,12 @@ impl Check<'_, '_> {
         }
         let read = self.bytes.get(start, (end - start) as usize);
         let read = read.map_err(|error| self.directory.unreadable(self.subject.path, error))?;
-        let Some(read) = read else { return Ok(Some("its bytes are in neither the segment file nor the journal".to_owned())) };
-        let holds = crc32c::crc32c(read) == entry.crc;
-        Ok((!holds).then(|| "the region's checksum does not match".to_owned()))
+        let Some(read) = read else {
+            return Ok(Some(
+                "its bytes are in neither the segment file nor the journal".to_owned(),
+            ));
+        };
+        let is_valid = crc32c::crc32c(read) == entry.crc;
+        Ok((!is_valid).then(|| "the region's checksum does not match".to_owned()))
     }
 }

@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::bytes::{BLOCK, Fields, crc_without, u32_at};
-use super::{CannotCheck, Directory, Report};
+use super::bytes::{BLOCK, FieldReader, crc_without, u32_at};
+use super::{Directory, Report, VerifyError};
 
 const CRC_AT: usize = 12;
 const VERSION: u32 = 2;
@@ -45,51 +45,64 @@ pub(super) fn is_journal_set(name: &str) -> bool {
 const SHARDS_MAX: u32 = 4096;
 
 /// Reads and checks the manifest. Nothing else can be checked if it is unreadable.
-pub(super) fn read(directory: &Directory, report: &mut Report) -> Result<Manifest, CannotCheck> {
+pub(super) fn read(directory: &Directory, report: &mut Report) -> Result<Manifest, VerifyError> {
     let path = Path::new("manifest");
-    let foreign = |what: String| CannotCheck::Foreign { path: directory.root.join(path), what };
+    let unsupported =
+        |message: String| VerifyError::Unsupported { path: directory.root.join(path), message };
     let bytes = directory.read(path)?;
     if bytes.len() != BLOCK || !bytes.starts_with(b"CORELOGM") {
-        return Err(foreign("this is not the manifest of a data directory".to_owned()));
+        return Err(unsupported("this is not the manifest of a data directory".to_owned()));
     }
     let version = u32_at(&bytes, 8);
     if !(VERSION..=VERSION_WITH_LEVEL).contains(&version) {
-        return Err(foreign(format!(
+        return Err(unsupported(format!(
             "format version {version} is not supported: this release reads versions {VERSION} to {VERSION_WITH_LEVEL}"
         )));
     }
     if u32_at(&bytes, CRC_AT) != crc_without(&bytes, CRC_AT) {
-        report.find(path, 0, "the checksum does not match");
+        report.add_finding(path, 0, "the checksum does not match");
     }
     let shards = u32_at(&bytes, 36);
     if shards == 0 || shards > SHARDS_MAX {
-        return Err(foreign(format!("invalid shard count {shards}")));
+        return Err(unsupported(format!("invalid shard count {shards}")));
     }
-    let mut fields = Fields(&bytes[40..]);
+    let mut fields = FieldReader(&bytes[40..]);
     let length = usize::from(fields.u16().unwrap_or(0));
     let cluster_id = fields.take(length).unwrap_or_default();
     if length > CLUSTER_ID_BYTES_MAX || std::str::from_utf8(cluster_id).is_err() {
-        report.find(path, 40, "the cluster id is too long or not UTF-8");
+        report.add_finding(path, 40, "the cluster id is too long or not UTF-8");
     }
     let journal_set = fields.u32().unwrap_or(0);
     if version < VERSION_WITH_LEVEL && (journal_set > 0) != (version == VERSION_WITH_SETS) {
-        report.find(path, 42 + length as u64, "the journal set is inconsistent with the manifest version");
+        report.add_finding(
+            path,
+            42 + length as u64,
+            "the journal set is inconsistent with the manifest version",
+        );
     }
     if version == VERSION_WITH_LEVEL {
         let level = fields.u32().unwrap_or(0);
         if level > LEVEL_MAX {
-            return Err(foreign(format!(
+            return Err(unsupported(format!(
                 "format level {level} is not supported: this release reads levels up to {LEVEL_MAX}"
             )));
         }
         if level < 2 {
-            report.find(path, 46 + length as u64, "the format level is inconsistent with the manifest version");
+            report.add_finding(
+                path,
+                46 + length as u64,
+                "the format level is inconsistent with the manifest version",
+            );
         }
         // Any value is valid for the broker's registration.
         let _registration = fields.take(8);
     }
     if fields.0.iter().any(|&byte| byte != 0) {
-        report.find(path, (BLOCK - fields.0.len()) as u64, "the rest of the block is not zero");
+        report.add_finding(
+            path,
+            (BLOCK - fields.0.len()) as u64,
+            "the rest of the block is not zero",
+        );
     }
     let uuid = bytes[16..32].try_into().expect("sixteen bytes");
     Ok(Manifest { shards, uuid, journal_set })

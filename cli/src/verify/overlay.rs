@@ -17,12 +17,12 @@ pub(super) struct Overlay {
 impl Overlay {
     /// Inserts `bytes` at `position`, discarding everything at or after that position.
     pub(super) fn put(&mut self, position: u32, bytes: &[u8]) {
-        self.cut(position);
+        self.truncate(position);
         self.pieces.insert(position, bytes.to_vec());
     }
 
     /// Discards everything at or after `position`.
-    pub(super) fn cut(&mut self, position: u32) {
+    pub(super) fn truncate(&mut self, position: u32) {
         self.pieces.split_off(&position);
         if let Some(mut last) = self.pieces.last_entry() {
             let keep = (position - last.key()) as usize;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use super::bytes::Fields;
+use super::bytes::FieldReader;
 use super::checkpoint::{Partition, Segment};
 use super::entry::{self, BATCH_HEADER_BYTES, Entry, Extent, Run};
 use super::overlay::Overlay;
 use super::ring::{Chain, Group};
 use super::segment::{Header, header};
-use super::{CannotCheck, Directory, Report};
+use super::{Directory, Report, VerifyError};
 
 /// A partition's state during and after journal replay.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(super) struct Replica {
     /// Extents to check against the segment, each with the file and position of its journal group.
     pub(super) extents: Vec<(PathBuf, u64, Extent)>,
     /// Base offsets of truncated segments, whose files may be longer than their logical length.
-    pub(super) cut: Vec<i64>,
+    pub(super) truncated: Vec<i64>,
     /// The checkpoint's flushed length for each segment that an extent from before the checkpoint
     /// refers to.
     recorded_flushed: BTreeMap<i64, u32>,
@@ -48,7 +48,7 @@ pub(super) fn replay(
     (shard, recorded): (u32, Vec<Partition>),
     chain: &Chain<'_>,
     report: &mut Report,
-) -> Result<Replicas, CannotCheck> {
+) -> Result<Replicas, VerifyError> {
     let mut replicas = Replicas::default();
     for partition in recorded {
         let log = partition.log;
@@ -61,12 +61,12 @@ pub(super) fn replay(
         report.counts.groups += 1;
         replicas.was_clean = false;
         let bytes = group.entries(directory)?;
-        let mut payload = Fields(&bytes);
+        let mut payload = FieldReader(&bytes);
         for nth in 0..group.entry_count {
             match entry::next(&mut payload) {
                 Ok(entry) => replicas.apply((shard, group), entry, report),
                 Err(what) => {
-                    report.find(
+                    report.add_finding(
                         &group.file,
                         group.at,
                         format!("entry {nth} of group {}: {what}", group.sequence),
@@ -77,7 +77,7 @@ pub(super) fn replay(
         }
         if !payload.is_empty() {
             let what = format!("group {} has trailing bytes after its entries", group.sequence);
-            report.find(&group.file, group.at, what);
+            report.add_finding(&group.file, group.at, what);
         }
     }
     Ok(replicas)
@@ -112,11 +112,19 @@ impl Replicas {
             }
             Entry::Opened { incarnation, durable_position } => {
                 if incarnation != group.incarnation || durable_position > group.position {
-                    report.find(&group.file, group.at, "an `Opened` entry contradicts its group");
+                    report.add_finding(
+                        &group.file,
+                        group.at,
+                        "an `Opened` entry contradicts its group",
+                    );
                 }
             }
             Entry::CleanShutdown { end_sequence } if end_sequence != group.sequence => {
-                report.find(&group.file, group.at, "a `CleanShutdown` entry contradicts its group");
+                report.add_finding(
+                    &group.file,
+                    group.at,
+                    "a `CleanShutdown` entry contradicts its group",
+                );
             }
             Entry::CleanShutdown { .. } => self.was_clean = true,
             Entry::Delete { log } | Entry::Disown { log } => {
@@ -138,8 +146,8 @@ impl Replicas {
             }
             Entry::Truncate { log, offset, emptied, kept } => {
                 if let Some(replica) = self.by_log.get_mut(&log) {
-                    let is_old = group.sequence < replica.recorded.as_of;
-                    replica.truncate(is_old, (offset, emptied), kept);
+                    let before_checkpoint = group.sequence < replica.recorded.as_of;
+                    replica.truncate(before_checkpoint, (offset, emptied), kept);
                 }
             }
             Entry::EpochStart { log, .. }
@@ -170,9 +178,14 @@ impl Replica {
     /// Returns the segment with base offset `base`, creating it if needed, since a truncation or a
     /// gap starts a segment without a `Roll` entry. Entries from before the checkpoint never create
     /// one: a missing segment was truncated later.
-    fn segment_of(&mut self, is_old: bool, base: i64, first: i64) -> Option<&mut Segment> {
+    fn segment_of(
+        &mut self,
+        before_checkpoint: bool,
+        base: i64,
+        first: i64,
+    ) -> Option<&mut Segment> {
         let is_new = self.recorded.segments.last().is_none_or(|last| last.base < base);
-        if is_new && base <= first && !is_old {
+        if is_new && base <= first && !before_checkpoint {
             if let Some(last) = self.recorded.segments.last_mut() {
                 last.is_sealed = true;
             }
@@ -182,20 +195,20 @@ impl Replica {
     }
 
     fn append(&mut self, group: &Group, run: Run, bytes: &[u8], report: &mut Report) {
-        let complain = |report: &mut Report, what: &str| {
+        let report_problem = |report: &mut Report, what: &str| {
             let what = format!("group {}: {what}", group.sequence);
-            report.find_offsets((&group.file, group.at), (run.first, run.next), what);
+            report.add_offsets_finding((&group.file, group.at), (run.first, run.next), what);
         };
         let end = run.position.checked_add(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
         let Some(end) = end else {
-            complain(report, "data exceeds the maximum segment size");
+            report_problem(report, "data exceeds the maximum segment size");
             return;
         };
-        let is_old = group.sequence < self.recorded.as_of;
+        let before_checkpoint = group.sequence < self.recorded.as_of;
         if run.is_repeated {
             let segment = self.segment(run.segment);
             // The data may belong to the segment as it was before compaction.
-            if segment.as_ref().map_or(is_old, |it| it.generation > 0) {
+            if segment.as_ref().map_or(before_checkpoint, |it| it.generation > 0) {
                 return;
             }
             match segment.map(|it| (it.flushed, it.length)) {
@@ -204,16 +217,16 @@ impl Replica {
                         self.overlays.entry(run.segment).or_default().put(run.position, bytes);
                     }
                 }
-                _ => complain(report, "repeated data was never written to the segment"),
+                _ => report_problem(report, "repeated data was never written to the segment"),
             }
             return;
         }
-        if !is_old && !run.continues && !self.continues_at(run.first, run.next) {
+        if !before_checkpoint && !run.continues && !self.continues_at(run.first, run.next) {
             return;
         }
-        let Some(segment) = self.segment_of(is_old, run.segment, run.first) else {
-            if !is_old {
-                complain(report, "bytes for a segment that does not exist");
+        let Some(segment) = self.segment_of(before_checkpoint, run.segment, run.first) else {
+            if !before_checkpoint {
+                report_problem(report, "bytes for a segment that does not exist");
             }
             return;
         };
@@ -222,12 +235,12 @@ impl Replica {
         }
         if end > segment.flushed {
             let base = segment.base;
-            let is_dead = is_old && segment.is_sealed && segment.length <= run.position;
+            let is_dead = before_checkpoint && segment.is_sealed && segment.length <= run.position;
             if !is_dead {
                 self.overlays.entry(base).or_default().put(run.position, bytes);
             }
         }
-        if is_old {
+        if before_checkpoint {
             return;
         }
         if !run.continues {
@@ -240,7 +253,7 @@ impl Replica {
         }
         let segment = self.segment(run.segment).expect("it was found above");
         if run.position < segment.length {
-            complain(report, "data overwrites existing segment data");
+            report_problem(report, "data overwrites existing segment data");
         }
         segment.length = end;
         segment.end = segment.end.max(run.next);
@@ -248,26 +261,28 @@ impl Replica {
     }
 
     fn extend(&mut self, group: &Group, extent: Extent, headers: &[u8], report: &mut Report) {
-        let is_old = group.sequence < self.recorded.as_of;
+        let before_checkpoint = group.sequence < self.recorded.as_of;
         let possible = extent.write_start <= extent.start
             && extent.start < extent.end
             && extent.write_start.is_multiple_of(4096)
             && extent.end.is_multiple_of(4096);
         if !possible {
             let what = format!("group {}: an invalid extent", group.sequence);
-            report.find_offsets((&group.file, group.at), (extent.first, extent.next), what);
+            report.add_offsets_finding((&group.file, group.at), (extent.first, extent.next), what);
             return;
         }
-        if !is_old && !self.continues_at(extent.first, extent.next) {
+        if !before_checkpoint && !self.continues_at(extent.first, extent.next) {
             return;
         }
-        let Some(segment) = self.segment_of(is_old, extent.segment, extent.first) else { return };
+        let Some(segment) = self.segment_of(before_checkpoint, extent.segment, extent.first) else {
+            return;
+        };
         if segment.generation > 0 {
             return;
         }
         let (base, flushed) = (segment.base, segment.flushed);
         segment.flushed = flushed.max(extent.end);
-        if !is_old {
+        if !before_checkpoint {
             segment.length = extent.end;
             segment.end = segment.end.max(extent.next);
             self.recorded.log_end = self.recorded.log_end.max(extent.next);
@@ -275,7 +290,7 @@ impl Replica {
                 self.note_epoch(&header(batch), extent.first);
             }
         }
-        if is_old {
+        if before_checkpoint {
             self.recorded_flushed.entry(base).or_insert(flushed);
         }
         if let Some(overlay) = self.overlays.get_mut(&extent.segment) {
@@ -316,14 +331,15 @@ impl Replica {
                 let (last, last_start) = self.recorded.epochs.last().copied().unwrap_or((-1, 0));
                 if epoch < last || start < last_start {
                     let what = format!("{}: epoch {epoch} after {last}", self.name());
-                    report.find(&group.file, group.at, what);
+                    report.add_finding(&group.file, group.at, what);
                 }
                 self.begin_epoch(epoch, start);
             }
             Entry::LogStart { offset, .. } => {
                 if offset < self.recorded.log_start {
-                    let what = format!("{}: the log start offset decreases to {offset}", self.name());
-                    report.find(&group.file, group.at, what);
+                    let what =
+                        format!("{}: the log start offset decreases to {offset}", self.name());
+                    report.add_finding(&group.file, group.at, what);
                 }
                 self.recorded.log_start = self.recorded.log_start.max(offset);
             }
@@ -333,7 +349,7 @@ impl Replica {
                         sealed.length = sealed_length;
                         sealed.is_sealed = true;
                     }
-                    None => report.find(
+                    None => report.add_finding(
                         &group.file,
                         group.at,
                         "a roll of a segment that does not exist",
@@ -351,7 +367,7 @@ impl Replica {
             Entry::Swap { from, to, ref segment, .. } => {
                 if let Some(what) = self.swap(from..to, segment.clone()) {
                     let what = format!("{}: {what}", self.name());
-                    report.find(&group.file, group.at, what);
+                    report.add_finding(&group.file, group.at, what);
                 }
             }
             _ => {}
@@ -387,12 +403,17 @@ impl Replica {
 
     /// Discards all data from `offset` on, or the whole log if `emptied`. The remaining data is in
     /// the segment files.
-    fn truncate(&mut self, is_old: bool, (offset, emptied): (i64, bool), kept: Option<Segment>) {
+    fn truncate(
+        &mut self,
+        before_checkpoint: bool,
+        (offset, emptied): (i64, bool),
+        kept: Option<Segment>,
+    ) {
         self.overlays.clear();
         self.extents.clear();
-        self.cut.extend(kept.as_ref().map(|kept| kept.base));
+        self.truncated.extend(kept.as_ref().map(|kept| kept.base));
         let recorded = &mut self.recorded;
-        if is_old {
+        if before_checkpoint {
             for segment in &mut recorded.segments {
                 if let Some(flushed) = self.recorded_flushed.remove(&segment.base) {
                     segment.flushed = flushed;

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::bytes::{BLOCK, Fields, u32_at, u64_at};
+use super::bytes::{BLOCK, FieldReader, u32_at, u64_at};
 use super::entry::{Row, rows};
 use super::superblock::Superblock;
-use super::{CannotCheck, Directory, Report};
+use super::{Directory, Report, VerifyError};
 
 const HEADER_BYTES: usize = 128;
 const HEADER_CRC_AT: usize = 8;
@@ -50,31 +50,41 @@ pub(super) fn read(
     (shard_dir, superblock): (&Path, &Superblock),
     slots: &[u32],
     report: &mut Report,
-) -> Result<Ring, CannotCheck> {
+) -> Result<Ring, VerifyError> {
     let mut ring = Ring::default();
     for slot in (0..superblock.ring_files.min(SLOTS_MAX)).filter(|slot| !slots.contains(slot)) {
-        report.find(&shard_dir.join(format!("ring-{slot}")), None, "the ring file is missing");
+        report.add_finding(
+            &shard_dir.join(format!("ring-{slot}")),
+            None,
+            "the ring file is missing",
+        );
     }
     for &slot in slots {
         let path = shard_dir.join(format!("ring-{slot}"));
         let bytes = directory.read(&path)?;
         if bytes.len() as u64 != superblock.ring_file_bytes {
             let (has, size) = (bytes.len(), superblock.ring_file_bytes);
-            report.find(&path, None, format!("the file has {has} bytes instead of {size}"));
+            report.add_finding(&path, None, format!("the file has {has} bytes instead of {size}"));
         }
         let is_blank = bytes.iter().take(BLOCK).all(|byte| *byte == 0);
         if is_blank && superblock.ring_state != 0 && slot < superblock.ring_files {
-            report.find(&path, 0, "the ring file begins with zeros: its contents are lost");
+            report.add_finding(&path, 0, "the ring file begins with zeros: its contents are lost");
         }
         for at in (0..bytes.len() / BLOCK).map(|block| block * BLOCK) {
-            ring.look(&bytes, at, (&path, slot), superblock);
+            ring.scan_block(&bytes, at, (&path, slot), superblock);
         }
     }
     Ok(ring)
 }
 
 impl Ring {
-    fn look(&mut self, file: &[u8], at: usize, (path, slot): (&Path, u32), known: &Superblock) {
+    fn scan_block(
+        &mut self,
+        file: &[u8],
+        at: usize,
+        (path, slot): (&Path, u32),
+        known: &Superblock,
+    ) {
         let block = &file[at..];
         if !block.starts_with(b"CLG1") || block[16..32] != known.uuid {
             return;
@@ -83,13 +93,14 @@ impl Ring {
             self.damaged.push((path.to_owned(), at as u64));
             return;
         };
-        let its_place = group.position % known.ring_file_bytes;
-        if its_place != at as u64 || u32_at(block, 52) != slot {
+        let expected_position = group.position % known.ring_file_bytes;
+        if expected_position != at as u64 || u32_at(block, 52) != slot {
             self.misplaced.push((path.to_owned(), at as u64, group.sequence));
             return;
         }
-        let newer =
-            |held: &Group| (held.incarnation, held.position) < (group.incarnation, group.position);
+        let newer = |existing: &Group| {
+            (existing.incarnation, existing.position) < (group.incarnation, group.position)
+        };
         if self.groups.get(&group.sequence).is_none_or(newer) {
             self.groups.insert(group.sequence, group);
         }
@@ -102,12 +113,12 @@ pub(super) fn parse(block: &[u8], (path, at): (&Path, u64), uuid: [u8; 16]) -> O
     let position = u64_at(header, 32);
     let payload_bytes = usize::try_from(u32_at(header, 56)).ok()?;
     let blocks = usize::try_from(u32_at(header, 60)).ok()?;
-    let version = Fields(&header[4..]).u16()?;
-    let header_size = Fields(&header[6..]).u16()?;
-    let sizes_hold = version == 1
+    let version = FieldReader(&header[4..]).u16()?;
+    let header_size = FieldReader(&header[6..]).u16()?;
+    let sizes_valid = version == 1
         && usize::from(header_size) == HEADER_BYTES
         && blocks == HEADER_BYTES.checked_add(payload_bytes)?.div_ceil(BLOCK);
-    if !sizes_hold {
+    if !sizes_valid {
         return None;
     }
     let seed = crc32c::crc32c_append(crc32c::crc32c(&uuid), &position.to_le_bytes());
@@ -123,7 +134,7 @@ pub(super) fn parse(block: &[u8], (path, at): (&Path, u64), uuid: [u8; 16]) -> O
     if crc32c::crc32c_append(seed, payload) != payload_crc {
         return None;
     }
-    let table = rows(&mut Fields(payload), u32_at(header, 80))?;
+    let table = rows(&mut FieldReader(payload), u32_at(header, 80))?;
     Some(Group {
         file: path.to_owned(),
         at,
@@ -152,7 +163,7 @@ impl Group {
     }
 
     /// Reads the group's encoded entries, which follow the table.
-    pub(super) fn entries(&self, directory: &Directory) -> Result<Vec<u8>, CannotCheck> {
+    pub(super) fn entries(&self, directory: &Directory) -> Result<Vec<u8>, VerifyError> {
         use std::os::unix::fs::FileExt;
         let skipped = self.entries_at();
         let mut bytes = vec![0; self.payload_end() - skipped];
@@ -210,15 +221,15 @@ pub(super) fn chain<'a>(
             let what = format!(
                 "groups from {sequence} on, below the durable position {durable}, are damaged or missing"
             );
-            report.find(&place(ring, shard_dir, position, superblock), None, what);
+            report.add_finding(&ring_file_of(ring, shard_dir, position, superblock), None, what);
             break;
         };
         let what = format!(
             "groups {sequence} to {} are damaged, below the durable position {durable}",
             next.sequence - 1
         );
-        report.find(
-            &place(ring, shard_dir, position, superblock),
+        report.add_finding(
+            &ring_file_of(ring, shard_dir, position, superblock),
             position % superblock.ring_file_bytes,
             what,
         );
@@ -226,7 +237,7 @@ pub(super) fn chain<'a>(
         (position, sequence, link) = (next.position, next.sequence, None);
     }
     for (file, at, sequence) in &ring.misplaced {
-        report.find(file, *at, format!("group {sequence} is at the wrong position"));
+        report.add_finding(file, *at, format!("group {sequence} is at the wrong position"));
     }
     let dropped = ring.groups.values().filter(|group| group.position >= position).count();
     let torn = ring.damaged.iter().any(|(file, at)| {
@@ -243,7 +254,7 @@ pub(super) fn chain<'a>(
 
 /// Returns the ring file that contains `position`, inferred from nearby groups, or else the shard
 /// directory.
-fn place(ring: &Ring, shard_dir: &Path, position: u64, superblock: &Superblock) -> PathBuf {
+fn ring_file_of(ring: &Ring, shard_dir: &Path, position: u64, superblock: &Superblock) -> PathBuf {
     let generation = |position: u64| position / superblock.ring_file_bytes;
     let same = |group: &&Group| generation(group.position) == generation(position);
     ring.groups.values().find(same).map_or_else(|| shard_dir.to_owned(), |group| group.file.clone())

@@ -8,8 +8,8 @@ use super::checkpoint::{Partition, Segment};
 use super::index;
 use super::overlay::{Overlay, SegmentBytes};
 use super::replay::Replica;
-use super::tree::{Explained, entries_of};
-use super::{CannotCheck, Directory, Report};
+use super::tree::{ExpectedFiles, entries_of};
+use super::{Directory, Report, VerifyError};
 use crate::support::progress::Progress;
 
 const BLOCK: u64 = 4096;
@@ -76,14 +76,14 @@ pub(super) fn file_bytes(replica: &Replica) -> u64 {
 pub(super) fn check(
     directory: &Directory,
     replica: &mut Replica,
-    (explained, progress): (&mut Explained, &Progress),
+    (expected_files, progress): (&mut ExpectedFiles, &Progress),
     report: &mut Report,
-) -> Result<(), CannotCheck> {
+) -> Result<(), VerifyError> {
     let Partition { topic, index: partition, .. } = replica.recorded;
     let dir = PathBuf::from(format!("topics/{}/{partition}", uuid_text(topic)));
     if replica.recorded.state != 1 {
         // The partition is being deleted or moved, so its files may already be gone.
-        explained.directory(&dir);
+        expected_files.directory(&dir);
         return Ok(());
     }
     check_record(&dir, replica, report);
@@ -96,9 +96,9 @@ pub(super) fn check(
         };
         let path = dir.join(format!("{stem}.log"));
         let index_path = dir.join(format!("{stem}.index"));
-        explained.path(&path);
-        explained.path(&index_path);
-        let file = directory.open_if_there(&path)?;
+        expected_files.path(&path);
+        expected_files.path(&index_path);
+        let file = directory.open_if_exists(&path)?;
         if segment.end <= replica.recorded.log_start && segment.is_sealed && file.is_none() {
             continue; // Deleted by retention; the next checkpoint omits it.
         }
@@ -111,11 +111,11 @@ pub(super) fn check(
         if size < u64::from(segment.flushed.min(segment.length)) {
             let what =
                 format!("the file has {size} bytes of {} that were flushed", segment.flushed);
-            report.find_offsets((&path, size), (segment.base, segment.end), what);
+            report.add_offsets_finding((&path, size), (segment.base, segment.end), what);
         }
         let overlay = replica.overlays.get(&segment.base).unwrap_or(&none);
         let bytes = SegmentBytes::new(file.as_ref(), segment.flushed.into(), overlay);
-        let mut walk = Walk {
+        let mut walk = SegmentScan {
             path: &path,
             segment,
             partition: &replica.recorded,
@@ -141,25 +141,26 @@ pub(super) fn check(
                     group_file.display()
                 );
                 let offsets = (extent.first, extent.next);
-                report.find_offsets((&path, extent.write_start.into()), offsets, what);
+                report.add_offsets_finding((&path, extent.write_start.into()), offsets, what);
             }
         }
-        let is_cut = replica.cut.contains(&segment.base);
-        let subject = index::Subject { path: &index_path, segment, topic, partition, is_cut };
+        let is_truncated = replica.truncated.contains(&segment.base);
+        let subject =
+            index::IndexedSegment { path: &index_path, segment, topic, partition, is_truncated };
         index::check(directory, &subject, (&batches, &mut bytes), report)?;
     }
-    explain_leftovers(directory, (&dir, &replica.recorded), explained, report)
+    accept_compaction_leftovers(directory, (&dir, &replica.recorded), expected_files, report)
 }
 
 /// Accepts files left by an interrupted compaction: an output segment that was never installed, or
 /// segments that were replaced. If the partition has lost offsets, no file is accepted as a
 /// leftover.
-fn explain_leftovers(
+fn accept_compaction_leftovers(
     directory: &Directory,
     (dir, partition): (&Path, &Partition),
-    explained: &mut Explained,
+    expected_files: &mut ExpectedFiles,
     report: &mut Report,
-) -> Result<(), CannotCheck> {
+) -> Result<(), VerifyError> {
     if !partition.quarantined.is_empty() {
         return Ok(());
     }
@@ -171,9 +172,9 @@ fn explain_leftovers(
             .segments
             .iter()
             .any(|it| it.generation > 0 && (it.base..it.end).contains(&base));
-        if !explained.knows(&path) && (generation > 0 || replaced) {
+        if !expected_files.contains(&path) && (generation > 0 || replaced) {
             report.note(format!("{}: left over from a compaction", path.display()));
-            explained.path(&path);
+            expected_files.path(&path);
         }
     }
     Ok(())
@@ -193,25 +194,29 @@ fn parse_stem(stem: &str) -> Option<(i64, u32)> {
 fn check_record(dir: &Path, replica: &Replica, report: &mut Report) {
     let Partition { log_start, log_end, high_watermark, segments, epochs, .. } = &replica.recorded;
     if log_start > log_end {
-        report.find_offsets((dir, 0), (*log_end, *log_start), "the log ends before it starts");
+        report.add_offsets_finding(
+            (dir, 0),
+            (*log_end, *log_start),
+            "the log ends before it starts",
+        );
     }
     if replica.recorded.cleaned > *log_end {
         let what = format!("compacted up to {}, beyond the log end", replica.recorded.cleaned);
-        report.find(dir, None, what);
+        report.add_finding(dir, None, what);
     }
     if high_watermark > log_end {
         let what = format!("the high watermark {high_watermark} is beyond the log end {log_end}");
-        report.find(dir, None, what);
+        report.add_finding(dir, None, what);
     }
     for pair in segments.windows(2) {
         if pair[1].base < pair[0].end {
             let what = format!("segments {} and {} overlap", pair[0].base, pair[1].base);
-            report.find_offsets((dir, 0), (pair[1].base, pair[0].end), what);
+            report.add_offsets_finding((dir, 0), (pair[1].base, pair[0].end), what);
         }
     }
     for pair in epochs.windows(2) {
         if pair[1].0 <= pair[0].0 || pair[1].1 < pair[0].1 {
-            report.find(
+            report.add_finding(
                 dir,
                 None,
                 format!("epochs {} and {} are out of order", pair[0].0, pair[1].0),
@@ -220,7 +225,7 @@ fn check_record(dir: &Path, replica: &Replica, report: &mut Report) {
     }
 }
 
-struct Walk<'a> {
+struct SegmentScan<'a> {
     path: &'a Path,
     segment: &'a Segment,
     partition: &'a Partition,
@@ -234,8 +239,8 @@ struct Walk<'a> {
     batches: Vec<Batch>,
 }
 
-impl Walk<'_> {
-    fn run(&mut self, directory: &Directory, report: &mut Report) -> Result<(), CannotCheck> {
+impl SegmentScan<'_> {
+    fn run(&mut self, directory: &Directory, report: &mut Report) -> Result<(), VerifyError> {
         let length = u64::from(self.segment.length);
         let mut position = 0;
         let mut hole_from = None;
@@ -269,9 +274,10 @@ impl Walk<'_> {
             self.report_missing(self.segment.end, length, report);
         }
         // A sealed segment's last flushed block ends in padding, or in data left by a truncation.
-        let cut_off = self.is_cut_off(length);
-        let cut_off = cut_off.map_err(|error| directory.unreadable(self.path, error))?;
-        self.check_padding(length, self.segment.flushed.into(), cut_off, report)
+        let has_truncated_batch = self.ends_in_truncated_batch(length);
+        let has_truncated_batch =
+            has_truncated_batch.map_err(|error| directory.unreadable(self.path, error))?;
+        self.check_padding(length, self.segment.flushed.into(), has_truncated_batch, report)
             .map_err(|error| directory.unreadable(self.path, error))
     }
 
@@ -297,14 +303,14 @@ impl Walk<'_> {
         report.counts.records += u64::try_from(header.count).unwrap_or(0);
         if crc != header.crc {
             let what = "the batch's checksum does not match";
-            report.find_offsets(here, (header.base, after.max(header.base)), what);
+            report.add_offsets_finding(here, (header.base, after.max(header.base)), what);
         }
         if header.last_delta < 0
             || header.count < 0
             || header.count > header.last_delta.saturating_add(1)
         {
             let what = "the batch's offsets and number of records contradict each other";
-            report.find_offsets(here, (header.base, after), what);
+            report.add_offsets_finding(here, (header.base, after), what);
         }
         self.check_epoch(here.1, &header, report);
         // Offset gaps are normal in a compacted log or its replica, so report a gap only where
@@ -323,7 +329,7 @@ impl Walk<'_> {
         let offsets = (header.base, header.base.saturating_add(1));
         if header.epoch < *self.epoch {
             let what = format!("leader epoch {} after {}", header.epoch, *self.epoch);
-            report.find_offsets((self.path, position), offsets, what);
+            report.add_offsets_finding((self.path, position), offsets, what);
         }
         *self.epoch = header.epoch.max(*self.epoch);
         let in_force = self.partition.epochs.iter().rev().find(|(_, start)| *start <= header.base);
@@ -331,7 +337,7 @@ impl Walk<'_> {
             && *epoch != header.epoch
         {
             let what = format!("leader epoch {} where the journal records {epoch}", header.epoch);
-            report.find_offsets((self.path, position), offsets, what);
+            report.add_offsets_finding((self.path, position), offsets, what);
         }
     }
 
@@ -350,7 +356,7 @@ impl Walk<'_> {
         let padding = self.bytes.get(position, count)?;
         if padding.is_some_and(|bytes| bytes.iter().any(|&byte| byte != 0)) {
             let what = "neither a batch nor padding";
-            report.find_offsets((self.path, position), (self.next, self.next), what);
+            report.add_offsets_finding((self.path, position), (self.next, self.next), what);
             self.in_hole = true;
         }
         Ok(())
@@ -358,7 +364,7 @@ impl Walk<'_> {
 
     /// Returns whether the bytes after a sealed segment's last batch are the start of a truncated
     /// batch.
-    fn is_cut_off(&mut self, length: u64) -> std::io::Result<bool> {
+    fn ends_in_truncated_batch(&mut self, length: u64) -> std::io::Result<bool> {
         let count = u64::from(self.segment.flushed).saturating_sub(length).min(HEADER_BYTES as u64);
         let end = self.segment.end;
         Ok(match self.bytes.get(length, count as usize)? {
@@ -384,7 +390,7 @@ impl Walk<'_> {
             }
         }
         if from < until {
-            report.find_offsets(
+            report.add_offsets_finding(
                 (self.path, position),
                 (from, until),
                 "no batch holds these offsets",
@@ -401,7 +407,7 @@ impl Walk<'_> {
             .any(|(first, next)| *first <= self.next && self.next < *next);
         if !is_known {
             let what = format!("no batch up to {until}");
-            report.find_offsets((self.path, from), (self.next, self.next), what);
+            report.add_offsets_finding((self.path, from), (self.next, self.next), what);
         }
     }
 }

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use super::manifest::Manifest;
 use super::replay::{Replica, replay};
-use super::tree::{Explained, entries_of};
-use super::{CannotCheck, Directory, Report, checkpoint, ring, superblock};
+use super::tree::{ExpectedFiles, entries_of};
+use super::{Directory, Report, VerifyError, checkpoint, ring, superblock};
 
 /// How many older checkpoints a crash may leave behind.
 const CHECKPOINTS_LEFT: u64 = 16;
@@ -15,17 +15,21 @@ const CHECKPOINTS_LEFT: u64 = 16;
 pub(super) fn read(
     directory: &Directory,
     (manifest, shard): (&Manifest, u32),
-    explained: &mut Explained,
+    expected_files: &mut ExpectedFiles,
     report: &mut Report,
-) -> Result<Vec<Replica>, CannotCheck> {
+) -> Result<Vec<Replica>, VerifyError> {
     let dir = manifest.journals().join(shard.to_string());
     let path = dir.join("superblock");
-    explained.path(&path);
+    expected_files.path(&path);
     let Some(superblock) = superblock::read(directory, &path, shard, report)? else {
         return Ok(Vec::new());
     };
     if superblock.directory != manifest.uuid {
-        report.find(&path, 100, "the journal belongs to a different data directory than the manifest");
+        report.add_finding(
+            &path,
+            100,
+            "the journal belongs to a different data directory than the manifest",
+        );
     }
     let recorded = if superblock.checkpoint == 0 {
         Some(Vec::new())
@@ -38,11 +42,11 @@ pub(super) fn read(
     {
         for copy in ["a", "b"] {
             let path = checkpoint::path_of(&dir, number, copy);
-            explained.path(&path.with_added_extension("tmp"));
-            explained.path(&path);
+            expected_files.path(&path.with_added_extension("tmp"));
+            expected_files.path(&path);
         }
     }
-    let slots = slots(directory, &dir, explained)?;
+    let slots = slots(directory, &dir, expected_files)?;
     let ring = ring::read(directory, (&dir, &superblock), &slots, report)?;
     let chain = ring::chain(&ring, &superblock, (&dir, shard), report);
     // The journal groups cannot be replayed without the checkpoint.
@@ -54,7 +58,7 @@ pub(super) fn read(
     for row in &chain.lost {
         if let Some(replica) = replicas.by_log.get(&row.log) {
             let what = format!("records of {} were in a damaged journal group", replica.name());
-            report.find_offsets((&dir, 0), (row.first, row.next), what);
+            report.add_offsets_finding((&dir, 0), (row.first, row.next), what);
         }
     }
     Ok(replicas.by_log.into_values().collect())
@@ -64,13 +68,13 @@ pub(super) fn read(
 fn slots(
     directory: &Directory,
     dir: &Path,
-    explained: &mut Explained,
-) -> Result<Vec<u32>, CannotCheck> {
+    expected_files: &mut ExpectedFiles,
+) -> Result<Vec<u32>, VerifyError> {
     let mut slots = Vec::new();
     for name in entries_of(directory, dir)? {
         let slot = name.strip_prefix("ring-").and_then(|number| number.parse::<u32>().ok());
         if let Some(slot) = slot.filter(|slot| name == format!("ring-{slot}")) {
-            explained.path(&dir.join(&name));
+            expected_files.path(&dir.join(&name));
             slots.push(slot);
         }
     }
@@ -79,7 +83,7 @@ fn slots(
 }
 
 /// Reports partitions that are live in the journals of two shards.
-pub(super) fn find_doubles(partitions: &[Replica], report: &mut Report) {
+pub(super) fn find_duplicates(partitions: &[Replica], report: &mut Report) {
     let mut seen: BTreeMap<([u8; 16], i32), u32> = BTreeMap::new();
     for replica in partitions.iter().filter(|replica| replica.recorded.state == 1) {
         let key = (replica.recorded.topic, replica.recorded.index);
@@ -89,7 +93,7 @@ pub(super) fn find_doubles(partitions: &[Replica], report: &mut Report) {
                 replica.name(),
                 replica.shard
             );
-            report.find(Path::new("shards"), None, what);
+            report.add_finding(Path::new("shards"), None, what);
         }
     }
 }

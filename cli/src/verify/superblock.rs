@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::bytes::{BLOCK, crc_without, u32_at, u64_at};
-use super::{CannotCheck, Directory, Report};
+use super::{Directory, Report, VerifyError};
 
 const COPIES: usize = 4;
 const CRC_AT: usize = 12;
@@ -36,16 +36,16 @@ pub(super) fn read(
     path: &Path,
     shard: u32,
     report: &mut Report,
-) -> Result<Option<Superblock>, CannotCheck> {
-    let Some(bytes) = directory.read_if_there(path)? else {
-        report.find(path, None, "the superblock is missing: the shard cannot open");
+) -> Result<Option<Superblock>, VerifyError> {
+    let Some(bytes) = directory.read_if_exists(path)? else {
+        report.add_finding(path, None, "the superblock is missing: the shard cannot open");
         return Ok(None);
     };
     let mut newest: Option<Superblock> = None;
     for copy in 0..COPIES {
         let at = copy * BLOCK;
         let Some(block) = bytes.get(at..at + BLOCK) else {
-            report.find(path, at as u64, format!("copy {copy} is missing"));
+            report.add_finding(path, at as u64, format!("copy {copy} is missing"));
             continue;
         };
         match parse(block, shard) {
@@ -54,14 +54,14 @@ pub(super) fn read(
                     newest = Some(found);
                 }
             }
-            Err(what) => report.find(path, at as u64, format!("copy {copy}: {what}")),
+            Err(what) => report.add_finding(path, at as u64, format!("copy {copy}: {what}")),
         }
     }
     if bytes.len() > COPIES * BLOCK {
-        report.find(path, (COPIES * BLOCK) as u64, "bytes follow the last copy");
+        report.add_finding(path, (COPIES * BLOCK) as u64, "bytes follow the last copy");
     }
     if newest.is_none() {
-        report.find(path, None, "no copy of the superblock is valid: the shard cannot open");
+        report.add_finding(path, None, "no copy of the superblock is valid: the shard cannot open");
     }
     Ok(newest)
 }

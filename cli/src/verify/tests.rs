@@ -12,7 +12,7 @@ fn findings(fixture: &Fixture) -> Vec<Finding> {
 }
 
 #[test]
-fn a_healthy_directory_is_clean_and_counted() {
+fn healthy_directory_has_no_findings_and_correct_counts() {
     let fixture = Fixture::new();
     let report = check(fixture.dir.path()).unwrap();
     assert_eq!(report.findings, []);
@@ -23,11 +23,11 @@ fn a_healthy_directory_is_clean_and_counted() {
 }
 
 #[test]
-fn a_flipped_byte_anywhere_in_a_file_is_found_and_the_file_is_named() {
+fn flipped_byte_is_reported_with_its_file() {
     let ring = Path::new("shards/0/ring-0");
     let fixture = Fixture::new();
     let last_group = fixture.groups.len() - 1;
-    let mut places: Vec<(PathBuf, std::ops::Range<usize>)> = vec![
+    let mut ranges: Vec<(PathBuf, std::ops::Range<usize>)> = vec![
         (PathBuf::from("manifest"), 12..4096),
         (PathBuf::from("shards/0/superblock"), 0..16_384),
         (PathBuf::from("shards/0/checkpoint-1.a"), 0..500),
@@ -37,12 +37,12 @@ fn a_flipped_byte_anywhere_in_a_file_is_found_and_the_file_is_named() {
         (Fixture::index(0), 0..4096),
     ];
     // The newest group is not known to be durable, so damage to it is a torn tail.
-    places.extend(
+    ranges.extend(
         fixture.groups[..last_group]
             .iter()
             .map(|&(start, _)| (ring.to_owned(), start..start + 150)),
     );
-    for (file, range) in places {
+    for (file, range) in ranges {
         for at in range.step_by(37) {
             fixture.flip(&file, at);
             let found = findings(&fixture);
@@ -58,7 +58,7 @@ fn a_flipped_byte_anywhere_in_a_file_is_found_and_the_file_is_named() {
 }
 
 #[test]
-fn a_compacted_segment_has_gaps_and_empty_batches() {
+fn compacted_segment_may_have_gaps_and_empty_batches() {
     let fixture = Fixture::new_compacted();
     let report = check(fixture.dir.path()).unwrap();
     assert_eq!(report.findings, []);
@@ -85,7 +85,7 @@ fn a_compacted_segment_has_gaps_and_empty_batches() {
 }
 
 #[test]
-fn files_of_an_interrupted_compaction_are_a_note() {
+fn interrupted_compaction_leftovers_are_notes() {
     let fixture = Fixture::new_compacted();
     let root = fixture.dir.path();
     let left = [
@@ -109,47 +109,50 @@ fn files_of_an_interrupted_compaction_are_a_note() {
 }
 
 #[test]
-fn damage_to_a_batch_says_which_offsets() {
+fn damaged_batch_is_reported_with_its_offsets() {
     let fixture = Fixture::new();
     fixture.flip(&Fixture::segment(0), 100);
     let found = findings(&fixture);
-    let batch = found.iter().find(|it| it.what.contains("batch's checksum")).unwrap();
+    let batch = found.iter().find(|it| it.message.contains("batch's checksum")).unwrap();
     assert_eq!((batch.offsets, batch.position), (Some((0, 3)), Some(0)));
-    assert!(found.iter().any(|it| it.file == Fixture::index(0) && it.what.contains("region")));
+    assert!(found.iter().any(|it| it.file == Fixture::index(0) && it.message.contains("region")));
 }
 
 #[test]
-fn a_changed_base_offset_is_found_although_the_batch_checksum_does_not_cover_it() {
+fn changed_base_offset_is_detected_despite_valid_batch_checksum() {
     let fixture = Fixture::new();
     let path = fixture.dir.path().join(Fixture::segment(0));
     let second = 12 + u32::from_be_bytes(fs::read(&path).unwrap()[8..12].try_into().unwrap());
     fixture.flip(&Fixture::segment(0), second as usize + 7);
     let found = findings(&fixture);
-    assert!(found.iter().any(|it| it.what.contains("no batch holds these offsets")), "{found:?}");
+    assert!(
+        found.iter().any(|it| it.message.contains("no batch holds these offsets")),
+        "{found:?}"
+    );
 }
 
 #[test]
-fn a_damaged_group_names_the_offsets_it_held() {
+fn damaged_journal_group_is_reported_with_its_offsets() {
     let fixture = Fixture::new();
     let (start, _) = fixture.groups[2];
     fixture.flip(Path::new("shards/0/ring-0"), start + 300);
     let found = findings(&fixture);
-    assert!(found.iter().any(|it| it.what.contains("groups 3 to 3 are damaged")), "{found:?}");
+    assert!(found.iter().any(|it| it.message.contains("groups 3 to 3 are damaged")), "{found:?}");
     assert!(found.iter().any(|it| it.offsets == Some((42, 48))), "{found:?}");
 }
 
 #[test]
-fn a_ring_file_of_zeros_has_lost_what_it_held() {
+fn zeroed_ring_file_is_reported() {
     let fixture = Fixture::new();
     let file = Path::new("shards/0/ring-0");
     fs::write(fixture.dir.path().join(file), vec![0; RING_FILE_BYTES]).unwrap();
     let found = findings(&fixture);
-    let said = |it: &Finding| it.file == file && it.what.contains("begins with zeros");
-    assert!(found.iter().any(said), "{found:?}");
+    let matches = |it: &Finding| it.file == file && it.message.contains("begins with zeros");
+    assert!(found.iter().any(matches), "{found:?}");
 }
 
 #[test]
-fn a_torn_tail_is_a_note_and_no_finding() {
+fn torn_tail_is_a_note_not_a_finding() {
     let fixture = Fixture::new();
     let (start, _) = fixture.groups[4];
     fixture.flip(Path::new("shards/0/ring-0"), start + 130);
@@ -160,7 +163,7 @@ fn a_torn_tail_is_a_note_and_no_finding() {
 }
 
 #[test]
-fn what_lies_beyond_the_logical_length_is_not_looked_at() {
+fn bytes_beyond_logical_length_are_ignored() {
     let fixture = Fixture::new();
     fixture.flip(&Fixture::segment(24), 16_000);
     fixture.flip(Path::new("shards/0/ring-0"), RING_FILE_BYTES - 1);
@@ -168,7 +171,7 @@ fn what_lies_beyond_the_logical_length_is_not_looked_at() {
 }
 
 #[test]
-fn bytes_in_padding_are_found() {
+fn nonzero_padding_is_reported() {
     let fixture = Fixture::new();
     fixture.flip(&Fixture::segment(0), fixture.sealed_length + 1);
     let found = findings(&fixture);
@@ -177,7 +180,7 @@ fn bytes_in_padding_are_found() {
 }
 
 #[test]
-fn missing_and_unexplained_files_are_found() {
+fn missing_and_unknown_files_are_reported() {
     let removed = [
         (PathBuf::from("shards/0/superblock"), "superblock is missing"),
         (PathBuf::from("shards/0/checkpoint-1.b"), "copy of the checkpoint is missing"),
@@ -192,12 +195,13 @@ fn missing_and_unexplained_files_are_found() {
         let found = findings(&fixture);
         if file.ends_with("ring-0") {
             let notes = check(fixture.dir.path()).unwrap();
-            assert!(found.iter().any(|it| it.what.contains("no batch")), "{found:?} {notes:?}");
-            let said = |it: &Finding| it.what == "the ring file is missing" && it.file == file;
-            assert!(found.iter().any(said), "{found:?}");
+            assert!(found.iter().any(|it| it.message.contains("no batch")), "{found:?} {notes:?}");
+            let matches =
+                |it: &Finding| it.message == "the ring file is missing" && it.file == file;
+            assert!(found.iter().any(matches), "{found:?}");
             continue;
         }
-        assert!(found.iter().any(|it| it.what.contains(what)), "{}: {found:?}", file.display());
+        assert!(found.iter().any(|it| it.message.contains(what)), "{}: {found:?}", file.display());
     }
     for file in ["notes.txt", "shards/0/checkpoint-9.a", "topics/x/0/00000000000000000000.log"] {
         let fixture = Fixture::new();
@@ -212,23 +216,27 @@ fn missing_and_unexplained_files_are_found() {
     fs::create_dir(fixture.dir.path().join(".lost")).unwrap();
     fs::write(fixture.dir.path().join(".lost/x"), b"x").unwrap();
     let report = check(fixture.dir.path()).unwrap();
-    assert_eq!((report.findings.len(), report.notes.len()), (0, 1), "files in .lost are only a note");
+    assert_eq!(
+        (report.findings.len(), report.notes.len()),
+        (0, 1),
+        "files in .lost are only a note"
+    );
 }
 
 #[test]
-fn a_directory_that_cannot_be_checked_says_why() {
+fn locked_unsupported_or_missing_directory_is_an_error() {
     let fixture = Fixture::new();
     let root = fixture.dir.path();
-    let held = File::open(root.join("lock")).unwrap();
-    held.lock().unwrap();
-    assert!(matches!(check(root), Err(CannotCheck::InUse(_))));
-    drop(held);
+    let lock_file = File::open(root.join("lock")).unwrap();
+    lock_file.lock().unwrap();
+    assert!(matches!(check(root), Err(VerifyError::InUse(_))));
+    drop(lock_file);
     assert!(check(root).is_ok());
     let mut manifest = fs::read(root.join("manifest")).unwrap();
     manifest[8] = 1;
     fs::write(root.join("manifest"), manifest).unwrap();
-    assert!(matches!(check(root), Err(CannotCheck::Foreign { .. })));
-    assert!(matches!(check(&root.join("nowhere")), Err(CannotCheck::Read { .. })));
+    assert!(matches!(check(root), Err(VerifyError::Unsupported { .. })));
+    assert!(matches!(check(&root.join("nowhere")), Err(VerifyError::Read { .. })));
 }
 
 #[test]

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::{CannotCheck, Directory, Report};
+use super::{Directory, Report, VerifyError};
 
 /// The files and directories that the manifest, journals and checkpoints account for.
 #[derive(Debug, Default)]
-pub(super) struct Explained {
+pub(super) struct ExpectedFiles {
     paths: BTreeSet<PathBuf>,
     directories: BTreeSet<PathBuf>,
 }
 
-impl Explained {
+impl ExpectedFiles {
     pub(super) fn file(&mut self, name: &str) {
         self.paths.insert(PathBuf::from(name));
     }
@@ -21,7 +21,7 @@ impl Explained {
         self.paths.insert(path.to_owned());
     }
 
-    pub(super) fn knows(&self, path: &Path) -> bool {
+    pub(super) fn contains(&self, path: &Path) -> bool {
         self.paths.contains(path)
     }
 
@@ -32,7 +32,7 @@ impl Explained {
 }
 
 /// Lists the names in a directory, sorted. Returns an empty list if it does not exist.
-pub(super) fn entries_of(directory: &Directory, path: &Path) -> Result<Vec<String>, CannotCheck> {
+pub(super) fn entries_of(directory: &Directory, path: &Path) -> Result<Vec<String>, VerifyError> {
     let unreadable = |error| directory.unreadable(path, error);
     let entries = match std::fs::read_dir(directory.root.join(path)) {
         Ok(entries) => entries,
@@ -48,11 +48,11 @@ pub(super) fn entries_of(directory: &Directory, path: &Path) -> Result<Vec<Strin
 }
 
 /// Reports every unexpected file. Entries in `.lost` and `.stray` are only counted.
-pub(super) fn find_unexplained(
+pub(super) fn find_unexpected(
     directory: &Directory,
-    explained: &Explained,
+    expected_files: &ExpectedFiles,
     report: &mut Report,
-) -> Result<(), CannotCheck> {
+) -> Result<(), VerifyError> {
     for set_aside in [".lost", ".stray"] {
         let count = entries_of(directory, Path::new(set_aside))?.len();
         if count > 0 {
@@ -64,13 +64,13 @@ pub(super) fn find_unexplained(
         for name in entries_of(directory, &path)? {
             let inside = path.join(&name);
             let is_set_aside = path.as_os_str().is_empty() && (name == ".lost" || name == ".stray");
-            if is_set_aside || explained.directories.contains(&inside) {
+            if is_set_aside || expected_files.directories.contains(&inside) {
                 continue;
             }
             if directory.root.join(&inside).is_dir() {
                 open.push(inside);
-            } else if !explained.paths.contains(&inside) {
-                report.find(&inside, None, "unknown file");
+            } else if !expected_files.paths.contains(&inside) {
+                report.add_finding(&inside, None, "unknown file");
             }
         }
     }

@@ -5,13 +5,13 @@ mod outcome;
 
 use std::collections::VecDeque;
 
-use super::{Action, BatchId, Identity, Nanos, Placed, Shared, SlotId};
-use crate::draft::{Built, Draft};
+use super::{AcceptedRecord, Action, BatchId, Nanos, ProducerIdAndEpoch, Shared, SlotId};
+use crate::batch::{EncodedBatch, OpenBatch};
 use crate::record::Record;
 
 /// The inputs of one [`Slot::drain`] call.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Turn {
+pub(super) struct DrainContext {
     pub(super) now: Nanos,
     pub(super) closing: bool,
 }
@@ -35,10 +35,10 @@ pub(super) struct Slot<C> {
     /// Number of consecutive failures.
     attempts: u32,
     /// The producer id and epoch that the assigned sequence numbers belong to.
-    identity: Option<Identity>,
+    identity: Option<ProducerIdAndEpoch>,
     next_sequence: i32,
     /// Whether a batch with a sequence number has failed permanently.
-    hole: bool,
+    has_sequence_gap: bool,
     flush: bool,
 }
 
@@ -46,13 +46,13 @@ pub(super) struct Slot<C> {
 #[derive(Debug, Clone, Copy)]
 struct Recovery {
     not_before: Nanos,
-    has_paused: bool,
+    has_backoff: bool,
 }
 
 /// The batch that records are being appended to.
 #[derive(Debug)]
 struct Open<C> {
-    draft: Draft,
+    draft: OpenBatch,
     id: BatchId,
     completion: C,
     since: Nanos,
@@ -65,7 +65,7 @@ struct Batch<C> {
     id: BatchId,
     /// The id of the original batch; differs from `id` only after a split.
     origin: BatchId,
-    built: Built,
+    built: EncodedBatch,
     completion: C,
     /// Index of this batch's first record in `completion`; nonzero only after a split.
     first: u32,
@@ -97,7 +97,7 @@ impl<C: Clone + Default> Slot<C> {
             attempts: 0,
             identity: None,
             next_sequence: 0,
-            hole: false,
+            has_sequence_gap: false,
             flush: false,
         }
     }
@@ -110,10 +110,10 @@ impl<C: Clone + Default> Slot<C> {
         record_bytes: usize,
         timestamp_ms: i64,
         shared: &mut Shared,
-    ) -> (Placed<C>, bool) {
+    ) -> (AcceptedRecord<C>, bool) {
         let limits = &shared.policy.draft;
         let is_full =
-            self.open.as_ref().is_some_and(|open| !open.draft.has_room(record_bytes, limits));
+            self.open.as_ref().is_some_and(|open| !open.draft.has_capacity(record_bytes, limits));
         if is_full {
             self.close_open(shared);
         }
@@ -121,37 +121,37 @@ impl<C: Clone + Default> Slot<C> {
         let open = self.open.get_or_insert_with(|| {
             let id = shared.new_batch();
             shared.begin(id);
-            let draft = Draft::new(&shared.policy.draft);
+            let draft = OpenBatch::new(&shared.policy.draft);
             Open { draft, id, completion: C::default(), since: now, charged_bytes: 0 }
         });
         let index = open.draft.count();
         open.draft.push(record, timestamp_ms);
         shared.used_bytes += record_bytes;
         open.charged_bytes += record_bytes;
-        let placed = Placed { completion: open.completion.clone(), index };
-        (placed, is_full || opened)
+        let accepted = AcceptedRecord { completion: open.completion.clone(), index };
+        (accepted, is_full || opened)
     }
 
     /// Expires and sends the batches that are due. Returns when the slot must next be polled.
     pub(super) fn drain(
         &mut self,
-        turn: Turn,
+        context: DrainContext,
         shared: &mut Shared,
         actions: &mut Vec<Action<C>>,
     ) -> Option<Nanos> {
-        self.expire(turn.now, shared, actions);
-        if shared.is_doomed {
+        self.expire(context.now, shared, actions);
+        if shared.is_aborting {
             self.drop_waiting(shared, actions);
             return None;
         }
-        if self.hole && self.in_flight == 0 {
-            self.fill_hole(shared, actions);
+        if self.has_sequence_gap && self.in_flight == 0 {
+            self.reset_sequences(shared, actions);
         }
         if let Some(Recovery { not_before, .. }) = self.recovering {
             if self.in_flight > 0 {
                 return self.next_expiry(shared);
             }
-            if turn.now < not_before {
+            if context.now < not_before {
                 return earliest(Some(not_before), self.next_expiry(shared));
             }
             self.recovering = None;
@@ -159,7 +159,7 @@ impl<C: Clone + Default> Slot<C> {
         let mut linger_ends = None;
         while self.has_window(shared) {
             if self.in_flight == self.queue.len() {
-                linger_ends = self.close_if_due(turn, shared);
+                linger_ends = self.close_if_due(context, shared);
             }
             if self.in_flight == self.queue.len() || !self.send_next(shared, actions) {
                 break;
@@ -176,7 +176,7 @@ impl<C: Clone + Default> Slot<C> {
 
     /// Resets the sequence and retry state for a new producer id or epoch.
     pub(super) fn begin(&mut self) {
-        (self.identity, self.next_sequence, self.hole) = (None, 0, false);
+        (self.identity, self.next_sequence, self.has_sequence_gap) = (None, 0, false);
         (self.recovering, self.attempts) = (None, 0);
     }
 
@@ -186,10 +186,10 @@ impl<C: Clone + Default> Slot<C> {
         self.flush
     }
 
-    fn close_if_due(&mut self, turn: Turn, shared: &mut Shared) -> Option<Nanos> {
+    fn close_if_due(&mut self, context: DrainContext, shared: &mut Shared) -> Option<Nanos> {
         let open = self.open.as_ref()?;
         let due = open.since.saturating_add(shared.policy.linger);
-        if self.flush || turn.closing || turn.now >= due {
+        if self.flush || context.closing || context.now >= due {
             self.close_open(shared);
             return None;
         }

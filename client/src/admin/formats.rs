@@ -7,11 +7,11 @@ use crate::error::ClientError;
 
 /// The version level of a cluster's on-disk and inter-node formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Formats {
+pub struct FormatLevels {
     /// The finalized level, which all nodes use.
     pub level: i16,
     /// The highest level that the queried broker supports.
-    pub known: i16,
+    pub supported: i16,
 }
 
 impl Admin {
@@ -20,7 +20,7 @@ impl Admin {
     ///
     /// # Errors
     /// [`ClientError::Channel`] if no broker responds.
-    pub async fn formats(&self) -> Result<Option<Formats>, ClientError> {
+    pub async fn formats(&self) -> Result<Option<FormatLevels>, ClientError> {
         self.peer().await?.formats().await
     }
 
@@ -40,10 +40,10 @@ impl Admin {
     /// # Errors
     /// [`ClientError::Channel`] if no broker responds; [`ClientError::Rejected`] if the principal
     /// is not authorized.
-    pub async fn formats_hindered(&self, level: i16) -> Result<Option<String>, ClientError> {
+    pub async fn finalize_blocker(&self, level: i16) -> Result<Option<String>, ClientError> {
         match self.peer().await?.raise_formats(level, true).await {
             Ok(()) => Ok(None),
-            Err(ClientError::Refused { code: ErrorCode::InvalidUpdateVersion, message }) => {
+            Err(ClientError::Rejected { code: ErrorCode::InvalidUpdateVersion, message }) => {
                 Ok(Some(message.unwrap_or_default()))
             }
             Err(error) => Err(error),

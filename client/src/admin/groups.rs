@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use protocol::error_code::ErrorCode;
 
 use super::Admin;
-use crate::dialect::Peer;
 use crate::error::ClientError;
+use crate::wire::Peer;
 
 /// A group as returned by [`Admin::list_groups`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,7 +90,7 @@ impl Admin {
         let mut groups = Vec::new();
         for broker in self.describe_cluster().await?.brokers {
             groups.extend(
-                self.while_loading(async || {
+                self.retry_on_coordinator_errors(async || {
                     self.cluster.peer(broker.id).await?.list_groups().await
                 })
                 .await?,
@@ -106,7 +106,10 @@ impl Admin {
     /// # Errors
     /// [`ClientError::Rejected`] with [`ErrorCode::GroupIdNotFound`] if the group does not exist.
     pub async fn describe_group(&self, group: &str) -> Result<GroupView, ClientError> {
-        self.while_loading(async || self.home(group).await?.describe_group(group).await).await
+        self.retry_on_coordinator_errors(async || {
+            self.group_coordinator(group).await?.describe_group(group).await
+        })
+        .await
     }
 
     /// Returns a consumer group's committed offsets, sorted by topic and partition (OffsetFetch).
@@ -125,8 +128,9 @@ impl Admin {
         group: &str,
         parts: Option<&BTreeSet<(String, i32)>>,
     ) -> Result<Vec<GroupOffset>, ClientError> {
-        let ask = async || self.home(group).await?.group_offsets(group, parts).await;
-        let mut offsets = self.while_loading(ask).await?;
+        let attempt =
+            async || self.group_coordinator(group).await?.group_offsets(group, parts).await;
+        let mut offsets = self.retry_on_coordinator_errors(attempt).await?;
         offsets.sort_by(|one, other| {
             (&one.topic, one.partition).cmp(&(&other.topic, other.partition))
         });
@@ -144,8 +148,9 @@ impl Admin {
         group: &str,
         offsets: &[GroupOffset],
     ) -> Result<(), ClientError> {
-        let ask = async || self.home(group).await?.set_group_offsets(group, offsets).await;
-        self.while_loading(ask).await
+        let attempt =
+            async || self.group_coordinator(group).await?.set_group_offsets(group, offsets).await;
+        self.retry_on_coordinator_errors(attempt).await
     }
 
     /// Deletes a group and its offsets (DeleteGroups).
@@ -154,40 +159,43 @@ impl Admin {
     /// [`ClientError::Rejected`] with [`ErrorCode::NonEmptyGroup`] if the group has members, or
     /// [`ErrorCode::GroupIdNotFound`] if it does not exist.
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
-        self.while_loading(async || self.home(group).await?.delete_group(group).await).await
+        self.retry_on_coordinator_errors(async || {
+            self.group_coordinator(group).await?.delete_group(group).await
+        })
+        .await
     }
 
     /// Returns a connection to the group coordinator of `group`.
-    pub(crate) async fn home(&self, group: &str) -> Result<Peer, ClientError> {
-        let broker = self.peer().await?.find_group(group).await?;
+    pub(crate) async fn group_coordinator(&self, group: &str) -> Result<Peer, ClientError> {
+        let broker = self.peer().await?.find_group_coordinator(group).await?;
         self.cluster.peer(broker).await
     }
 
     /// Retries `attempt` until `metadata_timeout` while a group or transaction coordinator is
     /// loading, has moved, or is completing an earlier transaction.
-    pub(crate) async fn while_loading<T>(
+    pub(crate) async fn retry_on_coordinator_errors<T>(
         &self,
-        ask: impl AsyncFn() -> Result<T, ClientError>,
+        attempt: impl AsyncFn() -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let (world, config) = (self.cluster.world(), self.cluster.config());
         let deadline = world.now() + config.metadata_timeout;
         loop {
-            let outcome = ask().await;
-            let passes = outcome.as_ref().is_err_and(has_no_home);
-            if !passes || world.now() >= deadline {
+            let outcome = attempt().await;
+            let is_retriable = outcome.as_ref().is_err_and(is_retriable_coordinator_error);
+            if !is_retriable || world.now() >= deadline {
                 return outcome;
             }
-            world.sleep(config.retry_pause).await;
+            world.sleep(config.retry_backoff).await;
         }
     }
 }
 
 /// Returns whether `error` means that the group coordinator, transaction coordinator or controller
 /// has moved or is temporarily unable to serve the request.
-pub(crate) fn has_no_home(error: &ClientError) -> bool {
+pub(crate) fn is_retriable_coordinator_error(error: &ClientError) -> bool {
     matches!(
         error,
-        ClientError::Refused {
+        ClientError::Rejected {
             code: ErrorCode::CoordinatorLoadInProgress
                 | ErrorCode::CoordinatorNotAvailable
                 | ErrorCode::NotCoordinator

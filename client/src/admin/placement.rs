@@ -7,10 +7,10 @@ use super::Admin;
 use crate::error::ClientError;
 
 /// How long to wait for each broker's DescribeLogDirs response.
-const SIZES_WITHIN: Duration = Duration::from_secs(3);
+const LOG_DIRS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A partition, as (topic name, partition index).
-pub type Place = (String, i32);
+pub type NamedPartition = (String, i32);
 
 /// A coordinator in the Raft quorum that stores the cluster metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,18 +18,18 @@ pub struct QuorumMember {
     /// The coordinator id.
     pub id: i32,
     /// Whether this coordinator is the Raft leader, and therefore the controller.
-    pub leads: bool,
+    pub is_leader: bool,
     /// Whether this coordinator is a voter. A non-voter is still catching up.
-    pub votes: bool,
+    pub is_voter: bool,
     /// The end offset of this coordinator's copy of the metadata log; -1 if unknown.
-    pub end: i64,
+    pub log_end_offset: i64,
 }
 
 /// A partition reassignment in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Moving {
+pub struct PartitionReassignment {
     /// The partition being reassigned.
-    pub place: Place,
+    pub partition: NamedPartition,
     /// Ids of the brokers that are being added as replicas.
     pub adding: Vec<i32>,
     /// Ids of the brokers whose replicas are removed when the reassignment completes.
@@ -44,7 +44,7 @@ impl Admin {
     /// rejected.
     pub async fn describe_quorum(&self) -> Result<Vec<QuorumMember>, ClientError> {
         // Retry while a controller election is in progress.
-        self.while_loading(async || self.peer().await?.describe_quorum().await).await
+        self.retry_on_coordinator_errors(async || self.peer().await?.describe_quorum().await).await
     }
 
     /// Adds the running coordinator at `address` (host, port) to the quorum (AddRaftVoter,
@@ -69,18 +69,21 @@ impl Admin {
     ///
     /// # Errors
     /// [`ClientError`] if the list of brokers cannot be fetched.
-    pub async fn partition_bytes(&self) -> Result<BTreeMap<Place, u64>, ClientError> {
-        let mut sizes: BTreeMap<Place, u64> = BTreeMap::new();
+    pub async fn partition_bytes(&self) -> Result<BTreeMap<NamedPartition, u64>, ClientError> {
+        let mut sizes: BTreeMap<NamedPartition, u64> = BTreeMap::new();
         for broker in self.describe_cluster().await?.brokers {
-            let asked = async { self.cluster.peer(broker.id).await?.log_bytes().await };
-            let answer = self.cluster.world().timeout(SIZES_WITHIN, asked).await;
+            let request = async { self.cluster.peer(broker.id).await?.log_bytes().await };
+            let response = self.cluster.world().timeout(LOG_DIRS_TIMEOUT, request).await;
             // A broker that just failed may still be listed. Other replicas report its partitions.
-            let Ok(Ok(logs)) = answer else {
-                tracing::info!(broker = broker.id, "broker did not report its log sizes; skipping it");
+            let Ok(Ok(logs)) = response else {
+                tracing::info!(
+                    broker = broker.id,
+                    "broker did not report its log sizes; skipping it"
+                );
                 continue;
             };
-            for (place, bytes) in logs {
-                let largest = sizes.entry(place).or_default();
+            for (partition, bytes) in logs {
+                let largest = sizes.entry(partition).or_default();
                 *largest = (*largest).max(bytes);
             }
         }
@@ -91,8 +94,8 @@ impl Admin {
     ///
     /// # Errors
     /// [`ClientError`] if no broker responds or the request is rejected.
-    pub async fn moving(&self) -> Result<Vec<Moving>, ClientError> {
-        self.peer().await?.moving().await
+    pub async fn list_reassignments(&self) -> Result<Vec<PartitionReassignment>, ClientError> {
+        self.peer().await?.list_reassignments().await
     }
 
     /// Starts partition reassignments (AlterPartitionReassignments, KIP-455). Each entry gives the
@@ -102,7 +105,10 @@ impl Admin {
     /// # Errors
     /// [`ClientError::Rejected`] for the first rejected partition. The other reassignments still
     /// start.
-    pub async fn reassign(&self, moves: &[(Place, Option<Vec<i32>>)]) -> Result<(), ClientError> {
+    pub async fn reassign(
+        &self,
+        moves: &[(NamedPartition, Option<Vec<i32>>)],
+    ) -> Result<(), ClientError> {
         self.peer().await?.reassign(moves).await
     }
 
@@ -121,7 +127,7 @@ impl Admin {
     ///
     /// # Errors
     /// [`ClientError::Rejected`] for the first partition whose election fails.
-    pub async fn elect_unclean(&self, places: &[Place]) -> Result<usize, ClientError> {
-        self.peer().await?.elect(Some(places)).await
+    pub async fn elect_unclean(&self, partitions: &[NamedPartition]) -> Result<usize, ClientError> {
+        self.peer().await?.elect(Some(partitions)).await
     }
 }

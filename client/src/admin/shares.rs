@@ -2,7 +2,7 @@
 
 use protocol::native::configs::Resource;
 
-use super::{Admin, ConfigChange, ConfigEntry, ConfigSource, GroupOffset, accept};
+use super::{Admin, ConfigChange, ConfigEntry, ConfigSource, GroupOffset, check_status};
 use crate::error::ClientError;
 
 /// A share group's progress in one partition.
@@ -36,8 +36,8 @@ impl Admin {
     /// # Errors
     /// [`ClientError::Rejected`] if the broker returns an error for the group or any partition.
     pub async fn share_offsets(&self, group: &str) -> Result<Vec<ShareOffset>, ClientError> {
-        let ask = async || self.home(group).await?.share_offsets(group).await;
-        let mut offsets = self.while_loading(ask).await?;
+        let attempt = async || self.group_coordinator(group).await?.share_offsets(group).await;
+        let mut offsets = self.retry_on_coordinator_errors(attempt).await?;
         offsets.sort_by(|one, other| {
             (&one.topic, one.partition).cmp(&(&other.topic, other.partition))
         });
@@ -55,8 +55,9 @@ impl Admin {
         group: &str,
         offsets: &[GroupOffset],
     ) -> Result<(), ClientError> {
-        let ask = async || self.home(group).await?.set_share_offsets(group, offsets).await;
-        self.while_loading(ask).await
+        let attempt =
+            async || self.group_coordinator(group).await?.set_share_offsets(group, offsets).await;
+        self.retry_on_coordinator_errors(attempt).await
     }
 
     /// Returns all settings of a group, including defaults (DescribeConfigs).
@@ -70,7 +71,7 @@ impl Admin {
     ) -> Result<Vec<ConfigEntry>, ClientError> {
         let resource = Resource::Unknown(GROUP, group);
         let described = self.peer().await?.describe_configs(resource).await?;
-        described.map_err(|it| ClientError::Refused { code: it.error, message: it.message })
+        described.map_err(|it| ClientError::Rejected { code: it.error, message: it.message })
     }
 
     /// Sets or resets the given settings of a group, which need not exist yet
@@ -86,7 +87,7 @@ impl Admin {
         changes: &[ConfigChange],
     ) -> Result<(), ClientError> {
         let resource = Resource::Unknown(GROUP, group);
-        accept(self.peer().await?.alter_configs(resource, changes).await?)?;
+        check_status(self.peer().await?.alter_configs(resource, changes).await?)?;
         let (world, config) = (self.cluster.world(), self.cluster.config());
         let deadline = world.now() + config.metadata_timeout;
         for broker in self.cluster.refresh_view().await?.brokers {
@@ -94,16 +95,16 @@ impl Admin {
             while world.now() < deadline
                 && let Ok(peer) = self.cluster.peer(broker.id).await
                 && let Ok(Ok(entries)) = peer.describe_configs(resource).await
-                && !changes.iter().all(|change| is_so(change, &entries))
+                && !changes.iter().all(|change| is_applied(change, &entries))
             {
-                world.sleep(config.retry_pause).await;
+                world.sleep(config.retry_backoff).await;
             }
         }
         Ok(())
     }
 }
 
-fn is_so(change: &ConfigChange, entries: &[ConfigEntry]) -> bool {
+fn is_applied(change: &ConfigChange, entries: &[ConfigEntry]) -> bool {
     match change {
         ConfigChange::Set(name, value) => {
             entries.iter().any(|it| it.name == *name && it.value.as_ref() == Some(value))

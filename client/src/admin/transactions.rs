@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Admin;
-use super::placement::Place;
-use crate::dialect::Peer;
+use super::placement::NamedPartition;
 use crate::error::ClientError;
+use crate::wire::Peer;
 
 /// A transactional id as returned by [`Admin::list_transactions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,9 +32,9 @@ pub struct TransactionView {
     /// The transaction timeout in milliseconds.
     pub timeout_ms: i32,
     /// The start time of the open transaction in Unix milliseconds, if there is one.
-    pub began_ms: Option<i64>,
+    pub start_time_ms: Option<i64>,
     /// The partitions in the transaction that do not have its commit or abort marker yet.
-    pub partitions: Vec<Place>,
+    pub partitions: Vec<NamedPartition>,
 }
 
 /// A transaction that is open in a partition, regardless of its state in the transaction
@@ -42,7 +42,7 @@ pub struct TransactionView {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenTransaction {
     /// The partition in which the transaction is open.
-    pub place: Place,
+    pub partition: NamedPartition,
     /// The producer id.
     pub producer_id: i64,
     /// The producer's epoch.
@@ -52,7 +52,7 @@ pub struct OpenTransaction {
     /// The transaction's first offset. `read_committed` consumers cannot read from this offset on.
     pub start_offset: i64,
     /// The timestamp of the producer's last write, in Unix milliseconds.
-    pub last_ms: i64,
+    pub last_timestamp_ms: i64,
 }
 
 impl Admin {
@@ -64,8 +64,8 @@ impl Admin {
     pub async fn list_transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
         let mut all = Vec::new();
         for broker in self.describe_cluster().await?.brokers {
-            let ask = async || self.cluster.peer(broker.id).await?.list_transactions().await;
-            all.extend(self.while_loading(ask).await?);
+            let attempt = async || self.cluster.peer(broker.id).await?.list_transactions().await;
+            all.extend(self.retry_on_coordinator_errors(attempt).await?);
         }
         all.sort_by(|one: &TransactionListing, other| one.id.cmp(&other.id));
         Ok(all)
@@ -76,8 +76,9 @@ impl Admin {
     /// # Errors
     /// [`ClientError::Rejected`] with `TransactionalIdNotFound` if the id does not exist.
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionView, ClientError> {
-        let ask = async || self.transaction_home(id).await?.describe_transaction(id).await;
-        self.while_loading(ask).await
+        let attempt =
+            async || self.transaction_coordinator(id).await?.describe_transaction(id).await;
+        self.retry_on_coordinator_errors(attempt).await
     }
 
     /// Aborts the open transaction of a transactional id, if there is one, and fences its producer
@@ -88,11 +89,11 @@ impl Admin {
     pub async fn abort_transaction(&self, id: &str) -> Result<(), ClientError> {
         // Describe first, because InitProducerId would create an id that does not exist.
         let timeout_ms = self.describe_transaction(id).await?.timeout_ms;
-        let ask = async || {
-            let home = self.transaction_home(id).await?;
-            home.take_transactional_id((id, timeout_ms), None).await.map(drop)
+        let attempt = async || {
+            let coordinator = self.transaction_coordinator(id).await?;
+            coordinator.init_transactional_id((id, timeout_ms), None).await.map(drop)
         };
-        self.while_loading(ask).await
+        self.retry_on_coordinator_errors(attempt).await
     }
 
     /// Returns the transactions that are open in the partitions of `topic`, according to their
@@ -128,7 +129,7 @@ impl Admin {
     /// [`ClientError::Rejected`] if the leader rejects the marker; [`ClientError::NoLeader`] or
     /// [`ClientError::Channel`] if the leader is missing or unreachable.
     pub async fn abort_hanging(&self, open: &OpenTransaction) -> Result<(), ClientError> {
-        let (topic, partition) = open.place.clone();
+        let (topic, partition) = open.partition.clone();
         let view = self.cluster.topic(&topic).await?;
         let leader = view.partition(partition).and_then(|known| known.leader);
         let leader = leader.ok_or(ClientError::NoLeader { topic, partition })?;
@@ -136,8 +137,8 @@ impl Admin {
     }
 
     /// Returns a connection to the transaction coordinator of `id`.
-    async fn transaction_home(&self, id: &str) -> Result<Peer, ClientError> {
-        let broker = self.peer().await?.find_transaction(id).await?;
+    async fn transaction_coordinator(&self, id: &str) -> Result<Peer, ClientError> {
+        let broker = self.peer().await?.find_transaction_coordinator(id).await?;
         self.cluster.peer(broker).await
     }
 }

@@ -69,11 +69,12 @@ impl Framing {
             }
             Self::Native { .. } => {
                 let frame = native::Frame::parse(frame).map_err(|error| error.to_string())?;
-                if !frame.is_answer() {
+                if !frame.is_response() {
                     return Err("received a request instead of a response".to_owned());
                 }
-                i32::try_from(frame.correlation())
-                    .map_err(|_large| format!("a response matches no request ({})", frame.correlation()))
+                i32::try_from(frame.correlation()).map_err(|_large| {
+                    format!("a response matches no request ({})", frame.correlation())
+                })
             }
         }
     }

@@ -1,4 +1,4 @@
-use protocol::native::fetch::{Answer, Outcome};
+use protocol::native::fetch::{FetchOutcome, FetchResponse};
 use protocol::native::{self, Encoder};
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use runtime::sim::Sim;
@@ -9,7 +9,7 @@ use super::*;
 const KAFKA: Framing = Framing::Kafka { bytes_max: 100 };
 
 #[test]
-fn an_answers_length_is_bounded_before_anything_is_read() {
+fn response_length_is_bounded_before_reading() {
     // Received bytes and the expected frame size: `None` if not yet known, 0 if rejected.
     let cases: [(&[u8], Option<usize>); 7] = [
         (&[], None),
@@ -26,7 +26,7 @@ fn an_answers_length_is_bounded_before_anything_is_read() {
 }
 
 #[test]
-fn garbage_is_no_native_frame() {
+fn garbage_is_rejected_as_native_frame() {
     let native = Framing::Native { bytes_max: 1 << 20 };
     assert_eq!(native.frame_bytes(&[1; 23]), Ok(None));
     assert!(native.frame_bytes(&[0xff; 24]).is_err());
@@ -34,8 +34,8 @@ fn garbage_is_no_native_frame() {
 }
 
 /// Encodes a native fetch response with `batch_bytes` bytes of payload.
-fn answer(correlation: u64, batch_bytes: usize) -> Vec<u8> {
-    let outcome = Outcome {
+fn fetch_response(correlation: u64, batch_bytes: usize) -> Vec<u8> {
+    let outcome = FetchOutcome {
         partition: TopicPartition { topic: TopicId::new([7; 16]), index: PartitionIndex::ZERO },
         error: ErrorCode::None,
         high_watermark: 9,
@@ -46,20 +46,20 @@ fn answer(correlation: u64, batch_bytes: usize) -> Vec<u8> {
         batch_bytes: batch_bytes as u32,
     };
     let mut encoder = Encoder::new();
-    let answer = Answer { outcomes: &[outcome], aborted: &[] };
-    let mut bytes = answer.encode(correlation, &mut encoder).unwrap().to_vec();
+    let response = FetchResponse { outcomes: &[outcome], aborted: &[] };
+    let mut bytes = response.encode(correlation, &mut encoder).unwrap().to_vec();
     bytes.extend((0..batch_bytes).map(|at| (at * 7 + correlation as usize) as u8));
     bytes
 }
 
 #[test]
-fn large_answers_have_memory_in_which_their_batches_lie_as_on_disk() {
+fn large_response_payloads_are_block_aligned() {
     const ADDRESS: &str = "10.0.0.1:9500";
     let framing = Framing::Native { bytes_max: native::FRAME_BYTES_MAX };
     let sizes = [100, 300_000, 1_000_000, 70_000, 0, 1_000_000, 10];
-    let answers: Vec<Vec<u8>> =
-        sizes.iter().enumerate().map(|(at, bytes)| answer(at as u64, *bytes)).collect();
-    let stream = answers.concat();
+    let responses: Vec<Vec<u8>> =
+        sizes.iter().enumerate().map(|(at, bytes)| fetch_response(at as u64, *bytes)).collect();
+    let stream = responses.concat();
     let sim = Sim::new(1);
     let found = sim.run(async |world| {
         let listener = world.listen(ADDRESS.parse().unwrap(), ListenOptions::default());
@@ -74,18 +74,18 @@ fn large_answers_have_memory_in_which_their_batches_lie_as_on_disk() {
         let stream = world.connect(ADDRESS.parse().unwrap()).await.unwrap();
         let (receiver, _sender) = stream.split();
         let mut receiver = Receiver::Plain(receiver);
-        let (mut intake, mut found) = (Intake::new(), Vec::new());
+        let (mut receive_buffer, mut found) = (ReceiveBuffer::new(), Vec::new());
         loop {
-            if let Some(frame) = intake.take(&world, framing).unwrap() {
+            if let Some(frame) = receive_buffer.take(&world, framing).unwrap() {
                 found.push(frame);
-            } else if intake.read(&mut receiver).await.unwrap() == 0 {
-                assert!(intake.is_empty());
+            } else if receive_buffer.read(&mut receiver).await.unwrap() == 0 {
+                assert!(receive_buffer.is_empty());
                 break found;
             }
         }
     });
     let found = found.expect("the peer closes the connection");
-    assert!(found == answers, "received frames differ from those sent");
+    assert!(found == responses, "received frames differ from those sent");
     for (frame, bytes) in found.iter().zip(sizes).filter(|(_, bytes)| *bytes >= 300_000) {
         let payload = native::Frame::parse(frame).unwrap().payload();
         assert_eq!((payload.len(), payload.as_ptr().addr() % BLOCK_BYTES), (bytes, 0));

@@ -9,7 +9,7 @@ use protocol::batch::compress::{Compression, decompress};
 use protocol::batch::records::{Headers, Records};
 use protocol::batch::{BatchHeader, CheckedBatch, HEADER_BYTES, RawBatch};
 
-use crate::call::Aborted;
+use crate::call::AbortedTransaction;
 
 #[cfg(test)]
 mod tests;
@@ -23,13 +23,13 @@ const UNPACKED_BYTES_MAX: usize = 256 << 20;
 pub struct Fetched {
     pub(super) topic: Rc<str>,
     pub(super) partition: i32,
-    batches: Vec<Unpacked>,
+    batches: Vec<DecompressedBatch>,
     /// The fetch offset. Earlier records in the first batch are skipped.
     from: i64,
 }
 
 #[derive(Debug, Clone)]
-struct Unpacked {
+struct DecompressedBatch {
     /// The whole batch as received. If it is compressed, only its header is used.
     batch: Bytes,
     /// The batch's records, decompressed.
@@ -88,7 +88,7 @@ impl Fetched {
 
 /// The parsed records of one partition in a fetch response.
 #[derive(Debug)]
-pub(crate) struct Parsed {
+pub(crate) struct ParsedRecords {
     /// `None` if there are no visible records: only control batches and aborted transactions, or no
     /// complete batch.
     pub(crate) fetched: Option<Fetched>,
@@ -97,7 +97,7 @@ pub(crate) struct Parsed {
     /// The offset after the last whole batch; `None` without a whole batch.
     pub(crate) next: Option<i64>,
     /// Whether even the first batch was truncated by the fetch size.
-    pub(crate) is_cut: bool,
+    pub(crate) is_truncated: bool,
 }
 
 /// Validates and decompresses the batches of one partition. `from` is the fetch offset.
@@ -106,10 +106,10 @@ pub(crate) struct Parsed {
 /// Fails if any batch is invalid; earlier valid batches are then discarded too.
 pub(crate) fn parse(
     (topic, partition): (&Rc<str>, i32),
-    (records, aborted): (&Bytes, &[Aborted]),
+    (records, aborted): (&Bytes, &[AbortedTransaction]),
     from: i64,
-) -> Result<Parsed, String> {
-    let mut hidden = Hidden::new(aborted);
+) -> Result<ParsedRecords, String> {
+    let mut filter = AbortedFilter::new(aborted);
     let mut batches = Vec::new();
     let mut bytes = 0;
     let mut next = None;
@@ -120,41 +120,41 @@ pub(crate) fn parse(
         let checked = RawBatch(first).check().map_err(|error| error.to_string())?;
         let end = checked.header().base_offset() + i64::from(checked.offset_count());
         next = Some(end);
-        if hidden.covers(&checked) || end <= from || checked.is_control() {
+        if filter.is_aborted(&checked) || end <= from || checked.is_control() {
             continue;
         }
         let unpacked = unpack(records.slice_ref(first), &checked)?;
         bytes += unpacked.batch.len() + unpacked.records.len();
         batches.push(unpacked);
     }
-    let is_cut = next.is_none() && !rest.is_empty();
-    let shown = Fetched { topic: Rc::clone(topic), partition, batches, from };
-    let fetched = Some(shown).filter(|fetched| !fetched.batches.is_empty());
-    Ok(Parsed { fetched, bytes, next, is_cut })
+    let is_truncated = next.is_none() && !rest.is_empty();
+    let visible = Fetched { topic: Rc::clone(topic), partition, batches, from };
+    let fetched = Some(visible).filter(|fetched| !fetched.batches.is_empty());
+    Ok(ParsedRecords { fetched, bytes, next, is_truncated })
 }
 
 /// Identifies the batches of aborted transactions. Each starts at an offset listed by the broker
 /// and ends at its abort marker.
-struct Hidden {
+struct AbortedFilter {
     /// Aborted transactions not yet reached, in descending order of first offset.
-    to_come: Vec<Aborted>,
+    upcoming: Vec<AbortedTransaction>,
     /// Producer ids that are inside an aborted transaction at the current offset.
     open: BTreeSet<i64>,
 }
 
-impl Hidden {
-    fn new(aborted: &[Aborted]) -> Self {
-        let mut to_come = aborted.to_vec();
-        to_come.sort_unstable_by_key(|it| std::cmp::Reverse(it.first_offset));
-        Self { to_come, open: BTreeSet::new() }
+impl AbortedFilter {
+    fn new(aborted: &[AbortedTransaction]) -> Self {
+        let mut upcoming = aborted.to_vec();
+        upcoming.sort_unstable_by_key(|it| std::cmp::Reverse(it.first_offset));
+        Self { upcoming, open: BTreeSet::new() }
     }
 
     /// Returns whether `batch` belongs to an aborted transaction. Call it for every batch, in
     /// order.
-    fn covers(&mut self, batch: &CheckedBatch<'_>) -> bool {
+    fn is_aborted(&mut self, batch: &CheckedBatch<'_>) -> bool {
         let header = batch.header();
         let end = header.base_offset() + i64::from(batch.offset_count());
-        while let Some(next) = self.to_come.pop_if(|next| next.first_offset < end) {
+        while let Some(next) = self.upcoming.pop_if(|next| next.first_offset < end) {
             self.open.insert(next.producer_id);
         }
         if !batch.is_control() {
@@ -181,11 +181,11 @@ fn whole_batch_bytes(bytes: &[u8]) -> Result<Option<usize>, String> {
     Ok((whole <= bytes.len()).then_some(whole))
 }
 
-fn unpack(batch: Bytes, checked: &CheckedBatch<'_>) -> Result<Unpacked, String> {
-    let packed = batch.slice(HEADER_BYTES..);
+fn unpack(batch: Bytes, checked: &CheckedBatch<'_>) -> Result<DecompressedBatch, String> {
+    let compressed = batch.slice(HEADER_BYTES..);
     let records = match checked.compression() {
-        Compression::None => packed,
-        codec => decompress(codec, &packed, UNPACKED_BYTES_MAX)
+        Compression::None => compressed,
+        codec => decompress(codec, &compressed, UNPACKED_BYTES_MAX)
             .map_err(|error| error.to_string())?
             .into(),
     };
@@ -193,5 +193,5 @@ fn unpack(batch: Bytes, checked: &CheckedBatch<'_>) -> Result<Unpacked, String> 
     for record in Records::new(checked.header(), &records) {
         record.map_err(|error| error.to_string())?;
     }
-    Ok(Unpacked { batch, records })
+    Ok(DecompressedBatch { batch, records })
 }

@@ -8,16 +8,18 @@ use protocol::error_code::ErrorCode;
 use runtime::{Nanos, TaskClass};
 
 use super::fetched;
-use super::position::{Arrival, Generation, Need, PartId, Seek, Setback};
-use super::{Part, Shared, wire_bytes};
-use crate::call::{EARLIEST, FetchLimits, FetchPart, FetchedPart, LATEST, OffsetFound, OffsetPart};
-use crate::cluster::Missing;
+use super::position::{FetchFailure, FetchOutcome, Generation, NextRequest, PartId, Seek};
+use super::{AssignedPartition, Shared, wire_bytes};
+use crate::call::{
+    EARLIEST, FetchLimits, FetchPart, FetchedPart, LATEST, OffsetPart, OffsetResult,
+};
+use crate::cluster::MissingTopic;
 use crate::error::{ClientError, ConsumeError};
 use crate::view::TopicView;
 
 /// The offset lookups and fetches to send to one broker.
 #[derive(Default)]
-struct Question {
+struct BrokerRequest {
     lookups: Vec<(PartId, Generation, OffsetPart)>,
     fetches: Vec<(PartId, Generation, FetchPart)>,
 }
@@ -29,9 +31,9 @@ impl Shared {
     /// Sends requests whenever partitions need them, until the consumer is dropped.
     pub(super) async fn run(self: Rc<Self>) {
         while !self.is_closed.get() {
-            let ask_at = self.ask();
+            let retry_at = self.send_requests();
             let woken = self.wake.notified();
-            match ask_at {
+            match retry_at {
                 Some(at) => {
                     let pause = Nanos::new(at).since(self.world().now());
                     // A timeout and a wake-up are handled the same way.
@@ -44,10 +46,10 @@ impl Shared {
 
     /// Sends a request to each leader that has work and no request in flight. Returns when the next
     /// retry is due, if any.
-    fn ask(self: &Rc<Self>) -> Option<u64> {
+    fn send_requests(self: &Rc<Self>) -> Option<u64> {
         let now = self.world().now().get();
-        let mut questions: BTreeMap<i32, Question> = BTreeMap::new();
-        let mut ask_at: Option<u64> = None;
+        let mut requests: BTreeMap<i32, BrokerRequest> = BTreeMap::new();
+        let mut retry_at: Option<u64> = None;
         let count = self.positions.borrow().len();
         let mut views: BTreeMap<Rc<str>, Option<Rc<TopicView>>> = BTreeMap::new();
         // Rotate the first partition, so that full requests do not starve any partition.
@@ -64,37 +66,37 @@ impl Shared {
                 continue;
             };
             let Some(leader) = view.partition(part.partition).and_then(|known| known.leader) else {
-                let pause = (Nanos::ZERO + self.cluster.config().retry_pause).get();
-                self.cluster.doubt_topic(&part.topic);
-                ask_at = Some(ask_at.unwrap_or(u64::MAX).min(now + pause));
+                let pause = (Nanos::ZERO + self.cluster.config().retry_backoff).get();
+                self.cluster.invalidate_topic(&part.topic);
+                retry_at = Some(retry_at.unwrap_or(u64::MAX).min(now + pause));
                 continue;
             };
-            let is_full = questions.get(&leader).is_some_and(Question::is_full);
+            let is_full = requests.get(&leader).is_some_and(BrokerRequest::is_full);
             if is_full || self.busy.borrow().contains(&leader) {
                 continue;
             }
             let mut positions = self.positions.borrow_mut();
-            match positions.ask(id, now) {
+            match positions.next_request(id, now) {
                 Some(need) => {
-                    questions.entry(leader).or_default().add(id, need, &part, &view);
+                    requests.entry(leader).or_default().add(id, need, &part, &view);
                 }
                 None => {
-                    if let Some(at) = positions.ask_at(id, now) {
-                        ask_at = Some(ask_at.unwrap_or(u64::MAX).min(at));
+                    if let Some(at) = positions.retry_at(id, now) {
+                        retry_at = Some(retry_at.unwrap_or(u64::MAX).min(at));
                     }
                 }
             }
         }
-        for (leader, question) in questions {
+        for (leader, request) in requests {
             self.busy.borrow_mut().insert(leader);
             let shared = Rc::clone(self);
             self.world().spawn(TaskClass::Serve, async move {
-                shared.put(leader, question).await;
+                shared.execute(leader, request).await;
                 shared.busy.borrow_mut().remove(&leader);
                 shared.wake.notify_one();
             });
         }
-        ask_at
+        retry_at
     }
 
     /// Refreshes a topic's metadata in the background, unless a refresh is already running.
@@ -105,11 +107,11 @@ impl Shared {
         let shared = Rc::clone(self);
         let topic = Rc::clone(topic);
         self.world().spawn(TaskClass::Serve, async move {
-            if let Err(error) = shared.cluster.find_topic(&topic, Missing::Fail).await {
-                if matches!(error, ClientError::NoSuchTopic(_) | ClientError::Refused { .. }) {
-                    shared.tell(error.into());
+            if let Err(error) = shared.cluster.find_topic(&topic, MissingTopic::Fail).await {
+                if matches!(error, ClientError::NoSuchTopic(_) | ClientError::Rejected { .. }) {
+                    shared.report_error(error.into());
                 }
-                shared.world().sleep(shared.cluster.config().retry_pause).await;
+                shared.world().sleep(shared.cluster.config().retry_backoff).await;
             }
             shared.refreshing.borrow_mut().remove(&topic);
             shared.wake.notify_one();
@@ -117,28 +119,28 @@ impl Shared {
     }
 
     /// Sends the lookups and fetches to a broker and processes the responses.
-    async fn put(&self, leader: i32, question: Question) {
+    async fn execute(&self, leader: i32, request: BrokerRequest) {
         let peer = match self.cluster.peer(leader).await {
             Ok(peer) => peer,
             Err(error) => {
                 tracing::debug!(leader, %error, "the leader cannot be reached");
-                for (id, generation) in question.parts() {
+                for (id, generation) in request.parts() {
                     self.fail(id, generation, ErrorCode::LeaderNotAvailable);
                 }
                 return;
             }
         };
-        let Question { lookups, fetches } = question;
+        let BrokerRequest { lookups, fetches } = request;
         if !lookups.is_empty() {
             let parts: Vec<OffsetPart> = lookups.iter().map(|lookup| lookup.2.clone()).collect();
             let found = peer.list_offsets(self.config.isolation, &parts).await;
-            self.take_offsets(&lookups, found);
+            self.handle_offsets(&lookups, found);
         }
         if !fetches.is_empty() {
             let parts: Vec<FetchPart> = fetches.iter().map(|fetch| fetch.2.clone()).collect();
             let limits = self.limits(&fetches);
             let fetched = peer.fetch(limits, &parts).await;
-            self.take_records(&fetches, fetched);
+            self.handle_fetch(&fetches, fetched);
         }
     }
 
@@ -155,21 +157,21 @@ impl Shared {
         }
     }
 
-    fn take_offsets(
+    fn handle_offsets(
         &self,
         lookups: &[(PartId, Generation, OffsetPart)],
-        found: Result<Vec<Option<OffsetFound>>, ClientError>,
+        found: Result<Vec<Option<OffsetResult>>, ClientError>,
     ) {
         let found = found.unwrap_or_else(|error| {
             tracing::debug!(%error, "an offset could not be looked up");
             vec![None; lookups.len()]
         });
-        for ((id, generation, asked), found) in lookups.iter().zip(found) {
+        for ((id, generation, requested), found) in lookups.iter().zip(found) {
             match found {
                 None => self.fail(*id, *generation, ErrorCode::NetworkException),
                 Some(found) if found.error.is_error() => self.fail(*id, *generation, found.error),
                 // No record is at or after the timestamp, so start at the end of the partition.
-                Some(found) if found.offset < 0 && asked.timestamp >= 0 => {
+                Some(found) if found.offset < 0 && requested.timestamp >= 0 => {
                     self.positions.borrow_mut().redirect(*id, *generation, Seek::Latest);
                 }
                 Some(found) => {
@@ -179,7 +181,7 @@ impl Shared {
         }
     }
 
-    fn take_records(
+    fn handle_fetch(
         &self,
         fetches: &[(PartId, Generation, FetchPart)],
         fetched: Result<Vec<Option<FetchedPart>>, ClientError>,
@@ -188,40 +190,46 @@ impl Shared {
             tracing::debug!(%error, "a fetch failed");
             vec![None; fetches.len()]
         });
-        for ((id, generation, asked), fetched) in fetches.iter().zip(fetched) {
+        for ((id, generation, requested), fetched) in fetches.iter().zip(fetched) {
             match fetched {
                 None => self.fail(*id, *generation, ErrorCode::NetworkException),
                 Some(part) if part.error.is_error() => self.fail(*id, *generation, part.error),
-                Some(part) => self.take_part(*id, *generation, asked, &part),
+                Some(part) => self.handle_partition(*id, *generation, requested, &part),
             }
         }
     }
 
-    fn take_part(&self, id: PartId, generation: Generation, asked: &FetchPart, part: &FetchedPart) {
-        let name = (&asked.topic.name, asked.partition);
-        let parsed = match fetched::parse(name, (&part.records, &part.aborted), asked.offset) {
+    fn handle_partition(
+        &self,
+        id: PartId,
+        generation: Generation,
+        requested: &FetchPart,
+        part: &FetchedPart,
+    ) {
+        let name = (&requested.topic.name, requested.partition);
+        let parsed = match fetched::parse(name, (&part.records, &part.aborted), requested.offset) {
             Ok(parsed) => parsed,
             Err(what) => {
                 self.positions.borrow_mut().halt(id, generation);
-                self.tell(ConsumeError::Damaged {
-                    topic: asked.topic.name.to_string(),
-                    partition: asked.partition,
-                    offset: asked.offset,
+                self.report_error(ConsumeError::Damaged {
+                    topic: requested.topic.name.to_string(),
+                    partition: requested.partition,
+                    offset: requested.offset,
                     what,
                 });
                 return;
             }
         };
-        if parsed.is_cut {
+        if parsed.is_truncated {
             // The broker truncated even the first batch, so double the fetch size.
             let mut parts = self.parts.borrow_mut();
             let bytes_max = &mut parts[id.0].bytes_max;
             *bytes_max = bytes_max.saturating_mul(2).min(i32::MAX / 2);
         }
-        let arrival = Arrival {
+        let arrival = FetchOutcome {
             data: parsed.fetched.map(|fetched| (fetched, parsed.bytes)),
-            next: parsed.next.unwrap_or(asked.offset).max(asked.offset),
-            high_watermark: part.readable,
+            next: parsed.next.unwrap_or(requested.offset).max(requested.offset),
+            high_watermark: part.readable_end,
         };
         self.positions.borrow_mut().fetched(id, generation, arrival);
         self.arrived.notify_all();
@@ -230,32 +238,36 @@ impl Shared {
     fn fail(&self, id: PartId, generation: Generation, code: ErrorCode) {
         let now = self.world().now().get();
         let part = self.parts.borrow()[id.0].clone();
-        let setback = if code == ErrorCode::OffsetOutOfRange {
-            Setback::OutOfRange
+        let failure = if code == ErrorCode::OffsetOutOfRange {
+            FetchFailure::OutOfRange
         } else {
-            self.cluster.doubt_topic(&part.topic);
-            Setback::Later
+            self.cluster.invalidate_topic(&part.topic);
+            FetchFailure::Retriable
         };
-        let told = self.positions.borrow_mut().failed(id, generation, (now, setback));
-        if let Some(offset) = told {
+        let out_of_range = self.positions.borrow_mut().failed(id, generation, (now, failure));
+        if let Some(offset) = out_of_range {
             let topic = part.topic.to_string();
-            self.tell(ConsumeError::OutOfRange { topic, partition: part.partition, offset });
-        } else if setback == Setback::Later && !code.retriable() {
-            self.tell(ClientError::Refused { code, message: None }.into());
+            self.report_error(ConsumeError::OutOfRange {
+                topic,
+                partition: part.partition,
+                offset,
+            });
+        } else if failure == FetchFailure::Retriable && !code.retriable() {
+            self.report_error(ClientError::Rejected { code, message: None }.into());
         }
     }
 }
 
-impl Question {
+impl BrokerRequest {
     fn is_full(&self) -> bool {
         self.lookups.len() + self.fetches.len() >= PARTS_MAX
     }
 
-    fn add(&mut self, id: PartId, need: Need, part: &Part, view: &TopicView) {
+    fn add(&mut self, id: PartId, need: NextRequest, part: &AssignedPartition, view: &TopicView) {
         let topic = Rc::clone(&view.topic);
         let partition = part.partition;
         match need {
-            Need::Lookup { seek, generation } => {
+            NextRequest::Lookup { seek, generation } => {
                 let timestamp = match seek {
                     Seek::Earliest => EARLIEST,
                     Seek::Latest => LATEST,
@@ -264,7 +276,7 @@ impl Question {
                 };
                 self.lookups.push((id, generation, OffsetPart { topic, partition, timestamp }));
             }
-            Need::Fetch { offset, generation } => {
+            NextRequest::Fetch { offset, generation } => {
                 let known = view.partition(partition);
                 let leader_epoch = known.map_or(-1, |known| known.leader_epoch);
                 let fetch = FetchPart { topic, partition, offset, leader_epoch };

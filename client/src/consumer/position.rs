@@ -44,7 +44,7 @@ pub(crate) struct Generation(u32);
 
 /// The request that a partition needs next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Need {
+pub(crate) enum NextRequest {
     /// Resolve `seek` to an offset with ListOffsets.
     Lookup { seek: Seek, generation: Generation },
     /// Fetch from `offset`.
@@ -53,7 +53,7 @@ pub(crate) enum Need {
 
 /// The result of a successful fetch of one partition.
 #[derive(Debug)]
-pub(crate) struct Arrival<T> {
+pub(crate) struct FetchOutcome<T> {
     /// The data to buffer and its size in bytes; `None` if there were no visible records.
     pub(crate) data: Option<(T, usize)>,
     /// The offset to fetch next.
@@ -64,18 +64,18 @@ pub(crate) struct Arrival<T> {
 
 /// How a lookup or fetch failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Setback {
+pub(crate) enum FetchFailure {
     /// Retry after the backoff.
-    Later,
+    Retriable,
     /// The offset is out of range.
     OutOfRange,
 }
 
 #[derive(Debug)]
 struct Position<T> {
-    at: At,
+    state: FetchState,
     generation: u32,
-    is_asking: bool,
+    is_in_flight: bool,
     not_before: Nanos,
     paused: bool,
     buffered: VecDeque<Buffered<T>>,
@@ -86,12 +86,12 @@ struct Position<T> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum At {
+enum FetchState {
     Unknown(Seek),
     Fetching(i64),
     /// Not fetched until the next seek: the offset is out of range, a batch is corrupt, or the
     /// partition was unassigned.
-    Stuck,
+    Halted,
 }
 
 #[derive(Debug)]
@@ -108,7 +108,7 @@ pub(crate) struct Positions<T> {
     buffered_bytes: usize,
     buffered_bytes_max: usize,
     part_bytes_max: usize,
-    retry_pause: Nanos,
+    retry_backoff: Nanos,
     out_of_range: OutOfRange,
     /// The partition to return data from next, in round-robin order.
     turn: usize,
@@ -121,7 +121,7 @@ impl<T> Positions<T> {
     pub(crate) fn new(
         buffered_bytes_max: usize,
         part_bytes_max: usize,
-        retry_pause: Nanos,
+        retry_backoff: Nanos,
         out_of_range: OutOfRange,
     ) -> Self {
         Self {
@@ -129,7 +129,7 @@ impl<T> Positions<T> {
             buffered_bytes: 0,
             buffered_bytes_max,
             part_bytes_max,
-            retry_pause,
+            retry_backoff,
             out_of_range,
             turn: 0,
         }
@@ -139,9 +139,9 @@ impl<T> Positions<T> {
     pub(crate) fn assign(&mut self, seek: Seek) -> PartId {
         let id = PartId(self.parts.len());
         self.parts.push(Position {
-            at: At::Unknown(seek),
+            state: FetchState::Unknown(seek),
             generation: 0,
-            is_asking: false,
+            is_in_flight: false,
             not_before: 0,
             paused: false,
             buffered: VecDeque::new(),
@@ -160,18 +160,18 @@ impl<T> Positions<T> {
         part.buffered_bytes = 0;
         part.buffered.clear();
         part.generation = part.generation.wrapping_add(1);
-        part.is_asking = false;
+        part.is_in_flight = false;
         part.not_before = 0;
-        (part.at, part.consumed) = match seek {
-            Seek::Offset(offset) => (At::Fetching(offset), Some(offset)),
-            Seek::Earliest | Seek::Latest | Seek::Timestamp(_) => (At::Unknown(seek), None),
+        (part.state, part.consumed) = match seek {
+            Seek::Offset(offset) => (FetchState::Fetching(offset), Some(offset)),
+            Seek::Earliest | Seek::Latest | Seek::Timestamp(_) => (FetchState::Unknown(seek), None),
         };
     }
 
     /// Discards the partition's buffered data and stops fetching it until the next seek.
-    pub(crate) fn withdraw(&mut self, id: PartId) {
+    pub(crate) fn unassign(&mut self, id: PartId) {
         self.seek(id, Seek::Latest);
-        self.parts[id.0].at = At::Stuck;
+        self.parts[id.0].state = FetchState::Halted;
     }
 
     /// Pauses or resumes a partition. Its buffered data is kept but not returned while it is
@@ -182,37 +182,40 @@ impl<T> Positions<T> {
 
     /// Returns the request that `id` needs now, if any, and marks it as in flight. Report the
     /// result with [`Self::looked_up`], [`Self::fetched`] or [`Self::failed`].
-    pub(crate) fn ask(&mut self, id: PartId, now: Nanos) -> Option<Need> {
+    pub(crate) fn next_request(&mut self, id: PartId, now: Nanos) -> Option<NextRequest> {
         let is_full = self.buffered_bytes >= self.buffered_bytes_max;
         let part = &mut self.parts[id.0];
-        if part.is_asking || part.paused || now < part.not_before {
+        if part.is_in_flight || part.paused || now < part.not_before {
             return None;
         }
         let generation = Generation(part.generation);
-        let need = match part.at {
-            At::Unknown(seek) => Need::Lookup { seek, generation },
+        let need = match part.state {
+            FetchState::Unknown(seek) => NextRequest::Lookup { seek, generation },
             // A partition with an empty buffer may always fetch, so that other partitions cannot
             // starve it.
-            At::Fetching(_) if part.buffered_bytes >= self.part_bytes_max => return None,
-            At::Fetching(_) if is_full && part.buffered_bytes > 0 => return None,
-            At::Fetching(offset) => Need::Fetch { offset, generation },
-            At::Stuck => return None,
+            FetchState::Fetching(_) if part.buffered_bytes >= self.part_bytes_max => return None,
+            FetchState::Fetching(_) if is_full && part.buffered_bytes > 0 => return None,
+            FetchState::Fetching(offset) => NextRequest::Fetch { offset, generation },
+            FetchState::Halted => return None,
         };
-        part.is_asking = true;
+        part.is_in_flight = true;
         Some(need)
     }
 
     /// Returns when the partition's retry backoff ends, or `None` if it is not backing off.
-    pub(crate) fn ask_at(&self, id: PartId, now: Nanos) -> Option<Nanos> {
+    pub(crate) fn retry_at(&self, id: PartId, now: Nanos) -> Option<Nanos> {
         let part = &self.parts[id.0];
-        (!part.is_asking && !part.paused && part.at != At::Stuck && part.not_before > now)
+        (!part.is_in_flight
+            && !part.paused
+            && part.state != FetchState::Halted
+            && part.not_before > now)
             .then_some(part.not_before)
     }
 
     /// Records the offset that a lookup returned.
     pub(crate) fn looked_up(&mut self, id: PartId, generation: Generation, offset: i64) {
         if let Some(part) = self.current(id, generation) {
-            part.at = At::Fetching(offset);
+            part.state = FetchState::Fetching(offset);
             part.consumed = Some(offset);
         }
     }
@@ -220,29 +223,29 @@ impl<T> Positions<T> {
     /// Records that a lookup found no offset, and looks up `seek` instead.
     pub(crate) fn redirect(&mut self, id: PartId, generation: Generation, seek: Seek) {
         if let Some(part) = self.current(id, generation) {
-            part.at = At::Unknown(seek);
+            part.state = FetchState::Unknown(seek);
         }
     }
 
     /// Stops fetching a partition until the next seek, because its data is unusable.
     pub(crate) fn halt(&mut self, id: PartId, generation: Generation) {
         if let Some(part) = self.current(id, generation) {
-            part.at = At::Stuck;
+            part.state = FetchState::Halted;
         }
     }
 
     /// Records the result of a successful fetch.
-    pub(crate) fn fetched(&mut self, id: PartId, generation: Generation, arrival: Arrival<T>) {
+    pub(crate) fn fetched(&mut self, id: PartId, generation: Generation, outcome: FetchOutcome<T>) {
         let Some(part) = self.current(id, generation) else { return };
-        part.high_watermark = Some(arrival.high_watermark);
-        part.at = At::Fetching(arrival.next);
-        if let Some((data, bytes)) = arrival.data {
-            part.buffered.push_back(Buffered { data, bytes, next: arrival.next });
+        part.high_watermark = Some(outcome.high_watermark);
+        part.state = FetchState::Fetching(outcome.next);
+        if let Some((data, bytes)) = outcome.data {
+            part.buffered.push_back(Buffered { data, bytes, next: outcome.next });
             part.buffered_bytes += bytes;
             self.buffered_bytes += bytes;
         } else if part.buffered.is_empty() {
             // There were no visible records and nothing is buffered, so advance the position now.
-            part.consumed = Some(arrival.next);
+            part.consumed = Some(outcome.next);
         }
     }
 
@@ -252,19 +255,19 @@ impl<T> Positions<T> {
         &mut self,
         id: PartId,
         generation: Generation,
-        (now, setback): (Nanos, Setback),
+        (now, failure): (Nanos, FetchFailure),
     ) -> Option<i64> {
-        let (pause, policy) = (self.retry_pause, self.out_of_range);
+        let (backoff, policy) = (self.retry_backoff, self.out_of_range);
         let part = self.current(id, generation)?;
-        part.not_before = now.saturating_add(pause);
-        let At::Fetching(offset) = part.at else { return None };
-        if setback == Setback::Later {
+        part.not_before = now.saturating_add(backoff);
+        let FetchState::Fetching(offset) = part.state else { return None };
+        if failure == FetchFailure::Retriable {
             return None;
         }
-        part.at = match policy {
-            OutOfRange::Earliest => At::Unknown(Seek::Earliest),
-            OutOfRange::Latest => At::Unknown(Seek::Latest),
-            OutOfRange::Fail => At::Stuck,
+        part.state = match policy {
+            OutOfRange::Earliest => FetchState::Unknown(Seek::Earliest),
+            OutOfRange::Latest => FetchState::Unknown(Seek::Latest),
+            OutOfRange::Fail => FetchState::Halted,
         };
         (policy == OutOfRange::Fail).then_some(offset)
     }
@@ -273,16 +276,16 @@ impl<T> Positions<T> {
     pub(crate) fn take(&mut self) -> Option<(PartId, T)> {
         let count = self.parts.len();
         let has_data = |part: &Position<T>| !part.paused && !part.buffered.is_empty();
-        let place = (0..count)
+        let index = (0..count)
             .map(|step| (self.turn + step) % count)
-            .find(|&place| has_data(&self.parts[place]))?;
-        self.turn = place + 1;
-        let part = &mut self.parts[place];
+            .find(|&index| has_data(&self.parts[index]))?;
+        self.turn = index + 1;
+        let part = &mut self.parts[index];
         let buffered = part.buffered.pop_front()?;
         part.buffered_bytes -= buffered.bytes;
         self.buffered_bytes -= buffered.bytes;
         part.consumed = Some(buffered.next);
-        Some((PartId(place), buffered.data))
+        Some((PartId(index), buffered.data))
     }
 
     /// Returns the next offset to return to the application; `None` while it is being looked up.
@@ -306,7 +309,7 @@ impl<T> Positions<T> {
         if part.generation != generation.0 {
             return None;
         }
-        part.is_asking = false;
+        part.is_in_flight = false;
         Some(part)
     }
 }

@@ -8,24 +8,25 @@ use runtime::sim::{NodeId, Sim};
 use super::*;
 use crate::OutOfRange;
 use crate::config::ProducerConfig;
-use crate::fake::{Fake, Fault};
+use crate::fake::{FakeCluster, Fault};
 use crate::producer::Producer;
 use crate::record::Record;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs `test` against a fake broker that has one topic with two partitions of `count` records
 /// each.
-fn story<T>(count: usize, tell: impl AsyncFnOnce(Fake, Cluster) -> T) -> T {
+fn with_fake_broker<T>(count: usize, test: impl AsyncFnOnce(FakeCluster, Cluster) -> T) -> T {
     let sim = Sim::new(3);
-    let far = sim.world(NodeId(1));
+    let broker_world = sim.world(NodeId(1));
     let outcome = sim.run(|world| async move {
-        let fake = Fake::new();
+        let fake = FakeCluster::new();
         fake.add_topic("t", 2);
-        fake.start(&far).await;
-        let cluster = Cluster::connect(&world, fake.config()).await.expect("the fake broker responds");
+        fake.start(&broker_world).await;
+        let cluster =
+            Cluster::connect(&world, fake.config()).await.expect("the fake broker responds");
         produce(&cluster, 0..count).await;
-        tell(fake, cluster).await
+        test(fake, cluster).await
     });
     outcome.expect("nothing hangs")
 }
@@ -51,7 +52,7 @@ async fn produce(cluster: &Cluster, numbers: std::ops::Range<usize>) {
 async fn read(consumer: &Consumer, count: usize) -> [Vec<(i64, String)>; 2] {
     let mut read: [Vec<(i64, String)>; 2] = Default::default();
     while read[0].len() + read[1].len() < count {
-        let fetched = consumer.poll(PATIENCE).await.unwrap().expect("records are there");
+        let fetched = consumer.poll(TIMEOUT).await.unwrap().expect("records are there");
         for record in fetched.records() {
             let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
             read[usize::try_from(record.partition).unwrap()].push((record.offset, value));
@@ -65,11 +66,11 @@ fn expected(offsets: std::ops::Range<i64>) -> Vec<(i64, String)> {
 }
 
 #[test]
-fn everything_is_read_once_and_in_order_from_where_it_was_sought() {
+fn records_are_read_once_and_in_order_from_seek_position() {
     let cases =
         [(Seek::Earliest, 0), (Seek::Offset(0), 0), (Seek::Offset(37), 37), (Seek::Offset(99), 99)];
     for (seek, from) in cases {
-        story(100, async |_fake, cluster| {
+        with_fake_broker(100, async |_fake, cluster| {
             let consumer = Consumer::new(&cluster, ConsumerConfig::default());
             assert_eq!(consumer.assign_topic("t", seek).await, Ok(2));
             let count = usize::try_from(2 * (100 - from)).unwrap();
@@ -83,9 +84,9 @@ fn everything_is_read_once_and_in_order_from_where_it_was_sought() {
 }
 
 #[test]
-fn what_comes_later_is_read_when_it_comes() {
+fn seek_to_end_reads_only_new_records() {
     for seek in [Seek::Latest, Seek::Timestamp(i64::MAX)] {
-        story(20, async |_fake, cluster| {
+        with_fake_broker(20, async |_fake, cluster| {
             let consumer = Consumer::new(&cluster, ConsumerConfig::default());
             consumer.assign_topic("t", seek).await.unwrap();
             assert!(consumer.poll(Duration::from_secs(2)).await.unwrap().is_none());
@@ -96,8 +97,8 @@ fn what_comes_later_is_read_when_it_comes() {
 }
 
 #[test]
-fn small_limits_and_batches_that_are_cut_off_lose_nothing() {
-    story(100, async |fake, cluster| {
+fn small_fetch_limits_and_truncated_batches_lose_no_records() {
+    with_fake_broker(100, async |fake, cluster| {
         let config = ConsumerConfig {
             partition_bytes_max: 150,
             fetch_bytes_max: 300,
@@ -112,10 +113,10 @@ fn small_limits_and_batches_that_are_cut_off_lose_nothing() {
 }
 
 #[test]
-fn faults_that_pass_are_waited_out() {
+fn transient_faults_are_retried() {
     let faults = [
-        Fault::Refuse(ErrorCode::NotLeaderOrFollower),
-        Fault::Refuse(ErrorCode::OffsetNotAvailable),
+        Fault::Reject(ErrorCode::NotLeaderOrFollower),
+        Fault::Reject(ErrorCode::OffsetNotAvailable),
         Fault::Close,
         Fault::ServeAndClose,
         Fault::Silence,
@@ -123,7 +124,7 @@ fn faults_that_pass_are_waited_out() {
     ];
     for fault in faults {
         for api in [Api::Fetch, Api::ListOffsets] {
-            story(50, async |fake, cluster| {
+            with_fake_broker(50, async |fake, cluster| {
                 let mut left = 3;
                 fake.plan(move |seen| {
                     if seen == api && left > 0 {
@@ -142,8 +143,8 @@ fn faults_that_pass_are_waited_out() {
 }
 
 #[test]
-fn a_leader_that_moves_is_followed() {
-    story(30, async |fake, cluster| {
+fn consumer_follows_leader_change() {
+    with_fake_broker(30, async |fake, cluster| {
         fake.start(cluster.world()).await;
         let consumer = Consumer::new(&cluster, ConsumerConfig::default());
         consumer.assign_topic("t", Seek::Earliest).await.unwrap();
@@ -156,13 +157,13 @@ fn a_leader_that_moves_is_followed() {
 
 #[test]
 fn an_offset_out_of_range_follows_the_policy() {
-    story(20, async |_fake, cluster| {
+    with_fake_broker(20, async |_fake, cluster| {
         let config = ConsumerConfig { out_of_range: OutOfRange::Fail, ..Default::default() };
         let consumer = Consumer::new(&cluster, config);
         consumer.assign("t", 0, Seek::Offset(500)).await.unwrap();
-        let told = consumer.poll(PATIENCE).await.map(|_| ());
+        let result = consumer.poll(TIMEOUT).await.map(|_| ());
         let out = ConsumeError::OutOfRange { topic: "t".to_owned(), partition: 0, offset: 500 };
-        assert_eq!(told, Err(out));
+        assert_eq!(result, Err(out));
         consumer.seek("t", 0, Seek::Offset(18)).unwrap();
         assert_eq!(read(&consumer, 2).await[0], expected(18..20));
         let lenient = Consumer::new(&cluster, ConsumerConfig::default());
@@ -172,8 +173,8 @@ fn an_offset_out_of_range_follows_the_policy() {
 }
 
 #[test]
-fn a_damaged_batch_is_reported_and_the_other_partition_is_read_on() {
-    story(30, async |fake, cluster| {
+fn corrupt_batch_is_reported_and_other_partition_continues() {
+    with_fake_broker(30, async |fake, cluster| {
         {
             let topics = fake.0.topics.borrow();
             let mut batches = topics["t"].partitions[0].batches.borrow_mut();
@@ -184,7 +185,7 @@ fn a_damaged_batch_is_reported_and_the_other_partition_is_read_on() {
         consumer.assign_topic("t", Seek::Earliest).await.unwrap();
         let (mut others, mut damaged) = (0, false);
         while others < 30 || !damaged {
-            match consumer.poll(PATIENCE).await {
+            match consumer.poll(TIMEOUT).await {
                 Ok(fetched) => others += fetched.expect("more is there").records().count(),
                 Err(error) => {
                     assert!(matches!(error, ConsumeError::Damaged { partition: 0, .. }), "{error}");
@@ -196,10 +197,10 @@ fn a_damaged_batch_is_reported_and_the_other_partition_is_read_on() {
 }
 
 #[test]
-fn what_cannot_be_assigned_is_said() {
-    story(0, async |_fake, cluster| {
+fn missing_assignment_topic_or_partition_is_an_error() {
+    with_fake_broker(0, async |_fake, cluster| {
         let consumer = Consumer::new(&cluster, ConsumerConfig::default());
-        assert_eq!(consumer.poll(PATIENCE).await.map(|_| ()), Err(ConsumeError::Unassigned));
+        assert_eq!(consumer.poll(TIMEOUT).await.map(|_| ()), Err(ConsumeError::Unassigned));
         assert_eq!(consumer.seek("t", 0, Seek::Latest), Err(ConsumeError::Unassigned));
         let missing = ClientError::NoSuchTopic("nope".to_owned());
         assert_eq!(consumer.assign("nope", 0, Seek::Latest).await, Err(missing.into()));
@@ -209,8 +210,8 @@ fn what_cannot_be_assigned_is_said() {
 }
 
 #[test]
-fn a_paused_partition_waits_and_goes_on() {
-    story(20, async |_fake, cluster| {
+fn paused_partition_is_skipped_until_resumed() {
+    with_fake_broker(20, async |_fake, cluster| {
         let consumer = Consumer::new(&cluster, ConsumerConfig::default());
         consumer.assign_topic("t", Seek::Earliest).await.unwrap();
         consumer.pause("t", 0).unwrap();

@@ -27,9 +27,9 @@ use protocol::kafka::{Api, RequestHeader, ResponseFrame};
 use protocol::reader::Reader;
 use runtime::{Sender, Stream, World};
 
-use super::{Fake, FakeTopic, Fault};
+use super::{FakeCluster, FakeTopic, Fault};
 
-pub(super) async fn connection(fake: &Fake, world: &World, stream: Stream, broker: i32) {
+pub(super) async fn connection(fake: &FakeCluster, world: &World, stream: Stream, broker: i32) {
     let (mut receiver, mut sender) = stream.split();
     let mut buffer = BytesMut::with_capacity(64 << 10);
     loop {
@@ -54,7 +54,7 @@ fn next_frame(buffer: &mut BytesMut) -> Option<BytesMut> {
 
 /// Serves one request. Returns `None` if the connection must be closed.
 async fn request(
-    fake: &Fake,
+    fake: &FakeCluster,
     world: &World,
     (frame, broker): (&[u8], i32),
     sender: &mut Sender,
@@ -74,7 +74,7 @@ async fn request(
             sender.send_all(&[0, 0, 0, 8, 9, 9, 9, 9, 1, 2, 3, 4]).await.ok()?;
             return Some(());
         }
-        Fault::None | Fault::Refuse(_) | Fault::ServeAndRefuse(_) | Fault::ServeAndClose => {}
+        Fault::None | Fault::Reject(_) | Fault::ServeAndReject(_) | Fault::ServeAndClose => {}
     }
     let mut out = Vec::new();
     let correlation = header.correlation_id;
@@ -89,16 +89,16 @@ async fn request(
             put(&AnyResponse::Metadata(body));
         }),
         AnyRequest::FindCoordinator(_) => {
-            put(&AnyResponse::FindCoordinator(fake.0.transactions.find(refused(fault))));
+            put(&AnyResponse::FindCoordinator(fake.0.transactions.find(injected_error(fault))));
         }
         AnyRequest::InitProducerId(request) if request.transactional_id.is_some() => {
-            put(&AnyResponse::InitProducerId(fake.take(&request, (broker, fault))));
+            put(&AnyResponse::InitProducerId(fake.init_producer_id(&request, (broker, fault))));
         }
         AnyRequest::AddPartitionsToTxn(request) => {
-            put(&AnyResponse::AddPartitionsToTxn(fake.announce(&request, (broker, fault))));
+            put(&AnyResponse::AddPartitionsToTxn(fake.add_partitions(&request, (broker, fault))));
         }
         AnyRequest::AddOffsetsToTxn(_) => {
-            let error_code = refused(fault).unwrap_or(ErrorCode::None);
+            let error_code = injected_error(fault).unwrap_or(ErrorCode::None);
             let body = AddOffsetsToTxnResponse { error_code, ..Default::default() };
             put(&AnyResponse::AddOffsetsToTxn(body));
         }
@@ -124,9 +124,9 @@ async fn request(
         AnyRequest::Fetch(request) => {
             let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
             let deadline = world.now() + wait;
-            while !has_news(fake, &request) && world.now() < deadline {
-                let news = fake.0.appended.notified();
-                if world.timeout(deadline.since(world.now()), news).await.is_err() {
+            while !has_data(fake, &request) && world.now() < deadline {
+                let appended = fake.0.appended.notified();
+                if world.timeout(deadline.since(world.now()), appended).await.is_err() {
                     break;
                 }
             }
@@ -143,8 +143,8 @@ async fn request(
     sender.send_all(&out).await.ok()
 }
 
-fn api_versions(fake: &Fake) -> ApiVersionsResponse<'static> {
-    let level = if fake.0.transactions.must_announce.get() { 1 } else { 2 };
+fn api_versions(fake: &FakeCluster) -> ApiVersionsResponse<'static> {
+    let level = if fake.0.transactions.is_v1.get() { 1 } else { 2 };
     let transactions = FinalizedFeatureKey {
         name: TRANSACTION_VERSION,
         max_version_level: level,
@@ -160,7 +160,11 @@ fn api_versions(fake: &Fake) -> ApiVersionsResponse<'static> {
     ApiVersionsResponse { api_keys, finalized_features, ..Default::default() }
 }
 
-fn metadata(fake: &Fake, request: &MetadataRequest<'_>, put: impl FnOnce(MetadataResponse<'_>)) {
+fn metadata(
+    fake: &FakeCluster,
+    request: &MetadataRequest<'_>,
+    put: impl FnOnce(MetadataResponse<'_>),
+) {
     let named: Vec<String> = match &request.topics {
         None => fake.0.topics.borrow().keys().cloned().collect(),
         Some(topics) => topics.iter().filter_map(|it| it.name.map(str::to_owned)).collect(),
@@ -217,24 +221,24 @@ fn metadata(fake: &Fake, request: &MetadataRequest<'_>, put: impl FnOnce(Metadat
     });
 }
 
-pub(super) fn refused(fault: Fault) -> Option<ErrorCode> {
+pub(super) fn injected_error(fault: Fault) -> Option<ErrorCode> {
     match fault {
-        Fault::Refuse(code) => Some(code),
+        Fault::Reject(code) => Some(code),
         _ => None,
     }
 }
 
 fn produce<'a>(
-    fake: &Fake,
+    fake: &FakeCluster,
     request: &ProduceRequest<'a>,
     (broker, fault): (i32, Fault),
 ) -> ProduceResponse<'a> {
     let topics = fake.0.topics.borrow();
-    let responses = request.topic_data.iter().map(|asked| {
-        let is_it = |(name, topic): &(&String, &FakeTopic)| {
-            topic.id == asked.topic_id || name.as_str() == asked.name
+    let responses = request.topic_data.iter().map(|requested| {
+        let is_requested = |(name, topic): &(&String, &FakeTopic)| {
+            topic.id == requested.topic_id || name.as_str() == requested.name
         };
-        let topic = topics.iter().find(is_it).map(|(_, topic)| topic);
+        let topic = topics.iter().find(is_requested).map(|(_, topic)| topic);
         let outcome = |index: i32, records: Option<&[u8]>| -> Result<i64, ErrorCode> {
             let topic = topic.ok_or(ErrorCode::UnknownTopicId)?;
             let partition = usize::try_from(index).ok().and_then(|it| topic.partitions.get(it));
@@ -242,22 +246,22 @@ fn produce<'a>(
             if partition.leader.get() != broker {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
-            if let Some(code) = refused(fault) {
+            if let Some(code) = injected_error(fault) {
                 return Err(code);
             }
             if let Some(id) = request.transactional_id {
-                let place = (topic.id, index);
-                fake.0.transactions.check(id, place, records.unwrap_or_default())?;
+                let partition_key = (topic.id, index);
+                fake.0.transactions.check(id, partition_key, records.unwrap_or_default())?;
             }
             let base =
                 partition.append(records.unwrap_or_default(), fake.0.batch_bytes_max.get())?;
             fake.0.appended.notify_all();
             match fault {
-                Fault::ServeAndRefuse(code) => Err(code),
+                Fault::ServeAndReject(code) => Err(code),
                 _ => Ok(base),
             }
         };
-        let partition_responses = asked.partition_data.iter().map(|part| {
+        let partition_responses = requested.partition_data.iter().map(|part| {
             let outcome = outcome(part.index, part.records);
             PartitionProduceResponse {
                 index: part.index,
@@ -267,20 +271,20 @@ fn produce<'a>(
             }
         });
         TopicProduceResponse {
-            name: asked.name,
-            topic_id: asked.topic_id,
+            name: requested.name,
+            topic_id: requested.topic_id,
             partition_responses: partition_responses.collect(),
         }
     });
     ProduceResponse { responses: responses.collect(), ..Default::default() }
 }
 
-fn has_news(fake: &Fake, request: &FetchRequest<'_>) -> bool {
+fn has_data(fake: &FakeCluster, request: &FetchRequest<'_>) -> bool {
     let topics = fake.0.topics.borrow();
-    request.topics.iter().any(|asked| {
-        let topic = topics.values().find(|topic| topic.id == asked.topic_id);
+    request.topics.iter().any(|requested| {
+        let topic = topics.values().find(|topic| topic.id == requested.topic_id);
         topic.is_none_or(|topic| {
-            asked.partitions.iter().any(|part| {
+            requested.partitions.iter().any(|part| {
                 let partition = usize::try_from(part.partition).ok();
                 let partition = partition.and_then(|it| topic.partitions.get(it));
                 // An out-of-range offset also gets an immediate response.
@@ -291,21 +295,21 @@ fn has_news(fake: &Fake, request: &FetchRequest<'_>) -> bool {
 }
 
 fn fetch(
-    fake: &Fake,
+    fake: &FakeCluster,
     request: &FetchRequest<'_>,
     (broker, fault): (i32, Fault),
     put: impl FnOnce(FetchResponse<'_>),
 ) {
     let topics = fake.0.topics.borrow();
-    let mut pools: Vec<Vec<u8>> = Vec::new();
-    let mut facts = Vec::new();
-    for asked in &request.topics {
-        let topic = topics.values().find(|topic| topic.id == asked.topic_id);
-        for part in &asked.partitions {
+    let mut record_sets: Vec<Vec<u8>> = Vec::new();
+    let mut results = Vec::new();
+    for requested in &request.topics {
+        let topic = topics.values().find(|topic| topic.id == requested.topic_id);
+        for part in &requested.partitions {
             let partition =
                 topic.and_then(|topic| topic.partitions.get(usize::try_from(part.partition).ok()?));
             let mut records = Vec::new();
-            let code = match (partition, refused(fault)) {
+            let code = match (partition, injected_error(fault)) {
                 (None, _) => ErrorCode::UnknownTopicId,
                 (Some(partition), _) if partition.leader.get() != broker => {
                     ErrorCode::NotLeaderOrFollower
@@ -313,7 +317,7 @@ fn fetch(
                 (Some(_), Some(code)) => code,
                 (Some(partition), None) => {
                     let range = partition.log_start.get()..=partition.end();
-                    let is_readable = |it: &&super::Written| {
+                    let is_readable = |it: &&super::StoredBatch| {
                         it.next > part.fetch_offset
                             && (request.isolation_level == 0 || it.base < partition.stable())
                     };
@@ -334,19 +338,19 @@ fn fetch(
                     }
                 }
             };
-            facts.push((
-                asked.topic_id,
+            results.push((
+                requested.topic_id,
                 part.partition,
                 code,
                 partition.map_or(-1, super::FakePartition::end),
                 partition.map_or(-1, super::FakePartition::stable),
                 partition.map_or_else(Vec::new, |it| it.aborted.borrow().clone()),
             ));
-            pools.push(records);
+            record_sets.push(records);
         }
     }
-    let responses = facts.iter().zip(&pools).map(|(facts, records)| {
-        let (topic_id, index, code, end, stable, aborted) = facts;
+    let responses = results.iter().zip(&record_sets).map(|(results, records)| {
+        let (topic_id, index, code, end, stable, aborted) = results;
         let aborted = aborted
             .iter()
             .map(|&(producer_id, first_offset)| AbortedTransaction { producer_id, first_offset });
@@ -365,7 +369,7 @@ fn fetch(
 }
 
 fn list_offsets<'a>(
-    fake: &Fake,
+    fake: &FakeCluster,
     request: &ListOffsetsRequest<'a>,
     (broker, fault): (i32, Fault),
 ) -> ListOffsetsResponse<'a> {
@@ -377,7 +381,7 @@ fn list_offsets<'a>(
         if partition.leader.get() != broker {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        match (refused(fault), timestamp) {
+        match (injected_error(fault), timestamp) {
             (Some(code), _) => Err(code),
             (None, -1) if request.isolation_level == 1 => Ok(partition.stable()),
             (None, -1) => Ok(partition.end()),
@@ -385,13 +389,13 @@ fn list_offsets<'a>(
             (None, _) => Ok(-1),
         }
     };
-    let topics = request.topics.iter().map(|asked| ListOffsetsTopicResponse {
-        name: asked.name,
-        partitions: asked
+    let topics = request.topics.iter().map(|requested| ListOffsetsTopicResponse {
+        name: requested.name,
+        partitions: requested
             .partitions
             .iter()
             .map(|part| {
-                let outcome = found(asked.name, part.partition_index, part.timestamp);
+                let outcome = found(requested.name, part.partition_index, part.timestamp);
                 ListOffsetsPartitionResponse {
                     partition_index: part.partition_index,
                     error_code: outcome.err().unwrap_or(ErrorCode::None),

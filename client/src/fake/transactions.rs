@@ -19,8 +19,8 @@ use protocol::kafka::txn_offset_commit::{
 };
 use protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
 
-use super::serve::refused;
-use super::{Fake, FakePartition, Fault, Written};
+use super::serve::injected_error;
+use super::{FakeCluster, FakePartition, Fault, StoredBatch};
 
 /// Committed offsets by group, topic and partition.
 type Offsets = BTreeMap<(String, String, i32), i64>;
@@ -28,33 +28,33 @@ type Offsets = BTreeMap<(String, String, i32), i64>;
 #[derive(Debug, Default)]
 pub(crate) struct Coordinator {
     /// Whether to use transaction version 1, in which producers add partitions explicitly.
-    pub(crate) must_announce: Cell<bool>,
+    pub(crate) is_v1: Cell<bool>,
     /// Id of the broker that acts as coordinator.
-    pub(crate) home: Cell<i32>,
+    pub(crate) broker_id: Cell<i32>,
     pub(crate) offsets: RefCell<Offsets>,
-    ids: RefCell<BTreeMap<String, Writing>>,
+    ids: RefCell<BTreeMap<String, TransactionState>>,
 }
 
 /// The state of a transactional id.
 #[derive(Debug, Default)]
-struct Writing {
+struct TransactionState {
     producer: i64,
     epoch: i16,
-    announced: BTreeSet<(TopicId, i32)>,
+    partitions: BTreeSet<(TopicId, i32)>,
     /// Offsets that take effect if the open transaction commits.
     pending: Offsets,
     /// Whether the previous transaction committed.
     last: Option<bool>,
     /// The epoch sent in the last InitProducerId, so that a retry after a lost response is
     /// recognized.
-    taken_with: Option<i16>,
+    bumped_from: Option<i16>,
 }
 
 impl Coordinator {
-    pub(super) fn find(&self, refused: Option<ErrorCode>) -> FindCoordinatorResponse<'static> {
+    pub(super) fn find(&self, injected: Option<ErrorCode>) -> FindCoordinatorResponse<'static> {
         FindCoordinatorResponse {
-            error_code: refused.unwrap_or(ErrorCode::None),
-            node_id: self.home.get(),
+            error_code: injected.unwrap_or(ErrorCode::None),
+            node_id: self.broker_id.get(),
             ..Default::default()
         }
     }
@@ -63,80 +63,81 @@ impl Coordinator {
     pub(super) fn check(
         &self,
         id: &str,
-        place: (TopicId, i32),
+        key: (TopicId, i32),
         batch: &[u8],
     ) -> Result<(), ErrorCode> {
         let header = BatchHeader::peek(batch).expect("a whole batch");
         let ids = self.ids.borrow();
-        let writing = ids.get(id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
-        if (header.producer_id(), header.producer_epoch()) != (writing.producer, writing.epoch) {
+        let state = ids.get(id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
+        if (header.producer_id(), header.producer_epoch()) != (state.producer, state.epoch) {
             return Err(ErrorCode::InvalidProducerEpoch);
         }
-        if self.must_announce.get() && !writing.announced.contains(&place) {
+        if self.is_v1.get() && !state.partitions.contains(&key) {
             return Err(ErrorCode::InvalidTxnState);
         }
         Ok(())
     }
 
     /// Fails the request if a fault is injected or this broker is not the coordinator.
-    fn refuse(&self, (broker, fault): (i32, Fault)) -> Result<(), ErrorCode> {
-        match refused(fault) {
+    fn check_request(&self, (broker, fault): (i32, Fault)) -> Result<(), ErrorCode> {
+        match injected_error(fault) {
             Some(code) => Err(code),
-            None if broker != self.home.get() => Err(ErrorCode::NotCoordinator),
+            None if broker != self.broker_id.get() => Err(ErrorCode::NotCoordinator),
             None => Ok(()),
         }
     }
 }
 
-impl Fake {
-    pub(super) fn take(
+impl FakeCluster {
+    pub(super) fn init_producer_id(
         &self,
         request: &InitProducerIdRequest<'_>,
-        asked: (i32, Fault),
+        context: (i32, Fault),
     ) -> InitProducerIdResponse {
         let id = request.transactional_id.expect("it has one");
-        let outcome = self.0.transactions.refuse(asked).and_then(|()| {
+        let outcome = self.0.transactions.check_request(context).and_then(|()| {
             let mut ids = self.0.transactions.ids.borrow_mut();
             let known = ids.contains_key(id);
-            let writing = ids.entry(id.to_owned()).or_default();
+            let state = ids.entry(id.to_owned()).or_default();
             if !known {
-                writing.producer = self.0.next_producer.get();
-                self.0.next_producer.set(writing.producer + 1);
-                return Ok((writing.producer, 0));
+                state.producer = self.0.next_producer.get();
+                self.0.next_producer.set(state.producer + 1);
+                return Ok((state.producer, 0));
             }
-            let says = Some(request.producer_epoch).filter(|epoch| *epoch >= 0);
-            if says.is_some() && says == writing.taken_with {
-                return Ok((writing.producer, writing.epoch));
+            let claimed_epoch = Some(request.producer_epoch).filter(|epoch| *epoch >= 0);
+            if claimed_epoch.is_some() && claimed_epoch == state.bumped_from {
+                return Ok((state.producer, state.epoch));
             }
-            if says.is_some_and(|epoch| epoch != writing.epoch) {
+            if claimed_epoch.is_some_and(|epoch| epoch != state.epoch) {
                 return Err(ErrorCode::ProducerFenced);
             }
-            self.write_markers(writing.producer, writing.epoch, false);
-            *writing = Writing {
-                producer: writing.producer,
-                epoch: writing.epoch + 1,
-                taken_with: says,
-                ..Writing::default()
+            self.write_markers(state.producer, state.epoch, false);
+            *state = TransactionState {
+                producer: state.producer,
+                epoch: state.epoch + 1,
+                bumped_from: claimed_epoch,
+                ..TransactionState::default()
             };
-            Ok((writing.producer, writing.epoch))
+            Ok((state.producer, state.epoch))
         });
         let (producer_id, producer_epoch) = outcome.unwrap_or((-1, -1));
         let error_code = outcome.err().unwrap_or(ErrorCode::None);
         InitProducerIdResponse { producer_id, producer_epoch, error_code, ..Default::default() }
     }
 
-    pub(super) fn announce<'a>(
+    pub(super) fn add_partitions<'a>(
         &self,
         request: &AddPartitionsToTxnRequest<'a>,
-        asked: (i32, Fault),
+        context: (i32, Fault),
     ) -> AddPartitionsToTxnResponse<'a> {
-        let outcome = self.0.transactions.refuse(asked);
+        let outcome = self.0.transactions.check_request(context);
         let mut ids = self.0.transactions.ids.borrow_mut();
-        let writing = ids.get_mut(request.v3_and_below_transactional_id).expect("the id is initialized");
+        let state =
+            ids.get_mut(request.v3_and_below_transactional_id).expect("the id is initialized");
         let topics = request.v3_and_below_topics.iter().map(|topic| {
             let id = self.0.topics.borrow()[topic.name].id;
             if outcome.is_ok() {
-                writing.announced.extend(topic.partitions.iter().map(|index| (id, *index)));
+                state.partitions.extend(topic.partitions.iter().map(|index| (id, *index)));
             }
             let result = |index: &i32| AddPartitionsToTxnPartitionResult {
                 partition_index: *index,
@@ -154,17 +155,17 @@ impl Fake {
     pub(super) fn commit_offsets<'a>(
         &self,
         request: &TxnOffsetCommitRequest<'a>,
-        asked: (i32, Fault),
+        context: (i32, Fault),
     ) -> TxnOffsetCommitResponse<'a> {
-        let outcome = self.0.transactions.refuse(asked);
+        let outcome = self.0.transactions.check_request(context);
         let mut ids = self.0.transactions.ids.borrow_mut();
-        let writing = ids.get_mut(request.transactional_id).expect("the id is initialized");
+        let state = ids.get_mut(request.transactional_id).expect("the id is initialized");
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|one| {
                 let group = request.group_id.to_owned();
-                let place = (group, topic.name.to_owned(), one.partition_index);
+                let key = (group, topic.name.to_owned(), one.partition_index);
                 if outcome.is_ok() {
-                    writing.pending.insert(place, one.committed_offset);
+                    state.pending.insert(key, one.committed_offset);
                 }
                 TxnOffsetCommitResponsePartition {
                     partition_index: one.partition_index,
@@ -181,36 +182,36 @@ impl Fake {
         &self,
         request: &EndTxnRequest<'_>,
         version: i16,
-        asked: (i32, Fault),
+        context: (i32, Fault),
     ) -> EndTxnResponse {
         assert_eq!(
             version >= 5,
-            !self.0.transactions.must_announce.get(),
+            !self.0.transactions.is_v1.get(),
             "the EndTxn version must match the transaction version"
         );
-        let outcome = self.0.transactions.refuse(asked).and_then(|()| {
+        let outcome = self.0.transactions.check_request(context).and_then(|()| {
             let mut ids = self.0.transactions.ids.borrow_mut();
-            let writing = ids.get_mut(request.transactional_id).expect("the id is initialized");
-            let is_repeated = writing.last == Some(request.committed);
+            let state = ids.get_mut(request.transactional_id).expect("the id is initialized");
+            let is_repeated = state.last == Some(request.committed);
             let raise = i16::from(version >= 5);
             match request.producer_epoch {
-                epoch if epoch == writing.epoch - 1 && raise == 1 && is_repeated => {}
-                epoch if epoch != writing.epoch => return Err(ErrorCode::ProducerFenced),
+                epoch if epoch == state.epoch - 1 && raise == 1 && is_repeated => {}
+                epoch if epoch != state.epoch => return Err(ErrorCode::ProducerFenced),
                 _ => {
-                    self.write_markers(writing.producer, writing.epoch, request.committed);
-                    writing.epoch += raise;
-                    writing.announced.clear();
-                    let pending = std::mem::take(&mut writing.pending);
+                    self.write_markers(state.producer, state.epoch, request.committed);
+                    state.epoch += raise;
+                    state.partitions.clear();
+                    let pending = std::mem::take(&mut state.pending);
                     if request.committed {
                         self.0.transactions.offsets.borrow_mut().extend(pending);
                     }
-                    writing.last = Some(request.committed);
+                    state.last = Some(request.committed);
                 }
             }
-            Ok((writing.producer, writing.epoch))
+            Ok((state.producer, state.epoch))
         });
-        let outcome = match asked.1 {
-            Fault::ServeAndRefuse(code) => Err(code),
+        let outcome = match context.1 {
+            Fault::ServeAndReject(code) => Err(code),
             _ => outcome,
         };
         let (producer_id, producer_epoch) = outcome.unwrap_or((-1, -1));
@@ -221,11 +222,11 @@ impl Fake {
     /// Aborts the open transaction as if it had timed out.
     pub(crate) fn time_out(&self, id: &str) {
         let mut ids = self.0.transactions.ids.borrow_mut();
-        let writing = ids.get_mut(id).expect("the id is initialized");
-        self.write_markers(writing.producer, writing.epoch, false);
-        writing.epoch += 1;
-        writing.pending.clear();
-        writing.last = Some(false);
+        let state = ids.get_mut(id).expect("the id is initialized");
+        self.write_markers(state.producer, state.epoch, false);
+        state.epoch += 1;
+        state.pending.clear();
+        state.last = Some(false);
     }
 
     fn write_markers(&self, producer: i64, epoch: i16, committed: bool) {
@@ -240,10 +241,10 @@ impl Fake {
             let epoch = ProducerEpoch::new(epoch).expect("it is one");
             let base = partition.end();
             let mut batch = BatchBuilder::marker(marker, (id, epoch), 0, 0);
-            batch.set_place(Offset::new(base).expect("positive"), LeaderEpoch::ZERO);
+            batch.set_offset_and_epoch(Offset::new(base).expect("positive"), LeaderEpoch::ZERO);
             let mut bytes = Vec::new();
             batch.build(&mut bytes).expect("it is small");
-            partition.batches.borrow_mut().push(Written { base, next: base + 1, bytes });
+            partition.batches.borrow_mut().push(StoredBatch { base, next: base + 1, bytes });
         }
         drop(topics);
         self.0.appended.notify_all();

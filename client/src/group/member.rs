@@ -19,7 +19,7 @@ use crate::admin::groups::GroupOffset;
 mod tests;
 
 /// A set of partitions, as (topic id, partition index).
-pub(crate) type Held = BTreeSet<(TopicId, i32)>;
+pub(crate) type PartitionSet = BTreeSet<(TopicId, i32)>;
 
 /// The member epoch that requests to join.
 const JOIN: i32 = 0;
@@ -28,35 +28,35 @@ pub(crate) const LEAVE: i32 = -1;
 
 /// The contents of a heartbeat request.
 #[derive(Debug)]
-pub(crate) struct Beat<'a> {
+pub(crate) struct HeartbeatRequest<'a> {
     pub(crate) group: &'a str,
     pub(crate) member_id: &'a str,
     pub(crate) epoch: i32,
     /// How long the member may take to release revoked partitions.
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) topics: &'a [String],
-    pub(crate) held: Held,
+    pub(crate) owned: PartitionSet,
 }
 
 /// The contents of a heartbeat response.
 #[derive(Debug, Clone)]
-pub(crate) struct Told {
+pub(crate) struct HeartbeatResponse {
     pub(crate) member_id: Option<String>,
     pub(crate) epoch: i32,
     /// Milliseconds until the next heartbeat.
     pub(crate) interval_ms: u64,
     /// The member's assignment; `None` if it is unchanged.
-    pub(crate) assigned: Option<Held>,
+    pub(crate) assigned: Option<PartitionSet>,
 }
 
 /// The difference between the owned and the assigned partitions.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Change {
+pub(crate) struct AssignmentChange {
     /// Partitions lost by fencing. Their new owners consume uncommitted records again.
-    pub(crate) lost: Held,
+    pub(crate) lost: PartitionSet,
     /// Partitions to commit and then release.
-    pub(crate) revoked: Held,
-    pub(crate) added: Held,
+    pub(crate) revoked: PartitionSet,
+    pub(crate) added: PartitionSet,
 }
 
 /// A group member's epoch, partitions and uncommitted offsets.
@@ -64,12 +64,12 @@ pub(crate) struct Change {
 pub(crate) struct Member {
     pub(crate) id: String,
     epoch: i32,
-    assigned: Held,
-    held: Held,
+    assigned: PartitionSet,
+    owned: PartitionSet,
     /// Whether the member was fenced after acquiring the partitions in `owned`.
     is_fenced: bool,
     /// Offsets processed since the last commit.
-    dealt: BTreeMap<(String, i32), i64>,
+    processed: BTreeMap<(String, i32), i64>,
 }
 
 impl Member {
@@ -77,10 +77,10 @@ impl Member {
         Self {
             id,
             epoch: JOIN,
-            assigned: Held::new(),
-            held: Held::new(),
+            assigned: PartitionSet::new(),
+            owned: PartitionSet::new(),
             is_fenced: false,
-            dealt: BTreeMap::new(),
+            processed: BTreeMap::new(),
         }
     }
 
@@ -102,77 +102,78 @@ impl Member {
 
     /// Returns the owned partitions to report in a heartbeat. A fenced member reports none, even if
     /// the application is still processing.
-    pub(crate) fn says_it_holds(&self) -> Held {
-        if self.is_fenced || !self.has_joined() { Held::new() } else { self.held.clone() }
+    pub(crate) fn reported_partitions(&self) -> PartitionSet {
+        if self.is_fenced || !self.has_joined() { PartitionSet::new() } else { self.owned.clone() }
     }
 
     /// Returns the assignment from the broker.
-    pub(crate) fn assigned(&self) -> &Held {
+    pub(crate) fn assigned(&self) -> &PartitionSet {
         &self.assigned
     }
 
-    pub(crate) fn holds(&self) -> &Held {
-        &self.held
+    pub(crate) fn owned(&self) -> &PartitionSet {
+        &self.owned
     }
 
     /// Applies a heartbeat response.
-    pub(crate) fn told(&mut self, told: Told) {
-        if let Some(id) = told.member_id {
+    pub(crate) fn on_heartbeat(&mut self, on_heartbeat: HeartbeatResponse) {
+        if let Some(id) = on_heartbeat.member_id {
             self.id = id;
         }
-        self.epoch = told.epoch;
-        if let Some(assigned) = told.assigned {
+        self.epoch = on_heartbeat.epoch;
+        if let Some(assigned) = on_heartbeat.assigned {
             self.assigned = assigned;
         }
     }
 
     /// If `code` means that the member was fenced or is unknown, resets the state for a rejoin and
     /// returns `true`.
-    pub(crate) fn is_sent_away(&mut self, code: ErrorCode) -> bool {
-        let sent_away = matches!(code, ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId);
-        if sent_away {
+    pub(crate) fn reset_if_fenced(&mut self, code: ErrorCode) -> bool {
+        let is_fencing_error =
+            matches!(code, ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId);
+        if is_fencing_error {
             self.epoch = JOIN;
             self.assigned.clear();
-            self.is_fenced = !self.held.is_empty();
-            self.dealt.clear();
+            self.is_fenced = !self.owned.is_empty();
+            self.processed.clear();
         }
-        sent_away
+        is_fencing_error
     }
 
     /// Computes the pending assignment change without applying it.
-    pub(crate) fn change(&self) -> Change {
+    pub(crate) fn change(&self) -> AssignmentChange {
         if self.is_fenced {
-            return Change { lost: self.held.clone(), ..Change::default() };
+            return AssignmentChange { lost: self.owned.clone(), ..AssignmentChange::default() };
         }
-        Change {
-            lost: Held::new(),
-            revoked: &self.held - &self.assigned,
-            added: &self.assigned - &self.held,
+        AssignmentChange {
+            lost: PartitionSet::new(),
+            revoked: &self.owned - &self.assigned,
+            added: &self.assigned - &self.owned,
         }
     }
 
     /// Records that `parts` were released and drops their uncommitted offsets. `names` maps topic
     /// ids to names.
-    pub(crate) fn gave_up(&mut self, parts: &Held, names: &BTreeMap<TopicId, String>) {
+    pub(crate) fn on_released(&mut self, parts: &PartitionSet, names: &BTreeMap<TopicId, String>) {
         for part in parts {
-            self.held.remove(part);
+            self.owned.remove(part);
             if let Some(name) = names.get(&part.0) {
-                self.dealt.remove(&(name.clone(), part.1));
+                self.processed.remove(&(name.clone(), part.1));
             }
         }
-        self.is_fenced &= !self.held.is_empty();
+        self.is_fenced &= !self.owned.is_empty();
     }
 
     /// Records that the application now consumes `parts`.
-    pub(crate) fn took(&mut self, parts: &Held) {
-        self.held.extend(parts);
+    pub(crate) fn on_assigned(&mut self, parts: &PartitionSet) {
+        self.owned.extend(parts);
     }
 
     /// Records that the application has processed a partition up to `offset`, exclusive.
-    pub(crate) fn dealt_with(&mut self, topic: &str, partition: i32, offset: i64) {
+    pub(crate) fn mark_processed(&mut self, topic: &str, partition: i32, offset: i64) {
         // A fenced member must not commit offsets of partitions that it has lost.
         if !self.is_fenced {
-            self.dealt.insert((topic.to_owned(), partition), offset);
+            self.processed.insert((topic.to_owned(), partition), offset);
         }
     }
 
@@ -183,15 +184,15 @@ impl Member {
             partition: *partition,
             offset: *offset,
         };
-        self.dealt.iter().map(offset).collect()
+        self.processed.iter().map(offset).collect()
     }
 
     /// Records a successful commit, keeping offsets that have advanced since it was sent.
     pub(crate) fn committed(&mut self, offsets: &[GroupOffset]) {
         for one in offsets {
-            let place = (one.topic.clone(), one.partition);
-            if self.dealt.get(&place) == Some(&one.offset) {
-                self.dealt.remove(&place);
+            let key = (one.topic.clone(), one.partition);
+            if self.processed.get(&key) == Some(&one.offset) {
+                self.processed.remove(&key);
             }
         }
     }

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn murmur2_agrees_with_the_vectors_kafka_publishes() {
+fn murmur2_matches_kafka_test_vectors() {
     let cases: &[(&[u8], i32)] = &[
         (b"21", -973_932_308),
         (b"foobar", -790_332_482),
@@ -16,7 +16,7 @@ fn murmur2_agrees_with_the_vectors_kafka_publishes() {
 }
 
 #[test]
-fn a_key_always_finds_a_partition_that_exists() {
+fn key_partition_is_always_in_range() {
     for count in [1usize, 2, 3, 7, 16, 1_000] {
         for key in 0u32..500 {
             let partition = partition_for_key(&key.to_le_bytes(), count);
@@ -27,7 +27,7 @@ fn a_key_always_finds_a_partition_that_exists() {
 }
 
 #[test]
-fn records_without_a_key_stick_until_a_batch_is_full_and_then_move() {
+fn keyless_records_switch_partition_after_one_batch() {
     let mut sticky = Sticky::default();
     let usable = [0, 1, 2, 3];
     let mut draws = [2u64, 7, 5].into_iter();
@@ -38,7 +38,7 @@ fn records_without_a_key_stick_until_a_batch_is_full_and_then_move() {
 }
 
 #[test]
-fn a_partition_that_lost_its_leader_is_left_at_once() {
+fn sticky_partitioner_leaves_leaderless_partition_immediately() {
     let mut sticky = Sticky::default();
     assert_eq!(sticky.choose(&[0, 1], 1, 100, || 1), 1);
     assert_eq!(sticky.choose(&[0], 1, 100, || 9), 0);

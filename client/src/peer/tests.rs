@@ -6,9 +6,9 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use metadata::record::BrokerState;
 use protocol::ErrorCode;
-use protocol::native::cluster::{Heartbeat, HeartbeatAnswer};
-use protocol::native::refusal::Refusal;
-use protocol::native::{FRAME_BYTES_MAX, Frame, Kind, frame_size, hello};
+use protocol::native::cluster::{Heartbeat, HeartbeatResponse};
+use protocol::native::error_response::ErrorResponse;
+use protocol::native::{FRAME_BYTES_MAX, Frame, Kind, frame_size, handshake};
 use runtime::sim::Sim;
 use runtime::{ListenOptions, Receiver, TaskClass};
 
@@ -18,7 +18,7 @@ use crate::error::ChannelError;
 const ADDRESS: &str = "10.0.0.1:9500";
 
 /// Id of the broker whose heartbeat is sent without expecting a response.
-const TOLD: i32 = 7;
+const ONE_WAY_BROKER: i32 = 7;
 
 fn config(cluster_id: Option<&str>) -> PeerConfig {
     PeerConfig {
@@ -29,7 +29,7 @@ fn config(cluster_id: Option<&str>) -> PeerConfig {
     }
 }
 
-fn beat(broker: i32) -> Heartbeat {
+fn heartbeat(broker: i32) -> Heartbeat {
     Heartbeat { broker, epoch: 1, version: 2, leaving: false }
 }
 
@@ -53,12 +53,16 @@ async fn serve(world: World, count: usize, seen: Rc<RefCell<Vec<i32>>>) {
     let listener = world.listen(ADDRESS.parse().unwrap(), ListenOptions::default()).await.unwrap();
     let (mut receiver, mut sender) = listener.accept().await.unwrap().split();
     let (mut buffer, mut encoder) = (BytesMut::new(), Encoder::new());
-    let greeting = next_frame(&mut receiver, &mut buffer).await.unwrap();
-    let frame = Frame::parse(&greeting).unwrap();
-    let hello = hello::Request::read(&frame).unwrap();
+    let handshake = next_frame(&mut receiver, &mut buffer).await.unwrap();
+    let frame = Frame::parse(&handshake).unwrap();
+    let hello = handshake::HandshakeRequest::read(&frame).unwrap();
     assert_eq!((hello.client_id, hello.cluster_id), ("broker 3", Some("here")));
-    let answer = hello::Answer { version: 1, cluster_id: "here", ..hello::Answer::default() };
-    sender.send_all(answer.encode(frame.correlation(), &mut encoder).unwrap()).await.unwrap();
+    let response = handshake::HandshakeResponse {
+        version: 1,
+        cluster_id: "here",
+        ..handshake::HandshakeResponse::default()
+    };
+    sender.send_all(response.encode(frame.correlation(), &mut encoder).unwrap()).await.unwrap();
     let mut frames = Vec::new();
     while frames.len() < count {
         let bytes = next_frame(&mut receiver, &mut buffer).await.unwrap();
@@ -68,13 +72,15 @@ async fn serve(world: World, count: usize, seen: Rc<RefCell<Vec<i32>>>) {
         seen.borrow_mut().push(broker);
         frames.push((broker, frame.correlation()));
     }
-    for (broker, correlation) in frames.into_iter().rev().filter(|(broker, _)| *broker != TOLD) {
+    for (broker, correlation) in
+        frames.into_iter().rev().filter(|(broker, _)| *broker != ONE_WAY_BROKER)
+    {
         let state = BrokerState::Serving;
-        let answer = HeartbeatAnswer { state, controller_epoch: broker, version: 9 };
-        let refusal = Refusal { code: ErrorCode::NotController, message: "elsewhere:1" };
+        let response = HeartbeatResponse { state, controller_epoch: broker, version: 9 };
+        let rejection = ErrorResponse { code: ErrorCode::NotController, message: "elsewhere:1" };
         let bytes = match broker {
-            0 => refusal.encode(correlation, &mut encoder),
-            _ => answer.encode(correlation, &mut encoder),
+            0 => rejection.encode(correlation, &mut encoder),
+            _ => response.encode(correlation, &mut encoder),
         };
         sender.send_all(bytes.unwrap()).await.unwrap();
     }
@@ -83,7 +89,7 @@ async fn serve(world: World, count: usize, seen: Rc<RefCell<Vec<i32>>>) {
 }
 
 #[test]
-fn answers_find_their_calls_in_any_order() {
+fn out_of_order_responses_are_matched_to_their_calls() {
     let sim = Sim::new(1);
     let outcome = sim.run(|world| async move {
         let seen = Rc::new(RefCell::new(Vec::new()));
@@ -92,37 +98,42 @@ fn answers_find_their_calls_in_any_order() {
         let peer = Peer::connect(&world, ADDRESS, config(Some("here"))).await.unwrap();
         assert_eq!((peer.cluster_id(), peer.address()), ("here", ADDRESS));
         let call = |broker: i32| {
-            let beat = beat(broker);
-            peer.call(Duration::from_secs(1), Vec::new(), move |id, to| beat.encode(id, to))
+            let heartbeat = heartbeat(broker);
+            peer.call(Duration::from_secs(1), Vec::new(), move |id, to| heartbeat.encode(id, to))
         };
         // Called in this order, awaited in another.
         let (first, second, third) = (call(1), call(2), call(0));
-        assert!(peer.tell(Vec::new(), |id, to| beat(TOLD).encode(id, to)).unwrap());
-        let epoch = |answer: Bytes| {
-            HeartbeatAnswer::read(&Frame::parse(&answer).unwrap()).unwrap().controller_epoch
+        assert!(
+            peer.send_one_way(Vec::new(), |id, to| heartbeat(ONE_WAY_BROKER).encode(id, to))
+                .unwrap()
+        );
+        let epoch = |response: Bytes| {
+            HeartbeatResponse::read(&Frame::parse(&response).unwrap()).unwrap().controller_epoch
         };
-        let refused = ClientError::Refused {
+        let rejected = ClientError::Rejected {
             code: ErrorCode::NotController,
             message: Some("elsewhere:1".to_owned()),
         };
-        assert_eq!(third.await, Err(refused));
+        assert_eq!(third.await, Err(rejected));
         assert_eq!(epoch(second.await.unwrap()), 2);
         assert_eq!(epoch(first.await.unwrap()), 1);
-        assert_eq!(*seen.borrow(), [1, 2, 0, TOLD]);
+        assert_eq!(*seen.borrow(), [1, 2, 0, ONE_WAY_BROKER]);
     });
     outcome.unwrap();
 }
 
 #[test]
-fn silence_ends_the_connection() {
+fn request_timeout_closes_connection() {
     let sim = Sim::new(2);
     let outcome = sim.run(|world| async move {
         let seen = Rc::new(RefCell::new(Vec::new()));
         world.spawn(TaskClass::Serve, serve(world.clone(), 1, seen));
         world.sleep(Duration::from_millis(1)).await;
         let peer = Peer::connect(&world, ADDRESS, config(Some("here"))).await.unwrap();
-        let call = |patience| {
-            peer.call(Duration::from_millis(patience), Vec::new(), |id, to| beat(1).encode(id, to))
+        let call = |timeout_ms| {
+            peer.call(Duration::from_millis(timeout_ms), Vec::new(), |id, to| {
+                heartbeat(1).encode(id, to)
+            })
         };
         call(1_000).await.unwrap();
         let late = call(20).await;

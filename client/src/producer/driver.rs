@@ -5,10 +5,10 @@ use std::rc::Rc;
 use runtime::{Nanos, TaskClass};
 
 use super::Shared;
-use super::lane::{Lane, Parcel};
 use super::receipt::Completion;
-use crate::accumulator::{Action, Answer, BatchId, SlotId};
-use crate::cluster::Missing;
+use super::send_queue::{QueuedBatch, SendQueue};
+use crate::accumulator::{Action, BatchId, BatchResponse, SlotId};
+use crate::cluster::MissingTopic;
 use crate::error::{ClientError, SendError};
 
 impl Shared {
@@ -17,20 +17,20 @@ impl Shared {
         let mut actions = Vec::new();
         loop {
             let wake_at = {
-                let mut machine = self.machine.borrow_mut();
-                machine.poll(self.world().now().get(), &mut actions);
-                machine.wake_at()
+                let mut accumulator = self.accumulator.borrow_mut();
+                accumulator.poll(self.world().now().get(), &mut actions);
+                accumulator.wake_at()
             };
-            self.carry_out(&mut actions);
+            self.perform(&mut actions);
             let (is_idle, needs_identity) = {
-                let machine = self.machine.borrow();
-                (machine.oldest().is_none(), machine.needs_identity())
+                let accumulator = self.accumulator.borrow();
+                (accumulator.oldest().is_none(), accumulator.needs_identity())
             };
             if is_idle && self.is_closing.get() {
                 break;
             }
             if needs_identity && !is_idle {
-                self.ask_identity();
+                self.request_producer_id();
             }
             let woken = self.wake.notified();
             match wake_at.map(|at| Nanos::new(at).since(self.world().now())) {
@@ -41,8 +41,8 @@ impl Shared {
                 None => woken.await,
             }
         }
-        for lane in std::mem::take(&mut *self.lanes.borrow_mut()).into_values() {
-            lane.close();
+        for send_queue in std::mem::take(&mut *self.send_queues.borrow_mut()).into_values() {
+            send_queue.close();
         }
         self.has_ended.set(true);
         self.ended.notify_all();
@@ -50,7 +50,7 @@ impl Shared {
     }
 
     /// Performs the accumulator's actions.
-    fn carry_out(self: &Rc<Self>, actions: &mut Vec<Action<Rc<Completion>>>) {
+    fn perform(self: &Rc<Self>, actions: &mut Vec<Action<Rc<Completion>>>) {
         let (mut has_progress, mut has_failed) = (false, false);
         for action in actions.drain(..) {
             match action {
@@ -59,7 +59,7 @@ impl Shared {
                         transactions.fail(reason);
                         has_failed = true;
                     }
-                    completion.settle(first, count, outcome);
+                    completion.complete(first, count, outcome);
                     has_progress = true;
                 }
                 Action::Refresh { slot } => self.refresh(slot),
@@ -67,7 +67,7 @@ impl Shared {
             }
         }
         if has_failed {
-            self.doom();
+            self.abort_pending();
         }
         if has_progress {
             self.progress.notify_all();
@@ -77,10 +77,10 @@ impl Shared {
     /// Queues a batch for its partition's leader.
     pub(super) fn dispatch(self: &Rc<Self>, slot: SlotId, batch: BatchId, bytes: bytes::Bytes) {
         if let Some(transactions) = &self.transactions {
-            transactions.begun();
+            transactions.mark_sent();
         }
         let partition = self.partitions.borrow()[slot.index()].clone();
-        let view = self.cluster.known_topic(&partition.topic);
+        let view = self.cluster.cached_topic(&partition.topic);
         if self.cluster.fresh_topic(&partition.topic).is_none() {
             self.refresh(slot);
         }
@@ -89,28 +89,34 @@ impl Shared {
             Some((Rc::clone(&view.topic), leader))
         });
         let Some((topic, leader)) = found else {
-            self.answer(slot, batch, Answer::NotSent);
+            self.on_response(slot, batch, BatchResponse::NotSent);
             return;
         };
-        if !self.is_announced(slot, batch, &bytes) {
+        if !self.ensure_partition_added(slot, batch, &bytes) {
             return;
         }
-        let parcel = Parcel { slot, batch, topic, partition: partition.index, bytes };
-        self.lane(leader).push(parcel);
+        let queued = QueuedBatch { slot, batch, topic, partition: partition.index, bytes };
+        self.send_queue(leader).push(queued);
     }
 
-    fn lane(self: &Rc<Self>, broker: i32) -> Rc<Lane> {
-        let mut lanes = self.lanes.borrow_mut();
-        let lane = lanes.entry(broker).or_insert_with(|| Lane::start(self, broker));
-        Rc::clone(lane)
+    fn send_queue(self: &Rc<Self>, broker: i32) -> Rc<SendQueue> {
+        let mut send_queues = self.send_queues.borrow_mut();
+        let send_queue =
+            send_queues.entry(broker).or_insert_with(|| SendQueue::start(self, broker));
+        Rc::clone(send_queue)
     }
 
     /// Passes a batch's result to the accumulator and performs the resulting actions.
-    pub(super) fn answer(self: &Rc<Self>, slot: SlotId, batch: BatchId, answer: Answer) {
+    pub(super) fn on_response(
+        self: &Rc<Self>,
+        slot: SlotId,
+        batch: BatchId,
+        on_response: BatchResponse,
+    ) {
         let mut actions = Vec::new();
         let now = self.world().now().get();
-        self.machine.borrow_mut().answered(now, slot, (batch, answer), &mut actions);
-        self.carry_out(&mut actions);
+        self.accumulator.borrow_mut().on_response(now, slot, (batch, on_response), &mut actions);
+        self.perform(&mut actions);
         self.wake.notify_one();
     }
 
@@ -120,11 +126,11 @@ impl Shared {
         if !self.refreshing.borrow_mut().insert(Rc::clone(&name)) {
             return;
         }
-        self.cluster.doubt_topic(&name);
+        self.cluster.invalidate_topic(&name);
         let shared = Rc::clone(self);
         self.world().spawn(TaskClass::Serve, async move {
-            match shared.cluster.find_topic(&name, Missing::Fail).await {
-                Ok(view) => drop(shared.enter(view)),
+            match shared.cluster.find_topic(&name, MissingTopic::Fail).await {
+                Ok(view) => drop(shared.register_topic(view)),
                 Err(error) => tracing::debug!(topic = &*name, %error, "cannot look up the leader"),
             }
             shared.refreshing.borrow_mut().remove(&name);
@@ -132,8 +138,8 @@ impl Shared {
         });
     }
 
-    fn ask_identity(self: &Rc<Self>) {
-        if self.is_asking_identity.replace(true) {
+    fn request_producer_id(self: &Rc<Self>) {
+        if self.is_requesting_producer_id.replace(true) {
             return;
         }
         let shared = Rc::clone(self);
@@ -143,21 +149,21 @@ impl Shared {
                 Err(error) => Err(error),
             };
             match identity {
-                Ok(identity) => shared.machine.borrow_mut().set_identity(identity),
-                Err(ClientError::Refused { code, message }) if !code.retriable() => {
-                    let error = ClientError::Refused { code, message };
+                Ok(identity) => shared.accumulator.borrow_mut().set_identity(identity),
+                Err(ClientError::Rejected { code, message }) if !code.retriable() => {
+                    let error = ClientError::Rejected { code, message };
                     let mut actions = Vec::new();
                     let reason = SendError::Cluster(error.clone());
-                    shared.machine.borrow_mut().fail_all(&reason, &mut actions);
-                    *shared.refused.borrow_mut() = Some(error);
-                    shared.carry_out(&mut actions);
+                    shared.accumulator.borrow_mut().fail_all(&reason, &mut actions);
+                    *shared.init_error.borrow_mut() = Some(error);
+                    shared.perform(&mut actions);
                 }
                 Err(error) => {
                     tracing::debug!(%error, "InitProducerId failed; retrying");
-                    shared.world().sleep(shared.config.retry_pause).await;
+                    shared.world().sleep(shared.config.retry_backoff).await;
                 }
             }
-            shared.is_asking_identity.set(false);
+            shared.is_requesting_producer_id.set(false);
             shared.wake.notify_one();
         });
     }

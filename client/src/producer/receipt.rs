@@ -46,7 +46,8 @@ impl Receipt {
             Ok(delivered) => delivered,
             Err(error) => return Some(Err(error.clone())),
         };
-        let (topic, partition) = self.completion.place.get().cloned().unwrap_or(("".into(), -1));
+        let (topic, partition) =
+            self.completion.topic_partition.get().cloned().unwrap_or(("".into(), -1));
         let offset = delivered.base_offset.map(|base| base + i64::from(self.index - part.first));
         let timestamp_ms = delivered.log_append_time_ms.unwrap_or(self.timestamp_ms);
         Some(Ok(Delivery { topic, partition, offset, timestamp_ms }))
@@ -71,7 +72,7 @@ impl Future for Receipt {
 /// The results and wakers shared by the receipts of one batch.
 #[derive(Debug, Default)]
 pub(super) struct Completion {
-    place: OnceCell<(Rc<str>, i32)>,
+    topic_partition: OnceCell<(Rc<str>, i32)>,
     /// One result per range of records; more than one only if the batch was split.
     parts: RefCell<Vec<Part>>,
     wakers: RefCell<Vec<Waker>>,
@@ -86,12 +87,12 @@ struct Part {
 
 impl Completion {
     /// Records the batch's topic and partition.
-    pub(super) fn name(&self, topic: &Rc<str>, partition: i32) {
-        self.place.get_or_init(|| (Rc::clone(topic), partition));
+    pub(super) fn set_partition(&self, topic: &Rc<str>, partition: i32) {
+        self.topic_partition.get_or_init(|| (Rc::clone(topic), partition));
     }
 
     /// Stores the result of records `first..first + count` and wakes their receipts.
-    pub(super) fn settle(&self, first: u32, count: u32, outcome: Result<Delivered, SendError>) {
+    pub(super) fn complete(&self, first: u32, count: u32, outcome: Result<Delivered, SendError>) {
         self.parts.borrow_mut().push(Part { first, end: first + count, outcome });
         let wakers = std::mem::take(&mut *self.wakers.borrow_mut());
         wakers.into_iter().for_each(Waker::wake);

@@ -7,27 +7,28 @@ use runtime::sim::{LinkFaults, NodeId, Sim};
 
 use super::*;
 use crate::config::Acks;
-use crate::fake::{Fake, Fault};
+use crate::fake::{FakeCluster, Fault};
 
 /// Runs `test` against one fake broker.
-fn story<T>(seed: u64, tell: impl AsyncFnOnce(Fake, Cluster) -> T) -> T {
+fn with_fake_broker<T>(seed: u64, test: impl AsyncFnOnce(FakeCluster, Cluster) -> T) -> T {
     let sim = Sim::new(seed);
-    let far = sim.world(NodeId(1));
+    let broker_world = sim.world(NodeId(1));
     let outcome = sim.run(|world| async move {
-        let fake = Fake::new();
+        let fake = FakeCluster::new();
         fake.add_topic("t", 1);
-        fake.start(&far).await;
-        let cluster = Cluster::connect(&world, fake.config()).await.expect("the fake broker responds");
-        tell(fake, cluster).await
+        fake.start(&broker_world).await;
+        let cluster =
+            Cluster::connect(&world, fake.config()).await.expect("the fake broker responds");
+        test(fake, cluster).await
     });
     outcome.expect("nothing hangs")
 }
 
-fn quick() -> ProducerConfig {
+fn fast_config() -> ProducerConfig {
     ProducerConfig {
         linger: Duration::ZERO,
-        retry_pause: Duration::from_millis(5),
-        retry_pause_max: Duration::from_millis(50),
+        retry_backoff: Duration::from_millis(5),
+        retry_backoff_max: Duration::from_millis(50),
         delivery_timeout: Duration::from_secs(30),
         ..ProducerConfig::default()
     }
@@ -40,9 +41,9 @@ async fn send_numbers(producer: &Producer, count: usize) -> Vec<Result<Delivery,
     for number in 0..count {
         let value = number.to_string();
         receipts.push(producer.send(Record::to("t").partition(0).value(&value)).await.unwrap());
-        producer.0.shared.machine.borrow_mut().flush();
+        producer.0.shared.accumulator.borrow_mut().flush();
         producer.0.shared.wake.notify_one();
-        producer.0.shared.world().turn().await;
+        producer.0.shared.world().yield_now().await;
     }
     let mut outcomes = Vec::new();
     for receipt in receipts {
@@ -56,9 +57,9 @@ fn numbers(count: usize) -> Vec<String> {
 }
 
 #[test]
-fn records_land_where_their_receipts_say() {
-    story(1, async |fake, cluster| {
-        let producer = Producer::new(&cluster, quick()).unwrap();
+fn receipts_report_correct_offsets() {
+    with_fake_broker(1, async |fake, cluster| {
+        let producer = Producer::new(&cluster, fast_config()).unwrap();
         let outcomes = send_numbers(&producer, 20).await;
         for (number, outcome) in (0..).zip(outcomes) {
             let delivery = outcome.unwrap();
@@ -70,12 +71,12 @@ fn records_land_where_their_receipts_say() {
 }
 
 #[test]
-fn every_fault_of_a_produce_leaves_each_record_once_and_in_order() {
+fn records_are_written_once_and_in_order_despite_each_fault() {
     let faults = [
-        Fault::Refuse(ErrorCode::NotLeaderOrFollower),
-        Fault::Refuse(ErrorCode::NotEnoughReplicas),
-        Fault::ServeAndRefuse(ErrorCode::RequestTimedOut),
-        Fault::ServeAndRefuse(ErrorCode::NotEnoughReplicasAfterAppend),
+        Fault::Reject(ErrorCode::NotLeaderOrFollower),
+        Fault::Reject(ErrorCode::NotEnoughReplicas),
+        Fault::ServeAndReject(ErrorCode::RequestTimedOut),
+        Fault::ServeAndReject(ErrorCode::NotEnoughReplicasAfterAppend),
         Fault::ServeAndClose,
         Fault::Close,
         Fault::Silence,
@@ -83,16 +84,16 @@ fn every_fault_of_a_produce_leaves_each_record_once_and_in_order() {
         Fault::Delay(Duration::from_millis(300)),
     ];
     for fault in faults {
-        for place in 0..4 {
-            story(place, async |fake, cluster| {
-                let mut plan = vec![Fault::None; usize::try_from(place).unwrap()];
+        for position in 0..4 {
+            with_fake_broker(position, async |fake, cluster| {
+                let mut plan = vec![Fault::None; usize::try_from(position).unwrap()];
                 plan.push(fault);
                 fake.plan_produces(plan);
-                let producer = Producer::new(&cluster, quick()).unwrap();
+                let producer = Producer::new(&cluster, fast_config()).unwrap();
                 for outcome in send_numbers(&producer, 12).await {
                     outcome.unwrap_or_else(|error| panic!("{fault:?}: {error}"));
                 }
-                assert_eq!(fake.values("t", 0), numbers(12), "{fault:?} at {place}");
+                assert_eq!(fake.values("t", 0), numbers(12), "{fault:?} at {position}");
                 producer.close().await.unwrap();
             });
         }
@@ -100,31 +101,31 @@ fn every_fault_of_a_produce_leaves_each_record_once_and_in_order() {
 }
 
 #[test]
-fn two_hundred_seeds_of_faults_and_resets_keep_idempotent_order() {
+fn idempotent_producer_keeps_order_under_random_faults() {
     for seed in 0..200 {
         let sim = Sim::new(seed);
-        let far = sim.world(NodeId(1));
+        let broker_world = sim.world(NodeId(1));
         let net = sim.net().clone();
         net.set_link(NodeId(0), NodeId(1), LinkFaults { reset: 0.01, ..LinkFaults::default() });
         net.set_link(NodeId(1), NodeId(0), LinkFaults { reset: 0.01, ..LinkFaults::default() });
         let outcome = sim.run(|world| async move {
-            let fake = Fake::new();
+            let fake = FakeCluster::new();
             fake.add_topic("t", 3);
-            fake.start(&far).await;
-            fake.start(&far).await;
-            let (dice, moved) = (far.clone(), fake.clone());
+            fake.start(&broker_world).await;
+            fake.start(&broker_world).await;
+            let (random_source, moved) = (broker_world.clone(), fake.clone());
             fake.plan(move |api| {
                 if api != Api::Produce {
                     return Fault::None;
                 }
-                let random = dice.random();
+                let random = random_source.random();
                 if random.is_multiple_of(41) {
                     let leader = i32::from(random % 2 == 0);
                     moved.set_leader("t", (random % 3) as usize, leader);
                 }
                 match random % 20 {
-                    0 => Fault::Refuse(ErrorCode::NotLeaderOrFollower),
-                    1 => Fault::ServeAndRefuse(ErrorCode::RequestTimedOut),
+                    0 => Fault::Reject(ErrorCode::NotLeaderOrFollower),
+                    1 => Fault::ServeAndReject(ErrorCode::RequestTimedOut),
                     2 => Fault::ServeAndClose,
                     3 => Fault::Close,
                     4 => Fault::Delay(Duration::from_millis(random % 400)),
@@ -133,7 +134,7 @@ fn two_hundred_seeds_of_faults_and_resets_keep_idempotent_order() {
                 }
             });
             let cluster = connect(&world, &fake).await;
-            let producer = Producer::new(&cluster, quick()).unwrap();
+            let producer = Producer::new(&cluster, fast_config()).unwrap();
             let mut receipts = Vec::new();
             for number in 0..150u64 {
                 let (partition, value) = ((number % 3) as i32, number.to_string());
@@ -160,7 +161,7 @@ fn two_hundred_seeds_of_faults_and_resets_keep_idempotent_order() {
 }
 
 /// Connects through a network that may break the first attempts.
-async fn connect(world: &World, fake: &Fake) -> Cluster {
+async fn connect(world: &World, fake: &FakeCluster) -> Cluster {
     for _ in 0..50 {
         if let Ok(cluster) = Cluster::connect(world, fake.config()).await {
             return cluster;
@@ -170,11 +171,11 @@ async fn connect(world: &World, fake: &Fake) -> Cluster {
 }
 
 #[test]
-fn a_leader_that_moves_is_followed() {
-    story(5, async |fake, cluster| {
-        let far = cluster.world().clone();
-        fake.start(&far).await;
-        let producer = Producer::new(&cluster, quick()).unwrap();
+fn producer_follows_leader_change() {
+    with_fake_broker(5, async |fake, cluster| {
+        let broker_world = cluster.world().clone();
+        fake.start(&broker_world).await;
+        let producer = Producer::new(&cluster, fast_config()).unwrap();
         assert!(send_numbers(&producer, 3).await.iter().all(Result::is_ok));
         fake.set_leader("t", 0, 1);
         assert!(send_numbers(&producer, 3).await.iter().all(Result::is_ok));
@@ -183,10 +184,10 @@ fn a_leader_that_moves_is_followed() {
 }
 
 #[test]
-fn a_batch_the_topic_finds_too_large_arrives_in_pieces() {
-    story(6, async |fake, cluster| {
+fn batch_above_topic_limit_is_split() {
+    with_fake_broker(6, async |fake, cluster| {
         fake.0.batch_bytes_max.set(400);
-        let config = ProducerConfig { linger: Duration::from_millis(50), ..quick() };
+        let config = ProducerConfig { linger: Duration::from_millis(50), ..fast_config() };
         let producer = Producer::new(&cluster, config).unwrap();
         let mut receipts = Vec::new();
         for number in 0..50 {
@@ -201,32 +202,32 @@ fn a_batch_the_topic_finds_too_large_arrives_in_pieces() {
 }
 
 #[test]
-fn a_refusal_reaches_the_records_it_concerns_and_no_others() {
-    story(7, async |fake, cluster| {
-        fake.plan_produces(vec![Fault::None, Fault::Refuse(ErrorCode::TopicAuthorizationFailed)]);
-        let producer = Producer::new(&cluster, quick()).unwrap();
+fn rejection_fails_only_records_of_that_batch() {
+    with_fake_broker(7, async |fake, cluster| {
+        fake.plan_produces(vec![Fault::None, Fault::Reject(ErrorCode::TopicAuthorizationFailed)]);
+        let producer = Producer::new(&cluster, fast_config()).unwrap();
         let outcomes = send_numbers(&producer, 6).await;
         // The rejected batch may contain later records too.
-        let (mut written, mut refused) = (Vec::new(), 0);
+        let (mut written, mut rejected) = (Vec::new(), 0);
         for (number, outcome) in outcomes.into_iter().enumerate() {
             match outcome {
                 Ok(_) => written.push(number.to_string()),
-                Err(SendError::Refused { code: ErrorCode::TopicAuthorizationFailed, .. }) => {
-                    refused += 1;
+                Err(SendError::Rejected { code: ErrorCode::TopicAuthorizationFailed, .. }) => {
+                    rejected += 1;
                 }
                 Err(other) => panic!("{other}"),
             }
         }
-        assert!(refused > 0 && written[0] == "0");
+        assert!(rejected > 0 && written[0] == "0");
         assert_eq!(fake.values("t", 0), written);
     });
 }
 
 #[test]
-fn a_broker_that_never_answers_is_given_up_in_time() {
-    story(8, async |fake, cluster| {
+fn unresponsive_broker_fails_record_as_uncertain_after_timeout() {
+    with_fake_broker(8, async |fake, cluster| {
         fake.plan(|api| if api == Api::Produce { Fault::Silence } else { Fault::None });
-        let config = ProducerConfig { delivery_timeout: Duration::from_secs(5), ..quick() };
+        let config = ProducerConfig { delivery_timeout: Duration::from_secs(5), ..fast_config() };
         let producer = Producer::new(&cluster, config).unwrap();
         let started = cluster.world().now();
         let receipt = producer.send(Record::to("t").value("x")).await.unwrap();
@@ -239,12 +240,12 @@ fn a_broker_that_never_answers_is_given_up_in_time() {
 
 #[test]
 fn send_waits_for_memory_and_try_send_does_not() {
-    story(9, async |fake, cluster| {
+    with_fake_broker(9, async |fake, cluster| {
         fake.plan(|api| match api {
             Api::Produce => Fault::Delay(Duration::from_millis(100)),
             _ => Fault::None,
         });
-        let config = ProducerConfig { memory_bytes: 4_000, batch_bytes: 500, ..quick() };
+        let config = ProducerConfig { memory_bytes: 4_000, batch_bytes: 500, ..fast_config() };
         let producer = Producer::new(&cluster, config).unwrap();
         let value = [b'x'; 100];
         assert_eq!(producer.prepare("t").await, Ok(1));
@@ -264,9 +265,9 @@ fn send_waits_for_memory_and_try_send_does_not() {
 }
 
 #[test]
-fn flush_and_close_leave_nothing_behind() {
-    story(10, async |fake, cluster| {
-        let config = ProducerConfig { linger: Duration::from_secs(3_600), ..quick() };
+fn flush_and_close_deliver_all_records() {
+    with_fake_broker(10, async |fake, cluster| {
+        let config = ProducerConfig { linger: Duration::from_secs(3_600), ..fast_config() };
         let producer = Producer::new(&cluster, config).unwrap();
         drop(producer.send(Record::to("t").value("0")).await.unwrap());
         producer.flush().await;
@@ -280,9 +281,9 @@ fn flush_and_close_leave_nothing_behind() {
 }
 
 #[test]
-fn acks_zero_is_delivered_when_it_left() {
-    story(11, async |fake, cluster| {
-        let config = ProducerConfig { acks: Acks::None, ..quick() };
+fn acks_zero_completes_when_request_is_sent() {
+    with_fake_broker(11, async |fake, cluster| {
+        let config = ProducerConfig { acks: Acks::None, ..fast_config() };
         let producer = Producer::new(&cluster, config).unwrap();
         let outcomes = send_numbers(&producer, 5).await;
         assert!(outcomes.iter().all(|outcome| outcome.as_ref().unwrap().offset.is_none()));
@@ -294,8 +295,8 @@ fn acks_zero_is_delivered_when_it_left() {
 
 #[test]
 fn acks_zero_refreshes_metadata_when_the_broker_closes_the_connection() {
-    story(11, async |fake, cluster| {
-        let config = ProducerConfig { acks: Acks::None, ..quick() };
+    with_fake_broker(11, async |fake, cluster| {
+        let config = ProducerConfig { acks: Acks::None, ..fast_config() };
         let producer = Producer::new(&cluster, config).unwrap();
         send_numbers(&producer, 1).await;
         cluster.world().sleep(Duration::from_millis(50)).await;
@@ -311,8 +312,8 @@ fn acks_zero_refreshes_metadata_when_the_broker_closes_the_connection() {
 
 #[test]
 fn keys_choose_partitions_and_a_missing_topic_is_created() {
-    story(12, async |fake, cluster| {
-        let config = ProducerConfig { compression: Compression::Zstd, ..quick() };
+    with_fake_broker(12, async |fake, cluster| {
+        let config = ProducerConfig { compression: Compression::Zstd, ..fast_config() };
         let producer = Producer::new(&cluster, config).unwrap();
         let mut receipts = Vec::new();
         for key in ["a", "b", "c", "a"] {
@@ -323,10 +324,10 @@ fn keys_choose_partitions_and_a_missing_topic_is_created() {
             assert_eq!(receipt.await.unwrap().partition, expected);
         }
         assert_eq!(fake.values("new", 0).len() + fake.values("new", 1).len(), 4);
-        let config = ProducerConfig { auto_create_topics: false, ..quick() };
+        let config = ProducerConfig { auto_create_topics: false, ..fast_config() };
         let strict = Producer::new(&cluster, config).unwrap();
-        let refused = strict.send(Record::to("newer").value("x")).await.map(drop);
-        assert_eq!(refused, Err(ClientError::NoSuchTopic("newer".to_owned()).into()));
+        let rejected = strict.send(Record::to("newer").value("x")).await.map(drop);
+        assert_eq!(rejected, Err(ClientError::NoSuchTopic("newer".to_owned()).into()));
         let beyond = producer.send(Record::to("new").partition(7).value("x")).await.map(drop);
         let missing = ClientError::NoSuchPartition { topic: "new".to_owned(), partition: 7 };
         assert_eq!(beyond, Err(missing.into()));

@@ -18,10 +18,10 @@ use protocol::error_code::ErrorCode;
 use runtime::TaskClass;
 
 use super::{Producer, Shared};
-use crate::accumulator::{Answer, BatchId, SlotId};
+use crate::accumulator::{BatchId, BatchResponse, SlotId};
 use crate::admin::groups::GroupOffset;
 use crate::error::{ClientError, SendError, TransactionError};
-use crate::transaction::{Membership, TransactionalId};
+use crate::transaction::{GroupMetadata, TransactionalId};
 
 /// The producer's transaction state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,18 +48,18 @@ pub(super) struct Transactions {
     is_busy: Cell<bool>,
     /// Whether the open transaction has sent anything. If so, it has used sequence numbers and must
     /// be ended with EndTxn.
-    is_begun: Cell<bool>,
+    has_sent: Cell<bool>,
     /// The slots that were added to the open transaction; only used with transaction version 1.
-    announced: RefCell<BTreeSet<SlotId>>,
+    added_partitions: RefCell<BTreeSet<SlotId>>,
     /// Batches waiting for their partition to be added, in send order.
-    unannounced: RefCell<Vec<(SlotId, BatchId, Bytes)>>,
-    is_announcing: Cell<bool>,
+    waiting_batches: RefCell<Vec<(SlotId, BatchId, Bytes)>>,
+    is_adding_partitions: Cell<bool>,
 }
 
 /// Ensures that only one transactional call runs at a time.
-struct Turn<'a>(&'a Cell<bool>);
+struct BusyGuard<'a>(&'a Cell<bool>);
 
-impl Drop for Turn<'_> {
+impl Drop for BusyGuard<'_> {
     fn drop(&mut self) {
         self.0.set(false);
     }
@@ -71,21 +71,23 @@ impl Transactions {
             id,
             stage: RefCell::new(Stage::Idle),
             is_busy: Cell::new(false),
-            is_begun: Cell::new(false),
-            announced: RefCell::default(),
-            unannounced: RefCell::default(),
-            is_announcing: Cell::new(false),
+            has_sent: Cell::new(false),
+            added_partitions: RefCell::default(),
+            waiting_batches: RefCell::default(),
+            is_adding_partitions: Cell::new(false),
         }
     }
 
     /// Checks that the current state allows sending records.
-    pub(super) fn allow(&self) -> Result<(), TransactionError> {
+    pub(super) fn check_can_send(&self) -> Result<(), TransactionError> {
         match &*self.stage.borrow() {
             Stage::Open => Ok(()),
             Stage::Failed(reason) => Err(TransactionError::Failed(Box::new(reason.clone()))),
             Stage::Fenced => Err(TransactionError::Fenced),
             Stage::Idle | Stage::Closing | Stage::Ending { .. } => {
-                Err(TransactionError::Misplaced("no transaction is accepting records; call begin first"))
+                Err(TransactionError::InvalidState(
+                    "no transaction is accepting records; call begin first",
+                ))
             }
         }
     }
@@ -104,25 +106,27 @@ impl Transactions {
     }
 
     /// Records that the transaction is about to send data.
-    pub(super) fn begun(&self) {
-        self.is_begun.set(true);
+    pub(super) fn mark_sent(&self) {
+        self.has_sent.set(true);
     }
 
-    fn go(&self, stage: Stage) {
+    fn set_stage(&self, stage: Stage) {
         *self.stage.borrow_mut() = stage;
     }
 
-    fn turn(&self) -> Result<Turn<'_>, TransactionError> {
+    fn lock(&self) -> Result<BusyGuard<'_>, TransactionError> {
         if self.is_busy.replace(true) {
-            return Err(TransactionError::Misplaced("another transactional call is in progress"));
+            return Err(TransactionError::InvalidState(
+                "another transactional call is in progress",
+            ));
         }
-        Ok(Turn(&self.is_busy))
+        Ok(BusyGuard(&self.is_busy))
     }
 
     /// Moves to the fenced state if `error` is a fencing error, and returns `error`.
-    fn heed(&self, error: TransactionError) -> TransactionError {
+    fn check_fenced(&self, error: TransactionError) -> TransactionError {
         if error == TransactionError::Fenced {
-            self.go(Stage::Fenced);
+            self.set_stage(Stage::Fenced);
         }
         error
     }
@@ -159,20 +163,21 @@ impl Producer {
     pub async fn begin(&self) -> Result<(), TransactionError> {
         let shared = &self.0.shared;
         let transactions = shared.transactions()?;
-        let _turn = transactions.turn()?;
+        let _guard = transactions.lock()?;
         let stage = transactions.stage.borrow().clone();
         match stage {
             Stage::Idle => {}
             Stage::Fenced => return Err(TransactionError::Fenced),
             Stage::Open | Stage::Closing | Stage::Failed(_) | Stage::Ending { .. } => {
-                return Err(TransactionError::Misplaced("a transaction is open: end it first"));
+                return Err(TransactionError::InvalidState("a transaction is open: end it first"));
             }
         }
-        let identity = transactions.id.identity().await.map_err(|it| transactions.heed(it))?;
-        shared.machine.borrow_mut().begin(identity);
-        transactions.is_begun.set(false);
-        transactions.announced.borrow_mut().clear();
-        transactions.go(Stage::Open);
+        let identity =
+            transactions.id.identity().await.map_err(|it| transactions.check_fenced(it))?;
+        shared.accumulator.borrow_mut().begin(identity);
+        transactions.has_sent.set(false);
+        transactions.added_partitions.borrow_mut().clear();
+        transactions.set_stage(Stage::Open);
         Ok(())
     }
 
@@ -207,62 +212,62 @@ impl Producer {
     /// - [`TransactionError::InvalidState`] if no transaction is open.
     pub async fn send_offsets(
         &self,
-        member: &Membership,
+        member: &GroupMetadata,
         offsets: &[GroupOffset],
     ) -> Result<(), TransactionError> {
         let shared = &self.0.shared;
         let transactions = shared.transactions()?;
-        let _turn = transactions.turn()?;
-        transactions.allow()?;
+        let _guard = transactions.lock()?;
+        transactions.check_can_send()?;
         if offsets.is_empty() {
             return Ok(());
         }
-        transactions.begun();
+        transactions.mark_sent();
         match transactions.id.commit_offsets(member, offsets).await {
             // An invalid epoch can mean either fencing or a transaction timeout. The abort
             // distinguishes the two.
             Err(TransactionError::Cluster(error)) => {
                 let reason = SendError::Cluster(error);
                 transactions.fail(&reason);
-                shared.doom();
+                shared.abort_pending();
                 Err(TransactionError::Failed(Box::new(reason)))
             }
-            outcome => outcome.map_err(|error| transactions.heed(error)),
+            outcome => outcome.map_err(|error| transactions.check_fenced(error)),
         }
     }
 }
 
 impl Shared {
     fn transactions(&self) -> Result<&Transactions, TransactionError> {
-        let none = TransactionError::Misplaced("this producer has no transactional id");
+        let none = TransactionError::InvalidState("this producer has no transactional id");
         self.transactions.as_ref().ok_or(none)
     }
 
     /// Stops sending the open transaction's remaining batches.
-    pub(super) fn doom(&self) {
-        self.machine.borrow_mut().doom();
+    pub(super) fn abort_pending(&self) {
+        self.accumulator.borrow_mut().abort_pending();
         self.wake.notify_one();
     }
 
     pub(super) async fn end_transaction(&self, committed: bool) -> Result<(), TransactionError> {
         let transactions = self.transactions()?;
-        let _turn = transactions.turn()?;
+        let _guard = transactions.lock()?;
         let stage = transactions.stage.borrow().clone();
         match stage {
             Stage::Fenced => return Err(TransactionError::Fenced),
-            Stage::Idle => return Err(TransactionError::Misplaced("no transaction is open")),
+            Stage::Idle => return Err(TransactionError::InvalidState("no transaction is open")),
             Stage::Failed(reason) if committed => {
                 return Err(TransactionError::Failed(Box::new(reason)));
             }
-            Stage::Ending { committed: asked } if asked != committed => {
+            Stage::Ending { committed: requested } if requested != committed => {
                 let message = "the transaction may already have ended the other way; repeat the earlier commit or abort";
-                return Err(TransactionError::Misplaced(message));
+                return Err(TransactionError::InvalidState(message));
             }
             Stage::Ending { .. } => {}
             Stage::Open | Stage::Closing | Stage::Failed(_) => {
-                transactions.go(Stage::Closing);
+                transactions.set_stage(Stage::Closing);
                 if !committed {
-                    self.doom();
+                    self.abort_pending();
                 }
             }
         }
@@ -273,57 +278,60 @@ impl Shared {
             return Err(TransactionError::Failed(Box::new(reason.clone())));
         }
         // An empty transaction is unknown to the coordinator and needs no EndTxn.
-        if transactions.is_begun.get() {
-            transactions.go(Stage::Ending { committed });
+        if transactions.has_sent.get() {
+            transactions.set_stage(Stage::Ending { committed });
             if let Err(error) = transactions.id.end(committed).await {
-                transactions.not_ended(error, committed)?;
+                transactions.on_end_failed(error, committed)?;
             }
         }
-        transactions.go(Stage::Idle);
+        transactions.set_stage(Stage::Idle);
         Ok(())
     }
 
     /// Returns whether the batch can be sent now. With transaction version 1, a batch for a new
     /// partition is queued instead and sent after AddPartitionsToTxn.
-    pub(super) fn is_announced(
+    pub(super) fn ensure_partition_added(
         self: &Rc<Self>,
         slot: SlotId,
         batch: BatchId,
         bytes: &Bytes,
     ) -> bool {
         let Some(transactions) = &self.transactions else { return true };
-        if !transactions.id.must_announce() || transactions.announced.borrow().contains(&slot) {
+        if !transactions.id.must_add_partitions()
+            || transactions.added_partitions.borrow().contains(&slot)
+        {
             return true;
         }
-        transactions.unannounced.borrow_mut().push((slot, batch, bytes.clone()));
-        if !transactions.is_announcing.replace(true) {
+        transactions.waiting_batches.borrow_mut().push((slot, batch, bytes.clone()));
+        if !transactions.is_adding_partitions.replace(true) {
             let shared = Rc::clone(self);
-            self.world().spawn(TaskClass::Serve, async move { shared.announce_all().await });
+            self.world()
+                .spawn(TaskClass::Serve, async move { shared.add_waiting_partitions().await });
         }
         false
     }
 
     /// Sends AddPartitionsToTxn requests until no batch is waiting for one.
-    async fn announce_all(self: &Rc<Self>) {
+    async fn add_waiting_partitions(self: &Rc<Self>) {
         let Some(transactions) = &self.transactions else { return };
         loop {
             let slots: BTreeSet<SlotId> =
-                transactions.unannounced.borrow().iter().map(|waiting| waiting.0).collect();
+                transactions.waiting_batches.borrow().iter().map(|waiting| waiting.0).collect();
             if slots.is_empty() {
                 break;
             }
-            let place = |slot: &SlotId| {
+            let partition_of = |slot: &SlotId| {
                 let partition = self.partitions.borrow()[slot.index()].clone();
                 (partition.topic, partition.index)
             };
-            let places = slots.iter().map(place).collect();
-            let outcome = transactions.id.announce(&places).await;
+            let partitions = slots.iter().map(partition_of).collect();
+            let outcome = transactions.id.add_partitions(&partitions).await;
             if outcome.is_ok() {
-                transactions.announced.borrow_mut().extend(&slots);
+                transactions.added_partitions.borrow_mut().extend(&slots);
             }
             // Release all batches waiting for these partitions in order, so that later batches
             // cannot overtake them.
-            let mut waiting = transactions.unannounced.borrow_mut();
+            let mut waiting = transactions.waiting_batches.borrow_mut();
             let (done, left) = waiting.drain(..).partition(|it| slots.contains(&it.0));
             *waiting = left;
             drop(waiting);
@@ -331,60 +339,64 @@ impl Shared {
             for (slot, batch, bytes) in done {
                 match &outcome {
                     Ok(()) => self.dispatch(slot, batch, bytes),
-                    Err(error) => self.answer(slot, batch, refusal(error)),
+                    Err(error) => self.on_response(slot, batch, batch_response(error)),
                 }
             }
         }
-        transactions.is_announcing.set(false);
+        transactions.is_adding_partitions.set(false);
     }
 }
 
 impl Transactions {
     /// Handles a failed EndTxn request.
-    fn not_ended(&self, error: TransactionError, committed: bool) -> Result<(), TransactionError> {
+    fn on_end_failed(
+        &self,
+        error: TransactionError,
+        committed: bool,
+    ) -> Result<(), TransactionError> {
         Err(match error {
             // An abort brings the producer and the coordinator back in sync.
             TransactionError::Cluster(error) if committed => {
                 let reason = SendError::Cluster(match error {
-                    ClientError::Refused { code: code @ ErrorCode::InvalidTxnState, .. } => {
+                    ClientError::Rejected { code: code @ ErrorCode::InvalidTxnState, .. } => {
                         let message = "the coordinator aborted the transaction, most likely because it was open for too long";
-                        ClientError::Refused { code, message: Some(message.to_owned()) }
+                        ClientError::Rejected { code, message: Some(message.to_owned()) }
                     }
                     error => error,
                 });
-                self.go(Stage::Failed(reason.clone()));
+                self.set_stage(Stage::Failed(reason.clone()));
                 TransactionError::Failed(Box::new(reason))
             }
             // Re-initializing the transactional id aborts any open transaction.
             TransactionError::Cluster(error) => {
-                self.id.wear_out();
-                self.go(Stage::Idle);
-                let ClientError::Refused { code: code @ ErrorCode::InvalidTxnState, .. } = error
+                self.id.require_epoch_bump();
+                self.set_stage(Stage::Idle);
+                let ClientError::Rejected { code: code @ ErrorCode::InvalidTxnState, .. } = error
                 else {
                     return Err(TransactionError::Cluster(error));
                 };
-                if self.id.must_announce() {
+                if self.id.must_add_partitions() {
                     // The transaction was never started on the coordinator.
                     return Ok(());
                 }
                 // With transaction version 2, an abort is only invalid if an earlier commit
                 // succeeded and its response was lost.
                 let message = Some("the transaction was already committed".to_owned());
-                TransactionError::Cluster(ClientError::Refused { code, message })
+                TransactionError::Cluster(ClientError::Rejected { code, message })
             }
-            error => self.heed(error),
+            error => self.check_fenced(error),
         })
     }
 }
 
 /// Converts an AddPartitionsToTxn error into the result for a waiting batch.
-fn refusal(error: &TransactionError) -> Answer {
+fn batch_response(error: &TransactionError) -> BatchResponse {
     match error {
-        TransactionError::Cluster(ClientError::Refused { code, message }) => {
-            Answer::Refused(*code, message.clone())
+        TransactionError::Cluster(ClientError::Rejected { code, message }) => {
+            BatchResponse::Rejected(*code, message.clone())
         }
-        TransactionError::Fenced => Answer::Refused(ErrorCode::ProducerFenced, None),
-        _ => Answer::NotSent,
+        TransactionError::Fenced => BatchResponse::Rejected(ErrorCode::ProducerFenced, None),
+        _ => BatchResponse::NotSent,
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::error_code::ErrorCode;
 
-use crate::group::member::Held;
+use crate::group::member::PartitionSet;
 
 /// The share session epoch that opens a session.
 const FIRST: i32 = 0;
@@ -15,7 +15,7 @@ pub(crate) const LAST: i32 = -1;
 
 /// The group id, member id and share session epoch of a request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ShareWho<'a> {
+pub(crate) struct ShareSessionRef<'a> {
     pub(crate) group: &'a str,
     pub(crate) member_id: &'a str,
     pub(crate) epoch: i32,
@@ -32,17 +32,17 @@ pub(crate) struct ShareLimits {
 
 /// The parameters of a ShareFetch request.
 #[derive(Debug, Clone)]
-pub(crate) struct ShareAsk<'a> {
-    pub(crate) who: ShareWho<'a>,
+pub(crate) struct ShareFetchParams<'a> {
+    pub(crate) session: ShareSessionRef<'a>,
     pub(crate) limits: ShareLimits,
     /// Partitions to add to the session; `forgotten` lists those to remove.
-    pub(crate) added: Held,
-    pub(crate) forgotten: Held,
+    pub(crate) added: PartitionSet,
+    pub(crate) forgotten: PartitionSet,
 }
 
 /// A contiguous range of acquired offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Acquired {
+pub(crate) struct AcquiredRange {
     pub(crate) first: i64,
     pub(crate) last: i64,
     /// The delivery count, including this delivery.
@@ -52,17 +52,17 @@ pub(crate) struct Acquired {
 /// The ShareFetch result for one partition.
 #[derive(Debug, Clone)]
 pub(crate) struct SharePart {
-    pub(crate) place: super::Place,
+    pub(crate) partition_id: super::TopicIdPartition,
     pub(crate) error: ErrorCode,
     /// Whole batches, which may include records that this member did not acquire.
     pub(crate) records: Bytes,
-    pub(crate) acquired: Vec<Acquired>,
+    pub(crate) acquired: Vec<AcquiredRange>,
 }
 
 /// An acknowledgement of offset ranges in one partition.
 #[derive(Debug, Clone)]
-pub(crate) struct ShareSaid {
-    pub(crate) place: super::Place,
+pub(crate) struct ShareAcknowledgement {
+    pub(crate) partition_id: super::TopicIdPartition,
     /// Inclusive ranges, as (first offset, last offset).
     pub(crate) ranges: Vec<(i64, i64)>,
     /// The acknowledge type, as sent on the wire.
@@ -73,13 +73,16 @@ pub(crate) struct ShareSaid {
 #[derive(Debug, Default)]
 pub(crate) struct Session {
     next: i32,
-    parts: Held,
+    parts: PartitionSet,
 }
 
 impl Session {
     /// Prepares a ShareFetch for `wanted`. Returns its epoch and the partitions to add and to
     /// remove.
-    pub(crate) fn read(&mut self, wanted: &Held) -> (i32, Held, Held) {
+    pub(crate) fn next_fetch(
+        &mut self,
+        wanted: &PartitionSet,
+    ) -> (i32, PartitionSet, PartitionSet) {
         let (added, forgotten) = (wanted - &self.parts, &self.parts - wanted);
         self.parts.clone_from(wanted);
         (self.step(), added, forgotten)
@@ -87,7 +90,7 @@ impl Session {
 
     /// Returns the epoch for a ShareAcknowledge, or `None` if no session is open and so no records
     /// are acquired.
-    pub(crate) fn speak(&mut self) -> Option<i32> {
+    pub(crate) fn next_acknowledge(&mut self) -> Option<i32> {
         self.is_open().then(|| self.step())
     }
 
@@ -97,14 +100,14 @@ impl Session {
     }
 
     /// Discards the session, so that the next fetch opens a new one.
-    pub(crate) fn lose(&mut self) {
+    pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
 
     fn step(&mut self) -> i32 {
-        let number = self.next;
-        self.next = number.checked_add(1).unwrap_or(1);
-        number
+        let epoch = self.next;
+        self.next = epoch.checked_add(1).unwrap_or(1);
+        epoch
     }
 }
 
@@ -115,18 +118,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_tells_only_what_changes_until_it_is_lost() {
+    fn session_sends_only_partition_changes_until_reset() {
         let part = |index| (TopicId::default(), index);
-        let parts = |all: &[i32]| all.iter().copied().map(part).collect::<Held>();
+        let parts = |all: &[i32]| all.iter().copied().map(part).collect::<PartitionSet>();
         let mut session = Session::default();
-        assert_eq!(session.speak(), None, "no session is open yet");
-        assert_eq!(session.read(&parts(&[0, 1])), (0, parts(&[0, 1]), parts(&[])));
-        assert_eq!(session.speak(), Some(1));
-        assert_eq!(session.read(&parts(&[1, 2])), (2, parts(&[2]), parts(&[0])));
+        assert_eq!(session.next_acknowledge(), None, "no session is open yet");
+        assert_eq!(session.next_fetch(&parts(&[0, 1])), (0, parts(&[0, 1]), parts(&[])));
+        assert_eq!(session.next_acknowledge(), Some(1));
+        assert_eq!(session.next_fetch(&parts(&[1, 2])), (2, parts(&[2]), parts(&[0])));
         session.next = i32::MAX;
-        assert_eq!(session.read(&parts(&[1, 2])), (i32::MAX, parts(&[]), parts(&[])));
-        assert_eq!(session.speak(), Some(1), "0 would begin another session");
-        session.lose();
-        assert_eq!(session.read(&parts(&[1, 2])), (0, parts(&[1, 2]), parts(&[])));
+        assert_eq!(session.next_fetch(&parts(&[1, 2])), (i32::MAX, parts(&[]), parts(&[])));
+        assert_eq!(session.next_acknowledge(), Some(1), "0 would begin another session");
+        session.reset();
+        assert_eq!(session.next_fetch(&parts(&[1, 2])), (0, parts(&[1, 2]), parts(&[])));
     }
 }

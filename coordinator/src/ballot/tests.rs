@@ -11,7 +11,7 @@ fn ballot(term: u64) -> Ballot {
 }
 
 #[test]
-fn a_ballot_is_read_as_it_was_written() {
+fn ballot_round_trips_and_corruption_is_detected() {
     let longest = Ballot { cluster_id: "c".repeat(CLUSTER_ID_BYTES_MAX), ..ballot(u64::MAX / 10) };
     for ballot in [Ballot::default(), ballot(3), longest] {
         assert_eq!(decode(&encode(&ballot, 9)), Some((9, ballot)));
@@ -27,7 +27,7 @@ fn a_ballot_is_read_as_it_was_written() {
 
 /// V8: once a write has returned, two copies of the ballot survive any power cut.
 #[test]
-fn a_ballot_is_on_disk_twice_before_it_can_be_told() {
+fn completed_write_leaves_two_durable_copies() {
     for seed in 0..40 {
         let sim = Sim::new(seed);
         sim.run(|world| async move {
@@ -47,7 +47,7 @@ fn a_ballot_is_on_disk_twice_before_it_can_be_told() {
 }
 
 #[test]
-fn a_power_cut_in_the_middle_leaves_the_old_ballot_or_the_new_one() {
+fn power_cut_during_write_leaves_old_or_new_ballot() {
     let mut seen = [0; 2];
     for seed in 0..200 {
         let sim = Sim::new(seed);
@@ -66,7 +66,9 @@ fn a_power_cut_in_the_middle_leaves_the_old_ballot_or_the_new_one() {
         after.set_disk(NodeId(0), disk);
         let found = after
             .run(|world| async move { BallotFile::read(&world, Path::new(PATH)).await.unwrap() });
-        let Found::Whole(found) = found.unwrap() else { panic!("seed {seed}: not trusted") };
+        let StoredBallot::Intact(found) = found.unwrap() else {
+            panic!("seed {seed}: not trusted")
+        };
         assert!(found == ballot(2) || (!done && found == ballot(1)), "seed {seed}: {found:?}");
         seen[usize::from(found == ballot(2))] += 1;
     }
@@ -74,7 +76,7 @@ fn a_power_cut_in_the_middle_leaves_the_old_ballot_or_the_new_one() {
 }
 
 #[test]
-fn a_pair_without_a_whole_copy_is_not_trusted() {
+fn pair_without_an_intact_copy_is_doubtful() {
     let whole = |sequence, term| Some((sequence, ballot(term)));
     // Copies │ term of the latest ballot that may have been exposed
     type Copies = [Option<(u64, Ballot)>; COPIES];
@@ -89,6 +91,6 @@ fn a_pair_without_a_whole_copy_is_not_trusted() {
         ([None, None, None, None], None),
     ];
     for (copies, expected) in cases {
-        assert_eq!(judge(&copies).map(|(_, it)| it.term), expected, "{copies:?}");
+        assert_eq!(latest_ballot(&copies).map(|(_, it)| it.term), expected, "{copies:?}");
     }
 }

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_quorum_is_read_and_written_by_number() {
+fn quorum_is_parsed_validated_and_sorted_by_id() {
     let quorum = Quorum::parse(" 3@c:3, 1@a.b:65535,2@[::1]:2 ,").unwrap();
     assert_eq!(quorum.to_string(), "1@a.b:65535,2@[::1]:2,3@c:3");
     let cases = [

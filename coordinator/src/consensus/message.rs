@@ -45,7 +45,7 @@ impl fmt::Debug for Message {
 
 /// The metadata of a snapshot offered by the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Offer {
+pub(crate) struct SnapshotOffer {
     pub(crate) from: u64,
     pub(crate) index: u64,
     pub(crate) term: u64,
@@ -72,12 +72,12 @@ impl Message {
 
     /// The snapshot that the message offers, if any. Its data must be fetched before the message is
     /// processed.
-    pub(crate) fn offer(&self) -> Option<Offer> {
+    pub(crate) fn offer(&self) -> Option<SnapshotOffer> {
         if self.0.get_msg_type() != MessageType::MsgSnapshot {
             return None;
         }
         let about = self.0.get_snapshot().get_metadata();
-        Some(Offer { from: self.0.from, index: about.index, term: about.term })
+        Some(SnapshotOffer { from: self.0.from, index: about.index, term: about.term })
     }
 
     /// Whether this heartbeat's commit index exceeds the local log, which means that the disk has

@@ -75,7 +75,7 @@ impl RaftStorage {
     }
 
     /// Discards the stored entries up to and including `index`.
-    pub(super) fn forget(&self, index: u64) {
+    pub(super) fn compact(&self, index: u64) {
         let mut inner = self.0.borrow_mut();
         while inner.entries.front().is_some_and(|entry| entry.index <= index) {
             if let Some(gone) = inner.entries.pop_front() {
@@ -116,16 +116,16 @@ impl Storage for RaftStorage {
         if low <= inner.base.0 {
             return Err(Error::Store(StorageError::Compacted));
         }
-        let mut room = max_size.into().unwrap_or(u64::MAX);
+        let mut remaining = max_size.into().unwrap_or(u64::MAX);
         let mut taken = Vec::new();
         for index in low..high {
             let entry = inner.entry(index).ok_or(Error::Store(StorageError::Unavailable))?;
             let bytes = (entry.data.len() + entry.context.len()) as u64 + ENTRY_BYTES;
             // Always include the first entry, however large.
-            if !taken.is_empty() && bytes > room {
+            if !taken.is_empty() && bytes > remaining {
                 break;
             }
-            room = room.saturating_sub(bytes);
+            remaining = remaining.saturating_sub(bytes);
             taken.push(entry.clone());
         }
         Ok(taken)

@@ -22,18 +22,18 @@ fn member(disk: u64, all: &[u64], seed: u64) -> Consensus {
 
 /// V8: a vote response may be sent only after the matching ballot is durable.
 #[test]
-fn a_vote_waits_for_the_ballot() {
+fn vote_is_sent_only_after_the_ballot_is_persisted() {
     let (mut candidate, mut voter) = (member(1, &[1, 2, 3], 1), member(2, &[1, 2, 3], 2));
     let mut votes = BTreeSet::new();
     for _ in 0..100 {
         candidate.tick();
-        let mut letters = Vec::new();
+        let mut messages = Vec::new();
         while let Some(effects) = candidate.effects() {
             candidate.persisted(effects.number);
-            letters.extend(effects.to_send.into_iter().chain(effects.to_send_after));
+            messages.extend(effects.to_send.into_iter().chain(effects.to_send_after));
         }
-        for letter in letters.into_iter().filter(|it| it.to() == 2) {
-            assert!(voter.step(letter));
+        for message in messages.into_iter().filter(|it| it.to() == 2) {
+            assert!(voter.step(message));
         }
         while let Some(effects) = voter.effects() {
             assert!(effects.to_send.is_empty(), "a non-leader must persist before sending");
@@ -45,16 +45,16 @@ fn a_vote_waits_for_the_ballot() {
                 assert!(!effects.to_send_after.is_empty(), "the vote must wait for its ballot");
             }
             voter.persisted(effects.number);
-            for letter in effects.to_send_after {
-                candidate.step(letter);
+            for message in effects.to_send_after {
+                candidate.step(message);
             }
         }
     }
-    assert!(!votes.is_empty() && candidate.leads(), "{votes:?}");
+    assert!(!votes.is_empty() && candidate.is_leader(), "{votes:?}");
 }
 
 #[test]
-fn messages_survive_their_frames() {
+fn messages_round_trip_through_frames() {
     let mut one = member(1, &[1], 1);
     let mut two = member(2, &[1, 2], 2);
     let mut seen = 0;
@@ -80,14 +80,14 @@ fn messages_survive_their_frames() {
 }
 
 /// A pending disk write or an undelivered message.
-enum Flying {
+enum InFlight {
     Written { member: usize, number: u64, after: Vec<Message> },
     Message(Message),
 }
 
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn roll(&mut self, sides: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -97,39 +97,39 @@ impl Dice {
 }
 
 /// Runs three or five nodes for `steps` random steps and returns the number of committed entries.
-fn disorder(seed: u64, steps: usize) -> usize {
-    let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-    let disks: Vec<u64> = (1..=if dice.roll(2) == 0 { 3 } else { 5 }).collect();
+fn run_random_schedule(seed: u64, steps: usize) -> usize {
+    let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let disks: Vec<u64> = (1..=if rng.roll(2) == 0 { 3 } else { 5 }).collect();
     let mut members: Vec<Consensus> =
         disks.iter().map(|disk| member(*disk, &disks, seed ^ disk)).collect();
-    let mut flying: Vec<Flying> = Vec::new();
+    let mut in_flight: Vec<InFlight> = Vec::new();
     let mut committed: BTreeMap<u64, Entry> = BTreeMap::new();
     let mut leaders: BTreeMap<u64, u64> = BTreeMap::new();
     let mut written_of: Vec<u64> = vec![0; disks.len()];
     for step in 0..steps {
-        let at = dice.roll(members.len());
-        match dice.roll(80) {
+        let at = rng.roll(members.len());
+        match rng.roll(80) {
             0 => members[at].tick(),
             1..4 => drop(members[at].propose(step.to_be_bytes().to_vec())),
-            _ if !flying.is_empty() => {
-                let chosen = dice.roll(flying.len());
-                match flying.swap_remove(chosen) {
+            _ if !in_flight.is_empty() => {
+                let chosen = rng.roll(in_flight.len());
+                match in_flight.swap_remove(chosen) {
                     // A node's writes complete in order.
-                    Flying::Written { member, number, after }
+                    InFlight::Written { member, number, after }
                         if number == written_of[member] + 1 =>
                     {
                         written_of[member] = number;
                         members[member].persisted(number);
-                        flying.extend(after.into_iter().map(Flying::Message));
+                        in_flight.extend(after.into_iter().map(InFlight::Message));
                     }
-                    early @ Flying::Written { .. } => flying.push(early),
-                    Flying::Message(message) => {
+                    early @ InFlight::Written { .. } => in_flight.push(early),
+                    InFlight::Message(message) => {
                         let to = usize::try_from(message.to() - 1).unwrap();
-                        match dice.roll(12) {
+                        match rng.roll(12) {
                             0 => {}
                             1 => {
                                 assert!(members[to].step(message.clone()));
-                                flying.push(Flying::Message(message));
+                                in_flight.push(InFlight::Message(message));
                             }
                             _ => assert!(members[to].step(message)),
                         }
@@ -138,18 +138,18 @@ fn disorder(seed: u64, steps: usize) -> usize {
             }
             _ => {}
         }
-        for (place, member) in members.iter_mut().enumerate() {
+        for (index, member) in members.iter_mut().enumerate() {
             while let Some(effects) = member.effects() {
-                flying.extend(effects.to_send.into_iter().map(Flying::Message));
+                in_flight.extend(effects.to_send.into_iter().map(InFlight::Message));
                 let (number, after) = (effects.number, effects.to_send_after);
-                flying.push(Flying::Written { member: place, number, after });
+                in_flight.push(InFlight::Written { member: index, number, after });
                 for entry in effects.committed {
                     member.applied(entry.index);
                     let known = committed.entry(entry.index).or_insert_with(|| entry.clone());
                     assert_eq!(*known, entry, "seed {seed}, step {step}");
                 }
             }
-            if member.leads() {
+            if member.is_leader() {
                 let first = *leaders.entry(member.term()).or_insert(member.disk());
                 assert_eq!(first, member.disk(), "seed {seed}: two leaders of {}", member.term());
             }
@@ -159,8 +159,12 @@ fn disorder(seed: u64, steps: usize) -> usize {
 }
 
 #[test]
-fn nothing_is_committed_twice_differently() {
-    let committed: usize = (0..200).map(|seed| disorder(seed, 10_000)).sum();
+fn committed_entries_never_conflict() {
+    let committed: usize = (0..200).map(|seed| run_random_schedule(seed, 10_000)).sum();
     assert!(committed > 5_000, "{committed}");
-    assert_eq!(disorder(7, 10_000), disorder(7, 10_000), "a seed must be deterministic");
+    assert_eq!(
+        run_random_schedule(7, 10_000),
+        run_random_schedule(7, 10_000),
+        "a seed must be deterministic"
+    );
 }

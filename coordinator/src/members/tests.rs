@@ -9,8 +9,8 @@ fn member(id: u32) -> Member {
 /// Parses a disk name made of a coordinator ID and a suffix: `1a` is the first disk of
 /// coordinator 1.
 fn disk(name: &str) -> u64 {
-    let (id, letter) = name.split_at(1);
-    id.parse::<u64>().unwrap() * 100 + u64::from(letter.as_bytes()[0])
+    let (id, suffix) = name.split_at(1);
+    id.parse::<u64>().unwrap() * 100 + u64::from(suffix.as_bytes()[0])
 }
 
 fn id(disk: u64) -> u32 {
@@ -40,7 +40,7 @@ fn next(
 }
 
 #[test]
-fn one_step_after_the_other() {
+fn next_step_matches_the_table() {
     let none = QuorumRequests::default;
     let applies = |name: &str| QuorumRequests {
         applicants: [(disk(name), member(id(disk(name))))].into(),
@@ -50,17 +50,18 @@ fn one_step_after_the_other() {
     let leaving = |id| QuorumRequests { leaving: [id].into(), ..QuorumRequests::default() };
     let listen = |name: &str| {
         let disk = disk(name);
-        Some(Step::Change(Change::Listen { disk, member: member(id(disk)) }))
+        Some(Step::Change(MembershipChange::AddLearner { disk, member: member(id(disk)) }))
     };
-    let vote = |name: &str| Some(Step::Change(Change::Vote { disk: disk(name) }));
-    let remove = |name: &str| Some(Step::Change(Change::Remove { disk: disk(name) }));
+    let vote = |name: &str| Some(Step::Change(MembershipChange::Promote { disk: disk(name) }));
+    let remove = |name: &str| Some(Step::Change(MembershipChange::Remove { disk: disk(name) }));
     let elsewhere = |name: &str| Member { address: "new:1".to_owned(), ..member(id(disk(name))) };
     let moves = |name: &str| QuorumRequests {
         applicants: [(disk(name), elsewhere(name))].into(),
         ..QuorumRequests::default()
     };
-    let moved =
-        |name: &str| Some(Step::Change(Change::Move { disk: disk(name), member: elsewhere(name) }));
+    let moved = |name: &str| {
+        Some(Step::Change(MembershipChange::Move { disk: disk(name), member: elsewhere(name) }))
+    };
     let three = "1a 2a 3a";
     // Voters, learners, unresponsive, lagging │ requests │ next step
     let cases = [
@@ -84,7 +85,7 @@ fn one_step_after_the_other() {
         ((three, "", "", ""), applies("2a"), None),
         // Removal.
         ((three, "", "", ""), leaving(2), remove("2a")),
-        ((three, "", "", "2a"), leaving(1), Some(Step::HandOver(disk("3a")))),
+        ((three, "", "", "2a"), leaving(1), Some(Step::TransferLeadership(disk("3a")))),
         ((three, "", "2a 3a", ""), leaving(1), None),
         (("1a", "", "", ""), leaving(1), None),
     ];
@@ -94,16 +95,16 @@ fn one_step_after_the_other() {
 }
 
 #[test]
-fn a_change_is_read_as_it_was_written() {
+fn membership_change_round_trips() {
     for change in [
-        Change::Listen { disk: 1, member: member(9) },
-        Change::Vote { disk: u64::MAX },
-        Change::Remove { disk: 7 },
-        Change::Move { disk: 8, member: member(3) },
+        MembershipChange::AddLearner { disk: 1, member: member(9) },
+        MembershipChange::Promote { disk: u64::MAX },
+        MembershipChange::Remove { disk: 7 },
+        MembershipChange::Move { disk: 8, member: member(3) },
     ] {
-        assert_eq!(Change::decode(&change.encode()), Some(change));
+        assert_eq!(MembershipChange::decode(&change.encode()), Some(change));
     }
     for bytes in [&[][..], &[9; 9], &[1, 2], &[1, 0, 0, 0, 0, 0, 0, 0, 0, 1]] {
-        assert_eq!(Change::decode(bytes), None);
+        assert_eq!(MembershipChange::decode(bytes), None);
     }
 }

@@ -6,7 +6,7 @@ use metadata::Image;
 use protocol::BrokerId;
 use runtime::ShardId;
 use runtime::sim::Sim;
-use storage::{DataDir, Identity, StoreConfig};
+use storage::{DataDir, DirectoryOwner, StoreConfig};
 
 use super::*;
 use crate::members::Members;
@@ -18,16 +18,16 @@ fn entry(index: u64, term: u64) -> Entry {
     Entry { index, term, data, ..Entry::default() }
 }
 
-fn line(index: u64, term: u64, commit: u64) -> Line {
-    Line::Entry { entry: entry(index, term), commit }
+fn line(index: u64, term: u64, commit: u64) -> LogRecord {
+    LogRecord::Entry { entry: entry(index, term), commit }
 }
 
-fn base(index: u64, term: u64, fresh: bool) -> Line {
-    Line::Base { index, term, fresh }
+fn base(index: u64, term: u64, fresh: bool) -> LogRecord {
+    LogRecord::Base { index, term, fresh }
 }
 
 async fn open(world: &World) -> (RaftLog, Snapshots, DataDir) {
-    let identity = Identity { cluster: "c".to_owned(), broker: BrokerId::new(1).unwrap() };
+    let identity = DirectoryOwner { cluster: "c".to_owned(), broker: BrokerId::new(1).unwrap() };
     world.disk().create_dir_all(DIR).await.unwrap();
     let dir = DataDir::open(world, Path::new(DIR), &identity, 1).await.unwrap();
     let mut config = StoreConfig::new(DIR, ShardId(0));
@@ -47,7 +47,7 @@ async fn write_snapshot(snapshots: &Snapshots, index: u64, term: u64) {
 
 /// Recovers a log with these records and snapshots. Returns the snapshot's index, the entries'
 /// indexes and terms, and the commit index.
-fn recover(lines: &[Line], snapshots: &[(u64, u64)]) -> Result<Option<Summary>, String> {
+fn recover(lines: &[LogRecord], snapshots: &[(u64, u64)]) -> Result<Option<Summary>, String> {
     let sim = Sim::new(1);
     let recovered = sim.run(|world| async move {
         let (raft_log, there, _dir) = open(&world).await;
@@ -69,10 +69,10 @@ fn recover(lines: &[Line], snapshots: &[(u64, u64)]) -> Result<Option<Summary>, 
 type Summary = (u64, Vec<(u64, u64)>, u64);
 
 /// The records, the intact snapshots and the expected result.
-type Case<T> = (Vec<Line>, &'static [(u64, u64)], T);
+type Case<T> = (Vec<LogRecord>, &'static [(u64, u64)], T);
 
 #[test]
-fn lines_come_to_what_counts() {
+fn recovery_yields_the_effective_entries() {
     let first = || base(1, 1, true);
     // Records │ snapshots │ chosen snapshot, entries after it, commit index
     let cases: Vec<Case<Summary>> = vec![
@@ -109,7 +109,7 @@ fn lines_come_to_what_counts() {
 }
 
 #[test]
-fn what_is_missing_is_said() {
+fn missing_entries_or_snapshots_are_reported() {
     let cases: Vec<Case<&str>> = vec![
         (vec![base(1, 1, true), line(2, 1, 1)], &[], "no snapshot is intact"),
         (vec![base(1, 1, true), line(3, 1, 1)], &[(1, 1)], "entries after 1 are missing"),
@@ -123,13 +123,15 @@ fn what_is_missing_is_said() {
 }
 
 #[test]
-fn lost_lines_are_forgiven_only_if_later_ones_tell_the_rest() {
-    let after = |lines: &[Line]| {
+fn lost_records_are_tolerated_only_if_later_records_supersede_them() {
+    let after = |lines: &[LogRecord]| {
         let mut replay = Replay::default();
-        [base(1, 1, true), line(2, 1, 1), line(3, 1, 1)].into_iter().for_each(|it| replay.take(it));
+        [base(1, 1, true), line(2, 1, 1), line(3, 1, 1)]
+            .into_iter()
+            .for_each(|it| replay.apply(it));
         replay.lose();
-        lines.iter().cloned().for_each(|it| replay.take(it));
-        (replay.doubt, replay.entries.into_keys().collect::<Vec<_>>())
+        lines.iter().cloned().for_each(|it| replay.apply(it));
+        (replay.tail_unknown, replay.entries.into_keys().collect::<Vec<_>>())
     };
     assert_eq!(after(&[]), (true, vec![]));
     assert_eq!(after(&[base(3, 1, false)]), (true, vec![]), "entry 4 may have been there");
@@ -138,9 +140,9 @@ fn lost_lines_are_forgiven_only_if_later_ones_tell_the_rest() {
 }
 
 #[test]
-fn what_only_older_snapshots_need_is_let_go() {
+fn trim_deletes_records_needed_only_by_older_snapshots() {
     let sim = Sim::new(3);
-    let told = sim.run(|world| async move {
+    let result = sim.run(|world| async move {
         let (raft_log, snapshots, dir) = open(&world).await;
         write_snapshot(&snapshots, 1, 1).await;
         raft_log.append(&[base(1, 1, true)]).await.unwrap();
@@ -163,13 +165,13 @@ fn what_only_older_snapshots_need_is_let_go() {
         let recovered = raft_log.recover(&snapshots, false).await.unwrap().unwrap();
         (recovered.snapshot.index, recovered.entries.len(), recovered.commit)
     });
-    assert_eq!(told, Ok((991, 10, 1_000)));
+    assert_eq!(result, Ok((991, 10, 1_000)));
 }
 
 #[test]
-fn a_line_is_read_as_it_was_written() {
+fn log_record_round_trips() {
     let change = Entry { kind: 1, context: Bytes::from_static(b"who"), ..entry(5, 6) };
-    for line in [line(1, 2, 3), base(4, 5, true), Line::Entry { entry: change, commit: 0 }] {
+    for line in [line(1, 2, 3), base(4, 5, true), LogRecord::Entry { entry: change, commit: 0 }] {
         let mut bytes = Vec::new();
         encode(&line, &mut bytes);
         assert_eq!(decode(&bytes), Some(line));

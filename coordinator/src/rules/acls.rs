@@ -33,7 +33,7 @@ impl Draft<'_> {
             let message = format!("A cluster has at most {ACLS_MAX} ACLs.");
             return Err(Refusal::new(ErrorCode::PolicyViolation, message));
         }
-        self.decide(Record::AclAdded(acl.clone()));
+        self.add_record(Record::AclAdded(acl.clone()));
         Ok(())
     }
 
@@ -48,7 +48,7 @@ impl Draft<'_> {
             if count > ACLS_PER_REQUEST || bytes > REMOVED_BYTES_MAX {
                 return Err(too_many());
             }
-            found.iter().for_each(|acl| self.decide(Record::AclRemoved(acl.clone())));
+            found.iter().for_each(|acl| self.add_record(Record::AclRemoved(acl.clone())));
             Ok(found)
         };
         filters.iter().map(one).collect()
@@ -65,31 +65,31 @@ fn too_many() -> Refusal {
 }
 
 fn check(acl: &Acl) -> Result<(), Refusal> {
-    let refuse = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    let reject = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let principal = &acl.entry.principal;
     if acl.resource == ResourceType::Cluster && acl.name != CLUSTER {
-        return refuse("The only valid name for the CLUSTER resource is kafka-cluster");
+        return reject("The only valid name for the CLUSTER resource is kafka-cluster");
     }
     if acl.name.is_empty() {
-        return refuse("Invalid empty resource name");
+        return reject("Invalid empty resource name");
     }
     if !principal.contains(':') {
-        return refuse(&format!(
+        return reject(&format!(
             "Could not parse principal from `{principal}` (no colon is present separating the principal type from the \
              principal name)"
         ));
     }
     // Kafka stores the following too, but no client can match them: a DENY would have no effect.
     if principal.strip_prefix("User:").is_none_or(str::is_empty) {
-        return refuse("The principal of an ACL must be 'User:NAME' or 'User:*'.");
+        return reject("The principal of an ACL must be 'User:NAME' or 'User:*'.");
     }
     if acl.entry.host != ANY && AddressRange::parse(&acl.entry.host).is_none() {
-        return refuse(
+        return reject(
             "The host of an ACL must be an IP address, a range in CIDR notation or '*'.",
         );
     }
     if [&acl.name, principal, &acl.entry.host].iter().any(|text| text.len() > TEXT_BYTES_MAX) {
-        return refuse("A name in the ACL is too long.");
+        return reject("A name in the ACL is too long.");
     }
     Ok(())
 }

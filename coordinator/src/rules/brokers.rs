@@ -8,7 +8,7 @@ use metadata::record::{BrokerRecord, BrokerState, Record, Resource};
 use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, TopicPartition, formats};
 
-use super::seats::MIN_IN_SYNC;
+use super::leader_and_isr::MIN_IN_SYNC;
 use super::{Draft, Refusal};
 
 impl Draft<'_> {
@@ -16,7 +16,7 @@ impl Draft<'_> {
         let Registration { broker: mut record, lost } = request;
         let broker = record.broker;
         self.check_directory(&record)?;
-        self.fix_minimum();
+        self.ensure_default_min_isr();
         // A different directory id means that the broker has none of its previous data (KIP-903).
         let known = self.image.broker(broker).filter(|it| it.directory == record.directory);
         let lost = if known.is_some() { lost } else { Lost::Everything };
@@ -28,21 +28,21 @@ impl Draft<'_> {
         let is_alone = self.image.brokers().all(|other| other.broker == broker);
         let state = if is_alone { BrokerState::Serving } else { BrokerState::Fenced };
         (record.epoch, record.state) = (epoch, state);
-        self.decide(Record::BrokerRegistered(record));
-        let misses = |id: &TopicPartition| match &lost {
+        self.add_record(Record::BrokerRegistered(record));
+        let lost_records = |id: &TopicPartition| match &lost {
             Lost::Nothing => false,
             Lost::Everything => true,
             Lost::Logs(logs) => logs.contains(id),
         };
-        for seat in self.seats(|partition| partition.replicas.contains(&broker)) {
-            self.reseat(seat, |partition| {
+        for policy in self.policies_where(|partition| partition.replicas.contains(&broker)) {
+            self.update_partition(policy, |partition| {
                 // An outdated directory copy matters only if another replica could have the missing
                 // records.
                 let outdated = is_older_copy && partition.replicas.len() > 1;
                 // Seeded bug 8 keeps the last ISR member even though it lost records.
-                let believed =
+                let keeps_last_member =
                     mutation::on(Bug::LastReplicaTrusted) && partition.in_sync == [broker];
-                if (misses(&seat.id) || outdated) && !believed {
+                if (lost_records(&policy.id) || outdated) && !keeps_last_member {
                     partition.in_sync.retain(|it| *it != broker);
                     partition.eligible.retain(|it| *it != broker);
                 }
@@ -54,12 +54,12 @@ impl Draft<'_> {
     /// Rejects a second broker with the same id while the registered one is alive, because the two
     /// would evict each other's replicas. Also rejects a directory id that another broker uses.
     fn check_directory(&self, record: &BrokerRecord) -> Result<(), Refusal> {
-        let refuse = |message| Err(Refusal::new(ErrorCode::DuplicateBrokerRegistration, message));
+        let reject = |message| Err(Refusal::new(ErrorCode::DuplicateBrokerRegistration, message));
         let known = self.image.broker(record.broker);
         if known
             .is_some_and(|it| it.state != BrokerState::Fenced && it.directory != record.directory)
         {
-            return refuse(format!(
+            return reject(format!(
                 "Another broker is registered with broker id {} and is still alive.",
                 record.broker
             ));
@@ -69,7 +69,7 @@ impl Draft<'_> {
             .brokers()
             .find(|other| other.broker != record.broker && other.directory == record.directory);
         match twin {
-            Some(twin) => refuse(format!(
+            Some(twin) => reject(format!(
                 "The log directory of broker {} is that of broker {}: one is a copy of the other.",
                 record.broker, twin.broker
             )),
@@ -79,15 +79,15 @@ impl Draft<'_> {
 
     /// Stores a cluster-wide default for `min.insync.replicas`, so that all leaders and the
     /// controller use the same value regardless of their configuration files.
-    fn fix_minimum(&mut self) {
+    fn ensure_default_min_isr(&mut self) {
         let resource = Resource::BrokerDefault;
         if self.image.configs(&resource).is_some_and(|configs| configs.contains_key(MIN_IN_SYNC)) {
             return;
         }
         let key = broker_key(MIN_IN_SYNC).expect("the table of broker configs has it");
-        let (value, _) = self.rules.layers(&self.image).broker_value(key);
+        let (value, _) = self.controller.layers(&self.image).broker_value(key);
         let value = value.unwrap_or("1").trim().to_owned();
-        self.decide(Record::ConfigSet { resource, key: MIN_IN_SYNC.to_owned(), value });
+        self.add_record(Record::ConfigSet { resource, key: MIN_IN_SYNC.to_owned(), value });
     }
 
     /// Changes a broker's state. Ignores invalid transitions and stale broker epochs, which come
@@ -110,9 +110,9 @@ impl Draft<'_> {
             if state == BrokerState::Serving && self.image.formats() >= formats::REGISTRATIONS {
                 record.served = epoch;
             }
-            self.decide(Record::BrokerRegistered(record));
-            for seat in self.seats(|partition| partition.replicas.contains(&broker)) {
-                self.reseat(seat, |_| {});
+            self.add_record(Record::BrokerRegistered(record));
+            for policy in self.policies_where(|partition| partition.replicas.contains(&broker)) {
+                self.update_partition(policy, |_| {});
             }
         }
     }
@@ -120,18 +120,23 @@ impl Draft<'_> {
     /// Removes replicas that lost records from the ISR and the eligible set, and bumps the leader
     /// epoch so that their earlier progress reports are discarded. The last in-sync replica stays,
     /// because no other copy exists.
-    pub(super) fn give_up(&mut self, broker: BrokerId, epoch: i64, logs: &[TopicPartition]) {
+    pub(super) fn handle_log_loss(
+        &mut self,
+        broker: BrokerId,
+        epoch: i64,
+        logs: &[TopicPartition],
+    ) {
         if self.image.broker(broker).is_none_or(|known| known.epoch != epoch) {
             return;
         }
         let others = |partition: &super::Partition| {
-            partition.in_sync.iter().any(|it| *it != broker && self.serves(*it))
+            partition.in_sync.iter().any(|it| *it != broker && self.is_active(*it))
         };
         let logs: BTreeSet<&TopicPartition> = logs.iter().collect();
-        let seats =
-            self.seats(|partition| partition.replicas.contains(&broker) && others(partition));
-        for seat in seats.into_iter().filter(|seat| logs.contains(&seat.id)) {
-            self.reseat(seat, |partition| {
+        let policies = self
+            .policies_where(|partition| partition.replicas.contains(&broker) && others(partition));
+        for policy in policies.into_iter().filter(|policy| logs.contains(&policy.id)) {
+            self.update_partition(policy, |partition| {
                 partition.in_sync.retain(|it| *it != broker);
                 partition.eligible.retain(|it| *it != broker);
                 // Bump the epoch so that no leader uses the replica's earlier progress reports.
@@ -154,7 +159,7 @@ impl Draft<'_> {
                 format!("Broker {broker} is alive: stop it first."),
             ));
         }
-        let last = self.seats(|partition| partition.in_sync.contains(&broker));
+        let last = self.policies_where(|partition| partition.in_sync.contains(&broker));
         if let Some(first) = last.first() {
             return Err(Refusal::new(
                 ErrorCode::InvalidRequest,
@@ -166,15 +171,17 @@ impl Draft<'_> {
                 ),
             ));
         }
-        for seat in self.seats(|partition| partition.eligible.contains(&broker)) {
-            self.reseat(seat, |partition| partition.eligible.retain(|it| *it != broker));
+        for policy in self.policies_where(|partition| partition.eligible.contains(&broker)) {
+            self.update_partition(policy, |partition| {
+                partition.eligible.retain(|it| *it != broker)
+            });
         }
         let resource = Resource::Broker(broker);
         let configs = self.image.configs(&resource).cloned().unwrap_or_default();
         for key in configs.into_keys() {
-            self.decide(Record::ConfigCleared { resource: resource.clone(), key });
+            self.add_record(Record::ConfigCleared { resource: resource.clone(), key });
         }
-        self.decide(Record::BrokerRemoved { broker });
+        self.add_record(Record::BrokerRemoved { broker });
         Ok(())
     }
 }

@@ -11,8 +11,8 @@ use metadata::record::{Record, Resource};
 use metadata::topic_name;
 use protocol::{BrokerId, ErrorCode};
 
-use super::seats::{MIN_IN_SYNC, UNCLEAN};
-use super::{Draft, Mode, Refusal, counted};
+use super::leader_and_isr::{MIN_IN_SYNC, UNCLEAN};
+use super::{Draft, Mode, Refusal, count_occurrences};
 
 fn invalid_request(message: impl Into<String>) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, message)
@@ -28,7 +28,7 @@ impl Draft<'_> {
         resources: &[AlterConfigs],
         mode: Mode,
     ) -> Vec<Result<(), Refusal>> {
-        let named = counted(resources.iter().map(|alter| &alter.target));
+        let named = count_occurrences(resources.iter().map(|alter| &alter.target));
         let mut results = Vec::with_capacity(resources.len());
         for alter in resources {
             results.push(if named.get(&alter.target).is_some_and(|&times| times > 1) {
@@ -52,15 +52,15 @@ impl Draft<'_> {
             change(&mut after, operation, &resource)?;
         }
         self.check_outcome(&resource, &before, &after)?;
-        self.check_minimum(&resource, &before, &after)?;
+        self.check_min_isr_change(&resource, &before, &after)?;
         for (key, value) in &mut after {
             *value = canonical(key_of(&resource, key), value);
         }
         for key in before.keys().filter(|key| !after.contains_key(*key)) {
-            self.decide(Record::ConfigCleared { resource: resource.clone(), key: key.clone() });
+            self.add_record(Record::ConfigCleared { resource: resource.clone(), key: key.clone() });
         }
         for (key, value) in after.iter().filter(|(key, value)| before.get(*key) != Some(*value)) {
-            self.decide(Record::ConfigSet {
+            self.add_record(Record::ConfigSet {
                 resource: resource.clone(),
                 key: key.clone(),
                 value: value.clone(),
@@ -68,16 +68,16 @@ impl Draft<'_> {
         }
         if before.get(UNCLEAN) != after.get(UNCLEAN) {
             // Partitions without a leader may get one now.
-            for seat in self.seats(|it| it.leader.is_none()) {
-                self.reseat(seat, |_| {});
+            for policy in self.policies_where(|it| it.leader.is_none()) {
+                self.update_partition(policy, |_| {});
             }
         }
         if before.get(MIN_IN_SYNC) != after.get(MIN_IN_SYNC) {
             // If the ISR now meets the minimum, records can commit without the eligible replicas,
             // so re-evaluate those partitions.
             let open = |it: &Partition| !it.eligible.is_empty() || !it.target.is_empty();
-            for seat in self.seats(open) {
-                self.reseat(seat, |_| {});
+            for policy in self.policies_where(open) {
+                self.update_partition(policy, |_| {});
             }
         }
         Ok(())
@@ -85,7 +85,7 @@ impl Draft<'_> {
 
     /// All leaders and the controller must use the same `min.insync.replicas`, so it can be neither
     /// set per broker nor removed cluster-wide.
-    fn check_minimum(
+    fn check_min_isr_change(
         &self,
         resource: &Resource,
         before: &ConfigMap,
@@ -164,36 +164,37 @@ impl Draft<'_> {
             return check_topic_configs(&known).map_err(|why| invalid_config(why.to_string()));
         }
         if let Resource::Group(_) = resource {
-            let layers = self.rules.layers(&self.image);
+            let layers = self.controller.layers(&self.image);
             return check_group_configs(after, &layers)
                 .map_err(|why| invalid_config(why.to_string()));
         }
         let changed = after.iter().filter(|(key, value)| before.get(*key) != Some(*value));
-        let (mut fixed, mut single, mut prefixed) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut static_keys, mut per_broker_keys, mut per_listener_keys) =
+            (Vec::new(), Vec::new(), Vec::new());
         for (key, _) in changed.clone() {
             match broker_key(key).map(|key| key.change) {
                 Some(Change::PerBroker) if *resource == Resource::BrokerDefault => {
-                    single.push(key.as_str());
+                    per_broker_keys.push(key.as_str());
                 }
                 Some(Change::Dynamic | Change::PerBroker) => {}
-                Some(Change::PerListener) => prefixed.push(key.as_str()),
-                Some(Change::Static) | None => fixed.push(key.as_str()),
+                Some(Change::PerListener) => per_listener_keys.push(key.as_str()),
+                Some(Change::Static) | None => static_keys.push(key.as_str()),
             }
         }
-        if !fixed.is_empty() {
-            let names = fixed.join(", ");
+        if !static_keys.is_empty() {
+            let names = static_keys.join(", ");
             return Err(invalid_request(format!(
                 "Cannot update these configs dynamically: [{names}]"
             )));
         }
-        if !prefixed.is_empty() {
-            let names = prefixed.join(", ");
+        if !per_listener_keys.is_empty() {
+            let names = per_listener_keys.join(", ");
             return Err(invalid_request(format!(
                 "These security configs can be dynamically updated only per-listener using the listener prefix: [{names}]"
             )));
         }
-        if !single.is_empty() {
-            let names = single.join(", ");
+        if !per_broker_keys.is_empty() {
+            let names = per_broker_keys.join(", ");
             return Err(invalid_request(format!(
                 "Cannot update these configs at default cluster level, broker id must be specified: [{names}]"
             )));
@@ -218,7 +219,7 @@ fn key_of(resource: &Resource, name: &str) -> Option<&'static ConfigKey> {
 
 /// Rejects duplicate keys and null values.
 fn check_operations(operations: &[ConfigOperation]) -> Result<(), Refusal> {
-    let named = counted(operations.iter().map(|operation| operation.key.as_str()));
+    let named = count_occurrences(operations.iter().map(|operation| operation.key.as_str()));
     if named.values().any(|&times| times > 1) {
         return Err(invalid_request("Error due to duplicate config keys"));
     }
@@ -255,9 +256,10 @@ fn change(
                     operation.kind.name()
                 )));
             }
-            let held = configs.get(key).map(String::as_str);
-            let held = held.or_else(|| known.and_then(|known| known.default)).unwrap_or_default();
-            let mut items: Vec<&str> = list_items(held).collect();
+            let current = configs.get(key).map(String::as_str);
+            let current =
+                current.or_else(|| known.and_then(|known| known.default)).unwrap_or_default();
+            let mut items: Vec<&str> = list_items(current).collect();
             if operation.kind == OperationKind::Append {
                 for item in list_items(value) {
                     if !items.contains(&item) {

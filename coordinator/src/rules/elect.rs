@@ -4,7 +4,7 @@ use metadata::control::Election;
 use metadata::image::Partition;
 use protocol::{ErrorCode, TopicPartition};
 
-use super::seats::Seat;
+use super::leader_and_isr::PartitionPolicy;
 use super::{Draft, Refusal};
 
 impl Draft<'_> {
@@ -18,8 +18,11 @@ impl Draft<'_> {
                 Election::Preferred => partition.leader != partition.replicas.first().copied(),
                 Election::Unclean => partition.leader.is_none(),
             };
-            let seats = self.seats(needed);
-            return seats.into_iter().map(|seat| (seat.id, self.elect_one(seat, kind))).collect();
+            let policies = self.policies_where(needed);
+            return policies
+                .into_iter()
+                .map(|policy| (policy.id, self.elect_one(policy, kind)))
+                .collect();
         };
         let elect = |id: TopicPartition| {
             let topic = self.image.topic(id.topic);
@@ -27,49 +30,52 @@ impl Draft<'_> {
                 let message = "This server does not host this topic-partition.";
                 return (id, Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message)));
             };
-            let seat = self.seat(id, topic);
-            (id, self.elect_one(seat, kind))
+            let policy = self.policy_for(id, topic);
+            (id, self.elect_one(policy, kind))
         };
         partitions.into_iter().map(elect).collect()
     }
 
-    fn elect_one(&mut self, seat: Seat, kind: Election) -> Result<(), Refusal> {
-        let refuse = |code, message: &str| Err(Refusal::new(code, message));
-        let partition = self.image.partition(seat.id.topic, seat.id.index);
+    fn elect_one(&mut self, policy: PartitionPolicy, kind: Election) -> Result<(), Refusal> {
+        let reject = |code, message: &str| Err(Refusal::new(code, message));
+        let partition = self.image.partition(policy.id.topic, policy.id.index);
         let partition = partition.expect("the caller found it");
         match kind {
             Election::Preferred => {
                 let preferred = partition.replicas.first().copied();
                 if partition.leader == preferred {
-                    return refuse(
+                    return reject(
                         ErrorCode::ElectionNotNeeded,
                         "Leader election not needed for topic partition.",
                     );
                 }
-                if !preferred.is_some_and(|it| partition.in_sync.contains(&it) && self.serves(it)) {
-                    return refuse(
+                if !preferred
+                    .is_some_and(|it| partition.in_sync.contains(&it) && self.is_active(it))
+                {
+                    return reject(
                         ErrorCode::PreferredLeaderNotAvailable,
                         "The preferred leader was not available.",
                     );
                 }
-                self.reseat(seat, |record| record.leader = preferred);
+                self.update_partition(policy, |record| record.leader = preferred);
             }
             Election::Unclean => {
                 if partition.leader.is_some() {
-                    return refuse(
+                    return reject(
                         ErrorCode::ElectionNotNeeded,
                         "Leader election not needed for topic partition.",
                     );
                 }
-                let Some(winner) = partition.replicas.iter().copied().find(|it| self.serves(*it))
+                let Some(winner) =
+                    partition.replicas.iter().copied().find(|it| self.is_active(*it))
                 else {
-                    return refuse(
+                    return reject(
                         ErrorCode::EligibleLeadersNotAvailable,
                         "No replica of the partition is alive.",
                     );
                 };
                 // The winner's log becomes authoritative; other replicas may have to truncate.
-                self.reseat(seat, |record| {
+                self.update_partition(policy, |record| {
                     record.in_sync = vec![winner];
                     record.eligible.clear();
                 });

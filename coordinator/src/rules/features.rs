@@ -38,7 +38,7 @@ impl Draft<'_> {
     fn check_update(&self, update: &FeatureUpdate) -> Result<(), String> {
         let FeatureUpdate { name, level, kind } = update;
         let now = self.level(name);
-        let controller = || format!("Local controller {}", self.rules.id);
+        let controller = || format!("Local controller {}", self.controller.id);
         if *kind == UpgradeType::Unknown {
             return Err("The controller does not support the given upgrade type.".to_owned());
         }

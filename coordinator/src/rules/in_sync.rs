@@ -19,11 +19,11 @@ impl Draft<'_> {
     ) -> Vec<Result<InSyncState, Refusal>> {
         let current = self.image.broker(request.broker).map(|broker| broker.epoch);
         if current != Some(request.broker_epoch) {
-            let refusal = Refusal::new(
+            let rejection = Refusal::new(
                 ErrorCode::StaleBrokerEpoch,
                 format!("Broker {} is registered with another epoch.", request.broker),
             );
-            return vec![Err(refusal); request.changes.len()];
+            return vec![Err(rejection); request.changes.len()];
         }
         request.changes.iter().map(|change| self.alter_one(request.broker, change)).collect()
     }
@@ -42,10 +42,10 @@ impl Draft<'_> {
         };
         check_epochs(partition, leader, change)?;
         self.check_members(partition, leader, change)?;
-        let seat = self.seat(id, topic);
-        self.reseat(seat, |record| {
-            let asked_for = change.in_sync.iter().map(|(broker, _)| *broker).collect();
-            let before = std::mem::replace(&mut record.in_sync, asked_for);
+        let policy = self.policy_for(id, topic);
+        self.update_partition(policy, |record| {
+            let requested_isr = change.in_sync.iter().map(|(broker, _)| *broker).collect();
+            let before = std::mem::replace(&mut record.in_sync, requested_isr);
             record.eligible.extend(before);
         });
         let now = self.image.partition(id.topic, id.index).expect("it was found above");
@@ -100,20 +100,23 @@ fn check_epochs(
     leader: BrokerId,
     change: &InSyncChange,
 ) -> Result<(), Refusal> {
-    let refuse = |code, message: &str| Err(Refusal::new(code, message));
+    let reject = |code, message: &str| Err(Refusal::new(code, message));
     if change.leader_epoch > partition.leader_epoch
         || change.partition_epoch > partition.partition_epoch
     {
-        return refuse(ErrorCode::NotController, "The leader's epoch is newer than this controller's.");
+        return reject(
+            ErrorCode::NotController,
+            "The leader's epoch is newer than this controller's.",
+        );
     }
     if change.leader_epoch < partition.leader_epoch {
-        return refuse(ErrorCode::FencedLeaderEpoch, "A newer leader epoch has begun.");
+        return reject(ErrorCode::FencedLeaderEpoch, "A newer leader epoch has begun.");
     }
     if partition.leader != Some(leader) {
-        return refuse(ErrorCode::InvalidRequest, "Only the leader may change the ISR.");
+        return reject(ErrorCode::InvalidRequest, "Only the leader may change the ISR.");
     }
     if change.partition_epoch < partition.partition_epoch {
-        return refuse(ErrorCode::InvalidUpdateVersion, "The partition epoch is stale.");
+        return reject(ErrorCode::InvalidUpdateVersion, "The partition epoch is stale.");
     }
     Ok(())
 }

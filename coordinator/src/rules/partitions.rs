@@ -4,7 +4,7 @@ use metadata::control::AddPartitions;
 use metadata::topic_name;
 use protocol::{BrokerId, ErrorCode, TopicId};
 
-use super::{Draft, Mode, Refusal, counted};
+use super::{Draft, Mode, Refusal, count_occurrences};
 
 impl Draft<'_> {
     pub(super) fn add_partitions(
@@ -12,16 +12,16 @@ impl Draft<'_> {
         topics: Vec<AddPartitions>,
         mode: Mode,
     ) -> Vec<Result<(), Refusal>> {
-        let named = counted(topics.iter().map(|topic| topic.topic.clone()));
+        let named = count_occurrences(topics.iter().map(|topic| topic.topic.clone()));
         let mut added = 0;
         let mut results = Vec::with_capacity(topics.len());
         for topic in topics {
             results.push(if named.get(&topic.topic).is_some_and(|&times| times > 1) {
                 Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
             } else {
-                self.plan_growth(&topic, added).map(|(id, held, assignments)| {
+                self.plan_growth(&topic, added).map(|(id, current_count, assignments)| {
                     added += assignments.len();
-                    self.place(id, held, assignments);
+                    self.create_partitions(id, current_count, assignments);
                 })
             });
         }
@@ -38,16 +38,16 @@ impl Draft<'_> {
         request: &AddPartitions,
         in_request: usize,
     ) -> Result<(TopicId, usize, Vec<Vec<BrokerId>>), Refusal> {
-        let refuse = |code, message: String| Err(Refusal::new(code, message));
+        let reject = |code, message: String| Err(Refusal::new(code, message));
         let Some(topic) = self.image.topic_by_name(&request.topic) else {
-            return refuse(
+            return reject(
                 ErrorCode::UnknownTopicOrPartition,
                 "This server does not host this topic-partition.".to_owned(),
             );
         };
         if topic_name::is_internal(&request.topic) {
             // Adding partitions would change which partition stores each group and transaction.
-            return refuse(
+            return reject(
                 ErrorCode::InvalidPartitions,
                 format!(
                     "Topic '{}' is internal: its number of partitions is fixed.",
@@ -55,31 +55,31 @@ impl Draft<'_> {
                 ),
             );
         }
-        let (id, held) = (topic.id, topic.partitions.len());
+        let (id, current_count) = (topic.id, topic.partitions.len());
         let factor = topic.partitions.first().map_or(1, |partition| partition.replicas.len());
-        let wanted = usize::try_from(request.count).unwrap_or(0);
-        if wanted == held {
-            return refuse(
+        let new_count = usize::try_from(request.count).unwrap_or(0);
+        if new_count == current_count {
+            return reject(
                 ErrorCode::InvalidPartitions,
-                format!("Topic already has {held} partition(s)."),
+                format!("Topic already has {current_count} partition(s)."),
             );
         }
-        if wanted < held {
-            return refuse(
+        if new_count < current_count {
+            return reject(
                 ErrorCode::InvalidPartitions,
                 format!(
-                    "The topic {} currently has {held} partition(s); {} would not be an increase.",
+                    "The topic {} currently has {current_count} partition(s); {} would not be an increase.",
                     request.topic, request.count
                 ),
             );
         }
-        let additional = wanted - held;
-        self.check_room(additional, in_request)?;
+        let additional = new_count - current_count;
+        self.check_partition_limits(additional, in_request)?;
         let Some(assignments) = &request.assignments else {
-            return Ok((id, held, self.spread(additional, factor)?));
+            return Ok((id, current_count, self.assign_replicas(additional, factor)?));
         };
         if assignments.len() != additional {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidReplicaAssignment,
                 format!(
                     "Attempted to add {additional} additional partition(s), but only {} assignment(s) were specified.",
@@ -89,6 +89,6 @@ impl Draft<'_> {
         }
         let checked =
             assignments.iter().map(|brokers| self.check_assignment(brokers, Some(factor)));
-        Ok((id, held, checked.collect::<Result<_, _>>()?))
+        Ok((id, current_count, checked.collect::<Result<_, _>>()?))
     }
 }

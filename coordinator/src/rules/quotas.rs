@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use metadata::control::AlterQuotas;
-use metadata::quota::{Amount, Entity, Named, QuotaKey};
+use metadata::quota::{Amount, EntityName, QuotaEntity, QuotaKey};
 use metadata::record::Record;
 use protocol::ErrorCode;
 
@@ -37,7 +37,7 @@ impl Draft<'_> {
         if mode == Mode::Apply {
             for (key, value) in changes {
                 if self.image.quotas().get(&entity, key) != value {
-                    self.decide(Record::QuotaChanged { entity: entity.clone(), key, value });
+                    self.add_record(Record::QuotaChanged { entity: entity.clone(), key, value });
                 }
             }
         }
@@ -45,63 +45,63 @@ impl Draft<'_> {
     }
 }
 
-fn refuse<T>(message: String) -> Result<T, Refusal> {
+fn reject<T>(message: String) -> Result<T, Refusal> {
     Err(Refusal::new(ErrorCode::InvalidRequest, message))
 }
 
 /// Parses and validates a request's quota entity, using Kafka's error messages.
-fn entity(names: &[(String, Option<String>)]) -> Result<Entity, Refusal> {
-    let mut entity = Entity::default();
+fn entity(names: &[(String, Option<String>)]) -> Result<QuotaEntity, Refusal> {
+    let mut entity = QuotaEntity::default();
     let mut seen = BTreeSet::new();
     for (kind, name) in names {
         if !seen.insert(kind) {
-            return refuse(format!(
+            return reject(format!(
                 "Invalid client quota entity, duplicate entity entry for {kind}"
             ));
         }
-        let Some(place) = entity.place(kind) else {
-            return refuse(format!("Unhandled client quota entity type: {kind}"));
+        let Some(component) = entity.component_mut(kind) else {
+            return reject(format!("Unhandled client quota entity type: {kind}"));
         };
-        *place = Some(match name {
-            Some(name) if name.is_empty() => return refuse(format!("Empty {kind} not supported")),
+        *component = Some(match name {
+            Some(name) if name.is_empty() => return reject(format!("Empty {kind} not supported")),
             Some(name) if name.len() > NAME_BYTES_MAX => {
-                return refuse(format!("The name of this {kind} is too long."));
+                return reject(format!("The name of this {kind} is too long."));
             }
-            Some(name) => Named::Exactly(name.clone()),
-            None => Named::Default,
+            Some(name) => EntityName::Exactly(name.clone()),
+            None => EntityName::Default,
         });
     }
     match &entity {
-        Entity { user: None, client_id: None, ip: None } => {
-            refuse("Invalid empty client quota entity".to_owned())
+        QuotaEntity { user: None, client_id: None, ip: None } => {
+            reject("Invalid empty client quota entity".to_owned())
         }
-        Entity { ip: Some(_), user, client_id } if user.is_some() || client_id.is_some() => refuse(
+        QuotaEntity { ip: Some(_), user, client_id } if user.is_some() || client_id.is_some() => reject(
             "Invalid quota entity combination, IP entity should not be combined with User or ClientId"
                 .to_owned(),
         ),
-        Entity { ip: Some(Named::Exactly(ip)), .. }
+        QuotaEntity { ip: Some(EntityName::Exactly(ip)), .. }
             if ip.parse::<std::net::IpAddr>().is_err() =>
         {
-            refuse(format!("{ip} is not a valid IP or resolvable host."))
+            reject(format!("{ip} is not a valid IP or resolvable host."))
         }
         _ => Ok(entity),
     }
 }
 
 /// Parses a quota key and validates `value` for it.
-fn key(entity: &Entity, name: &str, value: Option<Amount>) -> Result<QuotaKey, Refusal> {
+fn key(entity: &QuotaEntity, name: &str, value: Option<Amount>) -> Result<QuotaKey, Refusal> {
     let key = QuotaKey::named(name).filter(|key| key.is_for_addresses() == entity.ip.is_some());
-    let Some(key) = key else { return refuse(format!("Invalid configuration key {name}")) };
+    let Some(key) = key else { return reject(format!("Invalid configuration key {name}")) };
     let Some(value) = value.map(Amount::get) else { return Ok(key) };
     if value.is_nan() || value <= 0.0 {
-        return refuse(format!("Quota {name} must be greater than 0"));
+        return reject(format!("Quota {name} must be greater than 0"));
     }
-    let Some((most, kind)) = key.whole_up_to() else { return Ok(key) };
+    let Some((most, kind)) = key.integer_limit() else { return Ok(key) };
     if value > most {
-        return refuse(format!("Proposed value for {name} is too large for {kind}."));
+        return reject(format!("Proposed value for {name} is too large for {kind}."));
     }
     if value.fract() > 1e-6 {
-        return refuse(format!("{name} cannot be a fractional value."));
+        return reject(format!("{name} cannot be a fractional value."));
     }
     Ok(key)
 }

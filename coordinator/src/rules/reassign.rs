@@ -2,7 +2,7 @@
 //!
 //! The new replicas are appended to the replica list and start replicating. Once they are all in
 //! sync, the old replicas are removed and the first target replica becomes the preferred leader
-//! (see `seats.rs`).
+//! (see `leader_and_isr.rs`).
 
 use metadata::control::Reassignment;
 use metadata::image::Partition;
@@ -23,10 +23,10 @@ impl Draft<'_> {
             let message = "This server does not host this topic-partition.";
             return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
         };
-        let seat = self.seat(id, topic);
+        let policy = self.policy_for(id, topic);
         // The replicas from before any ongoing reassignment.
-        let settled = partition.replicas.iter().filter(|it| !partition.adding.contains(it));
-        let settled: Vec<BrokerId> = settled.copied().collect();
+        let original = partition.replicas.iter().filter(|it| !partition.adding.contains(it));
+        let original: Vec<BrokerId> = original.copied().collect();
         let Some(target) = request.target else {
             if partition.target.is_empty() {
                 return Err(Refusal::new(
@@ -34,9 +34,9 @@ impl Draft<'_> {
                     "No partition reassignment is in progress.",
                 ));
             }
-            check_remaining(partition, &settled)?;
-            self.reseat(seat, |record| {
-                record.replicas = settled;
+            check_remaining(partition, &original)?;
+            self.update_partition(policy, |record| {
+                record.replicas = original;
                 record.target.clear();
                 record.adding.clear();
                 let replicas = &record.replicas;
@@ -47,10 +47,10 @@ impl Draft<'_> {
         let numbers: Vec<i32> = target.iter().map(|broker| broker.get()).collect();
         self.check_assignment(&numbers, None)?;
         let adding: Vec<BrokerId> =
-            target.iter().copied().filter(|broker| !settled.contains(broker)).collect();
-        let replicas = [settled, adding.clone()].concat();
+            target.iter().copied().filter(|broker| !original.contains(broker)).collect();
+        let replicas = [original, adding.clone()].concat();
         check_remaining(partition, &replicas)?;
-        self.reseat(seat, |record| {
+        self.update_partition(policy, |record| {
             record.in_sync.retain(|broker| replicas.contains(broker));
             record.replicas = replicas;
             record.adding = adding;

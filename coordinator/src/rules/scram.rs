@@ -12,7 +12,7 @@ use super::{Draft, Refusal};
 /// The allowed range of a credential's iteration count.
 pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
 
-fn refuse<T>(code: ErrorCode, message: &str) -> Result<T, Refusal> {
+fn reject<T>(code: ErrorCode, message: &str) -> Result<T, Refusal> {
     Err(Refusal::new(code, message))
 }
 
@@ -30,7 +30,7 @@ impl Draft<'_> {
             let checked = if named.insert((*user, *code)) {
                 self.check_scram(user, *code, *credential)
             } else {
-                refuse(
+                reject(
                     ErrorCode::DuplicateResource,
                     "A user credential cannot be altered twice in the same request",
                 )
@@ -46,10 +46,10 @@ impl Draft<'_> {
                 continue;
             }
             if self.image.decoy_key().is_none() {
-                self.decide(Record::DecoyKey { key: alter.decoy_key.clone() });
+                self.add_record(Record::DecoyKey { key: alter.decoy_key.clone() });
             }
             let user = user.clone();
-            self.decide(match credential.cloned() {
+            self.add_record(match credential.cloned() {
                 Some(credential) => Record::ScramSet { user, mechanism, credential },
                 None => Record::ScramRemoved { user, mechanism },
             });
@@ -64,21 +64,21 @@ impl Draft<'_> {
         credential: Option<&ScramCredential>,
     ) -> Result<(), Refusal> {
         let Some(mechanism) = ScramMechanism::new(code) else {
-            return refuse(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism");
+            return reject(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism");
         };
         match credential {
-            None if self.image.scram(user, mechanism).is_none() => refuse(
+            None if self.image.scram(user, mechanism).is_none() => reject(
                 ErrorCode::ResourceNotFound,
                 "Attempt to delete a user credential that does not exist",
             ),
             Some(_) if user.is_empty() => {
-                refuse(ErrorCode::UnacceptableCredential, "Username must not be empty")
+                reject(ErrorCode::UnacceptableCredential, "Username must not be empty")
             }
             Some(it) if it.iterations < *SCRAM_ITERATIONS.start() => {
-                refuse(ErrorCode::UnacceptableCredential, "Too few iterations")
+                reject(ErrorCode::UnacceptableCredential, "Too few iterations")
             }
             Some(it) if it.iterations > *SCRAM_ITERATIONS.end() => {
-                refuse(ErrorCode::UnacceptableCredential, "Too many iterations")
+                reject(ErrorCode::UnacceptableCredential, "Too many iterations")
             }
             None | Some(_) => Ok(()),
         }

@@ -1,8 +1,8 @@
 //! Tests that the controller handles commands as Kafka 4.3.1 does and emits matching records.
 
+mod acls_and_quotas;
 mod cluster;
 mod configs;
-mod rights;
 mod schedule;
 mod scram;
 mod topics;
@@ -33,15 +33,15 @@ fn registration(id: i32) -> BrokerRecord {
 
 /// A controller and its current image.
 struct Cluster {
-    rules: Controller,
+    controller: Controller,
     image: Image,
     seed: u64,
 }
 
 impl Cluster {
     fn of(brokers: i32) -> Self {
-        let rules = Controller { id: 1, at_start: ConfigMap::new(), partitions_max: 20_000 };
-        let mut cluster = Self { rules, image: Image::new(), seed: 0 };
+        let controller = Controller { id: 1, at_start: ConfigMap::new(), partitions_max: 20_000 };
+        let mut cluster = Self { controller, image: Image::new(), seed: 0 };
         for id in 1..=brokers {
             cluster.join(id);
         }
@@ -51,7 +51,7 @@ impl Cluster {
     /// Processes a command, applies its records and returns the reply.
     fn run(&mut self, command: Command) -> Reply {
         self.seed += 1;
-        let decision = self.rules.step(command, &self.image, self.seed);
+        let decision = self.controller.step(command, &self.image, self.seed);
         self.image.apply_all(&decision.records).unwrap();
         decision.reply
     }
@@ -67,9 +67,9 @@ impl Cluster {
         &mut self,
         topic: &str,
         count: i32,
-        by_hand: Option<Vec<Vec<i32>>>,
+        assignments: Option<Vec<Vec<i32>>>,
     ) -> Result<(), Refusal> {
-        let request = AddPartitions { topic: topic.into(), count, assignments: by_hand };
+        let request = AddPartitions { topic: topic.into(), count, assignments };
         match self.run(Command::AddPartitions(vec![request], Mode::Apply)) {
             Reply::AddPartitions(mut results) => results.remove(0),
             other => panic!("{other:?}"),
@@ -108,7 +108,7 @@ impl Cluster {
         }
     }
 
-    fn own(&self, topic: &str, key: &str) -> Option<&str> {
+    fn topic_override(&self, topic: &str, key: &str) -> Option<&str> {
         self.image.topic_by_name(topic)?.configs.get(key).map(String::as_str)
     }
 }
@@ -117,7 +117,7 @@ fn named(name: &str, partitions: i32, replication_factor: i16) -> NewTopic {
     NewTopic { name: name.into(), partitions, replication_factor, ..NewTopic::default() }
 }
 
-fn by_hand(name: &str, assignments: &[(i32, &[i32])]) -> NewTopic {
+fn manually_assigned(name: &str, assignments: &[(i32, &[i32])]) -> NewTopic {
     let assignments = assignments.iter().map(|(index, brokers)| (*index, brokers.to_vec()));
     NewTopic { assignments: assignments.collect(), ..named(name, -1, -1) }
 }
@@ -131,9 +131,9 @@ fn topic(name: &str) -> ConfigTarget {
     ConfigTarget::Topic(name.into())
 }
 
-fn refused<T: std::fmt::Debug>(result: Result<T, Refusal>) -> (ErrorCode, String) {
-    let refusal = result.unwrap_err();
-    (refusal.code, refusal.message)
+fn expect_error<T: std::fmt::Debug>(result: Result<T, Refusal>) -> (ErrorCode, String) {
+    let rejection = result.unwrap_err();
+    (rejection.code, rejection.message)
 }
 
 #[test]
@@ -156,11 +156,11 @@ fn producer_ids_come_in_blocks_that_never_overlap() {
     let Reply::ProducerIds(block) = cluster.run(Command::AllocateProducerIds(broker(1))) else {
         panic!()
     };
-    assert_eq!(refused(block).0, ErrorCode::UnknownServerError);
+    assert_eq!(expect_error(block).0, ErrorCode::UnknownServerError);
 }
 
 #[test]
-fn what_is_known_already_needs_no_record() {
+fn unchanged_state_produces_no_record() {
     let mut cluster = Cluster::of(1);
     cluster.run(Command::SetFeature("metadata.version".into(), 30));
     let before = cluster.image.version();
@@ -181,14 +181,14 @@ fn what_is_known_already_needs_no_record() {
 
 proptest! {
     #[test]
-    fn the_same_request_is_decided_the_same_way_and_its_records_apply(
+    fn decisions_are_deterministic_and_their_records_apply(
         names in prop::collection::vec("[a-c._]{0,3}", 0..6),
         counts in prop::collection::vec((-2..5i32, -2..4i16), 6),
         seed in any::<u64>(),
     ) {
         let cluster = Cluster::of(2);
         let topics: Vec<_> = names.iter().zip(&counts).map(|(name, (count, factor))| named(name, *count, *factor)).collect();
-        let decide = || cluster.rules.step(Command::CreateTopics(topics.clone(), Mode::Apply), &cluster.image, seed);
+        let decide = || cluster.controller.step(Command::CreateTopics(topics.clone(), Mode::Apply), &cluster.image, seed);
         let decision = decide();
         prop_assert_eq!(&decide(), &decision);
         let mut image = cluster.image.clone();

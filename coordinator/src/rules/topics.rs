@@ -9,10 +9,10 @@ use metadata::record::{Record, Resource};
 use metadata::topic_name;
 use protocol::{BrokerId, ErrorCode, TopicId};
 
-use super::{Draft, Mode, Refusal, counted};
+use super::{Draft, Mode, Refusal, count_occurrences};
 
 /// A topic that passed every check.
-struct Planned {
+struct PlannedTopic {
     assignments: Vec<Vec<BrokerId>>,
     configs: ConfigMap,
     replication_factor: i16,
@@ -24,7 +24,7 @@ impl Draft<'_> {
         topics: Vec<NewTopic>,
         mode: Mode,
     ) -> Vec<Result<CreatedTopic, Refusal>> {
-        let named = counted(topics.iter().map(|topic| topic.name.clone()));
+        let named = count_occurrences(topics.iter().map(|topic| topic.name.clone()));
         let mut created = 0;
         let mut results = Vec::with_capacity(topics.len());
         for topic in topics {
@@ -44,17 +44,17 @@ impl Draft<'_> {
         results
     }
 
-    fn create(&mut self, name: &str, planned: Planned) -> CreatedTopic {
+    fn create(&mut self, name: &str, planned: PlannedTopic) -> CreatedTopic {
         let mut id = self.seed.topic_id();
         while id.is_zero() || self.image.topic(id).is_some() {
             id = self.seed.topic_id();
         }
         let count = planned.assignments.len();
-        self.decide(Record::TopicCreated { topic: id, name: name.to_owned() });
-        self.place(id, 0, planned.assignments);
+        self.add_record(Record::TopicCreated { topic: id, name: name.to_owned() });
+        self.create_partitions(id, 0, planned.assignments);
         for (key, value) in &planned.configs {
             let (key, value) = (key.clone(), value.clone());
-            self.decide(Record::ConfigSet { resource: Resource::Topic(id), key, value });
+            self.add_record(Record::ConfigSet { resource: Resource::Topic(id), key, value });
         }
         CreatedTopic {
             id,
@@ -64,20 +64,20 @@ impl Draft<'_> {
         }
     }
 
-    fn plan_topic(&mut self, topic: &NewTopic, in_request: usize) -> Result<Planned, Refusal> {
+    fn plan_topic(&mut self, topic: &NewTopic, in_request: usize) -> Result<PlannedTopic, Refusal> {
         self.check_name(&topic.name)?;
         let configs = self.check_configs(&topic.configs)?;
         let assignments = if topic.assignments.is_empty() {
-            self.plan_by_number(topic, in_request)?
+            self.plan_automatic_assignment(topic, in_request)?
         } else {
-            self.check_room(topic.assignments.len(), in_request)?;
-            self.plan_by_hand(topic)?
+            self.check_partition_limits(topic.assignments.len(), in_request)?;
+            self.plan_manual_assignment(topic)?
         };
         let replicas = assignments.first().map_or(0, Vec::len);
         let replication_factor = i16::try_from(replicas).map_err(|_too_many| {
             Refusal::new(ErrorCode::InvalidReplicaAssignment, "Too many replicas for a partition.")
         })?;
-        Ok(Planned { assignments, configs, replication_factor })
+        Ok(PlannedTopic { assignments, configs, replication_factor })
     }
 
     fn check_name(&self, name: &str) -> Result<(), Refusal> {
@@ -132,13 +132,13 @@ impl Draft<'_> {
         Ok(configs)
     }
 
-    fn plan_by_number(
+    fn plan_automatic_assignment(
         &mut self,
         topic: &NewTopic,
         in_request: usize,
     ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
         let factor = match topic.replication_factor {
-            -1 => self.rules.number(&self.image, "default.replication.factor").unwrap_or(1),
+            -1 => self.controller.number(&self.image, "default.replication.factor").unwrap_or(1),
             factor @ 1.. => factor.unsigned_abs().into(),
             _ => {
                 return Err(Refusal::new(
@@ -148,7 +148,7 @@ impl Draft<'_> {
             }
         };
         let count = match topic.partitions {
-            -1 => self.rules.number(&self.image, "num.partitions").unwrap_or(1),
+            -1 => self.controller.number(&self.image, "num.partitions").unwrap_or(1),
             count @ 1.. => count.unsigned_abs() as usize,
             _ => {
                 return Err(Refusal::new(
@@ -157,11 +157,11 @@ impl Draft<'_> {
                 ));
             }
         };
-        self.check_room(count, in_request)?;
-        self.spread(count, factor)
+        self.check_partition_limits(count, in_request)?;
+        self.assign_replicas(count, factor)
     }
 
-    fn plan_by_hand(&self, topic: &NewTopic) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+    fn plan_manual_assignment(&self, topic: &NewTopic) -> Result<Vec<Vec<BrokerId>>, Refusal> {
         for (given, what) in [
             (i32::from(topic.replication_factor), "replication factor"),
             (topic.partitions, "numPartitions"),
@@ -175,20 +175,20 @@ impl Draft<'_> {
                 ));
             }
         }
-        let refuse = |message: String| Refusal::new(ErrorCode::InvalidReplicaAssignment, message);
+        let reject = |message: String| Refusal::new(ErrorCode::InvalidReplicaAssignment, message);
         let mut by_index = BTreeMap::new();
         let mut factor = None;
         for (index, brokers) in &topic.assignments {
             let replicas = self.check_assignment(brokers, factor)?;
             factor = Some(replicas.len());
             if by_index.insert(*index, replicas).is_some() {
-                return Err(refuse(format!(
+                return Err(reject(format!(
                     "Found multiple manual partition assignments for partition {index}"
                 )));
             }
         }
         if !by_index.keys().copied().eq((0i32..).take(by_index.len())) {
-            return Err(refuse(
+            return Err(reject(
                 "partitions should be a consecutive 0-based integer sequence".to_owned(),
             ));
         }
@@ -199,19 +199,19 @@ impl Draft<'_> {
         &mut self,
         topics: Vec<DeleteTopic>,
     ) -> Vec<Result<(TopicId, String), Refusal>> {
-        let names = counted(topics.iter().filter_map(|topic| topic.name.clone()));
+        let names = count_occurrences(topics.iter().filter_map(|topic| topic.name.clone()));
         let given = topics.iter().map(|topic| topic.id).filter(|id| !id.is_zero());
-        let ids = counted(given);
+        let ids = count_occurrences(given);
         let twice = |topic: &DeleteTopic| match &topic.name {
             Some(name) => names.get(name).is_some_and(|&times| times > 1),
             None => ids.get(&topic.id).is_some_and(|&times| times > 1),
         };
-        let enabled = self.rules.flag(&self.image, "delete.topic.enable");
+        let enabled = self.controller.flag(&self.image, "delete.topic.enable");
         let mut results = Vec::with_capacity(topics.len());
         for topic in topics {
-            let doomed = self.find_doomed(&topic);
+            let target = self.find_topic_to_delete(&topic);
             results.push(
-                if let Ok((_, name)) = &doomed
+                if let Ok((_, name)) = &target
                     && topic_name::is_internal(name)
                 {
                     Err(Refusal::new(
@@ -227,8 +227,8 @@ impl Draft<'_> {
                     let what = if topic.name.is_some() { "name" } else { "id" };
                     Err(Refusal::new(ErrorCode::InvalidRequest, format!("Duplicate topic {what}.")))
                 } else {
-                    doomed.inspect(|(id, _)| {
-                        self.decide(Record::TopicDeleted { topic: *id });
+                    target.inspect(|(id, _)| {
+                        self.add_record(Record::TopicDeleted { topic: *id });
                     })
                 },
             );
@@ -236,7 +236,7 @@ impl Draft<'_> {
         results
     }
 
-    fn find_doomed(&self, topic: &DeleteTopic) -> Result<(TopicId, String), Refusal> {
+    fn find_topic_to_delete(&self, topic: &DeleteTopic) -> Result<(TopicId, String), Refusal> {
         let invalid = |message: &str| Refusal::new(ErrorCode::InvalidRequest, message);
         match (&topic.name, topic.id) {
             (Some(name), TopicId::ZERO) => match self.image.topic_id(name) {
@@ -249,7 +249,7 @@ impl Draft<'_> {
             (Some(_), _) => Err(invalid("You may not specify both topic name and topic id.")),
             (None, TopicId::ZERO) => Err(invalid("Neither topic name nor id were specified.")),
             (None, id) => match self.image.topic(id) {
-                Some(held) => Ok((id, held.name.as_ref().to_owned())),
+                Some(existing) => Ok((id, existing.name.as_ref().to_owned())),
                 None => Err(Refusal::new(
                     ErrorCode::UnknownTopicId,
                     "This server does not host this topic ID.",

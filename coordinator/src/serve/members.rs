@@ -5,45 +5,46 @@ use std::collections::BTreeMap;
 
 use protocol::ErrorCode;
 use protocol::native::quorum::{
-    Greeting, Member as ToldMember, Quorum, QuorumAnswer, SnapshotPiece, SnapshotPieceAnswer,
+    Greeting, Member as ToldMember, QuorumRequest, QuorumResponse, SnapshotPiece,
+    SnapshotPieceResponse,
 };
 use protocol::native::{Frame, PAYLOAD_BYTES_MAX};
 use security::nodes::Node;
 
-use super::{Answer, Connection, Fault, head, impostor, plain};
+use super::{Connection, RequestError, Response, head, identity_mismatch, plain};
 use crate::config::parse_member;
 use crate::members::Member;
 
 impl Connection {
-    pub(super) async fn snapshot_piece(&self, frame: &Frame<'_>) -> Result<Answer, Fault> {
-        let ask = SnapshotPiece::read(frame)?;
-        self.nodes.check_coordinator().map_err(impostor)?;
+    pub(super) async fn snapshot_piece(&self, frame: &Frame<'_>) -> Result<Response, RequestError> {
+        let request = SnapshotPiece::read(frame)?;
+        self.nodes.check_coordinator().map_err(identity_mismatch)?;
         let controller = self.server.controller()?;
-        let held = self.server.file.borrow().clone().filter(|(index, _)| *index == ask.index);
+        let held = self.server.file.borrow().clone().filter(|(index, _)| *index == request.index);
         let file = match held {
             Some((_, bytes)) => bytes,
             None => {
-                let read = controller.node.snapshots.read(ask.index).await;
+                let read = controller.node.snapshots.read(request.index).await;
                 let read = read.map_err(|error| {
-                    Fault::Refused(ErrorCode::KafkaStorageError, error.to_string())
+                    RequestError::Rejected(ErrorCode::KafkaStorageError, error.to_string())
                 })?;
                 if let Some(bytes) = &read {
-                    *self.server.file.borrow_mut() = Some((ask.index, bytes.clone()));
+                    *self.server.file.borrow_mut() = Some((request.index, bytes.clone()));
                 }
                 read.unwrap_or_default()
             }
         };
-        let start = usize::try_from(ask.position).unwrap_or(usize::MAX).min(file.len());
-        let length = (ask.bytes_max as usize).min(PAYLOAD_BYTES_MAX).min(file.len() - start);
+        let start = usize::try_from(request.position).unwrap_or(usize::MAX).min(file.len());
+        let length = (request.bytes_max as usize).min(PAYLOAD_BYTES_MAX).min(file.len() - start);
         let piece = file.slice(start..start + length);
-        let answer = SnapshotPieceAnswer { file_bytes: file.len() as u64 };
-        let head = head(|encoder| answer.encode(piece.len(), frame.correlation(), encoder))?;
-        Ok(Answer { head, payload: vec![piece] })
+        let response = SnapshotPieceResponse { file_bytes: file.len() as u64 };
+        let head = head(|encoder| response.encode(piece.len(), frame.correlation(), encoder))?;
+        Ok(Response { head, payload: vec![piece] })
     }
 
-    pub(super) fn greet(&self, frame: &Frame<'_>) -> Result<Answer, Fault> {
+    pub(super) fn greet(&self, frame: &Frame<'_>) -> Result<Response, RequestError> {
         let greeting = Greeting::read(frame)?;
-        self.nodes.check(Node::Coordinator(greeting.id)).map_err(impostor)?;
+        self.nodes.check(Node::Coordinator(greeting.id)).map_err(identity_mismatch)?;
         if let Some(controller) = &*self.server.controller.borrow() {
             let node = &controller.node;
             let member = Member { id: greeting.id, address: greeting.address.to_owned() };
@@ -52,37 +53,38 @@ impl Connection {
             // votes of other coordinators.
             if let Some(owner) = known.as_ref().filter(|known| known.id != member.id) {
                 let (id, owner) = (member.id, owner.id);
-                return Err(impostor(format!(
+                return Err(identity_mismatch(format!(
                     "coordinator {id} claims the disk of coordinator {owner}"
                 )));
             }
-            node.hear(greeting.disk);
+            node.record_contact(greeting.disk);
             if known.as_ref() != Some(&member) {
                 // Connect to a moved coordinator's new address before the address change is
                 // committed.
                 if known.is_some() {
-                    node.links.keep(&member.address);
+                    node.links.maintain(&member.address);
                 }
                 node.requests.borrow_mut().applicants.insert(greeting.disk, member);
             }
         }
         let cluster_id = self.server.me.cluster_id.borrow();
         let own = self.server.me.greeting(&cluster_id);
-        plain(|encoder| own.encode_answer(frame.correlation(), encoder))
+        plain(|encoder| own.encode_response(frame.correlation(), encoder))
     }
 
-    pub(super) fn quorum(&self, frame: &Frame<'_>) -> Result<Answer, Fault> {
-        let ask = Quorum::read(frame)?;
+    pub(super) fn quorum(&self, frame: &Frame<'_>) -> Result<Response, RequestError> {
+        let request = QuorumRequest::read(frame)?;
         let controller = self.server.controller()?;
         let node = &controller.node;
-        node.term_led().ok_or_else(|| self.server.elsewhere())?;
-        if let Some(add) = ask.add {
+        node.controller_term().ok_or_else(|| self.server.not_controller())?;
+        if let Some(add) = request.add {
             let (id, address) = parse_member(add)
-                .map_err(|why| Fault::Refused(ErrorCode::InvalidRequest, why.to_owned()))?;
+                .map_err(|why| RequestError::Rejected(ErrorCode::InvalidRequest, why.to_owned()))?;
             node.invite(id, &address);
         }
-        if let Some(id) = ask.remove {
-            node.dismiss(id).map_err(|why| Fault::Refused(ErrorCode::InvalidRequest, why))?;
+        if let Some(id) = request.remove {
+            node.request_removal(id)
+                .map_err(|why| RequestError::Rejected(ErrorCode::InvalidRequest, why))?;
         }
         let (consensus, state) = (node.consensus.borrow(), node.state.borrow());
         let progress: BTreeMap<u64, _> =
@@ -97,7 +99,7 @@ impl Connection {
         });
         let members: Vec<_> = known.collect();
         let (term, commit) = (consensus.term(), consensus.commit());
-        let answer = QuorumAnswer { term, commit, members: &members };
-        plain(|encoder| answer.encode(frame.correlation(), encoder))
+        let response = QuorumResponse { term, commit, members: &members };
+        plain(|encoder| response.encode(frame.correlation(), encoder))
     }
 }

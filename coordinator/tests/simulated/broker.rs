@@ -10,9 +10,9 @@ use metadata::snapshot::SnapshotReader;
 use metadata::{Image, Record, log};
 use protocol::batch::RawBatch;
 use protocol::native::cluster::{
-    Decide, DecideAnswer, Follow, FollowAnswer, Heartbeat, HeartbeatAnswer,
+    DecideRequest, DecideResponse, FollowRequest, FollowResponse, Heartbeat, HeartbeatResponse,
 };
-use protocol::native::quorum::{Member, Quorum, QuorumAnswerView};
+use protocol::native::quorum::{Member, QuorumRequest, QuorumResponseView};
 use protocol::native::{Encoder, Frame, FrameError};
 use protocol::{BrokerId, ErrorCode, Offset};
 use runtime::World;
@@ -20,10 +20,10 @@ use runtime::World;
 use crate::quorum::address;
 
 /// Request timeout; longer than any election.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A client that is configured with the coordinators' addresses.
-pub(crate) struct Asker {
+pub(crate) struct ControllerClient {
     pub(crate) world: World,
     coordinators: Vec<String>,
     /// The connection to the last known controller.
@@ -33,15 +33,15 @@ pub(crate) struct Asker {
 
 /// A quorum node as described by the controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct NodeStatus {
     pub(crate) id: u32,
     pub(crate) votes: bool,
     pub(crate) leads: bool,
     /// Whether the node has all committed entries.
-    pub(crate) whole: bool,
+    pub(crate) caught_up: bool,
 }
 
-impl Asker {
+impl ControllerClient {
     pub(crate) fn new(world: &World, coordinators: u32) -> Self {
         let coordinators = (1..=coordinators).map(address).collect();
         Self { world: world.clone(), coordinators, peer: None, next: 0 }
@@ -69,7 +69,7 @@ impl Asker {
 
     /// Sends one request to the last known controller. The error is `None` if the outcome is
     /// unknown.
-    pub(crate) async fn try_ask(
+    pub(crate) async fn try_request(
         &mut self,
         payload: Vec<u8>,
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
@@ -78,13 +78,13 @@ impl Asker {
             self.connect(None).await;
         }
         let Some(peer) = self.peer.clone() else { return Err(None) };
-        match peer.call(PATIENCE, vec![payload.into()], encode).await {
-            Ok(answer) => Ok(answer),
-            Err(ClientError::Refused { code: ErrorCode::NotController, message }) => {
+        match peer.call(REQUEST_TIMEOUT, vec![payload.into()], encode).await {
+            Ok(response) => Ok(response),
+            Err(ClientError::Rejected { code: ErrorCode::NotController, message }) => {
                 self.connect(message).await;
                 Err(Some(ErrorCode::NotController))
             }
-            Err(ClientError::Refused { code, .. }) => Err(Some(code)),
+            Err(ClientError::Rejected { code, .. }) => Err(Some(code)),
             Err(_) => {
                 self.peer = None;
                 Err(None)
@@ -95,19 +95,20 @@ impl Asker {
     pub(crate) async fn try_decide(&mut self, command: &Command) -> Option<(Reply, Offset)> {
         let mut bytes = Vec::new();
         command.encode(&mut bytes);
-        let (length, ask) = (bytes.len(), Decide { timeout_ms: 2_000 });
-        let answer = self.try_ask(bytes, |id, to| ask.encode(length, id, to)).await.ok()?;
-        let frame = Frame::parse(&answer).unwrap();
-        let version = DecideAnswer::read(&frame).unwrap().version;
+        let (length, request) = (bytes.len(), DecideRequest { timeout_ms: 2_000 });
+        let response =
+            self.try_request(bytes, |id, to| request.encode(length, id, to)).await.ok()?;
+        let frame = Frame::parse(&response).unwrap();
+        let version = DecideResponse::read(&frame).unwrap().version;
         Some((Reply::decode(frame.payload()).unwrap(), Offset::new(version).unwrap()))
     }
 
     /// The current term and the controller's ID, if the contacted coordinator is the controller.
-    pub(crate) async fn reign(&mut self) -> Option<(u64, u32)> {
-        let ask = Quorum::default();
-        let answer = self.try_ask(Vec::new(), |id, to| ask.encode(id, to)).await.ok()?;
-        let frame = Frame::parse(&answer).unwrap();
-        let view = QuorumAnswerView::read(&frame).unwrap();
+    pub(crate) async fn current_leader(&mut self) -> Option<(u64, u32)> {
+        let request = QuorumRequest::default();
+        let response = self.try_request(Vec::new(), |id, to| request.encode(id, to)).await.ok()?;
+        let frame = Frame::parse(&response).unwrap();
+        let view = QuorumResponseView::read(&frame).unwrap();
         let leader = view.members().find(|it| it.leader)?;
         Some((view.term(), leader.id))
     }
@@ -115,26 +116,28 @@ impl Asker {
     /// Retries the command until it gets a reply. The command may be executed more than once.
     pub(crate) async fn decide(&mut self, command: Command) -> (Reply, Offset) {
         loop {
-            if let Some(answer) = self.try_decide(&command).await {
-                return answer;
+            if let Some(response) = self.try_decide(&command).await {
+                return response;
             }
             self.world.sleep(Duration::from_millis(100)).await;
         }
     }
 
     /// Describes the quorum, optionally requesting to add or remove a coordinator.
-    pub(crate) async fn quorum(&mut self, ask: Quorum<'_>) -> Vec<Told> {
+    pub(crate) async fn quorum(&mut self, request: QuorumRequest<'_>) -> Vec<NodeStatus> {
         loop {
-            if let Ok(answer) = self.try_ask(Vec::new(), |id, to| ask.encode(id, to)).await {
-                let frame = Frame::parse(&answer).unwrap();
-                let view = QuorumAnswerView::read(&frame).unwrap();
-                let told = |it: Member<'_>| Told {
+            if let Ok(response) =
+                self.try_request(Vec::new(), |id, to| request.encode(id, to)).await
+            {
+                let frame = Frame::parse(&response).unwrap();
+                let view = QuorumResponseView::read(&frame).unwrap();
+                let status = |it: Member<'_>| NodeStatus {
                     id: it.id,
                     votes: it.voter,
                     leads: it.leader,
-                    whole: it.matched >= view.commit(),
+                    caught_up: it.matched >= view.commit(),
                 };
-                return view.members().map(told).collect();
+                return view.members().map(status).collect();
             }
             self.world.sleep(Duration::from_millis(100)).await;
         }
@@ -171,17 +174,17 @@ impl Asker {
         let (mut reader, mut part) = (SnapshotReader::default(), None);
         loop {
             let version = image.version().get();
-            let ask = Follow { broker: -1, version, wait_ms, bytes_max: 100_000, part };
-            let answer = self.try_ask(Vec::new(), |id, to| ask.encode(id, to)).await;
-            let Ok(answer) = answer else {
+            let request = FollowRequest { broker: -1, version, wait_ms, bytes_max: 100_000, part };
+            let response = self.try_request(Vec::new(), |id, to| request.encode(id, to)).await;
+            let Ok(response) = response else {
                 self.world.sleep(Duration::from_millis(100)).await;
                 continue;
             };
-            let frame = Frame::parse(&answer).unwrap();
-            let told = FollowAnswer::read(&frame).unwrap();
+            let frame = Frame::parse(&response).unwrap();
+            let decoded = FollowResponse::read(&frame).unwrap();
             let mut rest = frame.payload();
             let mut batches = 0;
-            if told.snapshot.is_some_and(|it| it.first == 0) {
+            if decoded.snapshot.is_some_and(|it| it.first == 0) {
                 reader = SnapshotReader::default();
             }
             while !rest.is_empty() {
@@ -189,20 +192,20 @@ impl Asker {
                 let batch = batch.check().unwrap();
                 rest = after;
                 batches += 1;
-                if told.snapshot.is_some() {
+                if decoded.snapshot.is_some() {
                     reader.take(&batch).unwrap();
                     continue;
                 }
                 let records = log::read_batch(&batch).unwrap();
-                for (place, record) in (0..).zip(&records) {
-                    seen(batch.base_offset().plus(place), record);
+                for (index, record) in (0..).zip(&records) {
+                    seen(batch.base_offset().plus(index), record);
                 }
                 let known = image.version().since(batch.base_offset().min(image.version()));
                 image.apply_all(&records[usize::try_from(known).unwrap()..]).unwrap();
             }
-            match told.snapshot {
-                Some(it) if it.first + batches < it.of => {
-                    part = Some((told.end, it.first + batches));
+            match decoded.snapshot {
+                Some(it) if it.first + batches < it.total => {
+                    part = Some((decoded.end, it.first + batches));
                 }
                 Some(_) => {
                     let snapshot = reader.newest().unwrap();
@@ -210,7 +213,7 @@ impl Asker {
                     return;
                 }
                 None => {
-                    assert_eq!(image.version().get(), told.end);
+                    assert_eq!(image.version().get(), decoded.end);
                     return;
                 }
             }
@@ -239,11 +242,11 @@ impl Asker {
         }
     }
 
-    pub(crate) async fn beat(
+    pub(crate) async fn heartbeat(
         &mut self,
         beat: Heartbeat,
-    ) -> Result<HeartbeatAnswer, Option<ErrorCode>> {
-        let answer = self.try_ask(Vec::new(), |id, to| beat.encode(id, to)).await?;
-        Ok(HeartbeatAnswer::read(&Frame::parse(&answer).unwrap()).unwrap())
+    ) -> Result<HeartbeatResponse, Option<ErrorCode>> {
+        let response = self.try_request(Vec::new(), |id, to| beat.encode(id, to)).await?;
+        Ok(HeartbeatResponse::read(&Frame::parse(&response).unwrap()).unwrap())
     }
 }

@@ -3,6 +3,6 @@
 
 mod broker;
 mod quorum;
+mod scenarios;
 mod schedules;
 mod sessions;
-mod stories;

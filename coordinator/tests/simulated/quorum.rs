@@ -86,8 +86,8 @@ impl Quorum {
     }
 
     /// Isolates a coordinator in both directions, or reconnects it.
-    pub(crate) fn cut(&self, id: u32, cut: bool) {
-        self.sim.isolate(machine(id), cut);
+    pub(crate) fn isolate(&self, id: u32, isolate: bool) {
+        self.sim.isolate(machine(id), isolate);
     }
 
     /// The coordinator's result, if it has exited by itself.
@@ -105,16 +105,19 @@ fn show_logs() {
 }
 
 /// Virtual time limit for a scenario.
-const STORY_MAX: Duration = Duration::from_secs(200);
+const SCENARIO_TIMEOUT: Duration = Duration::from_secs(200);
 
 /// Runs a scenario on its own simulated machine.
-pub(crate) fn tell<R: Future>(seed: u64, story: impl FnOnce(Sim, World) -> R) -> R::Output {
+pub(crate) fn run_scenario<R: Future>(
+    seed: u64,
+    scenario: impl FnOnce(Sim, World) -> R,
+) -> R::Output {
     show_logs();
     let sim = Sim::new(seed);
-    let told = sim.run(|world| {
-        let story = story(sim.clone(), world.clone());
-        async move { world.timeout(STORY_MAX, story).await }
+    let result = sim.run(|world| {
+        let scenario = scenario(sim.clone(), world.clone());
+        async move { world.timeout(SCENARIO_TIMEOUT, scenario).await }
     });
-    let told = told.unwrap_or_else(|stuck| panic!("seed {seed}: {stuck}"));
-    told.unwrap_or_else(|_elapsed| panic!("seed {seed}: the scenario timed out"))
+    let result = result.unwrap_or_else(|stuck| panic!("seed {seed}: {stuck}"));
+    result.unwrap_or_else(|_elapsed| panic!("seed {seed}: the scenario timed out"))
 }

@@ -14,33 +14,33 @@ use std::time::Duration;
 
 use metadata::{Image, Record};
 use protocol::Offset;
-use protocol::native::quorum::Quorum as Ask;
+use protocol::native::quorum::QuorumRequest as Ask;
 use runtime::sim::{DiskFaults, LinkFaults, Sim};
 use runtime::{TaskClass, World};
 
-use crate::broker::Asker;
-use crate::quorum::{Quorum, machine, tell};
-use crate::stories::feature;
+use crate::broker::ControllerClient;
+use crate::quorum::{Quorum, machine, run_scenario};
+use crate::scenarios::feature;
 
 /// Number of faults per schedule.
-const BLOWS: usize = 25;
+const FAULTS_PER_SCHEDULE: usize = 25;
 /// Time for a membership change to reach every node.
-const CHANGE_IS_KNOWN: Duration = Duration::from_millis(500);
+const PROPAGATION_DELAY: Duration = Duration::from_millis(500);
 /// Time within which a healed quorum must commit a command.
 const PROGRESS: Duration = Duration::from_secs(20);
 
 /// The observations of all clients so far.
 #[derive(Default)]
-struct Seen {
+struct Observations {
     records: BTreeMap<Offset, Record>,
     /// Acknowledged commands: the feature, its level, and the resulting metadata version.
-    answered: Vec<(String, i16, Offset)>,
+    acknowledged: Vec<(String, i16, Offset)>,
     leaders: BTreeMap<u64, u32>,
     /// How often each fault was injected.
     marks: BTreeMap<&'static str, u32>,
 }
 
-impl Seen {
+impl Observations {
     fn record(&mut self, version: Offset, record: &Record) {
         let first = self.records.entry(version).or_insert_with(|| record.clone());
         assert_eq!(first, record, "the record at {version} has changed");
@@ -56,9 +56,9 @@ impl Seen {
     }
 }
 
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
@@ -80,65 +80,65 @@ async fn decide(
     world: World,
     count: u32,
     name: usize,
-    seen: Rc<RefCell<Seen>>,
+    seen: Rc<RefCell<Observations>>,
     over: Rc<Cell<bool>>,
 ) {
-    let mut asker = Asker::new(&world, count);
+    let mut client = ControllerClient::new(&world, count);
     let name = format!("client-{name}");
     for level in 1.. {
         if over.get() {
             return;
         }
-        if let Some((_, version)) = asker.try_decide(&feature(&name, level)).await {
-            seen.borrow_mut().answered.push((name.clone(), level, version));
+        if let Some((_, version)) = client.try_decide(&feature(&name, level)).await {
+            seen.borrow_mut().acknowledged.push((name.clone(), level, version));
         }
         world.sleep(Duration::from_millis(150)).await;
     }
 }
 
-async fn follow(world: World, count: u32, seen: Rc<RefCell<Seen>>, over: Rc<Cell<bool>>) {
-    let (mut asker, mut image) = (Asker::new(&world, count), Image::new());
+async fn follow(world: World, count: u32, seen: Rc<RefCell<Observations>>, over: Rc<Cell<bool>>) {
+    let (mut client, mut image) = (ControllerClient::new(&world, count), Image::new());
     while !over.get() {
         let record = |version, record: &Record| seen.borrow_mut().record(version, record);
-        asker.follow_records(&mut image, 300, record).await;
+        client.follow_records(&mut image, 300, record).await;
     }
 }
 
 /// Repeatedly checks whether one coordinator is the leader.
-async fn watch(world: World, id: u32, seen: Rc<RefCell<Seen>>, over: Rc<Cell<bool>>) {
+async fn watch(world: World, id: u32, seen: Rc<RefCell<Observations>>, over: Rc<Cell<bool>>) {
     while !over.get() {
-        let mut asker = Asker::only(&world, id);
-        if let Some(reign) = asker.reign().await {
-            seen.borrow_mut().leader(reign);
+        let mut client = ControllerClient::only(&world, id);
+        if let Some(leader) = client.current_leader().await {
+            seen.borrow_mut().leader(leader);
         }
         world.sleep(Duration::from_millis(300)).await;
     }
 }
 
 /// Injects random faults into a quorum.
-struct Attack {
+struct FaultInjector {
     quorum: Quorum,
     count: u32,
     world: World,
-    dice: Dice,
+    rng: Rng,
     down: Vec<u32>,
-    seen: Rc<RefCell<Seen>>,
+    seen: Rc<RefCell<Observations>>,
 }
 
-impl Attack {
+impl FaultInjector {
     fn mark(&self, what: &'static str, id: u32) {
         tracing::info!(id, now = %self.world.now().get(), "{what}");
         self.seen.borrow_mut().mark(what);
     }
 
-    async fn strike(&mut self) {
+    async fn inject_fault(&mut self) {
         for id in 1..=self.count {
             assert_eq!(self.quorum.ended(id), None, "coordinator {id} has exited");
         }
-        let id = 1 + u32::try_from(self.dice.roll(self.count.into())).unwrap();
-        let (blow, seed) = (self.dice.roll(14), self.dice.roll(1 << 40));
+        let id = 1 + u32::try_from(self.rng.roll(self.count.into())).unwrap();
+        let (fault, seed) = (self.rng.roll(14), self.rng.roll(1 << 40));
         let is_down = self.down.contains(&id);
-        match blow {
+        match fault {
             0..3 if !is_down => {
                 self.mark("killed", id);
                 self.quorum.kill(id);
@@ -158,7 +158,7 @@ impl Attack {
             }
             7 => {
                 self.mark("cut off", id);
-                self.quorum.cut(id, true);
+                self.quorum.isolate(id, true);
             }
             8 => {
                 self.mark("cut off one way", id);
@@ -183,16 +183,16 @@ impl Attack {
             11 | 12 => self.lose(id, seed).await,
             _ => self.heal(),
         }
-        let back: Vec<u32> = self.down.iter().copied().filter(|_| self.dice.roll(3) > 0).collect();
+        let back: Vec<u32> = self.down.iter().copied().filter(|_| self.rng.roll(3) > 0).collect();
         self.down.retain(|id| !back.contains(id));
         back.into_iter().for_each(|id| self.quorum.start(id));
-        self.world.sleep(self.dice.millis(2_500)).await;
+        self.world.sleep(self.rng.millis(2_500)).await;
     }
 
     fn heal(&mut self) {
         self.quorum.sim.net().set_all(LinkFaults::default());
         for id in 1..=self.count {
-            self.quorum.cut(id, false);
+            self.quorum.isolate(id, false);
             self.quorum.sim.disk(machine(id)).set_faults(DiskFaults::default());
         }
     }
@@ -202,12 +202,13 @@ impl Attack {
     async fn lose(&mut self, id: u32, seed: u64) {
         self.heal();
         std::mem::take(&mut self.down).into_iter().for_each(|id| self.quorum.start(id));
-        let mut asker = Asker::new(&self.world, self.count);
+        let mut client = ControllerClient::new(&self.world, self.count);
         loop {
             let some = i16::try_from(seed % 30_000).unwrap() + 1;
-            asker.decide(feature("whole", some)).await;
-            let members = asker.quorum(Ask::default()).await;
-            if members.len() == self.count as usize && members.iter().all(|it| it.votes && it.whole)
+            client.decide(feature("whole", some)).await;
+            let members = client.quorum(Ask::default()).await;
+            if members.len() == self.count as usize
+                && members.iter().all(|it| it.votes && it.caught_up)
             {
                 break;
             }
@@ -215,7 +216,7 @@ impl Attack {
         }
         // The leader may be the only node that has applied the change from two voters to three.
         // Losing its disk now would lose one voter of two.
-        self.world.sleep(CHANGE_IS_KNOWN).await;
+        self.world.sleep(PROPAGATION_DELAY).await;
         if seed.is_multiple_of(2) {
             self.mark("a lost disk", id);
             self.quorum.replace_disk(id, seed);
@@ -227,7 +228,7 @@ impl Attack {
             for path in disk.files() {
                 if path.to_string_lossy().contains(&format!("/data/{part}")) {
                     let blocks = disk.peek(&path).unwrap().len() as u64 / 4096;
-                    let chosen = (0..blocks).filter(|_| self.dice.roll(3) == 0);
+                    let chosen = (0..blocks).filter(|_| self.rng.roll(3) == 0);
                     chosen.for_each(|block| disk.flip(&path, block * 4096 + 30, 1).unwrap());
                 }
             }
@@ -236,46 +237,50 @@ impl Attack {
     }
 }
 
-async fn run(sim: Sim, world: World, seen: Rc<RefCell<Seen>>) {
-    let mut dice = Dice::new(sim.seed());
-    let count = if dice.roll(3) == 0 { 5 } else { 3 };
+async fn run(sim: Sim, world: World, seen: Rc<RefCell<Observations>>) {
+    let mut rng = Rng::new(sim.seed());
+    let count = if rng.roll(3) == 0 { 5 } else { 3 };
     let mut quorum = Quorum::new(&sim, count);
-    quorum.snapshot_entries = 5 + dice.roll(60);
+    quorum.snapshot_entries = 5 + rng.roll(60);
     quorum.start_all(count);
     let over = Rc::new(Cell::new(false));
     for name in 0..2 {
-        let there = sim.world(machine(20));
-        let task = decide(there.clone(), count, name, Rc::clone(&seen), Rc::clone(&over));
-        there.spawn(TaskClass::Serve, task);
+        let node = sim.world(machine(20));
+        let task = decide(node.clone(), count, name, Rc::clone(&seen), Rc::clone(&over));
+        node.spawn(TaskClass::Serve, task);
     }
-    let there = sim.world(machine(21));
-    there.spawn(TaskClass::Serve, follow(there.clone(), count, Rc::clone(&seen), Rc::clone(&over)));
+    let node = sim.world(machine(21));
+    node.spawn(TaskClass::Serve, follow(node.clone(), count, Rc::clone(&seen), Rc::clone(&over)));
     for id in 1..=count {
-        let there = sim.world(machine(22));
-        there.spawn(TaskClass::Serve, watch(there.clone(), id, Rc::clone(&seen), Rc::clone(&over)));
+        let node = sim.world(machine(22));
+        node.spawn(TaskClass::Serve, watch(node.clone(), id, Rc::clone(&seen), Rc::clone(&over)));
     }
     // A cluster is created only when all initial voters are up.
-    Asker::new(&world, count).decide(feature("begin", 1)).await;
+    ControllerClient::new(&world, count).decide(feature("begin", 1)).await;
 
     let (down, attacked) = (Vec::new(), Rc::clone(&seen));
-    let mut attack = Attack { quorum, count, world: world.clone(), dice, down, seen: attacked };
-    for _ in 0..BLOWS {
-        attack.strike().await;
+    let mut injector =
+        FaultInjector { quorum, count, world: world.clone(), rng, down, seen: attacked };
+    for _ in 0..FAULTS_PER_SCHEDULE {
+        injector.inject_fault().await;
     }
-    attack.heal();
-    attack.down.iter().for_each(|id| attack.quorum.start(*id));
-    let mut asker = Asker::new(&world, count);
-    let healed = world.timeout(PROGRESS, asker.decide(feature("end", 1))).await;
+    injector.heal();
+    injector.down.iter().for_each(|id| injector.quorum.start(*id));
+    let mut client = ControllerClient::new(&world, count);
+    let healed = world.timeout(PROGRESS, client.decide(feature("end", 1))).await;
     assert!(healed.is_ok(), "no command was committed {PROGRESS:?} after everything was healed");
     over.set(true);
     world.sleep(Duration::from_secs(4)).await;
     let mut image = Image::new();
     let record = |version, record: &Record| seen.borrow_mut().record(version, record);
-    asker.follow_all(&mut image, record).await;
+    client.follow_all(&mut image, record).await;
     let seen = seen.borrow();
-    for (name, level, version) in &seen.answered {
-        let there = image.feature(name);
-        assert!(there >= Some(*level), "{name} {level} was acknowledged, but the level is {there:?}");
+    for (name, level, version) in &seen.acknowledged {
+        let found = image.feature(name);
+        assert!(
+            found >= Some(*level),
+            "{name} {level} was acknowledged, but the level is {found:?}"
+        );
         let at = version.get().checked_sub(1).and_then(Offset::new).unwrap();
         if let Some(record) = seen.records.get(&at) {
             let decided = Record::FeatureLevel { name: name.clone(), level: *level };
@@ -300,42 +305,47 @@ fn schedules() -> RangeInclusive<u64> {
 }
 
 #[test]
-fn what_was_decided_stays_decided_through_any_schedule() {
+fn committed_records_survive_any_schedule() {
     let known = include_str!("../seeds.txt").lines();
     let known = known.filter_map(|line| line.split('#').next()?.trim().parse().ok());
     let seeds: Vec<u64> = match std::env::var("CORELOG_SEED") {
         Ok(seed) => vec![seed.parse().expect("CORELOG_SEED is a number")],
         Err(_) => known.chain(schedules()).collect(),
     };
-    let (mut answered, mut terms, mut marks) = (0, 0, BTreeMap::new());
+    let (mut acknowledged, mut terms, mut marks) = (0, 0, BTreeMap::new());
     for (seed, count) in seeds.iter().zip(1..) {
-        let seen = Rc::new(RefCell::new(Seen::default()));
-        let told = AssertUnwindSafe(|| tell(*seed, |sim, world| run(sim, world, Rc::clone(&seen))));
-        if let Err(panic) = catch_unwind(told) {
+        let seen = Rc::new(RefCell::new(Observations::default()));
+        let schedule = AssertUnwindSafe(|| {
+            run_scenario(*seed, |sim, world| run(sim, world, Rc::clone(&seen)))
+        });
+        if let Err(panic) = catch_unwind(schedule) {
             eprintln!(
                 "failed in schedule {count}; again: CORELOG_SEED={seed} cargo test -p coordinator --test simulated any_schedule"
             );
             resume_unwind(panic);
         }
         let seen = seen.borrow();
-        answered += seen.answered.len();
+        acknowledged += seen.acknowledged.len();
         terms += seen.leaders.len();
         for (mark, times) in &seen.marks {
             *marks.entry(*mark).or_insert(0) += times;
         }
     }
-    println!("{} schedules, {answered} decisions, {terms} terms, {marks:?}", seeds.len());
+    println!("{} schedules, {acknowledged} decisions, {terms} terms, {marks:?}", seeds.len());
     if seeds.len() >= 100 {
-        assert!(answered > 50 * seeds.len() && terms > 2 * seeds.len(), "{answered} {terms}");
+        assert!(
+            acknowledged > 50 * seeds.len() && terms > 2 * seeds.len(),
+            "{acknowledged} {terms}"
+        );
         assert!(marks.len() == 9 && marks.values().all(|times| *times > 5), "{marks:?}");
     }
 }
 
 #[test]
-fn a_seed_repeats_itself_to_the_last_step() {
+fn same_seed_gives_identical_trace() {
     let trace = |seed| {
         let (seen, kept) = (Rc::default(), Rc::new(RefCell::new(None)));
-        tell(seed, |sim, world| {
+        run_scenario(seed, |sim, world| {
             *kept.borrow_mut() = Some(sim.clone());
             run(sim, world, Rc::clone(&seen))
         });

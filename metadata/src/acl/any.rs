@@ -21,7 +21,7 @@ impl Acls {
             let named = by_name.filter(move |(_, entries)| {
                 entries.iter().any(|entry| {
                     entry.permission == permission
-                        && entry.is_about(subject)
+                        && entry.matches_subject(subject)
                         && [operation, Operation::All].contains(&entry.operation)
                 })
             });
@@ -34,9 +34,9 @@ impl Acls {
         let denied_prefixes = names(Pattern::Prefixed, Permission::Deny)
             .map(|name| (name.to_owned(), BTreeSet::new()));
         let denied_prefixes = denied_prefixes.collect();
-        let is_left = |name: &str| prefixes(&denied_prefixes, name).is_empty();
+        let is_not_denied = |name: &str| prefixes(&denied_prefixes, name).is_empty();
         names(Pattern::Literal, Permission::Allow)
-            .any(|name| name == ANY || (!denied.contains(name) && is_left(name)))
-            || names(Pattern::Prefixed, Permission::Allow).any(is_left)
+            .any(|name| name == ANY || (!denied.contains(name) && is_not_denied(name)))
+            || names(Pattern::Prefixed, Permission::Allow).any(is_not_denied)
     }
 }

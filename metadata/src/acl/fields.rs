@@ -1,6 +1,8 @@
 //! The binary encoding of ACLs in the metadata log and in controller commands.
 
-use super::{Acl, AclFilter, Entry, Operation, Pattern, PatternFilter, Permission, ResourceType};
+use super::{
+    Acl, AclEntry, AclFilter, Operation, Pattern, PatternFilter, Permission, ResourceType,
+};
 use crate::fields::{DecodeError, Field, Fields};
 
 /// Encodes each listed enum as its one-byte Kafka code.
@@ -26,7 +28,7 @@ impl Field for Acl {
         resource.put(out);
         pattern.put(out);
         name.put(out);
-        let Entry { principal, host, operation, permission } = entry;
+        let AclEntry { principal, host, operation, permission } = entry;
         principal.put(out);
         host.put(out);
         operation.put(out);
@@ -38,7 +40,7 @@ impl Field for Acl {
             resource: fields.take("resource type")?,
             pattern: fields.take("pattern type")?,
             name: fields.take("resource name")?,
-            entry: Entry {
+            entry: AclEntry {
                 principal: fields.take("principal")?,
                 host: fields.take("host")?,
                 operation: fields.take("operation")?,

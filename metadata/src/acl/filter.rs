@@ -58,20 +58,20 @@ impl PatternFilter {
 
 impl AclFilter {
     /// Whether the filter matches `acl`.
-    pub fn fits(&self, acl: &Acl) -> bool {
-        fn fits<T: PartialEq>(filter: Option<&T>, value: &T) -> bool {
+    pub fn matches(&self, acl: &Acl) -> bool {
+        fn field_matches<T: PartialEq>(filter: Option<&T>, value: &T) -> bool {
             filter.is_none_or(|filter| filter == value)
         }
         let entry = &acl.entry;
-        fits(self.resource.as_ref(), &acl.resource)
-            && self.fits_name(acl)
-            && fits(self.principal.as_ref(), &entry.principal)
-            && fits(self.host.as_ref(), &entry.host)
-            && fits(self.operation.as_ref(), &entry.operation)
-            && fits(self.permission.as_ref(), &entry.permission)
+        field_matches(self.resource.as_ref(), &acl.resource)
+            && self.matches_name(acl)
+            && field_matches(self.principal.as_ref(), &entry.principal)
+            && field_matches(self.host.as_ref(), &entry.host)
+            && field_matches(self.operation.as_ref(), &entry.operation)
+            && field_matches(self.permission.as_ref(), &entry.permission)
     }
 
-    fn fits_name(&self, acl: &Acl) -> bool {
+    fn matches_name(&self, acl: &Acl) -> bool {
         let name = self.name.as_deref();
         match self.pattern {
             PatternFilter::Any => name.is_none_or(|name| name == acl.name),
@@ -89,6 +89,6 @@ impl AclFilter {
 impl Acls {
     /// Iterates over the ACLs that match `filter`, in the order of [`Acls::iter`].
     pub fn matching(&self, filter: &AclFilter) -> impl Iterator<Item = Acl> {
-        self.iter().filter(|acl| filter.fits(acl))
+        self.iter().filter(|acl| filter.matches(acl))
     }
 }

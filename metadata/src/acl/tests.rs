@@ -21,7 +21,7 @@ fn rule(line: &str) -> Acl {
         resource: word(ResourceType::ALL, resource),
         pattern,
         name: name.to_owned(),
-        entry: Entry {
+        entry: AclEntry {
             principal: (*principal).to_owned(),
             host: rest.get(1).unwrap_or(&ANY).to_string(),
             operation: word(Operation::ALL, operation),
@@ -38,35 +38,35 @@ fn word<T: Copy + fmt::Display>(all: &[T], word: &str) -> T {
 fn check(text: &str) {
     let mut acls = Acls::default();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let Some((question, expected)) = line.split_once(": ") else {
+        let Some((query, expected)) = line.split_once(": ") else {
             acls.insert(&rule(line));
             continue;
         };
-        let words: Vec<&str> = question.split_whitespace().collect();
-        let [who, operation, resource, name, rest @ ..] = &words[..] else {
+        let words: Vec<&str> = query.split_whitespace().collect();
+        let [user, operation, resource, name, rest @ ..] = &words[..] else {
             panic!("{line:?} is not a valid check");
         };
-        let principal = format!("User:{who}");
+        let principal = format!("User:{user}");
         let subject =
             Subject { principal: &principal, host: rest.get(1).copied().unwrap_or("127.0.0.1") };
         let (operation, resource) =
             (word(Operation::ALL, operation), word(ResourceType::ALL, resource));
-        let told = if *name == "any" {
+        let actual = if *name == "any" {
             if acls.allow_any(subject, operation, resource) { "yes" } else { "no" }
         } else {
             match acls.decide(subject, operation, resource, name) {
-                Verdict::Allowed(_) => "yes",
-                Verdict::Denied(_) => "denied",
-                Verdict::NoneFits => "no",
-                Verdict::NoRule => "no rule",
+                AclDecision::Allowed(_) => "yes",
+                AclDecision::Denied(_) => "denied",
+                AclDecision::NoMatch => "no",
+                AclDecision::NoRule => "no rule",
             }
         };
-        assert_eq!(told, expected, "{line}\nin:\n{text}");
+        assert_eq!(actual, expected, "{line}\nin:\n{text}");
     }
 }
 
 #[test]
-fn rules_count_for_the_names_that_they_mean() {
+fn acls_match_literal_prefixed_and_wildcard_names() {
     check(
         "allow User:alice read topic orders
          allow User:bob read topic orders-*
@@ -92,7 +92,7 @@ fn rules_count_for_the_names_that_they_mean() {
 }
 
 #[test]
-fn whoever_denies_wins() {
+fn deny_overrides_allow() {
     check(
         "allow User:alice read topic orders
          deny User:alice read topic ord*
@@ -108,7 +108,7 @@ fn whoever_denies_wins() {
 }
 
 #[test]
-fn only_what_allows_implies_more() {
+fn only_allow_acls_imply_other_operations() {
     check(
         "allow User:r read topic t
          allow User:w write topic t
@@ -154,7 +154,7 @@ fn hosts_are_exact_or_any() {
 }
 
 #[test]
-fn an_idempotent_producer_needs_any_topic_that_is_left_to_it() {
+fn allow_any_requires_one_topic_that_is_not_denied() {
     check(
         "allow User:a write topic orders
          allow User:b write topic ord*
@@ -181,7 +181,7 @@ fn an_idempotent_producer_needs_any_topic_that_is_left_to_it() {
 }
 
 #[test]
-fn filters_mean_what_kafka_means() {
+fn filters_match_as_in_kafka() {
     let rules = ["orders", "ord*", "'*'", "other"];
     let rules = rules.map(|name| rule(&format!("allow User:alice read topic {name}")));
     let mut acls = Acls::default();
@@ -200,7 +200,7 @@ fn filters_mean_what_kafka_means() {
 pub(crate) fn any_acl() -> BoxedStrategy<Acl> {
     let entry = (select(vec!["User:a", "User:b", "User:*"]), select(vec!["*", "h"]));
     let entry = (entry, select(Operation::ALL), select(Permission::ALL)).prop_map(
-        |((principal, host), operation, permission)| Entry {
+        |((principal, host), operation, permission)| AclEntry {
             principal: principal.to_owned(),
             host: host.to_owned(),
             operation,
@@ -215,7 +215,7 @@ pub(crate) fn any_acl() -> BoxedStrategy<Acl> {
 
 proptest! {
     #[test]
-    fn decisions_are_those_of_a_search_through_all_rules(
+    fn decisions_match_a_linear_search(
         rules in prop::collection::vec(any_acl(), 0..40),
         name in "[abä*]{1,5}",
         operation in select(Operation::ALL),
@@ -223,48 +223,48 @@ proptest! {
         let mut acls = Acls::default();
         rules.iter().for_each(|acl| acls.insert(acl));
         let subject = Subject { principal: "User:a", host: "h" };
-        let about = rules.iter().filter(|acl| acl.resource == ResourceType::Topic && match acl.pattern {
+        let applicable = rules.iter().filter(|acl| acl.resource == ResourceType::Topic && match acl.pattern {
             Pattern::Literal => acl.name == name || acl.name == "*",
             Pattern::Prefixed => name.starts_with(&acl.name),
         });
-        let about: Vec<_> = about.collect();
-        let fits = |permission| about.iter().any(|acl| {
-            acl.entry.permission == permission && acl.entry.is_about(subject) && acl.entry.covers(operation)
+        let applicable: Vec<_> = applicable.collect();
+        let fits = |permission| applicable.iter().any(|acl| {
+            acl.entry.permission == permission && acl.entry.matches_subject(subject) && acl.entry.covers(operation)
         });
         let expected = match (fits(Permission::Deny), fits(Permission::Allow)) {
             (true, _) => "denied",
             (false, true) => "allowed",
-            _ if about.is_empty() => "no rule",
+            _ if applicable.is_empty() => "no rule",
             _ => "none fits",
         };
-        let told = match acls.decide(subject, operation, ResourceType::Topic, &name) {
-            Verdict::Denied(_) => "denied",
-            Verdict::Allowed(_) => "allowed",
-            Verdict::NoRule => "no rule",
-            Verdict::NoneFits => "none fits",
+        let actual = match acls.decide(subject, operation, ResourceType::Topic, &name) {
+            AclDecision::Denied(_) => "denied",
+            AclDecision::Allowed(_) => "allowed",
+            AclDecision::NoRule => "no rule",
+            AclDecision::NoMatch => "none fits",
         };
-        prop_assert_eq!(told, expected);
+        prop_assert_eq!(actual, expected);
     }
 
     #[test]
-    fn what_is_removed_leaves_nothing_behind(
+    fn removing_acls_restores_the_previous_state(
         kept in prop::collection::vec(any_acl(), 0..10),
-        passing in prop::collection::vec(any_acl(), 0..10),
+        temporary in prop::collection::vec(any_acl(), 0..10),
     ) {
         let mut expected = Acls::default();
         kept.iter().for_each(|acl| expected.insert(acl));
         let mut acls = expected.clone();
-        let passing: Vec<_> = passing.into_iter().filter(|acl| !kept.contains(acl)).collect();
-        passing.iter().for_each(|acl| acls.insert(acl));
-        prop_assert!(kept.iter().chain(&passing).all(|acl| acls.contains(acl)));
-        passing.iter().for_each(|acl| acls.remove(acl));
+        let temporary: Vec<_> = temporary.into_iter().filter(|acl| !kept.contains(acl)).collect();
+        temporary.iter().for_each(|acl| acls.insert(acl));
+        prop_assert!(kept.iter().chain(&temporary).all(|acl| acls.contains(acl)));
+        temporary.iter().for_each(|acl| acls.remove(acl));
         prop_assert_eq!(acls.len(), acls.iter().count());
         prop_assert_eq!(acls, expected);
     }
 }
 
 #[test]
-fn an_address_is_the_same_however_it_is_spelled() {
+fn ipv6_hosts_match_in_any_spelling() {
     check(
         "allow User:alice read topic orders
          deny User:alice read topic orders from 2001:db8:0:0:0:0:0:1

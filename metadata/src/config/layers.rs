@@ -25,7 +25,7 @@ pub struct Layers<'a> {
 
 /// One config as DescribeConfigs reports it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Described {
+pub struct DescribedConfig {
     /// The config's definition.
     pub key: &'static ConfigKey,
     /// The effective value in Kafka's canonical form; `None` if it is null or sensitive.
@@ -93,18 +93,21 @@ impl<'a> Layers<'a> {
         if let Some(value) = own.and_then(|own| own.get(key.name)) {
             return (Cow::Borrowed(value), Source::DynamicTopic);
         }
-        let told = self.tells_below(key);
+        let reports_synonyms = self.reports_synonyms(key);
         for synonym in key.synonyms {
             if let Some((value, source)) = self.settings(synonym.name).into_iter().flatten().next()
             {
-                return (synonym.scaled(value), if told { source } else { Source::Default });
+                return (
+                    synonym.scaled(value),
+                    if reports_synonyms { source } else { Source::Default },
+                );
             }
         }
         (Cow::Borrowed(key.default.unwrap_or_default()), Source::Default)
     }
 
     /// Describes every config of a topic, including synonyms.
-    pub fn describe_topic(&self, own: Option<&ConfigMap>) -> Vec<Described> {
+    pub fn describe_topic(&self, own: Option<&ConfigMap>) -> Vec<DescribedConfig> {
         TOPIC_CONFIGS.iter().filter_map(|key| self.describe_topic_key(own, key)).collect()
     }
 
@@ -112,19 +115,19 @@ impl<'a> Layers<'a> {
         &self,
         own: Option<&ConfigMap>,
         key: &'static ConfigKey,
-    ) -> Option<Described> {
+    ) -> Option<DescribedConfig> {
         let mut synonyms = Vec::new();
         if let Some(value) = own.and_then(|own| own.get(key.name)) {
             push(&mut synonyms, key, value, Source::DynamicTopic);
         }
-        if self.tells_below(key) {
-            self.push_below(&mut synonyms, key);
+        if self.reports_synonyms(key) {
+            self.push_broker_synonyms(&mut synonyms, key);
         }
         if synonyms.is_empty() && key.listing == Listing::WhenSet {
             return None;
         }
         let (value, source) = self.topic_value(own, key);
-        Some(Described { key, value: shown(key, &value), source, read_only: false, synonyms })
+        Some(DescribedConfig { key, value: shown(key, &value), source, read_only: false, synonyms })
     }
 
     /// Returns a group config's effective value and its source. `own` holds the group's overrides.
@@ -140,20 +143,20 @@ impl<'a> Layers<'a> {
     }
 
     /// Describes every config of a group.
-    pub fn describe_group(&self, own: Option<&ConfigMap>) -> Vec<Described> {
+    pub fn describe_group(&self, own: Option<&ConfigMap>) -> Vec<DescribedConfig> {
         let describe = |key: &'static ConfigKey| {
             let (value, source) = self.group_value(own, key);
             let mut synonyms = Vec::new();
             if source == Source::DynamicGroup {
                 push(&mut synonyms, key, &value, source);
             }
-            self.push_below(&mut synonyms, key);
+            self.push_broker_synonyms(&mut synonyms, key);
             if let Some(default) = key.default
                 && key.synonyms.is_empty()
             {
                 push(&mut synonyms, key, default, Source::Default);
             }
-            Described { key, value: shown(key, &value), source, read_only: false, synonyms }
+            DescribedConfig { key, value: shown(key, &value), source, read_only: false, synonyms }
         };
         // Corelog-specific configs are listed only when set.
         let is_set = |name: &str| own.is_some_and(|own| own.contains_key(name));
@@ -164,30 +167,31 @@ impl<'a> Layers<'a> {
     /// Whether DescribeConfigs reports a topic config's broker synonyms. As in Kafka, they are
     /// reported only if the first synonym has a value: `log.retention.hours` alone takes effect but
     /// is not shown as a source.
-    fn tells_below(&self, key: &'static ConfigKey) -> bool {
+    fn reports_synonyms(&self, key: &'static ConfigKey) -> bool {
         key.synonyms.first().is_some_and(|first| {
             self.settings(first.name).iter().any(Option::is_some)
-                || broker_key(first.name).is_some_and(|below| below.default.is_some())
+                || broker_key(first.name)
+                    .is_some_and(|broker_config| broker_config.default.is_some())
         })
     }
 
     /// Appends the broker synonyms of a topic config: explicit values first, then defaults.
-    fn push_below(&self, list: &mut Vec<DescribedSynonym>, key: &'static ConfigKey) {
-        let below = || key.synonyms.iter().filter_map(|synonym| broker_key(synonym.name));
-        for below in below() {
-            for (value, source) in self.settings(below.name).into_iter().flatten() {
-                push(list, below, value, source);
+    fn push_broker_synonyms(&self, list: &mut Vec<DescribedSynonym>, key: &'static ConfigKey) {
+        let broker_config = || key.synonyms.iter().filter_map(|synonym| broker_key(synonym.name));
+        for broker_config in broker_config() {
+            for (value, source) in self.settings(broker_config.name).into_iter().flatten() {
+                push(list, broker_config, value, source);
             }
         }
-        for below in below() {
-            if let Some(value) = below.default {
-                push(list, below, value, Source::Default);
+        for broker_config in broker_config() {
+            if let Some(value) = broker_config.default {
+                push(list, broker_config, value, Source::Default);
             }
         }
     }
 
     /// Describes every broker config, including synonyms.
-    pub fn describe_broker(&self) -> Vec<Described> {
+    pub fn describe_broker(&self) -> Vec<DescribedConfig> {
         let describe = |key: &'static ConfigKey| {
             let mut synonyms = Vec::new();
             for (value, source) in self.settings(key.name).into_iter().flatten() {
@@ -202,7 +206,7 @@ impl<'a> Layers<'a> {
                 push(&mut synonyms, key, value, Source::Default);
             }
             let (value, source) = self.broker_value(key);
-            Some(Described {
+            Some(DescribedConfig {
                 key,
                 value: value.and_then(|value| shown(key, value)),
                 source,
@@ -214,13 +218,13 @@ impl<'a> Layers<'a> {
     }
 
     /// Describes only the dynamic cluster-wide defaults (the broker resource with an empty name).
-    pub fn describe_cluster(&self) -> Vec<Described> {
+    pub fn describe_cluster(&self) -> Vec<DescribedConfig> {
         let set = self.cluster.into_iter().flatten();
         let describe = |(name, value): (&String, &String)| {
             let key = broker_key(name)?;
             let mut synonyms = Vec::new();
             push(&mut synonyms, key, value, Source::DynamicDefaultBroker);
-            Some(Described {
+            Some(DescribedConfig {
                 key,
                 value: shown(key, value),
                 source: Source::DynamicDefaultBroker,

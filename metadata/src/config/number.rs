@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_written_as_java_writes_them() {
+    fn doubles_are_formatted_as_in_java() {
         // (value set by the client, value shown by Kafka 4.4)
         for (given, shown) in [
             (".5", "0.5"),

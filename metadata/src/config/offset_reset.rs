@@ -14,12 +14,12 @@ pub fn offset_reset_back_ms(text: &str) -> Option<i64> {
     }
     let mut total_ms = match days {
         "" => 0,
-        days => whole(days.strip_suffix('d')?)?.checked_mul(86_400_000)?,
+        days => parse_digits(days.strip_suffix('d')?)?.checked_mul(86_400_000)?,
     };
     let mut left = time;
     for (unit, unit_ms) in [('h', 3_600_000), ('m', 60_000)] {
         if let Some((count, rest)) = left.split_once(unit) {
-            total_ms = total_ms.checked_add(whole(count)?.checked_mul(unit_ms)?)?;
+            total_ms = total_ms.checked_add(parse_digits(count)?.checked_mul(unit_ms)?)?;
             left = rest;
         }
     }
@@ -31,13 +31,14 @@ pub fn offset_reset_back_ms(text: &str) -> Option<i64> {
             return None;
         }
         let millis: i64 = format!("{parts:0<3}")[..3].parse().ok()?;
-        total_ms =
-            total_ms.checked_add(whole(seconds)?.checked_mul(1_000)?)?.checked_add(millis)?;
+        total_ms = total_ms
+            .checked_add(parse_digits(seconds)?.checked_mul(1_000)?)?
+            .checked_add(millis)?;
     }
     Some(total_ms)
 }
 
-fn whole(digits: &str) -> Option<i64> {
+fn parse_digits(digits: &str) -> Option<i64> {
     let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
     digits.parse().ok().filter(|_| is_number)
 }
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_javas() {
+    fn durations_are_parsed_as_in_java() {
         for (text, expected) in [
             ("by_duration:PT1S", Some(1_000)),
             ("by_duration:PT0.25s", Some(250)),

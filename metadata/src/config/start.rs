@@ -16,7 +16,7 @@ pub enum Role {
 }
 
 /// Settings that only the controller reads.
-const DECIDED: &[&str] = &[
+const CONTROLLER_SETTINGS: &[&str] = &[
     "auto.leader.rebalance.enable",
     "default.replication.factor",
     "delete.topic.enable",
@@ -30,7 +30,7 @@ const DECIDED: &[&str] = &[
 ];
 
 /// Validated startup settings, with warnings about those that have no effect.
-pub struct AtStart {
+pub struct StartupSettings {
     /// The settings in canonical form.
     pub settings: ConfigMap,
     /// One sentence for each setting without an effect.
@@ -42,40 +42,38 @@ pub struct AtStart {
 /// # Errors
 /// Fails if any setting is unknown, invalid, or replaced by a configuration file key. The one-line
 /// message names each such setting and the reason.
-pub fn at_start(given: &ConfigMap, role: Role) -> Result<AtStart, String> {
-    let refused: Vec<String> =
-        given.iter().filter_map(|(name, value)| refusal(name, value)).collect();
-    if !refused.is_empty() {
-        return Err(refused.join("; "));
+pub fn validate_startup_settings(given: &ConfigMap, role: Role) -> Result<StartupSettings, String> {
+    let rejected: Vec<String> =
+        given.iter().filter_map(|(name, value)| rejection_reason(name, value)).collect();
+    if !rejected.is_empty() {
+        return Err(rejected.join("; "));
     }
-    check_broker_configs(given).map_err(|wrong| wrong.to_string())?;
+    check_broker_configs(given).map_err(|error| error.to_string())?;
     let settings =
         given.iter().map(|(name, value)| (name.clone(), canonical(broker_key(name), value)));
-    let notes = given.keys().filter_map(|name| Some((name, useless(name, role)?)));
+    let notes = given.keys().filter_map(|name| Some((name, no_effect_reason(name, role)?)));
     let notes = notes.map(|(name, why)| format!("setting '{name}' has no effect: {why}"));
-    Ok(AtStart { settings: settings.collect(), notes: notes.collect() })
+    Ok(StartupSettings { settings: settings.collect(), notes: notes.collect() })
 }
 
 /// Returns the reason why a setting has no effect in this role, if so.
-fn useless(name: &str, role: Role) -> Option<&'static str> {
-    match (broker_key(name)?.effect, role, DECIDED.contains(&name)) {
+fn no_effect_reason(name: &str, role: Role) -> Option<&'static str> {
+    match (broker_key(name)?.effect, role, CONTROLLER_SETTINGS.contains(&name)) {
         (Effect::None(why), ..) => Some(why),
-        (Effect::Full, Role::Broker, true) => {
-            Some("only coordinators read it from their file")
-        }
+        (Effect::Full, Role::Broker, true) => Some("only coordinators read it from their file"),
         (Effect::Full, Role::Coordinator, false) => Some("brokers read it from their file"),
         (Effect::Full | Effect::DefaultOnly(_) | Effect::Key(_), ..) => None,
     }
 }
 
 /// Returns the error message if a setting must be rejected.
-fn refusal(name: &str, value: &str) -> Option<String> {
+fn rejection_reason(name: &str, value: &str) -> Option<String> {
     let Some(key) = broker_key(name) else {
-        let below = topic_key(name).and_then(|key| key.synonyms.first());
-        return Some(match below {
-            Some(below) => format!(
+        let synonym = topic_key(name).and_then(|key| key.synonyms.first());
+        return Some(match synonym {
+            Some(synonym) => format!(
                 "setting '{name}' belongs to a topic; for all topics of a broker it is '{}'",
-                below.name
+                synonym.name
             ),
             None => format!("setting '{name}' is unknown"),
         });
@@ -83,66 +81,71 @@ fn refusal(name: &str, value: &str) -> Option<String> {
     if let Effect::Key(instead) = key.effect {
         return Some(format!("setting '{name}' is replaced by the key or flag '{instead}'"));
     }
-    let wrong: InvalidValue = super::check_broker_value(name, value).err()?;
-    Some(format!("setting '{name}': {wrong}"))
+    let error: InvalidValue = super::check_broker_value(name, value).err()?;
+    Some(format!("setting '{name}': {error}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn checked(settings: &[(&str, &str)]) -> Result<AtStart, String> {
+    fn checked(settings: &[(&str, &str)]) -> Result<StartupSettings, String> {
         let settings =
             settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        at_start(&settings.collect(), Role::Both)
+        validate_startup_settings(&settings.collect(), Role::Both)
     }
 
     #[test]
-    fn every_setting_that_cannot_be_used_is_named() {
-        let wrong = |name, value| checked(&[(name, value)]).err().expect("the setting is rejected");
-        assert_eq!(wrong("retention.hours", "72"), "setting 'retention.hours' is unknown");
+    fn error_names_every_invalid_setting() {
+        let error = |name, value| checked(&[(name, value)]).err().expect("the setting is rejected");
+        assert_eq!(error("retention.hours", "72"), "setting 'retention.hours' is unknown");
         assert_eq!(
-            wrong("retention.ms", "72"),
+            error("retention.ms", "72"),
             "setting 'retention.ms' belongs to a topic; for all topics of a broker it is 'log.retention.ms'"
         );
         assert_eq!(
-            wrong("log.segment.bytes", "7"),
+            error("log.segment.bytes", "7"),
             "setting 'log.segment.bytes': Invalid value 7 for configuration log.segment.bytes: \
              Value must be at least 1048576"
         );
-        assert_eq!(wrong("log.dirs", "/a,/b"), "setting 'log.dirs' is replaced by the key or flag 'dir'");
+        assert_eq!(
+            error("log.dirs", "/a,/b"),
+            "setting 'log.dirs' is replaced by the key or flag 'dir'"
+        );
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-        let told = wrong("authorizer.class.name", authorizer);
-        assert!(told.ends_with("the `authorization` key"), "{told}");
+        let message = error("authorizer.class.name", authorizer);
+        assert!(message.ends_with("the `authorization` key"), "{message}");
         let both = checked(&[("node.id", "1"), ("nope", "1"), ("num.partitions", "3")]);
         assert_eq!(
             both.err().as_deref(),
-            Some("setting 'node.id' is replaced by the key or flag 'id'; setting 'nope' is unknown")
+            Some(
+                "setting 'node.id' is replaced by the key or flag 'id'; setting 'nope' is unknown"
+            )
         );
     }
 
     #[test]
-    fn what_has_no_effect_is_taken_and_told() {
+    fn setting_without_effect_is_accepted_with_a_note() {
         let settings = [("log.cleaner.min.cleanable.ratio", ".5"), ("num.io.threads", " 16 ")];
-        let taken = checked(&settings).expect("both are Kafka's");
-        assert_eq!(taken.settings["log.cleaner.min.cleanable.ratio"], "0.5");
-        assert_eq!(taken.settings["num.io.threads"], "16");
+        let validated = checked(&settings).expect("both are Kafka's");
+        assert_eq!(validated.settings["log.cleaner.min.cleanable.ratio"], "0.5");
+        assert_eq!(validated.settings["num.io.threads"], "16");
         let note =
             "setting 'num.io.threads' has no effect: the broker runs one thread for each core";
-        assert_eq!(taken.notes, [note]);
+        assert_eq!(validated.notes, [note]);
     }
 
     #[test]
-    fn a_setting_in_the_wrong_file_is_told() {
+    fn setting_for_another_role_gets_a_note() {
         let both =
             ["num.partitions", "log.retention.hours"].map(|name| (name.to_owned(), "3".to_owned()));
-        let notes = |role| at_start(&both.clone().into(), role).expect("both are right").notes;
+        let notes = |role| {
+            validate_startup_settings(&both.clone().into(), role).expect("both are right").notes
+        };
         assert_eq!(notes(Role::Both), [""; 0]);
         assert_eq!(
             notes(Role::Broker),
-            [
-                "setting 'num.partitions' has no effect: only coordinators read it from their file"
-            ]
+            ["setting 'num.partitions' has no effect: only coordinators read it from their file"]
         );
         assert_eq!(
             notes(Role::Coordinator),

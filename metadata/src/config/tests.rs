@@ -34,11 +34,12 @@ fn configs_without_effect_take_their_defaults() {
 }
 
 #[test]
-fn every_broker_config_below_another_exists_and_has_the_same_default() {
+fn synonyms_exist_and_have_matching_defaults() {
     for key in TOPIC_CONFIGS.iter().chain(GROUP_CONFIGS) {
         for synonym in key.synonyms {
-            let below = broker_key(synonym.name).unwrap_or_else(|| panic!("{}", synonym.name));
-            let Some(default) = below.default else { continue };
+            let broker_config =
+                broker_key(synonym.name).unwrap_or_else(|| panic!("{}", synonym.name));
+            let Some(default) = broker_config.default else { continue };
             let scaled = default.parse::<i64>().map_or(default.to_owned(), |number| {
                 number.saturating_mul(synonym.scale).to_string()
             });
@@ -48,7 +49,7 @@ fn every_broker_config_below_another_exists_and_has_the_same_default() {
 }
 
 #[test]
-fn values_are_refused_with_kafkas_words() {
+fn invalid_values_get_kafka_error_messages() {
     // config │ value │ reason as Kafka 4.3.1 gives it
     let cases = [
         ("segment.bytes", "1000", "Value must be at least 1048576"),
@@ -96,7 +97,7 @@ fn values_are_refused_with_kafkas_words() {
 }
 
 #[test]
-fn values_are_taken_that_kafka_takes() {
+fn values_valid_in_kafka_are_accepted() {
     for (name, value) in [
         ("segment.bytes", " 2097152 "),
         ("retention.ms", "-1"),
@@ -117,7 +118,7 @@ fn values_are_taken_that_kafka_takes() {
 }
 
 #[test]
-fn lags_of_compaction_must_not_cross() {
+fn min_compaction_lag_must_not_exceed_max() {
     let configs = |pairs: &[(&str, &str)]| -> ConfigMap {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     };
@@ -130,7 +131,7 @@ fn lags_of_compaction_must_not_cross() {
 }
 
 #[test]
-fn values_are_kept_as_kafka_shows_them() {
+fn values_are_canonicalized_as_in_kafka() {
     let shown = |name: &str, value| canonical(topic_key(name), value);
     assert_eq!(shown("cleanup.policy", " compact , delete ,compact"), "compact,delete");
     assert_eq!(shown("preallocate", "TRUE"), "true");
@@ -162,7 +163,7 @@ fn broker() -> BrokerId {
 }
 
 #[test]
-fn the_nearest_setting_counts() {
+fn most_specific_setting_takes_precedence() {
     let own = (Resource::Topic(topic()), "retention.ms", "1");
     let on_broker = (Resource::Broker(broker()), "log.retention.ms", "2");
     let on_all = (Resource::BrokerDefault, "log.retention.ms", "3");
@@ -218,7 +219,7 @@ fn every_config_is_described_with_its_synonyms() {
 }
 
 #[test]
-fn a_config_in_another_unit_is_told_below_the_first_only() {
+fn scaled_synonyms_are_reported_only_if_the_first_synonym_is_set() {
     let on_all = (Resource::BrokerDefault, "log.retention.ms", "3");
     let hours = ("log.retention.hours", "4");
     // (dynamic configs, startup settings, expected synonyms of retention.ms)
@@ -257,7 +258,7 @@ fn a_config_in_another_unit_is_told_below_the_first_only() {
 }
 
 #[test]
-fn names_that_kafka_has_given_up_are_not_listed() {
+fn configs_removed_from_kafka_are_not_listed() {
     let old = (Resource::Topic(topic()), "message.format.version", "2.8");
     let (image, at_start) = layered(&[old], &[]);
     let described = Layers::new(&image, broker(), &at_start)
@@ -267,7 +268,7 @@ fn names_that_kafka_has_given_up_are_not_listed() {
 }
 
 #[test]
-fn a_broker_is_described_by_what_it_was_started_with_and_what_came_later() {
+fn broker_description_includes_static_and_dynamic_configs() {
     let on_broker = (Resource::Broker(broker()), "message.max.bytes", "5");
     let on_all = (Resource::BrokerDefault, "message.max.bytes", "6");
     let (image, at_start) = layered(&[on_broker, on_all], &[("num.partitions", "3")]);
@@ -282,7 +283,7 @@ fn a_broker_is_described_by_what_it_was_started_with_and_what_came_later() {
     assert_eq!(message.value.as_deref(), Some("5"));
     assert_eq!((message.source, message.read_only), (Source::DynamicBroker, false));
     assert_eq!(message.synonyms.len(), 3);
-    let throttled = |described: &[Described]| {
+    let throttled = |described: &[DescribedConfig]| {
         described.iter().any(|config| config.key.name == "leader.replication.throttled.rate")
     };
     assert!(!throttled(&described), "listed only where it is set");
@@ -309,7 +310,7 @@ fn a_topic_resolves_to_kafkas_defaults() {
         segment_ms: 604_800_000,
         segment_jitter_ms: 0,
         max_message_bytes: 1_048_588,
-        takes_dead_letters: false,
+        dlq_enabled: false,
         decompressed_record_max: None,
         min_insync_replicas: 1,
         compression: CompressionType::Producer,
@@ -330,17 +331,21 @@ fn a_topic_resolves_to_kafkas_defaults() {
 
 #[test]
 fn replicas_are_throttled_one_by_one_or_all() {
-    let held = |text: &str, partition, broker| {
+    let is_throttled = |text: &str, partition, broker| {
         let partition = PartitionIndex::new(partition).unwrap();
         ThrottledReplicas::parse(text).contains(partition, BrokerId::new(broker).unwrap())
     };
-    assert!(held("0:1, 3:2", 0, 1) && held("0:1, 3:2", 3, 2));
-    assert!(!held("0:1, 3:2", 0, 2) && !held("", 0, 1) && !held("nonsense", 0, 1));
-    assert!(held("*", 7, 7));
+    assert!(is_throttled("0:1, 3:2", 0, 1) && is_throttled("0:1, 3:2", 3, 2));
+    assert!(
+        !is_throttled("0:1, 3:2", 0, 2)
+            && !is_throttled("", 0, 1)
+            && !is_throttled("nonsense", 0, 1)
+    );
+    assert!(is_throttled("*", 7, 7));
 }
 
 #[test]
-fn a_value_that_cannot_be_read_any_more_counts_as_its_default() {
+fn unparsable_stored_value_falls_back_to_the_default() {
     let damaged = (Resource::Topic(topic()), "segment.bytes", "a lot");
     let (image, at_start) = layered(&[damaged], &[]);
     let layers = Layers::new(&image, broker(), &at_start);

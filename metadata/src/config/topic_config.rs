@@ -28,7 +28,7 @@ pub struct TopicConfig {
     pub max_message_bytes: u32,
     /// `errors.deadletterqueue.group.enable`: whether share groups may use the topic as a
     /// dead-letter queue.
-    pub takes_dead_letters: bool,
+    pub dlq_enabled: bool,
     /// The maximum decompressed size of a record in a compressed batch; `None` for no limit.
     pub decompressed_record_max: Option<u32>,
     /// How many replicas must be in sync for acks=all.
@@ -140,7 +140,7 @@ impl TopicConfig {
             segment_ms: values.get("segment.ms"),
             segment_jitter_ms: values.get("segment.jitter.ms"),
             max_message_bytes: values.get("max.message.bytes"),
-            takes_dead_letters: values
+            dlq_enabled: values
                 .text("errors.deadletterqueue.group.enable", |it| it.eq_ignore_ascii_case("true")),
             decompressed_record_max: Some(values.get("max.decompressed.message.bytes"))
                 .filter(|bytes| *bytes < DECOMPRESSED_RECORD_MAX),

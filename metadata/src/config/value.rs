@@ -131,7 +131,7 @@ pub fn check_group_configs(
     const SHARE_SESSION: &str = "share.session.timeout.ms";
     const STREAMS_INTERVAL: &str = "streams.heartbeat.interval.ms";
     const STREAMS_SESSION: &str = "streams.session.timeout.ms";
-    const COPIES: &str = "streams.num.standby.replicas";
+    const STANDBY_REPLICAS: &str = "streams.num.standby.replicas";
     let limits = [
         (
             STREAMS_INTERVAL,
@@ -181,8 +181,8 @@ pub fn check_group_configs(
         }
     }
     let most = layers.number("group.streams.max.standby.replicas").unwrap_or(i64::MAX);
-    if configs.contains_key(COPIES) && number(COPIES) > Some(most) {
-        return Err(InvalidValue::GroupRange { name: COPIES, least: 0, most });
+    if configs.contains_key(STANDBY_REPLICAS) && number(STANDBY_REPLICAS) > Some(most) {
+        return Err(InvalidValue::GroupRange { name: STANDBY_REPLICAS, least: 0, most });
     }
     let orders =
         [(SESSION, INTERVAL), (SHARE_SESSION, SHARE_INTERVAL), (STREAMS_SESSION, STREAMS_INTERVAL)];
@@ -278,53 +278,53 @@ fn check_shape(key: &'static ConfigKey, value: &str) -> Result<(), InvalidValue>
     if value.encode_utf16().count() > VALUE_UNITS_MAX {
         return Err(InvalidValue::TooLong);
     }
-    let wrong = |reason: String| {
+    let invalid = |reason: String| {
         Err(InvalidValue::Value { name: key.name, value: value.to_owned(), reason })
     };
     let number = value.trim();
-    let not_a_number = || wrong(format!("Not a number of type {}", key.kind.name()));
+    let not_a_number = || invalid(format!("Not a number of type {}", key.kind.name()));
     match key.kind {
         Kind::Boolean => {
             if number.eq_ignore_ascii_case("true") || number.eq_ignore_ascii_case("false") {
                 Ok(())
             } else {
-                wrong("Expected value to be either true or false".to_owned())
+                invalid("Expected value to be either true or false".to_owned())
             }
         }
         Kind::String => match key.check {
-            Check::OneOf(words) if !words.contains(&number) => wrong(one_of(words)),
+            Check::OneOf(words) if !words.contains(&number) => invalid(one_of(words)),
             Check::OneOfAnyCase(words)
                 if !words.iter().any(|it| it.eq_ignore_ascii_case(number)) =>
             {
-                wrong(format!("String must be one of (case insensitive): {}", words.join(", ")))
+                invalid(format!("String must be one of (case insensitive): {}", words.join(", ")))
             }
             Check::ConnectionsByAddress => match connections_by_address(value) {
                 Some(_) => Ok(()),
-                None => wrong(
+                None => invalid(
                     "Expected ADDRESS:CONNECTIONS,ADDRESS:CONNECTIONS,... with IP addresses, not host names"
                         .to_owned(),
                 ),
             },
             Check::OffsetReset if !super::offset_reset::is_offset_reset(number) => {
-                wrong("Expected latest, earliest or by_duration:PnDTnHnMn.nS".to_owned())
+                invalid("Expected latest, earliest or by_duration:PnDTnHnMn.nS".to_owned())
             }
             _ => Ok(()),
         },
         Kind::Class | Kind::Password => Ok(()),
         Kind::Short => match number.parse::<i16>() {
-            Ok(short) => check_range(key.check, i64::from(short)).or_else(wrong),
+            Ok(short) => check_range(key.check, i64::from(short)).or_else(invalid),
             Err(_) => not_a_number(),
         },
         Kind::Int => match number.parse::<i32>() {
-            Ok(int) => check_range(key.check, i64::from(int)).or_else(wrong),
+            Ok(int) => check_range(key.check, i64::from(int)).or_else(invalid),
             Err(_) => not_a_number(),
         },
         Kind::Long => match number.parse::<i64>() {
-            Ok(long) => check_range(key.check, long).or_else(wrong),
+            Ok(long) => check_range(key.check, long).or_else(invalid),
             Err(_) => not_a_number(),
         },
         Kind::Double => match parse_double(number) {
-            Some(double) => check_ratio(key.check, double).or_else(wrong),
+            Some(double) => check_ratio(key.check, double).or_else(invalid),
             None => not_a_number(),
         },
         Kind::List => check_list(key, value),
@@ -332,19 +332,19 @@ fn check_shape(key: &'static ConfigKey, value: &str) -> Result<(), InvalidValue>
 }
 
 fn check_list(key: &'static ConfigKey, value: &str) -> Result<(), InvalidValue> {
-    let wrong =
+    let invalid =
         |value: String, reason: String| Err(InvalidValue::Value { name: key.name, value, reason });
     if list_items(value).any(str::is_empty) {
         return Err(InvalidValue::EmptyItem(key.name));
     }
     match key.check {
         Check::EachOf(words) => match list_items(value).find(|item| !words.contains(item)) {
-            Some(item) => wrong(item.to_owned(), one_of(words)),
+            Some(item) => invalid(item.to_owned(), one_of(words)),
             None => Ok(()),
         },
         Check::ThrottledReplicas if !throttled_replicas(value) => {
             let items: Vec<_> = list_items(value).collect();
-            wrong(
+            invalid(
                 format!("[{}]", items.join(", ")),
                 format!(
                     "{} must be the literal '*' or a list of replicas in the following format: \

@@ -100,7 +100,7 @@ impl Image {
     fn change(&mut self, record: &Record) -> Result<(), ApplyReason> {
         match record {
             Record::TopicCreated { topic, name } => self.create_topic(*topic, name),
-            Record::Partition(partition) => self.place_partition(partition),
+            Record::Partition(partition) => self.apply_partition(partition),
             Record::TopicDeleted { topic } => self.delete_topic(*topic),
             Record::ConfigSet { resource, key, value } => {
                 self.change_configs(resource, |configs| {
@@ -172,19 +172,19 @@ impl Image {
         Ok(())
     }
 
-    fn place_partition(&mut self, record: &PartitionRecord) -> Result<(), ApplyReason> {
+    fn apply_partition(&mut self, record: &PartitionRecord) -> Result<(), ApplyReason> {
         let (topic, index) = (record.topic, record.index);
-        let held = self.topics.get(&topic).ok_or(ApplyReason::UnknownTopic(topic))?;
+        let existing = self.topics.get(&topic).ok_or(ApplyReason::UnknownTopic(topic))?;
         if !replicas_agree(record) {
             return Err(ApplyReason::InvalidReplicas { topic, index });
         }
-        let count = held.partitions.len();
+        let count = existing.partitions.len();
         let gap = ApplyReason::PartitionGap { topic, index, count };
-        let Ok(place) = usize::try_from(index.get()) else { return Err(gap) };
-        if place > count {
+        let Ok(position) = usize::try_from(index.get()) else { return Err(gap) };
+        if position > count {
             return Err(gap);
         }
-        if let Some(before) = held.partitions.get(place)
+        if let Some(before) = existing.partitions.get(position)
             && (record.partition_epoch <= before.partition_epoch
                 || record.leader_epoch < before.leader_epoch
                 || (record.leader_epoch == before.leader_epoch && record.leader != before.leader))
@@ -192,13 +192,13 @@ impl Image {
             return Err(ApplyReason::StaleEpoch { topic, index });
         }
         let partition = Partition::from(record);
-        if let Some(held) = self.topics.get_mut(&topic) {
-            let partitions = &mut Rc::make_mut(held).partitions;
-            if place == count {
+        if let Some(existing) = self.topics.get_mut(&topic) {
+            let partitions = &mut Rc::make_mut(existing).partitions;
+            if position == count {
                 partitions.push(partition);
                 self.partitions += 1;
             } else {
-                partitions[place] = partition;
+                partitions[position] = partition;
             }
         }
         Ok(())
@@ -254,14 +254,14 @@ impl Image {
 /// lists are subsets of the replicas.
 fn replicas_agree(record: &PartitionRecord) -> bool {
     let distinct = |list: &[BrokerId]| {
-        list.iter().enumerate().all(|(place, broker)| !list[..place].contains(broker))
+        list.iter().enumerate().all(|(position, broker)| !list[..position].contains(broker))
     };
-    let held = |broker: &BrokerId| record.replicas.contains(broker);
+    let is_replica = |broker: &BrokerId| record.replicas.contains(broker);
     let lists =
         [&record.replicas, &record.in_sync, &record.eligible, &record.target, &record.adding];
     !record.replicas.is_empty()
-        && lists.into_iter().all(|list| distinct(list) && list.iter().all(held))
+        && lists.into_iter().all(|list| distinct(list) && list.iter().all(is_replica))
         && record.eligible.iter().all(|broker| !record.in_sync.contains(broker))
         && record.adding.iter().all(|broker| record.target.contains(broker))
-        && record.leader.iter().all(held)
+        && record.leader.iter().all(is_replica)
 }

@@ -37,7 +37,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         K: Borrow<Q>,
     {
         let chunk = self.chunks.get(self.chunk_of(key)?)?;
-        let at = chunk.binary_search_by(|(held, _)| held.borrow().cmp(key)).ok()?;
+        let at = chunk.binary_search_by(|(entry_key, _)| entry_key.borrow().cmp(key)).ok()?;
         chunk.get(at).map(|(_, value)| value)
     }
 
@@ -45,31 +45,34 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let place = self.chunk_of(key)?;
-        let at =
-            self.chunks.get(place)?.binary_search_by(|(held, _)| held.borrow().cmp(key)).ok()?;
-        let chunk = Rc::make_mut(&mut self.chunks).get_mut(place)?;
+        let chunk_index = self.chunk_of(key)?;
+        let at = self
+            .chunks
+            .get(chunk_index)?
+            .binary_search_by(|(entry_key, _)| entry_key.borrow().cmp(key))
+            .ok()?;
+        let chunk = Rc::make_mut(&mut self.chunks).get_mut(chunk_index)?;
         Rc::make_mut(chunk).get_mut(at).map(|(_, value)| value)
     }
 
     /// Inserts `value` and returns the previous value for `key`, if any.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let place = self.chunk_of(&key);
+        let chunk_index = self.chunk_of(&key);
         let chunks = Rc::make_mut(&mut self.chunks);
-        let Some(place) = place else {
+        let Some(chunk_index) = chunk_index else {
             chunks.push(Rc::new(vec![(key, value)]));
             self.len += 1;
             return None;
         };
-        let chunk = Rc::make_mut(&mut chunks[place]);
-        match chunk.binary_search_by(|(held, _)| held.cmp(&key)) {
+        let chunk = Rc::make_mut(&mut chunks[chunk_index]);
+        match chunk.binary_search_by(|(entry_key, _)| entry_key.cmp(&key)) {
             Ok(at) => Some(std::mem::replace(&mut chunk[at].1, value)),
             Err(at) => {
                 chunk.insert(at, (key, value));
                 self.len += 1;
                 if chunk.len() > CHUNK_ENTRIES_MAX {
                     let upper = chunk.split_off(chunk.len() / 2);
-                    chunks.insert(place + 1, Rc::new(upper));
+                    chunks.insert(chunk_index + 1, Rc::new(upper));
                 }
                 None
             }
@@ -80,14 +83,17 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let place = self.chunk_of(key)?;
-        let at =
-            self.chunks.get(place)?.binary_search_by(|(held, _)| held.borrow().cmp(key)).ok()?;
+        let chunk_index = self.chunk_of(key)?;
+        let at = self
+            .chunks
+            .get(chunk_index)?
+            .binary_search_by(|(entry_key, _)| entry_key.borrow().cmp(key))
+            .ok()?;
         let chunks = Rc::make_mut(&mut self.chunks);
-        let chunk = Rc::make_mut(&mut chunks[place]);
+        let chunk = Rc::make_mut(&mut chunks[chunk_index]);
         let (_, value) = chunk.remove(at);
         if chunk.is_empty() {
-            chunks.remove(place);
+            chunks.remove(chunk_index);
         }
         self.len -= 1;
         Some(value)
@@ -110,13 +116,15 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
             Bound::Excluded(start) => key.borrow() <= start,
             Bound::Unbounded => false,
         };
-        let whole =
+        let first_chunk =
             self.chunks.partition_point(|chunk| chunk.last().is_some_and(|(key, _)| below(key)));
-        let skipped =
-            self.chunks.get(whole).map_or(0, |chunk| chunk.partition_point(|(key, _)| below(key)));
+        let skipped = self
+            .chunks
+            .get(first_chunk)
+            .map_or(0, |chunk| chunk.partition_point(|(key, _)| below(key)));
         self.chunks
             .iter()
-            .skip(whole)
+            .skip(first_chunk)
             .flat_map(|chunk| chunk.iter())
             .skip(skipped)
             .map(|(key, value)| (key, value))

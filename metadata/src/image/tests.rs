@@ -7,7 +7,7 @@ use crate::record::tests::any_record;
 use crate::record::{BrokerState, Endpoint};
 
 /// Applies `candidates` in order. Returns those that were accepted and the resulting image.
-fn legal(candidates: &[Record]) -> (Vec<Record>, Image) {
+fn apply_valid(candidates: &[Record]) -> (Vec<Record>, Image) {
     let mut image = Image::new();
     let mut log = Vec::new();
     for record in candidates {
@@ -25,7 +25,7 @@ proptest! {
 
     #[test]
     fn a_snapshot_builds_the_same_image(candidates in prop::collection::vec(any_record(), 0..300)) {
-        let (log, image) = legal(&candidates);
+        let (log, image) = apply_valid(&candidates);
         prop_assert_eq!(image.version().get(), i64::try_from(log.len()).unwrap());
         let records = image.snapshot();
         let restored = Image::restore(image.version(), &records).unwrap();
@@ -35,8 +35,8 @@ proptest! {
     }
 
     #[test]
-    fn chunks_build_what_the_whole_builds(candidates in prop::collection::vec(any_record(), 0..300), size in 1usize..40) {
-        let (log, image) = legal(&candidates);
+    fn applying_in_chunks_builds_the_same_image(candidates in prop::collection::vec(any_record(), 0..300), size in 1usize..40) {
+        let (log, image) = apply_valid(&candidates);
         let mut chunked = Image::new();
         for chunk in log.chunks(size) {
             let mut next = chunked.clone();
@@ -51,18 +51,18 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn records_say_all_that_differs_between_two_images(candidates in prop::collection::vec(any_record(), 0..300), from in any::<prop::sample::Index>()) {
-        let (log, after) = legal(&candidates);
-        let (known, news) = log.split_at(from.index(log.len() + 1));
+    fn advance_reports_every_difference_between_images(candidates in prop::collection::vec(any_record(), 0..300), from in any::<prop::sample::Index>()) {
+        let (log, after) = apply_valid(&candidates);
+        let (known, new_records) = log.split_at(from.index(log.len() + 1));
         let mut image = Image::new();
         image.apply_all(known).unwrap();
         let between = Changes::between(&image, &after);
-        let noted = image.advance(news).unwrap();
+        let noted = image.advance(new_records).unwrap();
         prop_assert_eq!(&image, &after);
         prop_assert!(between.partitions.is_subset(&noted.partitions), "{between:?} {noted:?}");
         prop_assert!(!between.broker_configs || noted.broker_configs);
         // A broker that was removed and registered again starts with a fresh state.
-        let was_removed = |id: BrokerId| news.contains(&Record::BrokerRemoved { broker: id });
+        let was_removed = |id: BrokerId| new_records.contains(&Record::BrokerRemoved { broker: id });
         let mut fenced = between.fenced.keys();
         prop_assert!(fenced.all(|id| noted.fenced.contains_key(id) || was_removed(*id)), "{between:?} {noted:?}");
         let is_gone = |id: TopicId| noted.deleted.iter().any(|topic| topic.id == id);
@@ -87,7 +87,7 @@ fn created(n: u8, name: &str) -> Record {
     Record::TopicCreated { topic: id(n), name: name.to_owned() }
 }
 
-fn placed(n: u8, index: i32, epoch: i32, partition_epoch: i32) -> PartitionRecord {
+fn partition_record(n: u8, index: i32, epoch: i32, partition_epoch: i32) -> PartitionRecord {
     PartitionRecord {
         topic: id(n),
         index: PartitionIndex::new(index).unwrap(),
@@ -103,7 +103,7 @@ fn placed(n: u8, index: i32, epoch: i32, partition_epoch: i32) -> PartitionRecor
 }
 
 fn partition(n: u8, index: i32, epoch: i32, partition_epoch: i32) -> Record {
-    Record::Partition(placed(n, index, epoch, partition_epoch))
+    Record::Partition(partition_record(n, index, epoch, partition_epoch))
 }
 
 fn image(log: &[Record]) -> Image {
@@ -130,16 +130,21 @@ fn a_topic_is_found_by_id_and_name_until_it_is_deleted() {
 }
 
 #[test]
-fn records_that_contradict_the_image_are_refused() {
+fn inconsistent_records_are_rejected() {
     let log = [created(1, "one"), partition(1, 0, 3, 5)];
-    let twice = PartitionRecord { replicas: vec![broker(1); 2], ..placed(1, 0, 4, 6) };
-    let nobody =
-        PartitionRecord { replicas: vec![], in_sync: vec![], leader: None, ..placed(1, 0, 4, 6) };
-    let stranger = PartitionRecord { leader: Some(broker(9)), ..placed(1, 0, 4, 6) };
-    let silent = PartitionRecord { leader: None, ..placed(1, 0, 3, 6) };
-    let both = PartitionRecord { eligible: vec![broker(1)], ..placed(1, 0, 4, 6) };
-    let elsewhere = PartitionRecord { target: vec![broker(3)], ..placed(1, 0, 4, 6) };
-    let stray = PartitionRecord { adding: vec![broker(2)], ..placed(1, 0, 4, 6) };
+    let twice = PartitionRecord { replicas: vec![broker(1); 2], ..partition_record(1, 0, 4, 6) };
+    let no_replicas = PartitionRecord {
+        replicas: vec![],
+        in_sync: vec![],
+        leader: None,
+        ..partition_record(1, 0, 4, 6)
+    };
+    let unknown_leader =
+        PartitionRecord { leader: Some(broker(9)), ..partition_record(1, 0, 4, 6) };
+    let no_epoch_bump = PartitionRecord { leader: None, ..partition_record(1, 0, 3, 6) };
+    let both = PartitionRecord { eligible: vec![broker(1)], ..partition_record(1, 0, 4, 6) };
+    let elsewhere = PartitionRecord { target: vec![broker(3)], ..partition_record(1, 0, 4, 6) };
+    let stray = PartitionRecord { adding: vec![broker(2)], ..partition_record(1, 0, 4, 6) };
     let (topic, index) = (id(1), PartitionIndex::new(0).unwrap());
     let cases = [
         (created(1, "x"), ApplyReason::TopicIdTaken(id(1))),
@@ -149,10 +154,10 @@ fn records_that_contradict_the_image_are_refused() {
         (partition(2, 0, 0, 0), ApplyReason::UnknownTopic(id(2))),
         (partition(1, 0, 3, 5), ApplyReason::StaleEpoch { topic, index }),
         (partition(1, 0, 2, 6), ApplyReason::StaleEpoch { topic, index }),
-        (Record::Partition(silent), ApplyReason::StaleEpoch { topic, index }),
+        (Record::Partition(no_epoch_bump), ApplyReason::StaleEpoch { topic, index }),
         (Record::Partition(twice), ApplyReason::InvalidReplicas { topic, index }),
-        (Record::Partition(nobody), ApplyReason::InvalidReplicas { topic, index }),
-        (Record::Partition(stranger), ApplyReason::InvalidReplicas { topic, index }),
+        (Record::Partition(no_replicas), ApplyReason::InvalidReplicas { topic, index }),
+        (Record::Partition(unknown_leader), ApplyReason::InvalidReplicas { topic, index }),
         (Record::Partition(both), ApplyReason::InvalidReplicas { topic, index }),
         (Record::Partition(elsewhere), ApplyReason::InvalidReplicas { topic, index }),
         (Record::Partition(stray), ApplyReason::InvalidReplicas { topic, index }),
@@ -170,7 +175,7 @@ fn records_that_contradict_the_image_are_refused() {
 }
 
 #[test]
-fn producer_ids_only_rise() {
+fn producer_ids_never_decrease() {
     let block = |next| Record::ProducerIdsAllocated { broker: broker(1), next };
     let mut image = image(&[block(1_000)]);
     let back = ApplyReason::ProducerIdsGoBack { from: 1_000, to: 999 };
@@ -180,7 +185,7 @@ fn producer_ids_only_rise() {
 }
 
 #[test]
-fn configs_come_and_go_and_leave_with_their_topic() {
+fn configs_are_set_cleared_and_deleted_with_their_topic() {
     let set = |resource: Resource, key: &str, value: &str| Record::ConfigSet {
         resource,
         key: key.to_owned(),
@@ -232,18 +237,18 @@ fn features_and_brokers_are_kept() {
 }
 
 #[test]
-fn a_clone_does_not_see_what_comes_after() {
+fn clone_is_unaffected_by_later_records() {
     let mut live = Image::new();
     for n in 1..=200u8 {
         live.apply(&created(n, &format!("topic-{n}"))).unwrap();
         live.apply(&partition(n, 0, 0, 0)).unwrap();
     }
-    let held = live.clone();
+    let snapshot = live.clone();
     live.apply(&Record::TopicDeleted { topic: id(77) }).unwrap();
     live.apply(&partition(78, 0, 1, 1)).unwrap();
-    assert!(held.topic(id(77)).is_some() && live.topic(id(77)).is_none());
+    assert!(snapshot.topic(id(77)).is_some() && live.topic(id(77)).is_none());
     let epoch = |image: &Image| image.topic(id(78)).unwrap().partitions[0].leader_epoch.get();
-    assert_eq!((epoch(&held), epoch(&live)), (0, 1));
+    assert_eq!((epoch(&snapshot), epoch(&live)), (0, 1));
 }
 
 #[test]
@@ -254,7 +259,7 @@ fn ten_thousand_partitions_take_a_few_megabytes() {
         bytes[..4].copy_from_slice(&n.to_be_bytes());
         let topic = TopicId::new(bytes);
         log.push(Record::TopicCreated { topic, name: format!("a-topic-of-ordinary-length-{n}") });
-        log.push(Record::Partition(PartitionRecord { topic, ..placed(1, 0, 0, 0) }));
+        log.push(Record::Partition(PartitionRecord { topic, ..partition_record(1, 0, 0, 0) }));
     }
     let image = image(&log);
     assert_eq!(image.partition_count(), 10_000);

@@ -9,7 +9,7 @@ use crate::record::tests::any_record;
 
 proptest! {
     #[test]
-    fn records_survive_their_batch(records in prop::collection::vec(any_record(), 1..50)) {
+    fn records_round_trip_through_a_batch(records in prop::collection::vec(any_record(), 1..50)) {
         let mut bytes = Vec::new();
         write_batch(&records, 7, &mut bytes).unwrap();
         let batch = RawBatch(&bytes).check().unwrap();
@@ -30,7 +30,7 @@ fn read(
 }
 
 #[test]
-fn foreign_batches_are_refused() {
+fn non_metadata_batches_are_rejected() {
     let value = Record::TopicDeleted { topic: TopicId::new([1; 16]) }.to_bytes();
     let add = |batch: &mut BatchBuilder, value: Option<&[u8]>| {
         batch.append(None, value, &[], 0).unwrap();

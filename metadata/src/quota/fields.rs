@@ -1,9 +1,9 @@
 //! The binary encoding of quotas in the metadata log and in controller commands.
 
-use super::{Amount, Entity, Named, QuotaKey};
+use super::{Amount, EntityName, QuotaEntity, QuotaKey};
 use crate::fields::{DecodeError, Field, Fields};
 
-impl Field for Entity {
+impl Field for QuotaEntity {
     fn put(&self, out: &mut Vec<u8>) {
         let Self { user, client_id, ip } = self;
         user.put(out);
@@ -20,7 +20,7 @@ impl Field for Entity {
     }
 }
 
-impl Field for Named {
+impl Field for EntityName {
     fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Default => false.put(out),

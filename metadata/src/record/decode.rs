@@ -5,9 +5,9 @@ use protocol::{BrokerId, TopicId};
 use super::encode::{
     ACL_ADDED, ACL_REMOVED, BROKER_REGISTERED, BROKER_REMOVED, CLUSTERED, CONFIG_CLEARED,
     CONFIG_SET, DECOY_KEY, FEATURE_LEVEL, FIRST, MEMBER_KEY, NO_BROKER, PARTITION,
-    PRODUCER_IDS_ALLOCATED, QUOTA_CHANGED, REMEMBERED, RESOURCE_BROKER, RESOURCE_BROKER_DEFAULT,
+    PRODUCER_IDS_ALLOCATED, QUOTA_CHANGED, RESOURCE_BROKER, RESOURCE_BROKER_DEFAULT,
     RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC, SCRAM_REMOVED, SCRAM_SET,
-    TOPIC_CREATED, TOPIC_DELETED,
+    TOPIC_CREATED, TOPIC_DELETED, WITH_SERVED_EPOCH,
 };
 use super::{
     BrokerRecord, BrokerState, DecodeError, MemberKey, PartitionRecord, RECORD_BYTES_MAX, Record,
@@ -28,7 +28,7 @@ impl Record {
         let mut fields = Fields::new(bytes);
         let [kind, version] = fields.array("head")?;
         let known = match kind {
-            BROKER_REGISTERED => REMEMBERED,
+            BROKER_REGISTERED => WITH_SERVED_EPOCH,
             PARTITION => CLUSTERED,
             TOPIC_CREATED..=MEMBER_KEY => FIRST,
             unknown => return Err(DecodeError::UnknownKind(unknown)),
@@ -136,7 +136,7 @@ fn broker(fields: &mut Fields<'_>, version: u8) -> Result<BrokerRecord, DecodeEr
             return Err(DecodeError::Invalid("broker epoch"));
         }
     }
-    if version >= REMEMBERED {
+    if version >= WITH_SERVED_EPOCH {
         record.served = fields.take("registration")?;
         if record.served < 0 {
             return Err(DecodeError::Invalid("registration"));

@@ -34,7 +34,7 @@ pub(super) const FIRST: u8 = 0;
 /// Adds eligible replicas and reassignments to partitions, and epochs and states to brokers.
 pub(super) const CLUSTERED: u8 = 1;
 /// Adds the last unfenced epoch (`served`) to brokers.
-pub(super) const REMEMBERED: u8 = 2;
+pub(super) const WITH_SERVED_EPOCH: u8 = 2;
 /// The encoded value for "no leader".
 pub(super) const NO_BROKER: i32 = -1;
 
@@ -137,7 +137,7 @@ impl BrokerRecord {
         match (self.served, alone) {
             (0, true) => FIRST,
             (0, false) => CLUSTERED,
-            _ => REMEMBERED,
+            _ => WITH_SERVED_EPOCH,
         }
     }
 }
@@ -170,7 +170,7 @@ fn encode_broker(out: &mut Vec<u8>, broker: &BrokerRecord) {
         broker.epoch.put(out);
         broker.state.put(out);
     }
-    if version >= REMEMBERED {
+    if version >= WITH_SERVED_EPOCH {
         broker.served.put(out);
     }
 }

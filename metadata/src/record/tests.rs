@@ -120,12 +120,12 @@ pub(crate) fn broker_record() -> BoxedStrategy<BrokerRecord> {
 
 proptest! {
     #[test]
-    fn a_record_survives_its_bytes(record in any_record()) {
+    fn record_round_trips(record in any_record()) {
         prop_assert_eq!(Record::decode(&record.to_bytes()), Ok(record));
     }
 
     #[test]
-    fn every_cut_is_refused_and_so_is_every_addition(record in any_record(), extra in any::<u8>()) {
+    fn truncated_or_extended_record_is_rejected(record in any_record(), extra in any::<u8>()) {
         let mut bytes = record.to_bytes();
         for cut in 0..bytes.len() {
             prop_assert!(matches!(Record::decode(&bytes[..cut]), Err(DecodeError::Truncated(_))));
@@ -135,7 +135,7 @@ proptest! {
     }
 
     #[test]
-    fn garbage_is_refused_or_read_exactly(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0u8..17) {
+    fn random_input_is_rejected_or_round_trips(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0u8..17) {
         let mut bytes = bytes;
         for byte in bytes.iter_mut().take(2) {
             *byte = if *byte % 2 == 0 { kind } else { *byte / 2 % 2 };
@@ -157,7 +157,7 @@ proptest! {
 }
 
 #[test]
-fn the_bytes_are_those_of_the_first_release() {
+fn encoding_matches_the_first_release() {
     let record = Record::ConfigSet {
         resource: Resource::Topic(TopicId::new([7; 16])),
         key: "retention.ms".to_owned(),
@@ -170,13 +170,13 @@ fn the_bytes_are_those_of_the_first_release() {
 }
 
 #[test]
-fn a_key_is_never_shown() {
+fn debug_output_hides_the_inter_broker_key() {
     let record = Record::MemberKey(MemberKey([171; 32]));
     assert!(!format!("{record:?}").contains("171"), "{record:?}");
 }
 
 #[test]
-fn what_a_newer_program_wrote_is_refused_and_named() {
+fn unknown_kind_or_version_is_rejected() {
     assert_eq!(Record::decode(&[99, 0]), Err(DecodeError::UnknownKind(99)));
     assert_eq!(Record::decode(&[0, 0]), Err(DecodeError::UnknownKind(0)));
     let newer = DecodeError::NewerVersion { kind: 8, version: 1, known: 0 };
@@ -237,7 +237,7 @@ fn a_record_without_cluster_fields_keeps_the_bytes_of_the_first_version() {
 }
 
 #[test]
-fn counts_are_compared_with_what_follows() {
+fn count_exceeding_the_input_is_rejected() {
     // A broker record that declares about two billion endpoints.
     let mut bytes = vec![6, 0, 0, 0, 0, 1];
     bytes.extend([1; 16]);

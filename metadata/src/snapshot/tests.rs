@@ -56,7 +56,7 @@ fn read(batches: &[Vec<u8>]) -> Option<Snapshot> {
 }
 
 #[test]
-fn the_newest_whole_snapshot_is_found_at_every_length_of_the_log() {
+fn latest_complete_snapshot_is_found_at_every_log_length() {
     let (small, large) = (image(1), image(3_000));
     let mut log = SnapshotLog { batches: Vec::new(), end: Offset::ZERO };
     log.add(&Image::new());
@@ -79,7 +79,7 @@ fn the_newest_whole_snapshot_is_found_at_every_length_of_the_log() {
 }
 
 #[test]
-fn a_snapshot_that_lost_a_batch_does_not_count() {
+fn snapshot_with_a_missing_batch_is_ignored() {
     let (old, new) = (image(1), image(3_000));
     let mut log = SnapshotLog { batches: Vec::new(), end: Offset::ZERO };
     log.add(&old);
@@ -87,7 +87,11 @@ fn a_snapshot_that_lost_a_batch_does_not_count() {
     for lost in 1..log.batches.len() {
         let mut left = log.batches.clone();
         left.remove(lost);
-        assert_eq!(read(&left).unwrap().version, old.version(), "batch {lost} missing, gap not reported");
+        assert_eq!(
+            read(&left).unwrap().version,
+            old.version(),
+            "batch {lost} missing, gap not reported"
+        );
         let mut reader = SnapshotReader::default();
         for (at, batch) in log.batches.iter().enumerate() {
             if at == lost {
@@ -96,12 +100,16 @@ fn a_snapshot_that_lost_a_batch_does_not_count() {
             }
             reader.take(&RawBatch(batch).check().unwrap()).unwrap();
         }
-        assert_eq!(reader.newest().unwrap().version, old.version(), "batch {lost} missing, gap reported");
+        assert_eq!(
+            reader.newest().unwrap().version,
+            old.version(),
+            "batch {lost} missing, gap reported"
+        );
     }
 }
 
 #[test]
-fn one_that_was_cut_short_and_begun_anew_counts_once() {
+fn truncated_snapshot_is_superseded_by_its_rewrite() {
     let whole = image(3_000);
     let mut log = SnapshotLog { batches: Vec::new(), end: Offset::ZERO };
     log.add(&whole);
@@ -113,7 +121,7 @@ fn one_that_was_cut_short_and_begun_anew_counts_once() {
 }
 
 #[test]
-fn what_no_controller_writes_is_an_error() {
+fn invalid_snapshot_records_are_rejected() {
     let mut reader = SnapshotReader::default();
     let mut take = |key: Option<&[u8]>, value: Option<&[u8]>| {
         let mut batch = BatchBuilder::new(Compression::None);

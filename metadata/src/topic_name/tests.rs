@@ -3,14 +3,14 @@
 use super::*;
 
 #[test]
-fn takes_what_kafka_takes() {
+fn valid_names_are_accepted() {
     for name in ["a", "A-Z_0.9", "...", "__consumer_offsets", &"x".repeat(249)] {
         assert_eq!(check(name), Ok(()), "{name}");
     }
 }
 
 #[test]
-fn refuses_with_kafkas_words() {
+fn invalid_names_get_kafka_error_messages() {
     let long = "x".repeat(250);
     // name │ the end of the message
     let cases = [

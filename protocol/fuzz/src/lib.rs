@@ -10,13 +10,13 @@ use protocol::kafka::Api;
 use protocol::wire::Version;
 
 /// Wraps the system allocator and counts the total bytes ever allocated.
-struct Counting;
+struct CountingAllocator;
 
 static ALLOCATED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 // SAFETY: every call is forwarded unchanged to the system allocator; the counter does not affect
 // it.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATED_BYTES.fetch_add(layout.size(), Ordering::Relaxed);
         // SAFETY: the caller upholds the `GlobalAlloc` contract.
@@ -36,7 +36,7 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// Runs `decode` on `input` and asserts that it allocates at most `8 * input.len() + base_bytes`
 /// bytes.
@@ -56,7 +56,7 @@ const CODEC_BYTES: usize = 1 << 20;
 
 /// Decompresses `packed` and asserts that allocation stays within the input bound plus the output
 /// limit and the codec's buffers. Returns `None` if decompression fails.
-pub fn unpack(codec: Compression, packed: &[u8], limit_bytes: usize) -> Option<Vec<u8>> {
+pub fn decompress_bounded(codec: Compression, packed: &[u8], limit_bytes: usize) -> Option<Vec<u8>> {
     let mut output = Vec::new();
     // The buffer doubles when it grows, so all allocations total at most twice the final size.
     let base = 2 * limit_bytes + CODEC_BYTES;

@@ -3,12 +3,12 @@
 //! `walk` as from its records, and stay valid after offset assignment.
 #![no_main]
 
-use fuzz::{bounded, unpack};
+use fuzz::{bounded, decompress_bounded};
 use libfuzzer_sys::fuzz_target;
 use protocol::batch::builder::BatchBuilder;
 use protocol::batch::compress::output_limit;
 use protocol::batch::records::{Header, Records};
-use protocol::batch::{CRC_AT, CRC_COVERS_FROM, HEADER_BYTES, NO_TIMESTAMP, Restamp, Walk};
+use protocol::batch::{CRC_AT, CRC_COVERS_FROM, HEADER_BYTES, NO_TIMESTAMP, Restamp, RecordStats};
 use protocol::crc::crc32c;
 use protocol::{
     CheckedBatch, Compression, LeaderEpoch, Offset, ProducerEpoch, ProducerId, RawBatch,
@@ -71,23 +71,23 @@ fn build(script: &mut Script<'_>) -> Vec<u8> {
 }
 
 /// Computes the expected result of `walk` from the decoded records.
-fn expected(batch: &CheckedBatch<'_>, section: &[u8]) -> Option<Walk> {
+fn expected(batch: &CheckedBatch<'_>, section: &[u8]) -> Option<RecordStats> {
     let read =
         bounded(section, 0, |it| Records::new(batch.header(), it).filter(Result::is_ok).count());
     let records: Vec<_> = Records::new(batch.header(), section).collect::<Result<_, _>>().ok()?;
     assert_eq!(read, records.len());
     let base = batch.header().base_offset();
-    for (place, record) in records.iter().enumerate() {
-        if record.offset != base + place as i64 {
+    for (index, record) in records.iter().enumerate() {
+        if record.offset != base + index as i64 {
             return None;
         }
         assert_eq!(record.headers.iter().count(), record.headers.len());
     }
     let max_timestamp = records.iter().map(|it| it.timestamp).max().unwrap_or(NO_TIMESTAMP);
-    let place = |at: Option<usize>| at.map(|it| it as u32);
-    Some(Walk {
+    let index = |at: Option<usize>| at.map(|it| it as u32);
+    Some(RecordStats {
         max_timestamp,
-        max_timestamp_delta: place(records.iter().position(|it| it.timestamp == max_timestamp))
+        max_timestamp_delta: index(records.iter().position(|it| it.timestamp == max_timestamp))
             .unwrap_or(0),
         min_timestamp: records
             .iter()
@@ -95,7 +95,7 @@ fn expected(batch: &CheckedBatch<'_>, section: &[u8]) -> Option<Walk> {
             .filter(|it| *it != NO_TIMESTAMP)
             .min()
             .unwrap_or(NO_TIMESTAMP),
-        first_null_key: place(records.iter().position(|it| it.key.is_none())),
+        first_null_key: index(records.iter().position(|it| it.key.is_none())),
     })
 }
 
@@ -109,7 +109,7 @@ fn examine(bytes: &[u8]) {
     let limit = output_limit(batch.record_bytes().len());
     let section = match batch.compression() {
         Compression::None => batch.record_bytes().to_vec(),
-        codec => match unpack(codec, batch.record_bytes(), limit) {
+        codec => match decompress_bounded(codec, batch.record_bytes(), limit) {
             Some(section) => section,
             None => return,
         },
@@ -123,13 +123,13 @@ fn examine(bytes: &[u8]) {
     let Ok(batch) = bounded(bytes, 0, |it| RawBatch(it).check_produced()) else { return };
     assert_eq!(batch.record_count(), batch.offset_count());
     let (base, epoch) = (Offset::new(1 << 33).expect("positive"), LeaderEpoch::ZERO);
-    let mut placed = vec![0; bytes.len()];
-    batch.copy_assigned(base, epoch, &mut placed);
-    let stored = RawBatch(&placed).check().expect("offset assignment keeps the batch valid");
+    let mut assigned = vec![0; bytes.len()];
+    batch.copy_assigned(base, epoch, &mut assigned);
+    let stored = RawBatch(&assigned).check().expect("offset assignment keeps the batch valid");
     assert_eq!((stored.base_offset(), stored.record_count()), (base, batch.record_count()));
     assert_eq!(stored.walk_decompressed(&section).ok(), walk);
-    batch.copy_restamped(base, epoch, Restamp::LogAppendTime(7), &mut placed);
-    let stored = RawBatch(&placed).check().expect("restamping recomputes the checksum");
+    batch.copy_restamped(base, epoch, Restamp::LogAppendTime(7), &mut assigned);
+    let stored = RawBatch(&assigned).check().expect("restamping recomputes the checksum");
     assert!(stored.is_log_append_time() && stored.max_timestamp() == 7);
     assert_eq!(stored.walk_decompressed(&section).is_ok(), walk.is_some());
 }
@@ -158,7 +158,7 @@ fuzz_target!(|input: &[u8]| {
         return;
     }
     let changes = script.byte() % 4;
-    let places: Vec<_> = (0..changes)
+    let mutations: Vec<_> = (0..changes)
         .map(|_| (usize::from(script.byte()) << 8 | usize::from(script.byte()), script.byte()))
         .collect();
     let mut bytes = build(&mut script);
@@ -166,7 +166,7 @@ fuzz_target!(|input: &[u8]| {
     if good.compression() == Compression::None {
         assert!(good.walk().is_ok());
     }
-    for (at, to) in places {
+    for (at, to) in mutations {
         let at = at % bytes.len();
         bytes[at] = to;
     }

@@ -2,7 +2,7 @@
 //! beyond it. Compressed data must round-trip; mutated data must still respect the limit.
 #![no_main]
 
-use fuzz::{bounded, unpack};
+use fuzz::{bounded, decompress_bounded};
 use libfuzzer_sys::fuzz_target;
 use protocol::Compression;
 use protocol::batch::compress::{check_framing, compress, output_limit};
@@ -16,8 +16,8 @@ fuzz_target!(|input: &[u8]| {
     let limit_bytes = 1 << (limit % 20);
     if choice & 1 == 0 {
         let _framing = bounded(bytes, 0, |it| check_framing(codec, it));
-        unpack(codec, bytes, limit_bytes);
-        unpack(codec, bytes, output_limit(bytes.len()));
+        decompress_bounded(codec, bytes, limit_bytes);
+        decompress_bounded(codec, bytes, output_limit(bytes.len()));
         return;
     }
     let mut packed = Vec::new();
@@ -25,12 +25,12 @@ fuzz_target!(|input: &[u8]| {
     let level = (codec == Compression::Gzip && limit < 192).then_some(1);
     compress(codec, bytes, level, &mut packed).expect("a valid level");
     bounded(&packed, 0, |it| check_framing(codec, it)).expect("our own framing");
-    let whole = unpack(codec, &packed, bytes.len().max(1)).expect("our own stream");
+    let whole = decompress_bounded(codec, &packed, bytes.len().max(1)).expect("our own stream");
     assert_eq!(whole, bytes);
-    assert_eq!(unpack(codec, &packed, limit_bytes).is_some(), bytes.len() <= limit_bytes);
+    assert_eq!(decompress_bounded(codec, &packed, limit_bytes).is_some(), bytes.len() <= limit_bytes);
     if choice & 2 != 0 && !packed.is_empty() {
         let at = usize::from(u16::from_le_bytes([at_low, at_high])) % packed.len();
         packed[at] = to;
-        unpack(codec, &packed, limit_bytes);
+        decompress_bounded(codec, &packed, limit_bytes);
     }
 });

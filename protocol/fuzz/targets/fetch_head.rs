@@ -11,7 +11,7 @@ use protocol::reader::{ALLOCATED_BASE, Reader};
 use protocol::wire::{EncodeError, Version, Wire};
 
 /// Encodes the response with `FetchWriter` and splices the record bytes in.
-fn gathered(response: &FetchResponse<'_>, version: Version) -> Result<Vec<u8>, EncodeError> {
+fn encode_spliced(response: &FetchResponse<'_>, version: Version) -> Result<Vec<u8>, EncodeError> {
     let mut buffer = Vec::new();
     let head = FetchHead {
         throttle_time_ms: response.throttle_time_ms,
@@ -54,5 +54,5 @@ fuzz_target!(|input: &[u8]| {
     }
     let mut declared = Vec::new();
     response.encode(&mut declared, version).expect("a decoded message can be encoded");
-    assert_eq!(gathered(&response, version), Ok(declared));
+    assert_eq!(encode_spliced(&response, version), Ok(declared));
 });

@@ -18,9 +18,9 @@ fuzz_target!(|input: &[u8]| {
     let Some((&choice, message)) = input.split_first() else { return };
     match choice % 5 {
         0 => {
-            if let Ok((server, answer)) = server(message) {
+            if let Ok((server, response)) = server(message) {
                 assert!(!server.user().is_empty());
-                assert!(answer.starts_with("r="));
+                assert!(response.starts_with("r="));
             }
         }
         1 => {

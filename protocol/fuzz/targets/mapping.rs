@@ -3,22 +3,22 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use security::names::{Rules, distinguished_name};
+use security::names::{MappingRules, distinguished_name};
 
 fuzz_target!(|input: &[u8]| {
     let Some((&choice, message)) = input.split_first() else { return };
     if choice % 2 == 0 {
         if let Some(name) = distinguished_name(message) {
-            assert_eq!(Rules::default().apply(&name), Some(name));
+            assert_eq!(MappingRules::default().apply(&name), Some(name));
         }
         return;
     }
     let Some((rules, name)) = std::str::from_utf8(message).ok().and_then(|it| it.split_once('\n')) else { return };
-    match Rules::parse(rules) {
+    match MappingRules::parse(rules) {
         Ok(parsed) => {
             let user = parsed.apply(name);
             // The first matching rule wins, so appending a rule does not change the result.
-            if let (Some(user), Ok(more)) = (user, Rules::parse(&format!("{rules},DEFAULT"))) {
+            if let (Some(user), Ok(more)) = (user, MappingRules::parse(&format!("{rules},DEFAULT"))) {
                 assert_eq!(more.apply(name), Some(user));
             }
         }

@@ -2,7 +2,7 @@
 //! its result is a batch that a broker accepts.
 #![no_main]
 
-use fuzz::{bounded, unpack};
+use fuzz::{bounded, decompress_bounded};
 use libfuzzer_sys::fuzz_target;
 use protocol::Compression;
 use protocol::batch::RawBatch;
@@ -61,7 +61,7 @@ fuzz_target!(|input: &[u8]| {
     check_framing(batch.compression(), batch.record_bytes()).expect("valid framing");
     // A record is never larger than the message that it was converted from.
     let most_bytes = set.len() + BUDGET_BYTES - budget;
-    let records = unpack(batch.compression(), batch.record_bytes(), most_bytes).expect("bounded");
+    let records = decompress_bounded(batch.compression(), batch.record_bytes(), most_bytes).expect("bounded");
     let walk = batch.walk_decompressed(&records).expect("valid records");
     assert_eq!(walk.max_timestamp, batch.max_timestamp());
 });

@@ -14,12 +14,12 @@ fuzz_target!(|input: &[u8]| {
         AnyRequest::decode(api, &mut Reader::request(body), version)
     });
     let Ok(request) = decoded else { return };
-    let mut again = Vec::new();
-    request.encode(&mut again, version).expect("a decoded message can be encoded");
+    let mut reencoded = Vec::new();
+    request.encode(&mut reencoded, version).expect("a decoded message can be encoded");
     // Re-encoding drops unknown tagged fields. Pad to the original length to keep the same memory
     // budget.
-    again.resize(again.len().max(body.len()), 0);
-    let reread = AnyRequest::decode(api, &mut Reader::request(&again), version);
+    reencoded.resize(reencoded.len().max(body.len()), 0);
+    let reread = AnyRequest::decode(api, &mut Reader::request(&reencoded), version);
     fuzz::assert_same(&reread.as_ref(), &Ok(&request));
     if let AnyRequest::Produce(declared) = request {
         let walk =
@@ -44,8 +44,8 @@ fn bounded_header(input: &[u8]) {
     let header =
         fuzz::bounded(input, 0, |input| RequestHeader::decode(&mut Reader::request(input)));
     if let Ok(header) = header {
-        let mut again = Vec::new();
-        header.encode(&mut again).expect("a decoded header can be encoded");
-        fuzz::assert_same(&RequestHeader::decode(&mut Reader::request(&again)), &Ok(header));
+        let mut reencoded = Vec::new();
+        header.encode(&mut reencoded).expect("a decoded header can be encoded");
+        fuzz::assert_same(&RequestHeader::decode(&mut Reader::request(&reencoded)), &Ok(header));
     }
 }

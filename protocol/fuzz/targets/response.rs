@@ -14,13 +14,13 @@ fuzz_target!(|input: &[u8]| {
         AnyResponse::decode(api, &mut Reader::response(body), version)
     });
     let Ok(response) = decoded else { return };
-    let mut again = Vec::new();
-    response.encode(&mut again, version).expect("a decoded message can be encoded");
+    let mut reencoded = Vec::new();
+    response.encode(&mut reencoded, version).expect("a decoded message can be encoded");
     // Re-encoding drops unknown tagged fields. Pad to the original length to keep the same memory
     // budget.
-    again.resize(again.len().max(body.len()), 0);
+    reencoded.resize(reencoded.len().max(body.len()), 0);
     fuzz::assert_same(
-        &AnyResponse::decode(api, &mut Reader::response(&again), version),
+        &AnyResponse::decode(api, &mut Reader::response(&reencoded), version),
         &Ok(response),
     );
 });

@@ -9,7 +9,7 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use security::base64;
 use security::secret::Secret;
-use security::token::{Expected, KeySet};
+use security::token::{ExpectedClaims, KeySet};
 
 const NOW_MS: i64 = 1_000_000_000_000;
 
@@ -17,7 +17,7 @@ struct Issuer {
     key: EcdsaKeyPair,
     random: SystemRandom,
     keys: KeySet,
-    expected: Expected,
+    expected: ExpectedClaims,
 }
 
 static ISSUER: LazyLock<Issuer> = LazyLock::new(|| {
@@ -26,7 +26,7 @@ static ISSUER: LazyLock<Issuer> = LazyLock::new(|| {
     let key = EcdsaKeyPair::from_pkcs8(algorithm, key.as_ref(), &random).expect("its own key");
     let (x, y) = key.public_key().as_ref()[1..].split_at(32);
     let set = format!(r#"{{"keys":[{{"kty":"EC","crv":"P-256","kid":"1","x":"{}","y":"{}"}}]}}"#, url(x), url(y));
-    let expected = Expected {
+    let expected = ExpectedClaims {
         issuer: Some("us".into()),
         audience: vec!["kafka".into()],
         subject_claim: "sub".into(),

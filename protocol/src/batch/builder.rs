@@ -131,7 +131,7 @@ impl BatchBuilder {
     }
 
     /// Sets the base offset and leader epoch, as a log does on append.
-    pub const fn set_place(&mut self, base: Offset, epoch: LeaderEpoch) -> &mut Self {
+    pub const fn set_offset_and_epoch(&mut self, base: Offset, epoch: LeaderEpoch) -> &mut Self {
         self.base_offset = base.get();
         self.leader_epoch = epoch.get();
         self
@@ -171,7 +171,11 @@ impl BatchBuilder {
             put_field(Some(header.key), out)?;
             put_field(header.value, out)?;
         }
-        debug_assert_eq!(out.len() - body_at, body, "the precomputed record length must match the encoded bytes");
+        debug_assert_eq!(
+            out.len() - body_at,
+            body,
+            "the precomputed record length must match the encoded bytes"
+        );
         self.base_timestamp = base_timestamp;
         self.max_timestamp = if index == 0 { timestamp } else { self.max_timestamp.max(timestamp) };
         self.record_count = index + 1;

@@ -164,9 +164,9 @@ impl Compression {
 /// Returns the [`decompress`] limit for `input_bytes` of compressed data: 1 MiB plus 100 times the
 /// input, capped at 64 MiB.
 pub const fn output_limit(input_bytes: usize) -> usize {
-    let earned = input_bytes.saturating_mul(DECOMPRESSED_RATIO_MAX);
-    let earned = earned.saturating_add(DECOMPRESSED_BYTES_FREE);
-    if earned < DECOMPRESSED_BYTES_MAX { earned } else { DECOMPRESSED_BYTES_MAX }
+    let limit = input_bytes.saturating_mul(DECOMPRESSED_RATIO_MAX);
+    let limit = limit.saturating_add(DECOMPRESSED_BYTES_FREE);
+    if limit < DECOMPRESSED_BYTES_MAX { limit } else { DECOMPRESSED_BYTES_MAX }
 }
 
 /// Decompresses a record section, never holding more than `limit_bytes` of output.
@@ -304,8 +304,8 @@ const STEP_BYTES: usize = 16 * 1024;
 fn grow(output: &mut Vec<u8>, more: usize, limit_bytes: usize) {
     let needed = output.len() + more;
     if needed > output.capacity() {
-        let roomy = output.len().saturating_mul(2).min(limit_bytes);
-        output.reserve_exact(needed.max(roomy) - output.len());
+        let doubled = output.len().saturating_mul(2).min(limit_bytes);
+        output.reserve_exact(needed.max(doubled) - output.len());
     }
 }
 

@@ -5,7 +5,7 @@
 
 use super::error::{RecordError, RecordFault};
 use super::header::{Attributes, BatchHeader};
-use super::walk::cut;
+use super::walk::length_fault;
 use crate::varint::{take_i32, take_i64};
 
 /// One record, borrowed from its batch.
@@ -100,7 +100,7 @@ impl<'a> Records<'a> {
     }
 
     fn take(&mut self) -> Result<Record<'a>, RecordFault> {
-        let (length, rest) = take_i32(self.rest).ok_or_else(|| cut(self.rest))?;
+        let (length, rest) = take_i32(self.rest).ok_or_else(|| length_fault(self.rest))?;
         let length = usize::try_from(length).map_err(|_negative| RecordFault::Length)?;
         let (body, rest) = rest.split_at_checked(length).ok_or(RecordFault::Truncated)?;
         let (attributes, body) = body.split_first().ok_or(RecordFault::Length)?;

@@ -7,7 +7,7 @@ use super::records::Header;
 use super::*;
 use crate::error_code::ErrorCode;
 
-mod lies;
+mod malformed;
 mod oracle;
 
 const NOW: i64 = 1_700_000_000_000;
@@ -49,10 +49,10 @@ fn seal(bytes: &mut [u8]) {
 }
 
 #[test]
-fn a_built_batch_says_what_was_put_in() {
-    let (id, its_epoch) = producer(4_000, 3);
+fn built_batch_round_trips_header_and_records() {
+    let (id, producer_epoch) = producer(4_000, 3);
     let mut builder = three_records(Compression::None);
-    builder.set_producer(id, its_epoch, 17).set_transactional();
+    builder.set_producer(id, producer_epoch, 17).set_transactional();
     let bytes = bytes_of(&builder);
     assert_eq!(bytes.len(), builder.uncompressed_bytes());
 
@@ -63,10 +63,14 @@ fn a_built_batch_says_what_was_put_in() {
     assert_eq!(batch.max_timestamp(), NOW + 90);
     assert_eq!(batch.compression(), Compression::None);
     assert!(batch.is_transactional() && !batch.is_control() && !batch.is_log_append_time());
-    let stamp =
-        ProducerStamp { id, epoch: its_epoch, base_sequence: Some(17), last_sequence: Some(19) };
+    let stamp = ProducerStamp {
+        id,
+        epoch: producer_epoch,
+        base_sequence: Some(17),
+        last_sequence: Some(19),
+    };
     assert_eq!(batch.producer(), Some(stamp));
-    let walk = Walk {
+    let walk = RecordStats {
         max_timestamp: NOW + 90,
         max_timestamp_delta: 1,
         min_timestamp: NOW - 5,
@@ -83,12 +87,13 @@ fn a_built_batch_says_what_was_put_in() {
     assert_eq!(headers[0], Header { key: b"trace", value: Some(b"7") });
     assert_eq!(headers[1], Header { key: b"empty", value: None });
     assert!(records[0].headers.is_empty());
-    let places: Vec<_> = records.iter().map(|it| (it.offset, it.timestamp)).collect();
-    assert_eq!(places, [(0, NOW), (1, NOW + 90), (2, NOW - 5)]);
+    let offsets_and_timestamps: Vec<_> =
+        records.iter().map(|it| (it.offset, it.timestamp)).collect();
+    assert_eq!(offsets_and_timestamps, [(0, NOW), (1, NOW + 90), (2, NOW - 5)]);
 }
 
 #[test]
-fn every_codec_gives_the_records_back() {
+fn records_round_trip_with_every_codec() {
     let plain = bytes_of(&three_records(Compression::None));
     for codec in Compression::ALL {
         let bytes = bytes_of(&three_records(codec));
@@ -109,32 +114,32 @@ fn every_codec_gives_the_records_back() {
 }
 
 #[test]
-fn stamping_moves_the_batch_and_keeps_its_checksum() {
+fn offset_assignment_preserves_the_checksum() {
     let bytes = bytes_of(&three_records(Compression::Zstd));
     let batch = RawBatch(&bytes).check_produced().unwrap();
-    let mut placed = vec![0; bytes.len()];
-    batch.copy_assigned(offset(1 << 40), epoch(9), &mut placed);
+    let mut assigned = vec![0; bytes.len()];
+    batch.copy_assigned(offset(1 << 40), epoch(9), &mut assigned);
 
-    let stored = RawBatch(&placed).check().unwrap();
+    let stored = RawBatch(&assigned).check().unwrap();
     assert_eq!(stored.base_offset(), offset(1 << 40));
     assert_eq!(stored.header().leader_epoch(), 9);
-    assert_eq!(placed[MAGIC_AT..], bytes[MAGIC_AT..]);
-    assert_eq!(placed[LENGTH_AT..LEADER_EPOCH_AT], bytes[LENGTH_AT..LEADER_EPOCH_AT]);
+    assert_eq!(assigned[MAGIC_AT..], bytes[MAGIC_AT..]);
+    assert_eq!(assigned[LENGTH_AT..LEADER_EPOCH_AT], bytes[LENGTH_AT..LEADER_EPOCH_AT]);
     assert!(matches!(
-        RawBatch(&placed).check_produced(),
+        RawBatch(&assigned).check_produced(),
         Err(BatchError::BaseOffset { base_offset }) if base_offset == 1 << 40
     ));
 }
 
 #[test]
-fn append_time_replaces_every_timestamp_and_renews_the_checksum() {
+fn log_append_time_replaces_timestamps_and_recomputes_the_checksum() {
     let bytes = bytes_of(&three_records(Compression::None));
     let batch = RawBatch(&bytes).check_produced().unwrap();
-    let mut placed = vec![0; bytes.len()];
+    let mut assigned = vec![0; bytes.len()];
     let later = NOW + 1_000_000;
-    batch.copy_restamped(offset(5), epoch(1), Restamp::LogAppendTime(later), &mut placed);
+    batch.copy_restamped(offset(5), epoch(1), Restamp::LogAppendTime(later), &mut assigned);
 
-    let stored = RawBatch(&placed).check().unwrap();
+    let stored = RawBatch(&assigned).check().unwrap();
     assert!(stored.is_log_append_time());
     assert_eq!(stored.max_timestamp(), later);
     assert_eq!(stored.walk().unwrap().min_timestamp, later);
@@ -142,18 +147,18 @@ fn append_time_replaces_every_timestamp_and_renews_the_checksum() {
         stored.records().map(Result::unwrap).map(|it| (it.offset, it.timestamp)).collect();
     assert_eq!(stamps, [(5, later), (6, later), (7, later)]);
     assert!(matches!(
-        RawBatch(&placed).check_produced(),
+        RawBatch(&assigned).check_produced(),
         Err(BatchError::BaseOffset { base_offset: 5 })
     ));
 
-    batch.copy_restamped(offset(5), epoch(1), Restamp::MaxTimestamp(NOW), &mut placed);
-    let stored = RawBatch(&placed).check().unwrap();
+    batch.copy_restamped(offset(5), epoch(1), Restamp::MaxTimestamp(NOW), &mut assigned);
+    let stored = RawBatch(&assigned).check().unwrap();
     assert!(!stored.is_log_append_time());
     assert_eq!(stored.max_timestamp(), NOW);
 }
 
 #[test]
-fn a_misstated_largest_timestamp_is_corrected_like_kafka_does() {
+fn wrong_max_timestamp_is_corrected_as_in_kafka() {
     let mut bytes = bytes_of(&three_records(Compression::None));
     let batch = RawBatch(&bytes).check_produced().unwrap();
     assert_eq!(batch.walk().unwrap().correction(batch.header()), None);
@@ -163,15 +168,15 @@ fn a_misstated_largest_timestamp_is_corrected_like_kafka_does() {
     let batch = RawBatch(&bytes).check_produced().unwrap();
     let correction = batch.walk().unwrap().correction(batch.header()).unwrap();
     assert_eq!(correction, Restamp::MaxTimestamp(NOW + 90));
-    let mut placed = vec![0; bytes.len()];
-    batch.copy_restamped(Offset::ZERO, epoch(1), correction, &mut placed);
-    let stored = RawBatch(&placed).check().unwrap();
+    let mut assigned = vec![0; bytes.len()];
+    batch.copy_restamped(Offset::ZERO, epoch(1), correction, &mut assigned);
+    let stored = RawBatch(&assigned).check().unwrap();
     assert_eq!(stored.max_timestamp(), NOW + 90);
     assert_eq!(stored.walk().unwrap().correction(stored.header()), None);
 }
 
 #[test]
-fn markers_are_control_batches_that_no_client_may_write() {
+fn markers_are_control_batches_and_rejected_from_clients() {
     for marker in [ControlMarker::Abort, ControlMarker::Commit] {
         let bytes = bytes_of(&BatchBuilder::marker(marker, producer(8, 2), 6, NOW));
         let batch = RawBatch(&bytes).check().unwrap();
@@ -187,7 +192,7 @@ fn markers_are_control_batches_that_no_client_may_write() {
 }
 
 #[test]
-fn what_compaction_leaves_behind_is_a_batch_but_no_produce() {
+fn compacted_batch_is_valid_in_the_log_but_not_in_produce() {
     // A batch whose records were all removed keeps its offsets, to preserve producer state.
     let mut bytes = bytes_of(&three_records(Compression::None));
     bytes.truncate(HEADER_BYTES);
@@ -199,19 +204,19 @@ fn what_compaction_leaves_behind_is_a_batch_but_no_produce() {
     assert_eq!(batch.records().count(), 0);
     let walk = batch.walk().unwrap();
     assert_eq!((walk.max_timestamp, walk.min_timestamp), (NO_TIMESTAMP, NO_TIMESTAMP));
-    let refused = BatchError::Count { last_offset_delta: 2, record_count: 0 };
-    assert_eq!(RawBatch(&bytes).check_produced().err(), Some(refused));
+    let rejected = BatchError::Count { last_offset_delta: 2, record_count: 0 };
+    assert_eq!(RawBatch(&bytes).check_produced().err(), Some(rejected));
 
     // More records than offsets, or a negative offset delta, is still invalid.
-    let lies: [(usize, [u8; 4], BatchError); 2] = [
+    let invalid_cases: [(usize, [u8; 4], BatchError); 2] = [
         (57, [0, 0, 0, 4], BatchError::Count { last_offset_delta: 2, record_count: 4 }),
         (23, [255; 4], BatchError::Count { last_offset_delta: -1, record_count: 0 }),
     ];
-    for (at, to, refused) in lies {
+    for (at, to, rejected) in invalid_cases {
         let mut bytes = bytes.clone();
         bytes[at..at + 4].copy_from_slice(&to);
         seal(&mut bytes);
-        assert_eq!(RawBatch(&bytes).check().err(), Some(refused));
+        assert_eq!(RawBatch(&bytes).check().err(), Some(rejected));
     }
 }
 
@@ -225,7 +230,7 @@ fn sequences_wrap_to_zero() {
 }
 
 #[test]
-fn batches_split_where_the_length_says() {
+fn batches_are_split_by_their_length_field() {
     let first = bytes_of(&three_records(Compression::None));
     let second = bytes_of(&three_records(Compression::Lz4));
     let both = [first.clone(), second.clone()].concat();
@@ -251,7 +256,7 @@ fn timestamps_may_be_absent() {
 }
 
 #[test]
-fn timestamps_reach_to_both_ends() {
+fn extreme_timestamps_are_supported() {
     for stamps in
         [[i64::MAX, i64::MAX], [i64::MAX, NO_TIMESTAMP], [i64::MIN, i64::MAX], [0, i64::MIN]]
     {
@@ -268,7 +273,7 @@ fn timestamps_reach_to_both_ends() {
 }
 
 #[test]
-fn an_empty_builder_builds_nothing_and_a_cleared_one_starts_again() {
+fn empty_builder_fails_and_cleared_builder_is_reusable() {
     let mut builder = BatchBuilder::new(Compression::Gzip);
     assert_eq!(builder.build(&mut Vec::new()), Err(builder::BuildError::Empty));
     builder.append(None, Some(b"a"), &[], 5).unwrap();
@@ -285,25 +290,25 @@ fn an_empty_builder_builds_nothing_and_a_cleared_one_starts_again() {
 
 /// A generated test record.
 #[derive(Debug, Clone)]
-struct Made {
+struct TestRecord {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     headers: Vec<(String, Option<Vec<u8>>)>,
     timestamp: i64,
 }
 
-fn made() -> impl Strategy<Value = Made> {
+fn arbitrary_record() -> impl Strategy<Value = TestRecord> {
     let bytes = || proptest::option::of(proptest::collection::vec(any::<u8>(), 0..200));
     let headers = proptest::collection::vec(("[a-z]{0,9}", bytes()), 0..4);
     (bytes(), bytes(), headers, NOW - 100_000..NOW + 100_000)
-        .prop_map(|(key, value, headers, timestamp)| Made { key, value, headers, timestamp })
+        .prop_map(|(key, value, headers, timestamp)| TestRecord { key, value, headers, timestamp })
 }
 
 fn codec() -> impl Strategy<Value = Compression> {
     proptest::sample::select(&Compression::ALL[..])
 }
 
-fn build_made(codec: Compression, records: &[Made]) -> BatchBuilder {
+fn build_batch(codec: Compression, records: &[TestRecord]) -> BatchBuilder {
     let mut batch = BatchBuilder::new(codec);
     for record in records {
         let headers: Vec<_> = record
@@ -322,8 +327,8 @@ fn build_made(codec: Compression, records: &[Made]) -> BatchBuilder {
 
 proptest! {
     #[test]
-    fn any_records_come_back(codec in codec(), made in proptest::collection::vec(made(), 1..40)) {
-        let bytes = bytes_of(&build_made(codec, &made));
+    fn arbitrary_records_round_trip(codec in codec(), made in proptest::collection::vec(arbitrary_record(), 1..40)) {
+        let bytes = bytes_of(&build_batch(codec, &made));
         let batch = RawBatch(&bytes).check_produced().unwrap();
         let limit = compress::output_limit(batch.record_bytes().len());
         let section = compress::decompress(codec, batch.record_bytes(), limit).unwrap();
@@ -370,10 +375,10 @@ proptest! {
     }
 
     #[test]
-    fn a_walk_and_the_records_agree_on_any_change(
-        made in proptest::collection::vec(made(), 1..6), at: prop::sample::Index, to: u8,
+    fn walk_and_record_iterator_agree_on_mutated_batches(
+        made in proptest::collection::vec(arbitrary_record(), 1..6), at: prop::sample::Index, to: u8,
     ) {
-        let mut bytes = bytes_of(&build_made(Compression::None, &made));
+        let mut bytes = bytes_of(&build_batch(Compression::None, &made));
         let at = HEADER_BYTES + at.index(bytes.len() - HEADER_BYTES);
         bytes[at] = to;
         seal(&mut bytes);

@@ -16,7 +16,7 @@ use crate::varint::{take_i32, take_i64};
 
 /// Statistics collected while validating a batch's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Walk {
+pub struct RecordStats {
     /// The largest timestamp in milliseconds since the Unix epoch; -1 if no record has one.
     pub max_timestamp: i64,
     /// The offset delta of the first record that has the largest timestamp.
@@ -28,7 +28,7 @@ pub struct Walk {
     pub first_null_key: Option<u32>,
 }
 
-impl Walk {
+impl RecordStats {
     /// Returns the correction to apply if the header's max timestamp is wrong. Segment rolling,
     /// retention and time lookups depend on that field. Kafka also corrects it instead of rejecting
     /// the batch.
@@ -43,17 +43,17 @@ impl Walk {
 const RECORD_BYTES_MIN: i32 = 6;
 
 /// Validates `record_bytes`, the uncompressed record section that belongs to `header`.
-pub(super) fn walk(header: &BatchHeader, record_bytes: &[u8]) -> Result<Walk, RecordError> {
+pub(super) fn walk(header: &BatchHeader, record_bytes: &[u8]) -> Result<RecordStats, RecordError> {
     let count = u32::try_from(header.record_count()).unwrap_or(0);
     let base = header.base_timestamp();
     let mut rest = record_bytes;
     let (mut max, mut max_delta, mut min) = (i64::MIN, 0, i64::MAX);
     let mut first_null_key = u32::MAX;
-    let mut expected = Expected::of(0);
+    let mut expected = ExpectedDelta::of(0);
     for index in 0..count {
-        let (body, after) = match quick(rest, expected) {
+        let (body, after) = match fast_path(rest, expected) {
             Some(found) => found,
-            None => careful(rest, index).map_err(|fault| RecordError { index, fault })?,
+            None => slow_path(rest, index).map_err(|fault| RecordError { index, fault })?,
         };
         rest = after;
         let timestamp = base.wrapping_add(body.timestamp_delta);
@@ -71,7 +71,7 @@ pub(super) fn walk(header: &BatchHeader, record_bytes: &[u8]) -> Result<Walk, Re
     if !rest.is_empty() {
         return Err(RecordError { index: count, fault: RecordFault::Trailing });
     }
-    let mut walk = Walk {
+    let mut walk = RecordStats {
         max_timestamp: if count == 0 { NO_TIMESTAMP } else { max },
         max_timestamp_delta: max_delta,
         // `min` is still at its initial value if no record had a timestamp, or if the timestamp
@@ -91,13 +91,13 @@ pub(super) fn walk(header: &BatchHeader, record_bytes: &[u8]) -> Result<Walk, Re
 /// The varint encoding of the next expected offset delta, so that it can be compared without
 /// decoding.
 #[derive(Clone, Copy)]
-struct Expected {
+struct ExpectedDelta {
     value: u32,
     mask: u32,
     bytes: usize,
 }
 
-impl Expected {
+impl ExpectedDelta {
     /// Matches no input. Used for deltas longer than three bytes, which are left to the slow path.
     const NOTHING: Self = Self { value: 1, mask: 0, bytes: 0 };
 
@@ -134,17 +134,17 @@ type Head = [u8; HEAD_BYTES];
 /// because the field sizes must add up to the record length. Each step has the sizes of the
 /// preceding fields as constants, so positions need no computation.
 #[inline(always)]
-fn quick(bytes: &[u8], expected: Expected) -> Option<(Body, &[u8])> {
+fn fast_path(bytes: &[u8], expected: ExpectedDelta) -> Option<(Body, &[u8])> {
     let head: &Head = bytes.first_chunk()?;
     let length = low::<0>(head.first_chunk()?);
     if length & 0x81 == 0 {
-        quick_timestamp::<1>(bytes, head, (length >> 1 & 0x3f) as usize, expected)
+        fast_path_timestamp::<1>(bytes, head, (length >> 1 & 0x3f) as usize, expected)
     } else if length & 0x8001 == 0 {
         let length = length >> 1 & 0x3f | length >> 2 & 0x1fc0;
-        quick_timestamp::<2>(bytes, head, length as usize, expected)
+        fast_path_timestamp::<2>(bytes, head, length as usize, expected)
     } else if length & 0x80_0001 == 0 {
         let length = length >> 1 & 0x3f | length >> 2 & 0x1fc0 | length >> 3 & 0xf_e000;
-        quick_timestamp::<3>(bytes, head, length as usize, expected)
+        fast_path_timestamp::<3>(bytes, head, length as usize, expected)
     } else {
         None
     }
@@ -152,11 +152,11 @@ fn quick(bytes: &[u8], expected: Expected) -> Option<(Body, &[u8])> {
 
 /// Continues after a length field of `L` bytes: parses the attributes and the timestamp delta.
 #[inline(always)]
-fn quick_timestamp<'a, const L: usize>(
+fn fast_path_timestamp<'a, const L: usize>(
     bytes: &'a [u8],
     head: &Head,
     length: usize,
-    expected: Expected,
+    expected: ExpectedDelta,
 ) -> Option<(Body, &'a [u8])> {
     let delta = low::<1>(head.get(L..)?.first_chunk()?);
     let (zigzag, at) = if delta & 0x80 == 0 {
@@ -169,7 +169,7 @@ fn quick_timestamp<'a, const L: usize>(
         return None;
     };
     let after = bytes.get(L + length..)?;
-    let null_key = quick_rest(bytes, head, at, L + length, expected)?;
+    let null_key = fast_path_rest(bytes, head, at, L + length, expected)?;
     let timestamp_delta = i64::from(zigzag >> 1) ^ -i64::from(zigzag & 1);
     Some((Body { timestamp_delta, null_key }, after))
 }
@@ -177,12 +177,12 @@ fn quick_timestamp<'a, const L: usize>(
 /// Continues after the timestamp delta, which ends at `at`: checks the offset delta, key, value and
 /// a zero header count.
 #[inline(always)]
-fn quick_rest(
+fn fast_path_rest(
     bytes: &[u8],
     head: &Head,
     at: usize,
     end: usize,
-    expected: Expected,
+    expected: ExpectedDelta,
 ) -> Option<bool> {
     let offset = u32::from_le_bytes(*head.get(at..)?.first_chunk()?);
     if offset & expected.mask != expected.value {
@@ -215,8 +215,8 @@ fn low<const AT: usize>(bytes: &[u8; 8]) -> u32 {
 
 /// Slow path: validates any record and reports why it is invalid.
 #[inline(never)]
-fn careful(bytes: &[u8], index: u32) -> Result<(Body, &[u8]), RecordFault> {
-    let (length, after) = take_i32(bytes).ok_or_else(|| cut(bytes))?;
+fn slow_path(bytes: &[u8], index: u32) -> Result<(Body, &[u8]), RecordFault> {
+    let (length, after) = take_i32(bytes).ok_or_else(|| length_fault(bytes))?;
     if length < RECORD_BYTES_MIN {
         return Err(RecordFault::Length);
     }
@@ -278,7 +278,7 @@ fn headers(body: &[u8]) -> Result<(), RecordFault> {
 
 /// Classifies an unreadable record length as truncated input or a malformed varint.
 #[cold]
-pub(super) fn cut(bytes: &[u8]) -> RecordFault {
+pub(super) fn length_fault(bytes: &[u8]) -> RecordFault {
     if bytes.len() < crate::varint::VARINT_BYTES_MAX && bytes.iter().all(|byte| *byte >= 0x80) {
         RecordFault::Truncated
     } else {

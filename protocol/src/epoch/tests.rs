@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn an_epoch_is_never_negative_and_ends_without_wrapping() {
+fn epochs_are_non_negative_and_do_not_wrap() {
     assert_eq!(LeaderEpoch::new(-1), None);
     assert_eq!(LeaderEpoch::ZERO.next().map(LeaderEpoch::get), Some(1));
     assert_eq!(LeaderEpoch::new(i32::MAX).and_then(LeaderEpoch::next), None);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn every_number_from_minus_one_on_has_its_code() {
+fn error_codes_are_contiguous_from_minus_one() {
     let numbers: Vec<i16> = ErrorCode::ALL.iter().map(|code| code.code()).collect();
     assert_eq!(numbers, (-1..=136).collect::<Vec<i16>>());
     for &code in ErrorCode::ALL {
@@ -38,7 +38,7 @@ fn names_and_retriability_agree_with_the_oracle() {
 }
 
 #[test]
-fn a_code_is_shown_with_name_and_number() {
+fn display_shows_name_and_number() {
     assert_eq!(ErrorCode::NotLeaderOrFollower.to_string(), "NOT_LEADER_OR_FOLLOWER (6)");
     assert_eq!(ErrorCode::default(), ErrorCode::None);
 }

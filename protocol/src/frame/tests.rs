@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_length_is_judged_before_anything_is_waited_for() {
+fn length_prefix_is_validated_before_the_body_arrives() {
     let max_bytes = REQUEST_BYTES_MAX;
     let too_large = |bytes| Err(FrameError::TooLarge { bytes, max_bytes });
     let cases: [(&[u8; 4], Result<usize, FrameError>); 14] = [
@@ -30,22 +30,22 @@ fn a_length_is_judged_before_anything_is_waited_for() {
 }
 
 #[test]
-fn a_frame_says_how_much_is_missing() {
+fn partial_frame_reports_the_bytes_needed() {
     let stream = [0, 0, 0, 9, 1, 2, 3, 4, 5, 6, 7, 8, 9, 0, 0];
     for have in 0..4 {
-        assert_eq!(front(&stream[..have], 100), Ok(Front::Partial { needed_bytes: 4 }));
+        assert_eq!(split_frame(&stream[..have], 100), Ok(NextFrame::Partial { needed_bytes: 4 }));
     }
     for have in 4..13 {
-        assert_eq!(front(&stream[..have], 100), Ok(Front::Partial { needed_bytes: 13 }));
+        assert_eq!(split_frame(&stream[..have], 100), Ok(NextFrame::Partial { needed_bytes: 13 }));
     }
     let frame = &stream[4..13];
-    assert_eq!(front(&stream, 100), Ok(Front::Frame { frame, rest: &stream[13..] }));
-    assert_eq!(front(&stream, 8), Err(FrameError::TooLarge { bytes: 9, max_bytes: 8 }));
+    assert_eq!(split_frame(&stream, 100), Ok(NextFrame::Frame { frame, rest: &stream[13..] }));
+    assert_eq!(split_frame(&stream, 8), Err(FrameError::TooLarge { bytes: 9, max_bytes: 8 }));
 }
 
 proptest::proptest! {
     #[test]
-    fn frames_come_out_whole_however_they_arrive(
+    fn frames_are_reassembled_from_arbitrary_chunks(
         frames in proptest::collection::vec(proptest::collection::vec(proptest::num::u8::ANY, 8..40), 0..8),
         chunks in proptest::collection::vec(1usize..20, 1..64),
     ) {
@@ -61,7 +61,7 @@ proptest::proptest! {
             let (arrived, rest) = left.split_at(chunk.min(left.len()));
             left = rest;
             pending.extend_from_slice(arrived);
-            while let Ok(Front::Frame { frame, rest }) = front(&pending, 64) {
+            while let Ok(NextFrame::Frame { frame, rest }) = split_frame(&pending, 64) {
                 seen.push(frame.to_vec());
                 pending = rest.to_vec();
             }

@@ -3,10 +3,10 @@
 use super::*;
 
 #[test]
-fn a_topic_id_is_shown_as_kafka_shows_it() {
+fn topic_id_is_formatted_as_in_kafka() {
     // Kafka's reserved Uuid values zero and one, and patterns computed by hand.
     let one = TopicId::new(1u128.to_be_bytes());
-    let counting = TopicId::new(std::array::from_fn(|place| place as u8));
+    let counting = TopicId::new(std::array::from_fn(|position| position as u8));
     for (id, text) in [
         (TopicId::ZERO, "AAAAAAAAAAAAAAAAAAAAAA"),
         (one, "AAAAAAAAAAAAAAAAAAAAAQ"),
@@ -21,7 +21,7 @@ fn a_topic_id_is_shown_as_kafka_shows_it() {
 }
 
 #[test]
-fn text_that_is_no_topic_id_is_refused() {
+fn invalid_topic_id_strings_are_rejected() {
     let bad =
         ["", "AAAA", "AAAAAAAAAAAAAAAAAAAAAB", "AAAAAAAAAAAAAAAAAAAA+A", "AAAAAAAAAAAAAAAAAAAAAAA"];
     for text in bad {
@@ -30,7 +30,7 @@ fn text_that_is_no_topic_id_is_refused() {
 }
 
 #[test]
-fn numbers_that_name_nothing_are_refused() {
+fn out_of_range_ids_are_rejected() {
     assert_eq!(PartitionIndex::new(-1), None);
     assert_eq!(PartitionIndex::new(7).map(PartitionIndex::get), Some(7));
     assert_eq!(BrokerId::new(-1), None);
@@ -41,7 +41,7 @@ fn numbers_that_name_nothing_are_refused() {
 
 proptest::proptest! {
     #[test]
-    fn every_topic_id_comes_back_from_its_text(bytes: [u8; 16]) {
+    fn topic_id_round_trips_through_text(bytes: [u8; 16]) {
         let id = TopicId::new(bytes);
         proptest::prop_assert_eq!(id.to_string().parse(), Ok(id));
     }

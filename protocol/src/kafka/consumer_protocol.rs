@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subscription_is_read_as_clients_of_each_age_write_it() {
+    fn subscription_is_decoded_in_every_version() {
         let topics = b"\0\0\0\x02\0\x01b\0\x01a\xff\xff\xff\xff";
         let owned = b"\0\0\0\x01\0\x01a\0\0\0\x02\0\0\0\x05\0\0\0\x07";
         let with = |version: u8, more: &[&[u8]]| {
@@ -110,20 +110,20 @@ mod tests {
             bytes
         };
         let read = |bytes: &[u8]| {
-            let (version, told) =
+            let (version, subscription) =
                 ConsumerProtocolSubscription::read(bytes).expect("a subscription");
-            assert_eq!(told.topics, ["b", "a"]);
-            let owned: Vec<(String, Vec<i32>)> = told
+            assert_eq!(subscription.topics, ["b", "a"]);
+            let owned: Vec<(String, Vec<i32>)> = subscription
                 .owned_partitions
                 .into_iter()
                 .map(|one| (one.topic.to_owned(), one.partitions))
                 .collect();
-            (version, owned, told.generation_id, told.rack_id.map(str::to_owned))
+            (version, owned, subscription.generation_id, subscription.rack_id.map(str::to_owned))
         };
-        let held = vec![("a".to_owned(), vec![5, 7])];
+        let expected_owned = vec![("a".to_owned(), vec![5, 7])];
         assert_eq!(read(&with(0, &[])), (0, vec![], -1, None));
-        assert_eq!(read(&with(1, &[owned])), (1, held.clone(), -1, None));
-        assert_eq!(read(&with(2, &[owned, b"\0\0\0\x09"])), (2, held.clone(), 9, None));
+        assert_eq!(read(&with(1, &[owned])), (1, expected_owned.clone(), -1, None));
+        assert_eq!(read(&with(2, &[owned, b"\0\0\0\x09"])), (2, expected_owned.clone(), 9, None));
         let mut written = Vec::new();
         ConsumerProtocolSubscription {
             topics: vec!["b", "a"],
@@ -139,13 +139,13 @@ mod tests {
         assert_eq!(written, with(2, &[owned, b"\0\0\0\x09"]));
         let newest: &[&[u8]] = &[owned, b"\0\0\0\x09", b"\0\x02r1"];
         let rack = Some("r1".to_owned());
-        assert_eq!(read(&with(3, newest)), (3, held.clone(), 9, rack.clone()));
+        assert_eq!(read(&with(3, newest)), (3, expected_owned.clone(), 9, rack.clone()));
         // A future version: its extra fields are ignored.
-        assert_eq!(read(&with(9, &[&newest.concat(), b"more"])), (3, held, 9, rack));
+        assert_eq!(read(&with(9, &[&newest.concat(), b"more"])), (3, expected_owned, 9, rack));
     }
 
     #[test]
-    fn garbage_is_no_subscription() {
+    fn malformed_input_is_rejected() {
         let cut: &[&[u8]] =
             &[b"", b"\0", b"\0\0\x7f\xff\xff\xff", b"\0\0\0\0\0\x01\0\x05ab", b"\xff\xff\0\0\0\0"];
         for bad in cut {
@@ -155,8 +155,8 @@ mod tests {
     }
 
     #[test]
-    fn an_assignment_is_written_as_leaders_write_it() {
-        let given = ConsumerProtocolAssignment {
+    fn assignment_encoding_matches_kafka_clients() {
+        let assignment = ConsumerProtocolAssignment {
             assigned_partitions: vec![ConsumerProtocolPartitions {
                 topic: "a",
                 partitions: vec![1, 2],
@@ -164,9 +164,9 @@ mod tests {
             user_data: None,
         };
         let mut bytes = Vec::new();
-        given.write(1, &mut bytes).expect("short names");
+        assignment.write(1, &mut bytes).expect("short names");
         let expected = b"\0\x01\0\0\0\x01\0\x01a\0\0\0\x02\0\0\0\x01\0\0\0\x02\xff\xff\xff\xff";
         assert_eq!(bytes, expected);
-        assert_eq!(ConsumerProtocolAssignment::read(&bytes), Ok(given));
+        assert_eq!(ConsumerProtocolAssignment::read(&bytes), Ok(assignment));
     }
 }

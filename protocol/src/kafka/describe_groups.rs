@@ -32,7 +32,7 @@ crate::message! {
         /// The group id.
         group_id: &'a str, in 0..;
         /// The group state: `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Stable` or
-        /// `Dead`.
+        /// `ArchivingRange`.
         group_state: &'a str, in 0..;
         /// The group's protocol type.
         protocol_type: &'a str, in 0..;

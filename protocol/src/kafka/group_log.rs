@@ -243,7 +243,7 @@ pub trait GroupValue<'a>: Wire<'a> {
     /// Fails if the value is truncated, has an unknown version, or has trailing bytes.
     fn read(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         // Relax the memory budget: any value that was written must be readable.
-        let mut from = Reader::new(bytes, Limits::RESPONSE).roomy();
+        let mut from = Reader::new(bytes, Limits::RESPONSE).with_relaxed_budget();
         let number = i16::decode(&mut from, PLAIN)?;
         if !(0..=Self::NEWEST).contains(&number) {
             return Err(DecodeError::BadLength(i64::from(number)));
@@ -348,7 +348,7 @@ impl<'a> GroupValue<'a> for GroupMetadataValue<'a> {
 
 /// Returns the `__consumer_offsets` partition for `group`, using Java's `String.hashCode` as Kafka
 /// does.
-pub fn home_of(group: &str, partitions: u32) -> u32 {
+pub fn coordinator_partition_for(group: &str, partitions: u32) -> u32 {
     let hash = group
         .encode_utf16()
         .fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));

@@ -51,7 +51,7 @@ impl<'a> ShareKey<'a> {
     }
 
     /// Returns the string that is hashed to select the `__share_group_state` partition.
-    pub fn home_text(&self) -> String {
+    pub fn coordinator_key(&self) -> String {
         format!("{}:{}:{}", self.group, self.topic, self.partition)
     }
 }
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_kafkas_bytes() {
+    fn record_encoding_matches_kafka() {
         let key = ShareKey { group: "g", topic: TopicId::new([5; 16]), partition: 3 };
         let mut bytes = Vec::new();
         key.encode(&mut bytes).expect("a short name");
@@ -111,7 +111,7 @@ mod tests {
         assert_eq!(ShareKey::decode(&bytes), Ok(Some(key)));
         assert_eq!(ShareKey::decode(b"\0\x01update"), Ok(None), "a kind that is not known");
         assert!(ShareKey::decode(&bytes[..9]).is_err());
-        assert_eq!(key.home_text(), "g:BQUFBQUFBQUFBQUFBQUFBQ:3");
+        assert_eq!(key.coordinator_key(), "g:BQUFBQUFBQUFBQUFBQUFBQ:3");
 
         let value = ShareSnapshotValue {
             leader_epoch: 2,

@@ -15,13 +15,13 @@ use crate::reader::{DecodeError, Reader};
 use crate::sample::Sampler;
 use crate::wire::{Version, Wire};
 
+mod debug_fields;
 mod definitions;
-mod facts;
-use facts::facts;
+use debug_fields::leaf_fields;
 
 /// The samplers used to fill a message: booleans true, booleans false, and everything null or empty
 /// where allowed.
-const FILLINGS: [fn() -> Sampler; 3] =
+const SAMPLERS: [fn() -> Sampler; 3] =
     [|| Sampler::new(true, false), || Sampler::new(false, false), || Sampler::new(false, true)];
 
 fn versions(api: Api) -> impl Iterator<Item = Version> + Clone {
@@ -34,8 +34,8 @@ fn samples<T>(
     sample: impl Fn(&mut Sampler, Version) -> T,
     encode: impl Fn(&T, &mut Vec<u8>),
 ) -> impl Iterator<Item = (T, Vec<u8>)> {
-    FILLINGS.into_iter().map(move |filling| {
-        let message = sample(&mut filling(), version);
+    SAMPLERS.into_iter().map(move |make_sampler| {
+        let message = sample(&mut make_sampler(), version);
         let mut bytes = Vec::new();
         encode(&message, &mut bytes);
         (message, bytes)
@@ -68,16 +68,22 @@ fn check<Theirs: Message + Decodable + Encodable + Debug>(
     let known = versions(api)
         .filter(move |it| api.current().contains(&it.number) && it.number <= Theirs::VERSIONS.max);
     let compared = known.clone().count();
-    for (version, filling) in known.flat_map(|version| FILLINGS.map(|filling| (version, filling))) {
-        let (said, bytes) = ours(api, &mut filling(), version);
-        let at = format!("v{}: {said}", version.number);
+    for (version, make_sampler) in
+        known.flat_map(|version| SAMPLERS.map(|make_sampler| (version, make_sampler)))
+    {
+        let (debug_text, bytes) = ours(api, &mut make_sampler(), version);
+        let at = format!("v{}: {debug_text}", version.number);
         let mut input = Bytes::from(bytes.clone());
         let read = Theirs::decode(&mut input, version.number).expect(&at);
         assert!(!input.has_remaining(), "the oracle left {} bytes: {at}", input.remaining());
-        let mut again = BytesMut::new();
-        read.encode(&mut again, version.number).expect(&at);
-        assert_eq!(&again[..], &bytes[..], "the oracle encodes it differently: {at}\n{read:?}");
-        assert_eq!(facts(&said, skipped), facts(&format!("{read:?}"), skipped), "{at}");
+        let mut reencoded = BytesMut::new();
+        read.encode(&mut reencoded, version.number).expect(&at);
+        assert_eq!(&reencoded[..], &bytes[..], "the oracle encodes it differently: {at}\n{read:?}");
+        assert_eq!(
+            leaf_fields(&debug_text, skipped),
+            leaf_fields(&format!("{read:?}"), skipped),
+            "{at}"
+        );
     }
     compared
 }
@@ -96,7 +102,7 @@ macro_rules! check_all {
 /// `definitions` checks the schema of every message. These few messages cover every field type and
 /// nesting, so they suffice to check the byte encoding against another implementation.
 #[test]
-fn the_bytes_of_each_kind_of_field_are_the_oracles() {
+fn encoding_of_every_field_type_matches_the_oracle() {
     let compared = check_all! {
         Produce ProduceRequest ProduceResponse;
         Fetch FetchRequest FetchResponse;
@@ -119,7 +125,7 @@ fn the_bytes_of_each_kind_of_field_are_the_oracles() {
 }
 
 #[test]
-fn every_message_is_read_back_as_it_was_written() {
+fn every_message_round_trips() {
     for &api in Api::ALL {
         for version in versions(api) {
             let at = format!("{api} v{}", version.number);
@@ -152,21 +158,21 @@ fn read_as_everything(bytes: &[u8]) {
     for &api in Api::ALL {
         for version in versions(api) {
             if let Ok(request) = AnyRequest::decode(api, &mut Reader::request(bytes), version) {
-                let mut again = Vec::new();
-                request.encode(&mut again, version).expect("a decoded message can be encoded");
+                let mut reencoded = Vec::new();
+                request.encode(&mut reencoded, version).expect("a decoded message can be encoded");
                 // Re-encoding drops unknown tagged fields. Pad to the original length to keep the
                 // same memory budget.
-                again.resize(again.len().max(bytes.len()), 0);
-                let reread = AnyRequest::decode(api, &mut Reader::request(&again), version);
+                reencoded.resize(reencoded.len().max(bytes.len()), 0);
+                let reread = AnyRequest::decode(api, &mut Reader::request(&reencoded), version);
                 assert_eq!(reread, Ok(request), "{api} v{}", version.number);
             }
             if let Ok(response) = AnyResponse::decode(api, &mut Reader::response(bytes), version) {
-                let mut again = Vec::new();
-                response.encode(&mut again, version).expect("a decoded message can be encoded");
+                let mut reencoded = Vec::new();
+                response.encode(&mut reencoded, version).expect("a decoded message can be encoded");
                 // Re-encoding drops unknown tagged fields. Pad to the original length to keep the
                 // same memory budget.
-                again.resize(again.len().max(bytes.len()), 0);
-                let reread = AnyResponse::decode(api, &mut Reader::response(&again), version);
+                reencoded.resize(reencoded.len().max(bytes.len()), 0);
+                let reread = AnyResponse::decode(api, &mut Reader::response(&reencoded), version);
                 assert_eq!(reread, Ok(response), "{api} v{}", version.number);
             }
         }
@@ -188,30 +194,34 @@ proptest::proptest! {
 
 /// Writes a huge count (a "bomb") at every position of each sample request.
 #[test]
-fn a_bomb_at_any_place_is_refused_or_harmless() {
+fn oversized_count_at_any_position_is_rejected_or_harmless() {
     let bombs: [&[u8]; 4] = [
         &[0x7f, 0xff, 0xff, 0xff],
         &[0x00, 0x98, 0x96, 0x80],
         &[0xff, 0xff, 0xff, 0xff, 0x0f],
         &[0x80, 0x80, 0x80, 0x05],
     ];
-    let mut refused = 0;
+    let mut rejected = 0;
     for &api in Api::ALL {
         for version in versions(api) {
             let mut bytes = Vec::new();
-            AnyRequest::sample(api, &mut FILLINGS[0](), version)
+            AnyRequest::sample(api, &mut SAMPLERS[0](), version)
                 .encode(&mut bytes, version)
                 .expect("a sample fits its version");
-            for place in 0..bytes.len() {
+            for position in 0..bytes.len() {
                 for bomb in bombs {
                     let mut bytes = bytes.clone();
-                    bytes.splice(place..bytes.len().min(place + bomb.len()), bomb.iter().copied());
-                    refused += usize::from(
+                    bytes.splice(
+                        position..bytes.len().min(position + bomb.len()),
+                        bomb.iter().copied(),
+                    );
+                    rejected += usize::from(
                         AnyRequest::decode(api, &mut Reader::request(&bytes), version).is_err(),
                     );
                 }
                 // A request truncated at this position must fail to decode.
-                let cut = AnyRequest::decode(api, &mut Reader::request(&bytes[..place]), version);
+                let cut =
+                    AnyRequest::decode(api, &mut Reader::request(&bytes[..position]), version);
                 assert!(
                     matches!(
                         cut,
@@ -222,13 +232,13 @@ fn a_bomb_at_any_place_is_refused_or_harmless() {
             }
         }
     }
-    assert!(refused > 10_000, "only {refused} bombs were rejected");
+    assert!(rejected > 10_000, "only {rejected} bombs were rejected");
 }
 
 /// The memory budget targets malicious input. Valid messages with many one-character names must
 /// stay within it.
 #[test]
-fn honest_messages_stay_within_their_memory_budget() {
+fn valid_messages_stay_within_the_memory_budget() {
     for &api in Api::ALL {
         for version in versions(api) {
             for items in [1, 3, 12] {
@@ -253,7 +263,7 @@ fn honest_messages_stay_within_their_memory_budget() {
 
 /// A newer peer may add unknown tagged fields to any structure.
 #[test]
-fn tags_of_a_newer_peer_are_passed_over() {
+fn unknown_tagged_fields_are_skipped() {
     let unknown =
         || std::collections::BTreeMap::from([(9, Bytes::from_static(b"new")), (77, Bytes::new())]);
     let mut topic = theirs::metadata_request::MetadataRequestTopic::default();
@@ -266,7 +276,8 @@ fn tags_of_a_newer_peer_are_passed_over() {
     request.encode(&mut bytes, 12).expect("encodable");
     let version = Api::Metadata.version(12).expect("a served version");
     let mut from = Reader::request(&bytes);
-    let read = metadata::MetadataRequest::decode(&mut from, version).expect("unknown tags are skipped");
+    let read =
+        metadata::MetadataRequest::decode(&mut from, version).expect("unknown tags are skipped");
     assert_eq!(from.finish(), Ok(()));
     let topics = read.topics.expect("one topic");
     assert_eq!(topics.iter().map(|topic| topic.name).collect::<Vec<_>>(), [Some("orders")]);

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_kafkas_bytes() {
+    fn record_encoding_matches_kafka() {
         let mut key = Vec::new();
         write_key("tx", &mut key).expect("a short name");
         assert_eq!(key, b"\0\0\0\x02tx");

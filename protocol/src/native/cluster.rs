@@ -23,7 +23,7 @@ pub struct Heartbeat {
 /// The controller's response to a heartbeat. A stale broker epoch gets a
 /// [`StaleBrokerEpoch`](crate::ErrorCode::StaleBrokerEpoch) error instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct HeartbeatAnswer {
+pub struct HeartbeatResponse {
     /// The broker's current state.
     pub state: BrokerState,
     /// The controller's Raft term.
@@ -34,7 +34,7 @@ pub struct HeartbeatAnswer {
 
 /// A request for metadata records starting at a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Follow {
+pub struct FollowRequest {
     /// The requesting broker's id; -1 if the sender is not a broker.
     pub broker: i32,
     /// The offset of the first record to fetch.
@@ -51,7 +51,7 @@ pub struct Follow {
 /// The response to a [`FollowRequest`]. The payload holds whole batches of the metadata log or of a
 /// snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FollowAnswer {
+pub struct FollowResponse {
     /// The metadata version before applying the payload; 0 for a snapshot.
     pub start: i64,
     /// The metadata version after applying the payload; equal to `start` if there are no new
@@ -59,29 +59,29 @@ pub struct FollowAnswer {
     pub end: i64,
     /// Set if the requested records are no longer in the log. The snapshot replaces the receiver's
     /// image.
-    pub snapshot: Option<Part>,
+    pub snapshot: Option<SnapshotPart>,
 }
 
 /// The position of a payload within a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Part {
+pub struct SnapshotPart {
     /// The index of the payload's first batch. Restarts at 0 if a newer snapshot has replaced the
     /// one being fetched.
     pub first: u32,
     /// The total number of batches in the snapshot.
-    pub of: u32,
+    pub total: u32,
 }
 
 /// A command for the controller; the payload is the encoded command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Decide {
+pub struct DecideRequest {
     /// The request timeout, in milliseconds.
     pub timeout_ms: u32,
 }
 
 /// The response to a [`DecideRequest`]; the payload is the encoded reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DecideAnswer {
+pub struct DecideResponse {
     /// The command's effects are visible once every metadata record below this version is applied.
     pub version: i64,
 }
@@ -119,7 +119,7 @@ impl Heartbeat {
     }
 }
 
-impl HeartbeatAnswer {
+impl HeartbeatResponse {
     /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
@@ -129,7 +129,7 @@ impl HeartbeatAnswer {
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.answer(Kind::Heartbeat, correlation, 0, |builder| {
+        encoder.response(Kind::Heartbeat, correlation, 0, |builder| {
             let state = match self.state {
                 BrokerState::Fenced => generated::BrokerState::Fenced,
                 BrokerState::Serving => generated::BrokerState::Serving,
@@ -158,7 +158,7 @@ impl HeartbeatAnswer {
     }
 }
 
-impl Follow {
+impl FollowRequest {
     /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
@@ -191,7 +191,7 @@ impl Follow {
         let table = frame.table::<generated::FollowRequest<'_>>(Kind::Follow, false)?;
         no_payload(frame)?;
         if table.version() < 0 {
-            return Err(frame.wrong("a negative version"));
+            return Err(frame.invalid_field("a negative version"));
         }
         let snapshot = Some(table.snapshot()).filter(|version| *version >= 0);
         Ok(Self {
@@ -204,7 +204,7 @@ impl Follow {
     }
 }
 
-impl FollowAnswer {
+impl FollowResponse {
     /// Encodes the response head. The caller sends `payload_bytes` bytes of batches after it.
     ///
     /// # Errors
@@ -215,14 +215,15 @@ impl FollowAnswer {
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.answer(Kind::Follow, correlation, payload_bytes, |builder| {
-            let Part { first, of } = self.snapshot.unwrap_or(Part { first: 0, of: 0 });
+        encoder.response(Kind::Follow, correlation, payload_bytes, |builder| {
+            let SnapshotPart { first, total } =
+                self.snapshot.unwrap_or(SnapshotPart { first: 0, total: 0 });
             let fields = generated::FollowAnswerArgs {
                 start: self.start,
                 end: self.end,
                 snapshot: self.snapshot.is_some(),
                 first_batch: first,
-                batches: of,
+                batches: total,
             };
             generated::FollowAnswer::create(builder, &fields)
         })
@@ -235,18 +236,18 @@ impl FollowAnswer {
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::FollowAnswer<'_>>(Kind::Follow, true)?;
         if table.start() < 0 || table.end() < table.start() {
-            return Err(frame.wrong("a negative or decreasing version range"));
+            return Err(frame.invalid_field("a negative or decreasing version range"));
         }
-        let part = Part { first: table.first_batch(), of: table.batches() };
-        if table.snapshot() && part.first >= part.of {
-            return Err(frame.wrong("a batch index beyond the snapshot"));
+        let part = SnapshotPart { first: table.first_batch(), total: table.batches() };
+        if table.snapshot() && part.first >= part.total {
+            return Err(frame.invalid_field("a batch index beyond the snapshot"));
         }
         let snapshot = table.snapshot().then_some(part);
         Ok(Self { start: table.start(), end: table.end(), snapshot })
     }
 }
 
-impl Decide {
+impl DecideRequest {
     /// Encodes the request head. The caller sends the command's bytes after it.
     ///
     /// # Errors
@@ -273,7 +274,7 @@ impl Decide {
     }
 }
 
-impl DecideAnswer {
+impl DecideResponse {
     /// Encodes the response head. The caller sends the reply's bytes after it.
     ///
     /// # Errors
@@ -284,7 +285,7 @@ impl DecideAnswer {
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.answer(Kind::Decide, correlation, payload_bytes, |builder| {
+        encoder.response(Kind::Decide, correlation, payload_bytes, |builder| {
             let fields = generated::DecideAnswerArgs { version: self.version };
             generated::DecideAnswer::create(builder, &fields)
         })

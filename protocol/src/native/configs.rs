@@ -24,7 +24,7 @@ pub enum Resource<'a> {
 
 /// One resource to describe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Query<'a> {
+pub struct ConfigQuery<'a> {
     /// The resource.
     pub resource: Resource<'a>,
     /// The config names to describe; empty for all.
@@ -35,12 +35,12 @@ pub struct Query<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DescribeConfigs<'a> {
     /// The resources to describe; at most [`super::ENTRIES_MAX`].
-    pub resources: &'a [Query<'a>],
+    pub resources: &'a [ConfigQuery<'a>],
 }
 
 /// One config in a DescribeConfigs response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Entry<'a> {
+pub struct ConfigEntry<'a> {
     /// The config name.
     pub name: &'a str,
     /// The value; `None` if it is null or sensitive.
@@ -56,7 +56,7 @@ pub struct Entry<'a> {
 
 /// The configs of one resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Described<'a> {
+pub struct ResourceConfigs<'a> {
     /// The error code, or [`ErrorCode::None`] on success.
     pub error: ErrorCode,
     /// The error message; may be empty.
@@ -64,14 +64,14 @@ pub struct Described<'a> {
     /// The resource.
     pub resource: Resource<'a>,
     /// The resource's configs.
-    pub entries: &'a [Entry<'a>],
+    pub entries: &'a [ConfigEntry<'a>],
 }
 
 /// A DescribeConfigs response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DescribeAnswer<'a> {
+pub struct DescribeConfigsResponse<'a> {
     /// One entry per requested resource, in request order.
-    pub resources: &'a [Described<'a>],
+    pub resources: &'a [ResourceConfigs<'a>],
 }
 
 /// An operation on one config (KIP-339).
@@ -114,19 +114,19 @@ pub struct DescribeConfigsView<'a> {
 
 /// One resource of a describe-configs request.
 #[derive(Debug, Clone, Copy)]
-pub struct QueryView<'a> {
+pub struct ConfigQueryView<'a> {
     table: generated::ConfigResource<'a>,
 }
 
 /// A zero-copy view of a describe-configs response.
 #[derive(Debug, Clone, Copy)]
-pub struct DescribeAnswerView<'a> {
+pub struct DescribeConfigsResponseView<'a> {
     table: generated::DescribeConfigsAnswer<'a>,
 }
 
 /// One resource of a describe-configs response.
 #[derive(Debug, Clone, Copy)]
-pub struct DescribedView<'a> {
+pub struct ResourceConfigsView<'a> {
     table: generated::ConfigsOf<'a>,
 }
 
@@ -189,17 +189,17 @@ impl<'a> DescribeConfigsView<'a> {
         let table =
             frame.table::<generated::DescribeConfigsRequest<'a>>(Kind::DescribeConfigs, false)?;
         no_payload(frame)?;
-        frame.bounded(table.resources().unwrap_or_default().len())?;
+        frame.check_entry_count(table.resources().unwrap_or_default().len())?;
         Ok(Self { table })
     }
 
     /// Returns [`DescribeConfigs::resources`].
-    pub fn resources(&self) -> impl ExactSizeIterator<Item = QueryView<'a>> + use<'a> {
-        self.table.resources().unwrap_or_default().iter().map(|table| QueryView { table })
+    pub fn resources(&self) -> impl ExactSizeIterator<Item = ConfigQueryView<'a>> + use<'a> {
+        self.table.resources().unwrap_or_default().iter().map(|table| ConfigQueryView { table })
     }
 }
 
-impl<'a> QueryView<'a> {
+impl<'a> ConfigQueryView<'a> {
     /// Returns [`ConfigQuery::resource`].
     pub fn resource(&self) -> Resource<'a> {
         Resource::of(self.table.type_(), self.table.name())
@@ -211,7 +211,7 @@ impl<'a> QueryView<'a> {
     }
 }
 
-impl DescribeAnswer<'_> {
+impl DescribeConfigsResponse<'_> {
     /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
@@ -221,7 +221,7 @@ impl DescribeAnswer<'_> {
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.answer(Kind::DescribeConfigs, correlation, 0, |builder| {
+        encoder.response(Kind::DescribeConfigs, correlation, 0, |builder| {
             let resources: Vec<_> =
                 self.resources.iter().map(|it| described(it, builder)).collect();
             let resources = Some(builder.create_vector(&resources));
@@ -231,7 +231,7 @@ impl DescribeAnswer<'_> {
     }
 }
 
-impl<'a> DescribeAnswerView<'a> {
+impl<'a> DescribeConfigsResponseView<'a> {
     /// Decodes the response.
     ///
     /// # Errors
@@ -244,12 +244,12 @@ impl<'a> DescribeAnswerView<'a> {
     }
 
     /// Returns [`DescribeConfigsResponse::resources`].
-    pub fn resources(&self) -> impl ExactSizeIterator<Item = DescribedView<'a>> + use<'a> {
-        self.table.resources().unwrap_or_default().iter().map(|table| DescribedView { table })
+    pub fn resources(&self) -> impl ExactSizeIterator<Item = ResourceConfigsView<'a>> + use<'a> {
+        self.table.resources().unwrap_or_default().iter().map(|table| ResourceConfigsView { table })
     }
 }
 
-impl<'a> DescribedView<'a> {
+impl<'a> ResourceConfigsView<'a> {
     /// Returns [`ResourceConfigs::error`].
     pub fn error(&self) -> ErrorCode {
         ErrorCode::new(self.table.error()).unwrap_or(ErrorCode::UnknownServerError)
@@ -266,8 +266,8 @@ impl<'a> DescribedView<'a> {
     }
 
     /// Returns [`ResourceConfigs::entries`].
-    pub fn entries(&self) -> impl ExactSizeIterator<Item = Entry<'a>> + use<'a> {
-        self.table.entries().unwrap_or_default().iter().map(|it| Entry {
+    pub fn entries(&self) -> impl ExactSizeIterator<Item = ConfigEntry<'a>> + use<'a> {
+        self.table.entries().unwrap_or_default().iter().map(|it| ConfigEntry {
             name: it.name().unwrap_or_default(),
             value: it.value(),
             source: it.source(),
@@ -306,10 +306,10 @@ impl<'a> AlterConfigsView<'a> {
         let table = frame.table::<generated::AlterConfigsRequest<'a>>(Kind::AlterConfigs, false)?;
         no_payload(frame)?;
         let resources = table.resources().unwrap_or_default();
-        frame.bounded(resources.len())?;
+        frame.check_entry_count(resources.len())?;
         for resource in resources {
             for change in resource.changes().unwrap_or_default() {
-                read_change(change).ok_or_else(|| frame.wrong("an unknown operation"))?;
+                read_change(change).ok_or_else(|| frame.invalid_field("an unknown operation"))?;
             }
         }
         Ok(Self { table })

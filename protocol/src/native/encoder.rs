@@ -21,9 +21,9 @@ pub struct Encoder {
 
 /// The prefix fields of the frame being encoded.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Subject {
+pub(super) struct FrameInfo {
     pub(super) kind: Kind,
-    pub(super) answer: bool,
+    pub(super) response: bool,
     pub(super) correlation: u64,
     pub(super) payload_bytes: usize,
 }
@@ -44,7 +44,7 @@ impl Encoder {
     /// valid until the next frame is encoded.
     pub(super) fn head<T>(
         &mut self,
-        subject: Subject,
+        info: FrameInfo,
         build: impl FnOnce(&mut Builder) -> WIPOffset<T>,
     ) -> Result<&[u8], FrameError> {
         self.builder.reset();
@@ -52,7 +52,7 @@ impl Encoder {
         self.builder.finish(root, None);
         let header = self.builder.finished_data();
         let header_bytes = header.len() + padding(header.len());
-        let frame_bytes = (PREFIX_BYTES + header_bytes).saturating_add(subject.payload_bytes);
+        let frame_bytes = (PREFIX_BYTES + header_bytes).saturating_add(info.payload_bytes);
         if header_bytes > HEADER_BYTES_MAX || frame_bytes > FRAME_BYTES_MAX {
             return Err(FrameError::TooLarge { bytes: frame_bytes });
         }
@@ -63,9 +63,9 @@ impl Encoder {
         let length = |bytes: usize| u32::try_from(bytes).expect("a frame is at most 16 MiB");
         let mut prefix = Prefix {
             frame_bytes: length(frame_bytes).into(),
-            kind: subject.kind.number().into(),
-            flags: flags(subject.answer).into(),
-            correlation: subject.correlation.into(),
+            kind: info.kind.number().into(),
+            flags: flags(info.response).into(),
+            correlation: info.correlation.into(),
             header_bytes: length(header_bytes).into(),
             crc: 0.into(),
         };
@@ -82,17 +82,17 @@ impl Encoder {
         payload_bytes: usize,
         build: impl FnOnce(&mut Builder) -> WIPOffset<T>,
     ) -> Result<&[u8], FrameError> {
-        self.head(Subject { kind, answer: false, correlation, payload_bytes }, build)
+        self.head(FrameInfo { kind, response: false, correlation, payload_bytes }, build)
     }
 
     /// Encodes the head of a response frame.
-    pub(super) fn answer<T>(
+    pub(super) fn response<T>(
         &mut self,
         kind: Kind,
         correlation: u64,
         payload_bytes: usize,
         build: impl FnOnce(&mut Builder) -> WIPOffset<T>,
     ) -> Result<&[u8], FrameError> {
-        self.head(Subject { kind, answer: true, correlation, payload_bytes }, build)
+        self.head(FrameInfo { kind, response: true, correlation, payload_bytes }, build)
     }
 }

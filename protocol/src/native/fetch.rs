@@ -9,13 +9,15 @@ use flatbuffers::Vector;
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
-use super::parts::{check_index, check_payload, no_payload, partition, payload_bytes, share, uuid};
+use super::parts::{
+    check_index, check_payload, no_payload, partition, payload_bytes, take_payload, uuid,
+};
 use crate::error_code::ErrorCode;
 use crate::ids::TopicPartition;
 
 /// The fetch position of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Entry {
+pub struct FetchEntry {
     /// The partition.
     pub partition: TopicPartition,
     /// The consumer's current leader epoch; -1 if unknown (KIP-320).
@@ -28,7 +30,7 @@ pub struct Entry {
 
 /// A native Fetch request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Request<'a> {
+pub struct FetchRequest<'a> {
     /// How long to wait for `bytes_min`, in milliseconds.
     pub wait_ms_max: i32,
     /// The minimum number of bytes to accumulate before responding.
@@ -40,12 +42,12 @@ pub struct Request<'a> {
     /// The consumer's rack (KIP-392); may be empty.
     pub rack: &'a str,
     /// One per partition; at most [`super::ENTRIES_MAX`].
-    pub entries: &'a [Entry],
+    pub entries: &'a [FetchEntry],
 }
 
 /// The fetch result for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Outcome {
+pub struct FetchOutcome {
     /// The entry's partition.
     pub partition: TopicPartition,
     /// The error code, or [`ErrorCode::None`] on success.
@@ -66,7 +68,7 @@ pub struct Outcome {
 
 /// An aborted transaction, whose records a `read_committed` consumer must drop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Aborted {
+pub struct AbortedTransaction {
     /// The partition's index in the outcomes.
     pub entry: u32,
     /// The transaction's producer id.
@@ -77,27 +79,27 @@ pub struct Aborted {
 
 /// A native Fetch response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Answer<'a> {
+pub struct FetchResponse<'a> {
     /// One outcome per entry with something to report, in request order.
-    pub outcomes: &'a [Outcome],
+    pub outcomes: &'a [FetchOutcome],
     /// The aborted transactions, sorted by entry and then by first offset.
-    pub aborted: &'a [Aborted],
+    pub aborted: &'a [AbortedTransaction],
 }
 
 /// A zero-copy view of a fetch request.
 #[derive(Debug, Clone, Copy)]
-pub struct RequestView<'a> {
+pub struct FetchRequestView<'a> {
     table: generated::FetchRequest<'a>,
 }
 
 /// A zero-copy view of a fetch response.
 #[derive(Debug, Clone, Copy)]
-pub struct AnswerView<'a> {
+pub struct FetchResponseView<'a> {
     table: generated::FetchAnswer<'a>,
     payload: &'a [u8],
 }
 
-impl Request<'_> {
+impl FetchRequest<'_> {
     /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
@@ -132,7 +134,7 @@ impl Request<'_> {
     }
 }
 
-impl<'a> RequestView<'a> {
+impl<'a> FetchRequestView<'a> {
     /// Decodes the request.
     ///
     /// # Errors
@@ -141,7 +143,7 @@ impl<'a> RequestView<'a> {
         let table = frame.table::<generated::FetchRequest<'a>>(Kind::Fetch, false)?;
         no_payload(frame)?;
         let entries = table.entries().unwrap_or_default();
-        frame.bounded(entries.len())?;
+        frame.check_entry_count(entries.len())?;
         for entry in entries {
             check_index(frame, entry.partition())?;
         }
@@ -174,8 +176,8 @@ impl<'a> RequestView<'a> {
     }
 
     /// Returns [`FetchRequest::entries`].
-    pub fn entries(&self) -> impl ExactSizeIterator<Item = Entry> + use<'a> {
-        self.table.entries().unwrap_or_default().iter().map(|it| Entry {
+    pub fn entries(&self) -> impl ExactSizeIterator<Item = FetchEntry> + use<'a> {
+        self.table.entries().unwrap_or_default().iter().map(|it| FetchEntry {
             partition: partition(it.topic(), it.partition()),
             leader_epoch: it.leader_epoch(),
             offset: it.offset(),
@@ -184,7 +186,7 @@ impl<'a> RequestView<'a> {
     }
 }
 
-impl Answer<'_> {
+impl FetchResponse<'_> {
     /// Encodes the response head. The caller sends the outcomes' batches after it, in order.
     ///
     /// # Errors
@@ -195,7 +197,7 @@ impl Answer<'_> {
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
         let payload_bytes = payload_bytes(self.outcomes.iter().map(|it| it.batch_bytes));
-        encoder.answer(Kind::Fetch, correlation, payload_bytes, |builder| {
+        encoder.response(Kind::Fetch, correlation, payload_bytes, |builder| {
             let outcomes = self.outcomes.iter().map(|it| {
                 let TopicPartition { topic, index } = it.partition;
                 generated::FetchOutcome::new(
@@ -224,7 +226,7 @@ impl Answer<'_> {
     }
 }
 
-impl<'a> AnswerView<'a> {
+impl<'a> FetchResponseView<'a> {
     /// Decodes the response.
     ///
     /// # Errors
@@ -241,10 +243,10 @@ impl<'a> AnswerView<'a> {
     }
 
     /// Iterates over the outcomes and their batches, which are not yet validated.
-    pub fn outcomes(&self) -> impl ExactSizeIterator<Item = (Outcome, &'a [u8])> + use<'a> {
+    pub fn outcomes(&self) -> impl ExactSizeIterator<Item = (FetchOutcome, &'a [u8])> + use<'a> {
         let mut rest = self.payload;
         self.raw_outcomes().iter().map(move |it| {
-            let outcome = Outcome {
+            let outcome = FetchOutcome {
                 partition: partition(it.topic(), it.partition()),
                 error: ErrorCode::new(it.error()).unwrap_or(ErrorCode::UnknownServerError),
                 high_watermark: it.high_watermark(),
@@ -254,13 +256,13 @@ impl<'a> AnswerView<'a> {
                 leader_epoch: it.leader_epoch(),
                 batch_bytes: it.batch_bytes(),
             };
-            (outcome, share(&mut rest, it.batch_bytes()))
+            (outcome, take_payload(&mut rest, it.batch_bytes()))
         })
     }
 
     /// Returns [`FetchResponse::aborted`].
-    pub fn aborted(&self) -> impl ExactSizeIterator<Item = Aborted> + use<'a> {
-        self.table.aborted().unwrap_or_default().iter().map(|it| Aborted {
+    pub fn aborted(&self) -> impl ExactSizeIterator<Item = AbortedTransaction> + use<'a> {
+        self.table.aborted().unwrap_or_default().iter().map(|it| AbortedTransaction {
             entry: it.entry(),
             producer_id: it.producer_id(),
             first_offset: it.first_offset(),

@@ -38,7 +38,7 @@ pub const DEPTH_MAX: usize = 16;
 pub const ENTRIES_MAX: usize = 4_096;
 
 const HEADER_ALIGNMENT: usize = 8;
-const FLAG_ANSWER: u16 = 1;
+const FLAG_RESPONSE: u16 = 1;
 /// Limits a header's apparent size, which counts shared data once per reference, to this multiple
 /// of the frame size.
 const APPARENT_SIZE_FACTOR: usize = 4;
@@ -206,7 +206,7 @@ impl FrameError {
 #[derive(Debug, Clone, Copy)]
 pub struct Frame<'a> {
     kind: Kind,
-    answer: bool,
+    response: bool,
     correlation: u64,
     header: &'a [u8],
     payload: &'a [u8],
@@ -264,12 +264,12 @@ impl<'a> Frame<'a> {
             return Err(FrameError::Checksum { declared, computed });
         }
         let flags = prefix.flags.get();
-        if flags & !FLAG_ANSWER != 0 {
+        if flags & !FLAG_RESPONSE != 0 {
             return Err(FrameError::Flags { flags });
         }
         let (number, correlation) = (prefix.kind.get(), prefix.correlation.get());
         let kind = Kind::new(number).ok_or(FrameError::UnknownKind { number, correlation })?;
-        Ok(Self { kind, answer: flags & FLAG_ANSWER != 0, correlation, header, payload })
+        Ok(Self { kind, response: flags & FLAG_RESPONSE != 0, correlation, header, payload })
     }
 
     /// Returns the frame's message type.
@@ -278,8 +278,8 @@ impl<'a> Frame<'a> {
     }
 
     /// Whether the frame is a response.
-    pub const fn is_answer(&self) -> bool {
-        self.answer
+    pub const fn is_response(&self) -> bool {
+        self.response
     }
 
     /// Returns the correlation id.
@@ -293,11 +293,11 @@ impl<'a> Frame<'a> {
     }
 
     /// Verifies the header and views it as `T`.
-    pub(super) fn table<T>(&self, expected: Kind, answer: bool) -> Result<T::Inner, FrameError>
+    pub(super) fn table<T>(&self, expected: Kind, response: bool) -> Result<T::Inner, FrameError>
     where
         T: Follow<'a> + Verifiable + 'a,
     {
-        if self.kind != expected || self.answer != answer {
+        if self.kind != expected || self.response != response {
             return Err(FrameError::WrongKind { expected, actual: self.kind });
         }
         let options = VerifierOptions {
@@ -312,19 +312,19 @@ impl<'a> Frame<'a> {
     }
 
     /// Returns the error for an invalid header field.
-    pub(super) const fn wrong(&self, what: &'static str) -> FrameError {
+    pub(super) const fn invalid_field(&self, what: &'static str) -> FrameError {
         FrameError::Field { kind: self.kind, what }
     }
 
     /// Rejects a list with more than `ENTRIES_MAX` entries.
-    pub(super) fn bounded(&self, entries: usize) -> Result<(), FrameError> {
-        if entries <= ENTRIES_MAX { Ok(()) } else { Err(self.wrong("too many entries")) }
+    pub(super) fn check_entry_count(&self, entries: usize) -> Result<(), FrameError> {
+        if entries <= ENTRIES_MAX { Ok(()) } else { Err(self.invalid_field("too many entries")) }
     }
 }
 
 /// Returns the prefix flags for a request or a response.
-pub(super) const fn flags(answer: bool) -> u16 {
-    if answer { FLAG_ANSWER } else { 0 }
+pub(super) const fn flags(response: bool) -> u16 {
+    if response { FLAG_RESPONSE } else { 0 }
 }
 
 /// Returns the padding needed to align a header.

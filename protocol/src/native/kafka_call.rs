@@ -7,14 +7,14 @@ use super::generated::corelog::native as generated;
 
 /// The header of a tunneled Kafka request; the payload is the request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Call {
+pub struct KafkaCallRequest {
     /// The API's key.
     pub api: i16,
     /// The version of request and response.
     pub version: i16,
 }
 
-impl Call {
+impl KafkaCallRequest {
     /// Encodes the request head. The caller sends the body after it.
     ///
     /// # Errors
@@ -43,12 +43,12 @@ impl Call {
 
 /// The header of a tunneled Kafka response; the payload is the response body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Answer {
+pub struct KafkaCallResponse {
     /// The version that the response is written in.
     pub version: i16,
 }
 
-impl Answer {
+impl KafkaCallResponse {
     /// Encodes the response head. The caller sends the body after it.
     ///
     /// # Errors
@@ -59,7 +59,7 @@ impl Answer {
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.answer(Kind::KafkaCall, correlation, payload_bytes, |builder| {
+        encoder.response(Kind::KafkaCall, correlation, payload_bytes, |builder| {
             let fields = generated::KafkaAnswerArgs { version: self.version };
             generated::KafkaAnswer::create(builder, &fields)
         })

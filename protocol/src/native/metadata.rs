@@ -15,7 +15,7 @@ mod write;
 
 /// A native Metadata request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Request<'a> {
+pub struct MetadataRequest<'a> {
     /// The topics to describe; at most [`super::ENTRIES_MAX`]. Ignored if `all` is set.
     pub topics: &'a [TopicRef<'a>],
     /// Whether to return all topics, in name order.
@@ -81,7 +81,7 @@ pub struct Topic<'a> {
 
 /// A native Metadata response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Answer<'a> {
+pub struct MetadataResponse<'a> {
     /// The cluster's id.
     pub cluster_id: &'a str,
     /// The broker id of the controller; -1 if there is none.
@@ -96,13 +96,13 @@ pub struct Answer<'a> {
 
 /// A zero-copy view of a metadata request.
 #[derive(Debug, Clone, Copy)]
-pub struct RequestView<'a> {
+pub struct MetadataRequestView<'a> {
     table: generated::MetadataRequest<'a>,
 }
 
 /// A zero-copy view of a metadata response.
 #[derive(Debug, Clone, Copy)]
-pub struct AnswerView<'a> {
+pub struct MetadataResponseView<'a> {
     table: generated::MetadataAnswer<'a>,
 }
 
@@ -134,7 +134,7 @@ struct Ids<'a> {
     count: usize,
 }
 
-impl<'a> Request<'a> {
+impl<'a> MetadataRequest<'a> {
     /// Creates a request for the cluster and its brokers, without topics.
     pub const fn cluster() -> Self {
         Self { topics: &[], all: false, after: "", partitions: false, create: false }
@@ -174,7 +174,7 @@ impl<'a> Request<'a> {
     }
 }
 
-impl<'a> RequestView<'a> {
+impl<'a> MetadataRequestView<'a> {
     /// Decodes the request.
     ///
     /// # Errors
@@ -212,7 +212,7 @@ impl<'a> RequestView<'a> {
     }
 }
 
-impl<'a> AnswerView<'a> {
+impl<'a> MetadataResponseView<'a> {
     /// Decodes the response.
     ///
     /// # Errors
@@ -231,7 +231,7 @@ impl<'a> AnswerView<'a> {
             let listed = topic.replicas().unwrap_or_default().len();
             let listed_in_sync = topic.in_sync().unwrap_or_default().len();
             if (listed, listed_in_sync) != (replicas, in_sync) {
-                return Err(frame.wrong("partitions whose replicas do not add up"));
+                return Err(frame.invalid_field("partitions whose replicas do not add up"));
             }
         }
         Ok(Self { table })

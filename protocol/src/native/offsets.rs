@@ -16,7 +16,7 @@ pub const MAX_TIMESTAMP: i64 = -3;
 
 /// The offset lookup for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Entry {
+pub struct ListOffsetsEntry {
     /// The partition.
     pub partition: TopicPartition,
     /// The consumer's current leader epoch; -1 if unknown.
@@ -27,16 +27,16 @@ pub struct Entry {
 
 /// A native ListOffsets request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Request<'a> {
+pub struct ListOffsetsRequest<'a> {
     /// Whether [`LATEST`] returns the last stable offset.
     pub read_committed: bool,
     /// One per partition; at most [`super::ENTRIES_MAX`].
-    pub entries: &'a [Entry],
+    pub entries: &'a [ListOffsetsEntry],
 }
 
 /// The lookup result for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Outcome {
+pub struct ListOffsetsOutcome {
     /// The entry's partition.
     pub partition: TopicPartition,
     /// The error code, or [`ErrorCode::None`] on success.
@@ -51,24 +51,24 @@ pub struct Outcome {
 
 /// A native ListOffsets response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Answer<'a> {
+pub struct ListOffsetsResponse<'a> {
     /// One outcome per entry, in request order.
-    pub outcomes: &'a [Outcome],
+    pub outcomes: &'a [ListOffsetsOutcome],
 }
 
 /// A zero-copy view of a list-offsets request.
 #[derive(Debug, Clone, Copy)]
-pub struct RequestView<'a> {
+pub struct ListOffsetsRequestView<'a> {
     table: generated::ListOffsetsRequest<'a>,
 }
 
 /// A zero-copy view of a list-offsets response.
 #[derive(Debug, Clone, Copy)]
-pub struct AnswerView<'a> {
+pub struct ListOffsetsResponseView<'a> {
     table: generated::ListOffsetsAnswer<'a>,
 }
 
-impl Request<'_> {
+impl ListOffsetsRequest<'_> {
     /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
@@ -92,7 +92,7 @@ impl Request<'_> {
     }
 }
 
-impl<'a> RequestView<'a> {
+impl<'a> ListOffsetsRequestView<'a> {
     /// Decodes the request.
     ///
     /// # Errors
@@ -101,7 +101,7 @@ impl<'a> RequestView<'a> {
         let table = frame.table::<generated::ListOffsetsRequest<'a>>(Kind::ListOffsets, false)?;
         no_payload(frame)?;
         let entries = table.entries().unwrap_or_default();
-        frame.bounded(entries.len())?;
+        frame.check_entry_count(entries.len())?;
         for entry in entries {
             check_index(frame, entry.partition())?;
         }
@@ -114,8 +114,8 @@ impl<'a> RequestView<'a> {
     }
 
     /// Returns [`ListOffsetsRequest::entries`].
-    pub fn entries(&self) -> impl ExactSizeIterator<Item = Entry> + use<'a> {
-        self.table.entries().unwrap_or_default().iter().map(|it| Entry {
+    pub fn entries(&self) -> impl ExactSizeIterator<Item = ListOffsetsEntry> + use<'a> {
+        self.table.entries().unwrap_or_default().iter().map(|it| ListOffsetsEntry {
             partition: partition(it.topic(), it.partition()),
             leader_epoch: it.leader_epoch(),
             timestamp: it.timestamp(),
@@ -123,7 +123,7 @@ impl<'a> RequestView<'a> {
     }
 }
 
-impl Answer<'_> {
+impl ListOffsetsResponse<'_> {
     /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
@@ -133,7 +133,7 @@ impl Answer<'_> {
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.answer(Kind::ListOffsets, correlation, 0, |builder| {
+        encoder.response(Kind::ListOffsets, correlation, 0, |builder| {
             let outcomes = self.outcomes.iter().map(|it| {
                 let TopicPartition { topic, index } = it.partition;
                 generated::ListOffsetsOutcome::new(
@@ -154,7 +154,7 @@ impl Answer<'_> {
     }
 }
 
-impl<'a> AnswerView<'a> {
+impl<'a> ListOffsetsResponseView<'a> {
     /// Decodes the response.
     ///
     /// # Errors
@@ -169,8 +169,8 @@ impl<'a> AnswerView<'a> {
     }
 
     /// Returns [`ListOffsetsResponse::outcomes`].
-    pub fn outcomes(&self) -> impl ExactSizeIterator<Item = Outcome> + use<'a> {
-        self.table.outcomes().unwrap_or_default().iter().map(|it| Outcome {
+    pub fn outcomes(&self) -> impl ExactSizeIterator<Item = ListOffsetsOutcome> + use<'a> {
+        self.table.outcomes().unwrap_or_default().iter().map(|it| ListOffsetsOutcome {
             partition: partition(it.topic(), it.partition()),
             error: ErrorCode::new(it.error()).unwrap_or(ErrorCode::UnknownServerError),
             offset: it.offset(),
@@ -238,7 +238,7 @@ impl<'a> DeleteRecordsView<'a> {
             frame.table::<generated::DeleteRecordsRequest<'a>>(Kind::DeleteRecords, false)?;
         no_payload(frame)?;
         let entries = table.entries().unwrap_or_default();
-        frame.bounded(entries.len())?;
+        frame.check_entry_count(entries.len())?;
         for entry in entries {
             check_index(frame, entry.partition())?;
         }

@@ -28,7 +28,7 @@ impl Outcome<'_> {
 
 /// The response to an admin request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Answer<'a> {
+pub struct AdminResponse<'a> {
     /// The kind of the request.
     pub kind: Kind,
     /// One per item of the request.
@@ -37,11 +37,11 @@ pub struct Answer<'a> {
 
 /// A zero-copy view of an admin response.
 #[derive(Debug, Clone, Copy)]
-pub struct AnswerView<'a> {
+pub struct AdminResponseView<'a> {
     table: generated::OutcomesAnswer<'a>,
 }
 
-impl Answer<'_> {
+impl AdminResponse<'_> {
     /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
@@ -51,7 +51,7 @@ impl Answer<'_> {
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.answer(self.kind, correlation, 0, |builder| {
+        encoder.response(self.kind, correlation, 0, |builder| {
             let mut outcomes = Vec::with_capacity(self.outcomes.len());
             for outcome in self.outcomes {
                 let message = outcome.message;
@@ -70,7 +70,7 @@ impl Answer<'_> {
     }
 }
 
-impl<'a> AnswerView<'a> {
+impl<'a> AdminResponseView<'a> {
     /// Decodes the response to a request of `kind`.
     ///
     /// # Errors

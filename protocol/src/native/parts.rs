@@ -19,36 +19,40 @@ pub(super) fn partition(topic: &generated::Uuid, index: i32) -> TopicPartition {
 }
 
 pub(super) fn check_index(frame: &Frame<'_>, index: i32) -> Result<(), FrameError> {
-    if index >= 0 { Ok(()) } else { Err(frame.wrong("a negative partition index")) }
+    if index >= 0 { Ok(()) } else { Err(frame.invalid_field("a negative partition index")) }
 }
 
 /// Checks that the entries' sizes add up to the payload length.
 pub(super) fn check_payload(
     frame: &Frame<'_>,
-    shares: impl Iterator<Item = u32>,
+    sizes: impl Iterator<Item = u32>,
 ) -> Result<(), FrameError> {
-    let total: u64 = shares.map(u64::from).sum();
+    let total: u64 = sizes.map(u64::from).sum();
     if usize::try_from(total) == Ok(frame.payload().len()) {
         Ok(())
     } else {
-        Err(frame.wrong("batch sizes that do not add up to the payload length"))
+        Err(frame.invalid_field("batch sizes that do not add up to the payload length"))
     }
 }
 
 /// Sums the entries' sizes, for encoding a frame.
-pub(super) fn payload_bytes(shares: impl Iterator<Item = u32>) -> usize {
-    shares.map(|bytes| bytes as usize).fold(0, usize::saturating_add)
+pub(super) fn payload_bytes(sizes: impl Iterator<Item = u32>) -> usize {
+    sizes.map(|bytes| bytes as usize).fold(0, usize::saturating_add)
 }
 
 /// Splits the next `bytes` bytes off the payload.
-pub(super) fn share<'a>(rest: &mut &'a [u8], bytes: u32) -> &'a [u8] {
-    let (share, after) =
+pub(super) fn take_payload<'a>(rest: &mut &'a [u8], bytes: u32) -> &'a [u8] {
+    let (taken, after) =
         rest.split_at_checked(bytes as usize).expect("decoding checked that the sizes add up");
     *rest = after;
-    share
+    taken
 }
 
 /// Rejects a payload on a message that must not have one.
 pub(super) fn no_payload(frame: &Frame<'_>) -> Result<(), FrameError> {
-    if frame.payload().is_empty() { Ok(()) } else { Err(frame.wrong("an unexpected payload")) }
+    if frame.payload().is_empty() {
+        Ok(())
+    } else {
+        Err(frame.invalid_field("an unexpected payload"))
+    }
 }

@@ -9,13 +9,15 @@ use flatbuffers::Vector;
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
-use super::parts::{check_index, check_payload, no_payload, partition, payload_bytes, share, uuid};
+use super::parts::{
+    check_index, check_payload, no_payload, partition, payload_bytes, take_payload, uuid,
+};
 use crate::error_code::ErrorCode;
 use crate::ids::TopicPartition;
 
 /// The destination and size of one batch in the payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Entry {
+pub struct ProduceEntry {
     /// The partition.
     pub partition: TopicPartition,
     /// The batch's size, in bytes.
@@ -24,7 +26,7 @@ pub struct Entry {
 
 /// A native Produce request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Request<'a> {
+pub struct ProduceRequest<'a> {
     /// 0: no response; 1: respond once durable on the leader; -1: once durable on all in-sync
     /// replicas.
     pub acks: i16,
@@ -33,12 +35,12 @@ pub struct Request<'a> {
     /// Set when the producer writes inside a transaction.
     pub transactional_id: Option<&'a str>,
     /// One per batch; at most [`super::ENTRIES_MAX`].
-    pub entries: &'a [Entry],
+    pub entries: &'a [ProduceEntry],
 }
 
 /// The append result for one batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Outcome {
+pub struct ProduceOutcome {
     /// The entry's partition.
     pub partition: TopicPartition,
     /// The error code, or [`ErrorCode::None`] on success.
@@ -53,7 +55,7 @@ pub struct Outcome {
 
 /// Details about a rejected batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Problem<'a> {
+pub struct RecordProblem<'a> {
     /// The batch's index in the request's entries.
     pub entry: u32,
     /// The record's index in the batch; `None` if the error concerns the whole batch.
@@ -64,27 +66,27 @@ pub struct Problem<'a> {
 
 /// A native Produce response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Answer<'a> {
+pub struct ProduceResponse<'a> {
     /// One per entry of the request, in its order.
-    pub outcomes: &'a [Outcome],
+    pub outcomes: &'a [ProduceOutcome],
     /// Details about rejected batches; usually empty.
-    pub problems: &'a [Problem<'a>],
+    pub problems: &'a [RecordProblem<'a>],
 }
 
 /// A zero-copy view of a produce request.
 #[derive(Debug, Clone, Copy)]
-pub struct RequestView<'a> {
+pub struct ProduceRequestView<'a> {
     table: generated::ProduceRequest<'a>,
     payload: &'a [u8],
 }
 
 /// A zero-copy view of a produce response.
 #[derive(Debug, Clone, Copy)]
-pub struct AnswerView<'a> {
+pub struct ProduceResponseView<'a> {
     table: generated::ProduceAnswer<'a>,
 }
 
-impl Request<'_> {
+impl ProduceRequest<'_> {
     /// Encodes the request head. The caller sends the batches after it, in entry order.
     ///
     /// # Errors
@@ -111,7 +113,7 @@ impl Request<'_> {
     }
 }
 
-impl<'a> RequestView<'a> {
+impl<'a> ProduceRequestView<'a> {
     /// Decodes the request.
     ///
     /// # Errors
@@ -120,7 +122,7 @@ impl<'a> RequestView<'a> {
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::ProduceRequest<'a>>(Kind::Produce, false)?;
         let view = Self { table, payload: frame.payload() };
-        frame.bounded(view.entries().len())?;
+        frame.check_entry_count(view.entries().len())?;
         for entry in view.entries() {
             check_index(frame, entry.partition())?;
         }
@@ -157,7 +159,10 @@ impl<'a> RequestView<'a> {
     pub fn batches(&self) -> impl ExactSizeIterator<Item = (TopicPartition, &'a [u8])> + use<'a> {
         let mut rest = self.payload;
         self.entries().iter().map(move |entry| {
-            (partition(entry.topic(), entry.partition()), share(&mut rest, entry.batch_bytes()))
+            (
+                partition(entry.topic(), entry.partition()),
+                take_payload(&mut rest, entry.batch_bytes()),
+            )
         })
     }
 
@@ -166,7 +171,7 @@ impl<'a> RequestView<'a> {
     }
 }
 
-impl Answer<'_> {
+impl ProduceResponse<'_> {
     /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
@@ -176,7 +181,7 @@ impl Answer<'_> {
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.answer(Kind::Produce, correlation, 0, |builder| {
+        encoder.response(Kind::Produce, correlation, 0, |builder| {
             let outcomes = self.outcomes.iter().map(|it| {
                 let TopicPartition { topic, index } = it.partition;
                 generated::ProduceOutcome::new(
@@ -206,7 +211,7 @@ impl Answer<'_> {
     }
 }
 
-impl<'a> AnswerView<'a> {
+impl<'a> ProduceResponseView<'a> {
     /// Decodes the response.
     ///
     /// # Errors
@@ -221,8 +226,8 @@ impl<'a> AnswerView<'a> {
     }
 
     /// Returns [`ProduceResponse::outcomes`].
-    pub fn outcomes(&self) -> impl ExactSizeIterator<Item = Outcome> + use<'a> {
-        self.table.outcomes().unwrap_or_default().iter().map(|it| Outcome {
+    pub fn outcomes(&self) -> impl ExactSizeIterator<Item = ProduceOutcome> + use<'a> {
+        self.table.outcomes().unwrap_or_default().iter().map(|it| ProduceOutcome {
             partition: partition(it.topic(), it.partition()),
             error: ErrorCode::new(it.error()).unwrap_or(ErrorCode::UnknownServerError),
             base_offset: it.base_offset(),
@@ -232,8 +237,8 @@ impl<'a> AnswerView<'a> {
     }
 
     /// Returns [`ProduceResponse::problems`].
-    pub fn problems(&self) -> impl ExactSizeIterator<Item = Problem<'a>> + use<'a> {
-        self.table.problems().unwrap_or_default().iter().map(|it| Problem {
+    pub fn problems(&self) -> impl ExactSizeIterator<Item = RecordProblem<'a>> + use<'a> {
+        self.table.problems().unwrap_or_default().iter().map(|it| RecordProblem {
             entry: it.entry(),
             record: u32::try_from(it.record()).ok(),
             message: it.message().unwrap_or_default(),

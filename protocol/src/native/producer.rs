@@ -8,7 +8,7 @@ use super::parts::no_payload;
 
 /// A request for a producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Request<'a> {
+pub struct InitProducerRequest<'a> {
     /// Set for a transactional producer.
     pub transactional_id: Option<&'a str>,
     /// The transaction timeout, in milliseconds.
@@ -21,14 +21,14 @@ pub struct Request<'a> {
 
 /// The assigned producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Answer {
+pub struct InitProducerResponse {
     /// The producer id.
     pub producer_id: i64,
     /// The producer epoch.
     pub producer_epoch: i16,
 }
 
-impl<'a> Request<'a> {
+impl<'a> InitProducerRequest<'a> {
     /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
@@ -65,7 +65,7 @@ impl<'a> Request<'a> {
     }
 }
 
-impl Answer {
+impl InitProducerResponse {
     /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
@@ -75,7 +75,7 @@ impl Answer {
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.answer(Kind::InitProducer, correlation, 0, |builder| {
+        encoder.response(Kind::InitProducer, correlation, 0, |builder| {
             let Self { producer_id, producer_epoch } = *self;
             let fields = generated::InitProducerAnswerArgs { producer_id, producer_epoch };
             generated::InitProducerAnswer::create(builder, &fields)

@@ -19,7 +19,7 @@ pub struct SnapshotPiece {
 
 /// The response to [`SnapshotPiece`]; the payload is the piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SnapshotPieceAnswer {
+pub struct SnapshotPieceResponse {
     /// The total file size in bytes; 0 if the snapshot no longer exists.
     pub file_bytes: u64,
 }
@@ -41,7 +41,7 @@ pub struct Greeting<'a> {
 
 /// A request to describe the quorum and optionally add or remove a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Quorum<'a> {
+pub struct QuorumRequest<'a> {
     /// The coordinator to add, as `4@host:port`.
     pub add: Option<&'a str>,
     /// The id of the member to remove.
@@ -67,7 +67,7 @@ pub struct Member<'a> {
 
 /// The controller's view of the quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct QuorumAnswer<'a> {
+pub struct QuorumResponse<'a> {
     /// The controller's term.
     pub term: u64,
     /// The commit index.
@@ -78,7 +78,7 @@ pub struct QuorumAnswer<'a> {
 
 /// A zero-copy view of a quorum response.
 #[derive(Debug, Clone, Copy)]
-pub struct QuorumAnswerView<'a> {
+pub struct QuorumResponseView<'a> {
     table: generated::QuorumAnswer<'a>,
 }
 
@@ -112,7 +112,7 @@ impl SnapshotPiece {
     }
 }
 
-impl SnapshotPieceAnswer {
+impl SnapshotPieceResponse {
     /// Encodes the response head. The caller sends the piece after it.
     ///
     /// # Errors
@@ -123,7 +123,7 @@ impl SnapshotPieceAnswer {
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.answer(Kind::SnapshotPiece, correlation, piece_bytes, |builder| {
+        encoder.response(Kind::SnapshotPiece, correlation, piece_bytes, |builder| {
             let fields = generated::SnapshotPieceAnswerArgs { file_bytes: self.file_bytes };
             generated::SnapshotPieceAnswer::create(builder, &fields)
         })
@@ -165,12 +165,12 @@ impl<'a> Greeting<'a> {
     ///
     /// # Errors
     /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
-    pub fn encode_answer<'e>(
+    pub fn encode_response<'e>(
         &self,
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.answer(Kind::Greet, correlation, 0, |builder| {
+        encoder.response(Kind::Greet, correlation, 0, |builder| {
             let fields = generated::GreetAnswerArgs {
                 id: self.id,
                 disk: self.disk,
@@ -202,7 +202,7 @@ impl<'a> Greeting<'a> {
     ///
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
-    pub fn read_answer(frame: &Frame<'a>) -> Result<Self, FrameError> {
+    pub fn read_response(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::GreetAnswer<'a>>(Kind::Greet, true)?;
         no_payload(frame)?;
         Ok(Self {
@@ -215,7 +215,7 @@ impl<'a> Greeting<'a> {
     }
 }
 
-impl<'a> Quorum<'a> {
+impl<'a> QuorumRequest<'a> {
     /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
@@ -245,7 +245,7 @@ impl<'a> Quorum<'a> {
     }
 }
 
-impl QuorumAnswer<'_> {
+impl QuorumResponse<'_> {
     /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
@@ -255,7 +255,7 @@ impl QuorumAnswer<'_> {
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.answer(Kind::Quorum, correlation, 0, |builder| {
+        encoder.response(Kind::Quorum, correlation, 0, |builder| {
             let member = |it: &Member<'_>| {
                 let fields = generated::QuorumMemberArgs {
                     id: it.id,
@@ -276,7 +276,7 @@ impl QuorumAnswer<'_> {
     }
 }
 
-impl<'a> QuorumAnswerView<'a> {
+impl<'a> QuorumResponseView<'a> {
     /// Decodes the response.
     ///
     /// # Errors

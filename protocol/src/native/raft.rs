@@ -6,7 +6,7 @@
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
-use super::parts::{check_payload, share};
+use super::parts::{check_payload, take_payload};
 
 /// One Raft message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -132,7 +132,7 @@ impl<'a> MessageView<'a> {
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::RaftRequest<'a>>(Kind::Raft, false)?;
         let entries = table.entries().unwrap_or_default();
-        frame.bounded(entries.len())?;
+        frame.check_entry_count(entries.len())?;
         check_payload(frame, entries.iter().flat_map(|it| [it.data_bytes(), it.context_bytes()]))?;
         Ok(Self { table, payload: frame.payload() })
     }
@@ -166,8 +166,8 @@ impl<'a> MessageView<'a> {
             kind: it.type_(),
             index: it.index(),
             term: it.term(),
-            data: share(&mut rest, it.data_bytes()),
-            context: share(&mut rest, it.context_bytes()),
+            data: take_payload(&mut rest, it.data_bytes()),
+            context: take_payload(&mut rest, it.context_bytes()),
         })
     }
 

@@ -8,7 +8,9 @@ use flatbuffers::Vector;
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
-use super::parts::{check_index, check_payload, no_payload, partition, payload_bytes, share, uuid};
+use super::parts::{
+    check_index, check_payload, no_payload, partition, payload_bytes, take_payload, uuid,
+};
 use crate::epoch::LeaderEpoch;
 use crate::error_code::ErrorCode;
 use crate::ids::TopicPartition;
@@ -16,7 +18,7 @@ use crate::offset::Offset;
 
 /// A follower's position in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Entry {
+pub struct ReplicaFetchEntry {
     /// The partition.
     pub partition: TopicPartition,
     /// The follower's current leader epoch.
@@ -33,7 +35,7 @@ pub struct Entry {
 
 /// A follower's fetch request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Request<'a> {
+pub struct ReplicaFetchRequest<'a> {
     /// The follower's broker id.
     pub broker: i32,
     /// The follower's broker epoch.
@@ -44,14 +46,14 @@ pub struct Request<'a> {
     /// The payload size limit in bytes; a single batch may exceed it.
     pub bytes_max: u32,
     /// The partitions whose position changed; at most [`super::ENTRIES_MAX`].
-    pub entries: &'a [Entry],
+    pub entries: &'a [ReplicaFetchEntry],
     /// Partitions that the follower no longer replicates.
     pub forgotten: &'a [TopicPartition],
 }
 
 /// The leader's update for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Outcome {
+pub struct ReplicaFetchOutcome {
     /// The partition.
     pub partition: TopicPartition,
     /// The error code, or [`ErrorCode::None`]. After an error, replication stops until the follower
@@ -62,7 +64,7 @@ pub struct Outcome {
     /// If the logs diverge before the follower's log end: the last epoch that they may share, and
     /// its end offset on the leader. No batches are sent, and the follower must list the partition
     /// again.
-    pub parting: Option<(LeaderEpoch, Offset)>,
+    pub diverging_epoch: Option<(LeaderEpoch, Offset)>,
     /// The high watermark: every record below it is committed.
     pub high_watermark: Offset,
     /// The leader's log start offset.
@@ -78,20 +80,20 @@ pub struct Outcome {
 
 /// The response to a replica fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Answer<'a> {
+pub struct ReplicaFetchResponse<'a> {
     /// One outcome for each partition with new data or changed state.
-    pub outcomes: &'a [Outcome],
+    pub outcomes: &'a [ReplicaFetchOutcome],
 }
 
 /// A zero-copy view of a replica fetch request.
 #[derive(Debug, Clone, Copy)]
-pub struct RequestView<'a> {
+pub struct ReplicaFetchRequestView<'a> {
     table: generated::ReplicaFetchRequest<'a>,
 }
 
 /// A zero-copy view of a replica fetch response.
 #[derive(Debug, Clone, Copy)]
-pub struct AnswerView<'a> {
+pub struct ReplicaFetchResponseView<'a> {
     table: generated::ReplicaFetchAnswer<'a>,
     payload: &'a [u8],
 }
@@ -105,7 +107,7 @@ fn offset(value: i64) -> Offset {
     Offset::new(value).expect("decoding rejects negative offsets")
 }
 
-impl Request<'_> {
+impl ReplicaFetchRequest<'_> {
     /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
@@ -147,7 +149,7 @@ impl Request<'_> {
     }
 }
 
-impl<'a> RequestView<'a> {
+impl<'a> ReplicaFetchRequestView<'a> {
     /// Decodes the request.
     ///
     /// # Errors
@@ -157,19 +159,19 @@ impl<'a> RequestView<'a> {
         no_payload(frame)?;
         let entries = table.entries().unwrap_or_default();
         let forgotten = table.forgotten().unwrap_or_default();
-        frame.bounded(entries.len())?;
-        frame.bounded(forgotten.len())?;
+        frame.check_entry_count(entries.len())?;
+        frame.check_entry_count(forgotten.len())?;
         for entry in entries {
             check_index(frame, entry.partition())?;
             let fits = (0..=entry.end()).contains(&entry.durable())
                 && entry.log_start() >= 0
                 && entry.leader_epoch() >= 0;
             if !fits {
-                return Err(frame.wrong("an invalid log position"));
+                return Err(frame.invalid_field("an invalid log position"));
             }
         }
-        for place in forgotten {
-            check_index(frame, place.partition())?;
+        for entry in forgotten {
+            check_index(frame, entry.partition())?;
         }
         Ok(Self { table })
     }
@@ -195,8 +197,8 @@ impl<'a> RequestView<'a> {
     }
 
     /// Returns [`ReplicaFetchRequest::entries`].
-    pub fn entries(&self) -> impl ExactSizeIterator<Item = Entry> + use<'a> {
-        self.table.entries().unwrap_or_default().iter().map(|it| Entry {
+    pub fn entries(&self) -> impl ExactSizeIterator<Item = ReplicaFetchEntry> + use<'a> {
+        self.table.entries().unwrap_or_default().iter().map(|it| ReplicaFetchEntry {
             partition: partition(it.topic(), it.partition()),
             leader_epoch: LeaderEpoch::new(it.leader_epoch()).unwrap_or_default(),
             end: offset(it.end()),
@@ -213,7 +215,7 @@ impl<'a> RequestView<'a> {
     }
 }
 
-impl Answer<'_> {
+impl ReplicaFetchResponse<'_> {
     /// Encodes the response head. The caller sends the outcomes' batches after it, in order.
     ///
     /// # Errors
@@ -224,10 +226,11 @@ impl Answer<'_> {
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
         let payload_bytes = payload_bytes(self.outcomes.iter().map(|it| it.batch_bytes));
-        encoder.answer(Kind::ReplicaFetch, correlation, payload_bytes, |builder| {
+        encoder.response(Kind::ReplicaFetch, correlation, payload_bytes, |builder| {
             let outcomes = self.outcomes.iter().map(|it| {
                 let TopicPartition { topic, index } = it.partition;
-                let parting = it.parting.map_or((-1, -1), |(epoch, end)| (epoch.get(), end.get()));
+                let parting =
+                    it.diverging_epoch.map_or((-1, -1), |(epoch, end)| (epoch.get(), end.get()));
                 generated::ReplicaOutcome::new(
                     &uuid(topic),
                     index.get(),
@@ -251,7 +254,7 @@ impl Answer<'_> {
     }
 }
 
-impl<'a> AnswerView<'a> {
+impl<'a> ReplicaFetchResponseView<'a> {
     /// Decodes the response.
     ///
     /// # Errors
@@ -265,7 +268,7 @@ impl<'a> AnswerView<'a> {
             let offsets =
                 [outcome.high_watermark(), outcome.log_start(), outcome.from(), outcome.next()];
             if offsets.iter().any(|offset| *offset < 0) {
-                return Err(frame.wrong("a negative offset"));
+                return Err(frame.invalid_field("a negative offset"));
             }
         }
         let shares = view.raw_outcomes().iter().map(generated::ReplicaOutcome::batch_bytes);
@@ -274,22 +277,25 @@ impl<'a> AnswerView<'a> {
     }
 
     /// Iterates over the outcomes and their batches, which are not yet validated.
-    pub fn outcomes(&self) -> impl ExactSizeIterator<Item = (Outcome, &'a [u8])> + use<'a> {
+    pub fn outcomes(
+        &self,
+    ) -> impl ExactSizeIterator<Item = (ReplicaFetchOutcome, &'a [u8])> + use<'a> {
         let mut rest = self.payload;
         self.raw_outcomes().iter().map(move |it| {
-            let parting = LeaderEpoch::new(it.parting_epoch()).zip(Offset::new(it.parting_end()));
-            let outcome = Outcome {
+            let diverging_epoch =
+                LeaderEpoch::new(it.parting_epoch()).zip(Offset::new(it.parting_end()));
+            let outcome = ReplicaFetchOutcome {
                 partition: partition(it.topic(), it.partition()),
                 error: ErrorCode::new(it.error()).unwrap_or(ErrorCode::UnknownServerError),
                 leader_epoch: LeaderEpoch::new(it.leader_epoch()),
-                parting,
+                diverging_epoch,
                 high_watermark: offset(it.high_watermark()),
                 log_start: offset(it.log_start()),
                 from: offset(it.from()),
                 next: offset(it.next()),
                 batch_bytes: it.batch_bytes(),
             };
-            (outcome, share(&mut rest, it.batch_bytes()))
+            (outcome, take_payload(&mut rest, it.batch_bytes()))
         })
     }
 

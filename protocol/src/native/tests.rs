@@ -4,9 +4,9 @@ use flatbuffers::FlatBufferBuilder;
 use proptest::prelude::*;
 
 use super::configs::{self, AlterConfigs, Change, Changes, DescribeConfigs, Resource};
+use super::error_response::ErrorResponse;
 use super::generated::corelog::native as generated;
 use super::outcomes::{self, Outcome};
-use super::refusal::Refusal;
 use super::topics::{CreatePartitions, CreateTopics, DeleteTopics, NewTopic, TopicRef};
 use super::visit::visit;
 use super::*;
@@ -28,7 +28,7 @@ fn seal(bytes: &mut [u8]) {
 }
 
 #[test]
-fn every_message_comes_back() {
+fn every_message_round_trips() {
     let mut encoder = Encoder::new();
     for (name, write, check) in SAMPLES {
         let bytes = write(&mut encoder);
@@ -45,7 +45,7 @@ fn every_kind_has_a_sample_in_each_direction() {
     let seen: Vec<_> = SAMPLES
         .iter()
         .map(|(_, write, _)| write(&mut encoder))
-        .map(|bytes| Frame::parse(&bytes).map(|it| (it.kind(), it.is_answer())).unwrap())
+        .map(|bytes| Frame::parse(&bytes).map(|it| (it.kind(), it.is_response())).unwrap())
         .collect();
     for kind in Kind::ALL {
         assert!(*kind == Kind::Raft || seen.contains(&(*kind, true)), "{kind:?} response");
@@ -71,7 +71,7 @@ fn unhex(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn what_earlier_releases_wrote_is_still_read() {
+fn frames_from_earlier_releases_still_decode() {
     let golden: Vec<_> =
         GOLDEN.lines().map(|line| line.split_once(' ').expect("a name and bytes")).collect();
     let mut encoder = Encoder::new();
@@ -91,7 +91,7 @@ fn what_earlier_releases_wrote_is_still_read() {
 }
 
 #[test]
-fn fields_that_a_later_release_adds_are_passed_over() {
+fn unknown_fields_from_later_releases_are_ignored() {
     // An InitProducer response with two known and two unknown fields.
     let mut builder = FlatBufferBuilder::new();
     let text = builder.create_string("from the future");
@@ -105,8 +105,8 @@ fn fields_that_a_later_release_adds_are_passed_over() {
     let header = builder.finished_data();
     let bytes = raw_frame(Kind::InitProducer.number(), 1, header, &[]);
     let frame = Frame::parse(&bytes).unwrap();
-    let answer = producer::Answer::read(&frame).unwrap();
-    assert_eq!(answer, producer::Answer { producer_id: 77, producer_epoch: 3 });
+    let response = producer::InitProducerResponse::read(&frame).unwrap();
+    assert_eq!(response, producer::InitProducerResponse { producer_id: 77, producer_epoch: 3 });
 }
 
 #[test]
@@ -119,13 +119,13 @@ fn fields_that_an_earlier_release_lacks_have_their_defaults() {
     let read = |kind: Kind, flags: u16| raw_frame(kind.number(), flags, &header, &[]);
 
     let bytes = read(Kind::Produce, 0);
-    let request = produce::RequestView::read(&Frame::parse(&bytes).unwrap()).unwrap();
+    let request = produce::ProduceRequestView::read(&Frame::parse(&bytes).unwrap()).unwrap();
     assert_eq!((request.acks(), request.timeout_ms(), request.len()), (-1, 30_000, 0));
     let bytes = read(Kind::Hello, 1);
-    let answer = hello::Answer::read(&Frame::parse(&bytes).unwrap()).unwrap();
-    assert_eq!((answer.broker_id, answer.lanes, answer.frame_bytes_max), (-1, 1, 16 << 20));
+    let response = handshake::HandshakeResponse::read(&Frame::parse(&bytes).unwrap()).unwrap();
+    assert_eq!((response.broker_id, response.lanes, response.frame_bytes_max), (-1, 1, 16 << 20));
     let bytes = read(Kind::Metadata, 0);
-    let request = metadata::RequestView::read(&Frame::parse(&bytes).unwrap()).unwrap();
+    let request = metadata::MetadataRequestView::read(&Frame::parse(&bytes).unwrap()).unwrap();
     assert!(request.partitions() && !request.all() && !request.create());
 }
 
@@ -148,7 +148,7 @@ fn raw_frame(kind: u16, flags: u16, header: &[u8], payload: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn sizes_are_refused_before_anything_is_buffered() {
+fn invalid_sizes_are_rejected_from_the_prefix_alone() {
     let prefix = |frame_bytes: u32, header_bytes: u32| {
         let mut bytes = [0_u8; PREFIX_BYTES];
         bytes[..4].copy_from_slice(&frame_bytes.to_le_bytes());
@@ -157,7 +157,7 @@ fn sizes_are_refused_before_anything_is_buffered() {
     };
     assert_eq!(prefix(32, 8), Ok(Some(32)));
     assert_eq!(prefix(16 << 20, 4 << 20), Ok(Some(16 << 20)));
-    let lies = [
+    let invalid_sizes = [
         (0, 0),
         (24, 0),
         (31, 8),
@@ -172,7 +172,7 @@ fn sizes_are_refused_before_anything_is_buffered() {
         (u32::from_le_bytes(*b"GET "), u32::from_le_bytes(*b"Host")),
         (0x0100_0316, 8),
     ];
-    for (frame_bytes, header_bytes) in lies {
+    for (frame_bytes, header_bytes) in invalid_sizes {
         let size = FrameError::Size { frame_bytes, header_bytes };
         assert_eq!(prefix(frame_bytes, header_bytes), Err(size));
         assert!(size.is_fatal());
@@ -185,7 +185,7 @@ fn sizes_are_refused_before_anything_is_buffered() {
 }
 
 #[test]
-fn frames_that_lie_are_refused() {
+fn malformed_frames_are_rejected() {
     let (_, write, _) = SAMPLES.iter().find(|(name, ..)| *name == "produce_request").unwrap();
     let good = write(&mut Encoder::new());
     let changed = |at: usize, to: u8, sealed: bool| {
@@ -223,45 +223,59 @@ fn frames_that_lie_are_refused() {
 }
 
 #[test]
-fn a_message_is_only_read_as_what_it_is() {
+fn decoding_as_the_wrong_kind_or_direction_fails() {
     let (_, write, _) = SAMPLES.iter().find(|(name, ..)| *name == "fetch_request").unwrap();
     let bytes = write(&mut Encoder::new());
     let frame = Frame::parse(&bytes).unwrap();
     let wrong = |expected| FrameError::WrongKind { expected, actual: Kind::Fetch };
-    assert_eq!(fetch::AnswerView::read(&frame).err(), Some(wrong(Kind::Fetch)));
-    assert_eq!(produce::RequestView::read(&frame).err(), Some(wrong(Kind::Produce)));
-    assert_eq!(Refusal::read(&frame), Ok(None));
+    assert_eq!(fetch::FetchResponseView::read(&frame).err(), Some(wrong(Kind::Fetch)));
+    assert_eq!(produce::ProduceRequestView::read(&frame).err(), Some(wrong(Kind::Produce)));
+    assert_eq!(ErrorResponse::read(&frame), Ok(None));
 }
 
 #[test]
-fn a_payload_above_the_frame_is_refused_when_written() {
-    let entry = produce::Entry { batch_bytes: 8 << 20, ..ENTRIES[0] };
+fn oversized_payload_fails_to_encode() {
+    let entry = produce::ProduceEntry { batch_bytes: 8 << 20, ..ENTRIES[0] };
     let entries = [entry, entry];
-    let request =
-        produce::Request { acks: 1, timeout_ms: 1, transactional_id: None, entries: &entries };
+    let request = produce::ProduceRequest {
+        acks: 1,
+        timeout_ms: 1,
+        transactional_id: None,
+        entries: &entries,
+    };
     let mut encoder = Encoder::new();
     assert!(matches!(request.encode(1, &mut encoder), Err(FrameError::TooLarge { .. })));
     // A payload of `PAYLOAD_BYTES_MAX` always fits.
-    let entry =
-        produce::Entry { batch_bytes: u32::try_from(PAYLOAD_BYTES_MAX).unwrap(), ..ENTRIES[0] };
-    let request =
-        produce::Request { acks: 1, timeout_ms: 1, transactional_id: None, entries: &[entry] };
+    let entry = produce::ProduceEntry {
+        batch_bytes: u32::try_from(PAYLOAD_BYTES_MAX).unwrap(),
+        ..ENTRIES[0]
+    };
+    let request = produce::ProduceRequest {
+        acks: 1,
+        timeout_ms: 1,
+        transactional_id: None,
+        entries: &[entry],
+    };
     assert!(request.encode(1, &mut encoder).is_ok());
 }
 
 #[test]
-fn lists_longer_than_any_request_needs_are_refused() {
-    let entries = vec![produce::Entry { batch_bytes: 0, ..ENTRIES[0] }; ENTRIES_MAX + 1];
-    let request =
-        produce::Request { acks: 1, timeout_ms: 1, transactional_id: None, entries: &entries };
+fn too_many_entries_are_rejected() {
+    let entries = vec![produce::ProduceEntry { batch_bytes: 0, ..ENTRIES[0] }; ENTRIES_MAX + 1];
+    let request = produce::ProduceRequest {
+        acks: 1,
+        timeout_ms: 1,
+        transactional_id: None,
+        entries: &entries,
+    };
     let mut encoder = Encoder::new();
     let bytes = request.encode(1, &mut encoder).unwrap();
-    let error = produce::RequestView::read(&Frame::parse(bytes).unwrap()).unwrap_err();
+    let error = produce::ProduceRequestView::read(&Frame::parse(bytes).unwrap()).unwrap_err();
     assert_eq!(error, FrameError::Field { kind: Kind::Produce, what: "too many entries" });
 }
 
 #[test]
-fn a_small_frame_that_claims_much_is_refused() {
+fn shared_table_amplification_is_rejected() {
     // 5,000 list entries that all point to one table: a small frame with a large apparent size.
     let mut builder = FlatBufferBuilder::new();
     let name = Some(builder.create_string("t"));
@@ -276,12 +290,12 @@ fn a_small_frame_that_claims_much_is_refused() {
 }
 
 #[test]
-fn negative_partitions_are_refused_in_every_message() {
+fn negative_partition_is_rejected_in_every_message() {
     // Partition 7 of topic 2, which the samples name, becomes partition -1.
     let mut seventh = vec![0xa0; 15];
     seventh.extend_from_slice(&[2, 7, 0, 0, 0]);
     let mut encoder = Encoder::new();
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for (name, write, _) in SAMPLES {
         let mut bytes = write(&mut encoder);
         let Some(at) = bytes.windows(20).position(|it| it == seventh) else { continue };
@@ -289,7 +303,7 @@ fn negative_partitions_are_refused_in_every_message() {
         seal(&mut bytes);
         let error = visit(&bytes).expect_err("no partition is negative");
         assert!(matches!(error, FrameError::Field { .. }), "{name}: {error}");
-        refused.push(*name);
+        rejected.push(*name);
     }
     let expected = [
         "produce_request",
@@ -302,11 +316,11 @@ fn negative_partitions_are_refused_in_every_message() {
         "list_offsets_request",
         "delete_records_request",
     ];
-    assert_eq!(refused, expected);
+    assert_eq!(rejected, expected);
 }
 
 #[test]
-fn tables_beyond_the_limit_are_refused() {
+fn too_many_tables_are_rejected() {
     let mut encoder = Encoder::new();
     let topics = vec![TopicRef::Name("t"); TABLES_MAX];
     // The request itself is a table too.
@@ -320,20 +334,32 @@ fn tables_beyond_the_limit_are_refused() {
 }
 
 #[test]
-fn members_say_which_formats_they_know() {
+fn handshake_carries_format_levels() {
     let mut encoder = Encoder::new();
-    let request = hello::Request { formats_known: 3, ..hello::Request::default() };
+    let request =
+        handshake::HandshakeRequest { formats_known: 3, ..handshake::HandshakeRequest::default() };
     let bytes = request.encode(1, &mut encoder).unwrap().to_vec();
-    assert_eq!(hello::Request::read(&Frame::parse(&bytes).unwrap()).unwrap().formats_known, 3);
-    let answer = hello::Answer { formats_known: 4, formats: 2, ..hello::Answer::default() };
-    let bytes = answer.encode(1, &mut encoder).unwrap().to_vec();
-    let read = hello::Answer::read(&Frame::parse(&bytes).unwrap()).unwrap();
+    assert_eq!(
+        handshake::HandshakeRequest::read(&Frame::parse(&bytes).unwrap()).unwrap().formats_known,
+        3
+    );
+    let response = handshake::HandshakeResponse {
+        formats_known: 4,
+        formats: 2,
+        ..handshake::HandshakeResponse::default()
+    };
+    let bytes = response.encode(1, &mut encoder).unwrap().to_vec();
+    let read = handshake::HandshakeResponse::read(&Frame::parse(&bytes).unwrap()).unwrap();
     assert_eq!((read.formats_known, read.formats), (4, 2));
 }
 
 #[test]
-fn versions_meet_at_the_largest_common_one() {
-    let request = hello::Request { version_min: 2, version_max: 4, ..hello::Request::default() };
+fn negotiation_picks_the_highest_common_version() {
+    let request = handshake::HandshakeRequest {
+        version_min: 2,
+        version_max: 4,
+        ..handshake::HandshakeRequest::default()
+    };
     let cases = [(1, 1, None), (1, 2, Some(2)), (3, 9, Some(4)), (4, 4, Some(4)), (5, 9, None)];
     for (min, max, expected) in cases {
         assert_eq!(request.common_version(min, max), expected, "{min} {max}");
@@ -348,11 +374,11 @@ proptest! {
 
     #[test]
     fn garbage_headers_never_panic(
-        kind in proptest::sample::select(Kind::ALL), answer: bool,
+        kind in proptest::sample::select(Kind::ALL), response: bool,
         header in proptest::collection::vec(any::<u8>(), 1..300),
         payload in proptest::collection::vec(any::<u8>(), 0..20),
     ) {
-        let bytes = raw_frame(kind.number(), u16::from(answer), &header, &payload);
+        let bytes = raw_frame(kind.number(), u16::from(response), &header, &payload);
         let _error = visit(&bytes);
     }
 
@@ -375,7 +401,7 @@ proptest! {
 }
 
 #[test]
-fn every_changed_bit_of_prefix_and_header_is_seen() {
+fn any_bit_flip_in_prefix_or_header_is_detected() {
     let mut encoder = Encoder::new();
     for (name, write, _) in SAMPLES {
         let good = write(&mut encoder);

@@ -117,7 +117,7 @@ impl<'a> CreateTopicsView<'a> {
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::CreateTopicsRequest<'a>>(Kind::CreateTopics, false)?;
         no_payload(frame)?;
-        frame.bounded(table.topics().unwrap_or_default().len())?;
+        frame.check_entry_count(table.topics().unwrap_or_default().len())?;
         Ok(Self { table })
     }
 
@@ -242,7 +242,7 @@ impl<'a> CreatePartitionsView<'a> {
         let table =
             frame.table::<generated::CreatePartitionsRequest<'a>>(Kind::CreatePartitions, false)?;
         no_payload(frame)?;
-        frame.bounded(table.topics().unwrap_or_default().len())?;
+        frame.check_entry_count(table.topics().unwrap_or_default().len())?;
         Ok(Self { table })
     }
 
@@ -299,10 +299,10 @@ pub(super) fn check_topic_refs<'a>(
     frame: &Frame<'_>,
     topics: flatbuffers::Vector<'a, flatbuffers::ForwardsUOffset<generated::TopicRef<'a>>>,
 ) -> Result<(), FrameError> {
-    frame.bounded(topics.len())?;
+    frame.check_entry_count(topics.len())?;
     let nameless = |it: generated::TopicRef<'_>| it.name().is_none() && it.id().is_none();
     if topics.iter().any(nameless) {
-        Err(frame.wrong("a topic without name and id"))
+        Err(frame.invalid_field("a topic without name and id"))
     } else {
         Ok(())
     }

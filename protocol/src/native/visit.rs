@@ -1,8 +1,8 @@
 //! Decodes every field of a frame of any kind, for tests and fuzzing.
 
-use super::refusal::Refusal;
+use super::error_response::ErrorResponse;
 use super::{
-    Frame, FrameError, Kind, cluster, configs, fetch, hello, kafka_call, metadata, offsets,
+    Frame, FrameError, Kind, cluster, configs, fetch, handshake, kafka_call, metadata, offsets,
     outcomes, produce, producer, quorum, raft, replica, topics,
 };
 
@@ -14,17 +14,19 @@ use super::{
 pub fn visit(bytes: &[u8]) -> Result<usize, FrameError> {
     let frame = Frame::parse(bytes)?;
     let mut seen = frame.payload().len();
-    match (frame.kind(), frame.is_answer()) {
-        (Kind::Error, _) => seen += Refusal::read(&frame)?.map_or(0, |it| it.message.len()),
-        (Kind::Hello, false) => seen += hello::Request::read(&frame)?.client_id.len(),
-        (Kind::Hello, true) => seen += hello::Answer::read(&frame)?.cluster_id.len(),
-        (Kind::Metadata, false) => seen += metadata::RequestView::read(&frame)?.topics().count(),
+    match (frame.kind(), frame.is_response()) {
+        (Kind::Error, _) => seen += ErrorResponse::read(&frame)?.map_or(0, |it| it.message.len()),
+        (Kind::Hello, false) => seen += handshake::HandshakeRequest::read(&frame)?.client_id.len(),
+        (Kind::Hello, true) => seen += handshake::HandshakeResponse::read(&frame)?.cluster_id.len(),
+        (Kind::Metadata, false) => {
+            seen += metadata::MetadataRequestView::read(&frame)?.topics().count()
+        }
         (Kind::Metadata, true) => {
-            let answer = metadata::AnswerView::read(&frame)?;
-            for broker in answer.brokers() {
+            let response = metadata::MetadataResponseView::read(&frame)?;
+            for broker in response.brokers() {
                 seen += broker.host().len() + broker.rack().len() + broker.lane_ports().count();
             }
-            for topic in answer.topics() {
+            for topic in response.topics() {
                 seen += topic.name().len();
                 for partition in topic.partitions() {
                     seen += partition.replicas().count() + partition.in_sync().count();
@@ -32,29 +34,32 @@ pub fn visit(bytes: &[u8]) -> Result<usize, FrameError> {
             }
         }
         (Kind::Produce, false) => {
-            let request = produce::RequestView::read(&frame)?;
+            let request = produce::ProduceRequestView::read(&frame)?;
             seen += request.batches().map(|(_, batch)| batch.len()).sum::<usize>();
         }
         (Kind::Produce, true) => {
-            let answer = produce::AnswerView::read(&frame)?;
-            seen += answer.outcomes().count();
-            seen += answer.problems().map(|it| it.message.len()).sum::<usize>();
+            let response = produce::ProduceResponseView::read(&frame)?;
+            seen += response.outcomes().count();
+            seen += response.problems().map(|it| it.message.len()).sum::<usize>();
         }
-        (Kind::Fetch, false) => seen += fetch::RequestView::read(&frame)?.entries().count(),
+        (Kind::Fetch, false) => seen += fetch::FetchRequestView::read(&frame)?.entries().count(),
         (Kind::Fetch, true) => {
-            let answer = fetch::AnswerView::read(&frame)?;
-            seen += answer.outcomes().map(|(_, batches)| batches.len()).sum::<usize>();
-            seen += answer.aborted().count();
+            let response = fetch::FetchResponseView::read(&frame)?;
+            seen += response.outcomes().map(|(_, batches)| batches.len()).sum::<usize>();
+            seen += response.aborted().count();
         }
         (Kind::ListOffsets, false) => {
-            seen += offsets::RequestView::read(&frame)?.entries().count();
+            seen += offsets::ListOffsetsRequestView::read(&frame)?.entries().count();
         }
-        (Kind::ListOffsets, true) => seen += offsets::AnswerView::read(&frame)?.outcomes().count(),
+        (Kind::ListOffsets, true) => {
+            seen += offsets::ListOffsetsResponseView::read(&frame)?.outcomes().count()
+        }
         (Kind::InitProducer, false) => {
-            seen += producer::Request::read(&frame)?.transactional_id.map_or(0, str::len);
+            seen +=
+                producer::InitProducerRequest::read(&frame)?.transactional_id.map_or(0, str::len);
         }
         (Kind::InitProducer, true) => {
-            let _identity = producer::Answer::read(&frame)?;
+            let _identity = producer::InitProducerResponse::read(&frame)?;
         }
         (Kind::DeleteRecords, false) => {
             seen += offsets::DeleteRecordsView::read(&frame)?.entries().count();
@@ -76,7 +81,7 @@ pub fn visit(bytes: &[u8]) -> Result<usize, FrameError> {
             }
         }
         (Kind::DescribeConfigs, true) => {
-            for resource in configs::DescribeAnswerView::read(&frame)?.resources() {
+            for resource in configs::DescribeConfigsResponseView::read(&frame)?.resources() {
                 seen += resource.entries().map(|it| it.name.len()).sum::<usize>();
             }
         }
@@ -89,25 +94,25 @@ pub fn visit(bytes: &[u8]) -> Result<usize, FrameError> {
             let _alive = cluster::Heartbeat::read(&frame)?;
         }
         (Kind::Heartbeat, true) => {
-            let _state = cluster::HeartbeatAnswer::read(&frame)?;
+            let _state = cluster::HeartbeatResponse::read(&frame)?;
         }
         (Kind::Follow, false) => {
-            let _version = cluster::Follow::read(&frame)?;
+            let _version = cluster::FollowRequest::read(&frame)?;
         }
         (Kind::Follow, true) => {
-            let _part = cluster::FollowAnswer::read(&frame)?;
+            let _part = cluster::FollowResponse::read(&frame)?;
         }
         (Kind::Decide, false) => {
-            let _wanted = cluster::Decide::read(&frame)?;
+            let _wanted = cluster::DecideRequest::read(&frame)?;
         }
         (Kind::Decide, true) => {
-            let _version = cluster::DecideAnswer::read(&frame)?;
+            let _version = cluster::DecideResponse::read(&frame)?;
         }
         (Kind::KafkaCall, false) => {
-            let _request = kafka_call::Call::read(&frame)?;
+            let _request = kafka_call::KafkaCallRequest::read(&frame)?;
         }
         (Kind::KafkaCall, true) => {
-            let _response = kafka_call::Answer::read(&frame)?;
+            let _response = kafka_call::KafkaCallResponse::read(&frame)?;
         }
         (Kind::Raft, _) => {
             let message = raft::MessageView::read(&frame)?;
@@ -119,22 +124,24 @@ pub fn visit(bytes: &[u8]) -> Result<usize, FrameError> {
             let _piece = quorum::SnapshotPiece::read(&frame)?;
         }
         (Kind::SnapshotPiece, true) => {
-            let _file = quorum::SnapshotPieceAnswer::read(&frame)?;
+            let _file = quorum::SnapshotPieceResponse::read(&frame)?;
         }
         (Kind::Greet, false) => seen += quorum::Greeting::read(&frame)?.quorum.len(),
-        (Kind::Greet, true) => seen += quorum::Greeting::read_answer(&frame)?.quorum.len(),
-        (Kind::Quorum, false) => seen += quorum::Quorum::read(&frame)?.add.map_or(0, str::len),
+        (Kind::Greet, true) => seen += quorum::Greeting::read_response(&frame)?.quorum.len(),
+        (Kind::Quorum, false) => {
+            seen += quorum::QuorumRequest::read(&frame)?.add.map_or(0, str::len)
+        }
         (Kind::Quorum, true) => {
-            let answer = quorum::QuorumAnswerView::read(&frame)?;
-            seen += answer.members().map(|it| it.address.len()).sum::<usize>();
+            let response = quorum::QuorumResponseView::read(&frame)?;
+            seen += response.members().map(|it| it.address.len()).sum::<usize>();
         }
         (Kind::ReplicaFetch, false) => {
-            let request = replica::RequestView::read(&frame)?;
+            let request = replica::ReplicaFetchRequestView::read(&frame)?;
             seen += request.entries().count() + request.forgotten().count();
         }
         (Kind::ReplicaFetch, true) => {
-            let answer = replica::AnswerView::read(&frame)?;
-            seen += answer.outcomes().map(|(_, batches)| batches.len()).sum::<usize>();
+            let response = replica::ReplicaFetchResponseView::read(&frame)?;
+            seen += response.outcomes().map(|(_, batches)| batches.len()).sum::<usize>();
         }
         (
             Kind::DeleteRecords
@@ -144,8 +151,8 @@ pub fn visit(bytes: &[u8]) -> Result<usize, FrameError> {
             | Kind::AlterConfigs,
             true,
         ) => {
-            let answer = outcomes::AnswerView::read(&frame, frame.kind())?;
-            seen += answer.outcomes().map(|it| it.message.len()).sum::<usize>();
+            let response = outcomes::AdminResponseView::read(&frame, frame.kind())?;
+            seen += response.outcomes().map(|it| it.message.len()).sum::<usize>();
         }
     }
     Ok(seen)

@@ -28,7 +28,7 @@ fn text_is_utf8_and_of_bounded_length() {
 }
 
 #[test]
-fn a_claim_is_held_against_the_bytes_the_limits_and_the_budget() {
+fn array_claim_is_checked_against_input_limits_and_budget() {
     let bytes = vec![0; 400_000];
     let mut from = Reader::request(&bytes);
     assert_eq!(
@@ -59,11 +59,11 @@ fn a_claim_is_held_against_the_bytes_the_limits_and_the_budget() {
     assert_eq!(from.claim(24, 1, 1), Ok(()));
 
     // The relaxed budget is larger but capped.
-    let mut from = Reader::request(&bytes[..100]).roomy();
+    let mut from = Reader::request(&bytes[..100]).with_relaxed_budget();
     assert_eq!(from.claim(100, 1, 42), Ok(()));
     assert_eq!(from.claim(25, 1, 1), Err(DecodeError::OverBudget), "4200 of 4224 bytes are spent");
     let bytes = vec![0; 2 << 20];
-    let mut from = Reader::request(&bytes).roomy();
+    let mut from = Reader::request(&bytes).with_relaxed_budget();
     assert_eq!(from.claim(1, 1, 41 << 20), Err(DecodeError::OverBudget));
     assert_eq!(from.claim(1, 1, 40 << 20), Ok(()));
 }
@@ -89,7 +89,7 @@ fn a_tag_section_is_walked_field_by_field() {
 }
 
 #[test]
-fn a_tag_section_that_lies_is_refused() {
+fn malformed_tag_section_is_rejected() {
     let known = |_, field: &mut Reader<'_>| field.take(1).map(|_| true);
     let left = Reader::request(&[1, 5, 2, 0, 0]).tags(known);
     assert_eq!(left, Err(DecodeError::BadTag { tag: 5, left_bytes: 1 }));
@@ -104,7 +104,7 @@ fn a_tag_section_that_lies_is_refused() {
 }
 
 #[test]
-fn a_long_name_has_few_partitions() {
+fn name_length_times_partition_count_is_limited() {
     let bytes = vec![b'x'; 200_000];
     let claim = |mut from: Reader<'_>, name_bytes, partitions| {
         from.text(name_bytes)?;

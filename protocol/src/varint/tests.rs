@@ -38,7 +38,7 @@ fn known_encodings() {
 }
 
 #[test]
-fn refuses_what_does_not_fit() {
+fn truncated_or_overflowing_varints_are_rejected() {
     let cases: [(&str, &[u8]); 6] = [
         ("nothing", &[]),
         ("cut after one byte", &[0x80]),
@@ -63,7 +63,7 @@ fn refuses_what_does_not_fit() {
 
 proptest! {
     #[test]
-    fn every_i32_comes_back(value: i32, tail: Vec<u8>) {
+    fn every_i32_round_trips(value: i32, tail: Vec<u8>) {
         let mut bytes = bytes_of_i32(value);
         prop_assert_eq!(bytes.len(), len_i32(value));
         bytes.extend_from_slice(&tail);
@@ -71,7 +71,7 @@ proptest! {
     }
 
     #[test]
-    fn every_i64_comes_back(value: i64, tail: Vec<u8>) {
+    fn every_i64_round_trips(value: i64, tail: Vec<u8>) {
         let mut bytes = bytes_of_i64(value);
         prop_assert_eq!(bytes.len(), len_i64(value));
         bytes.extend_from_slice(&tail);
@@ -79,7 +79,7 @@ proptest! {
     }
 
     #[test]
-    fn small_and_large_values_alike(shift in 0_u32..64, seed: i64) {
+    fn values_of_every_magnitude_round_trip(shift in 0_u32..64, seed: i64) {
         let value = seed >> shift;
         let bytes = bytes_of_i64(value);
         prop_assert_eq!(bytes.len(), len_i64(value));

@@ -22,7 +22,7 @@ fn check<'a, T: Wire<'a> + PartialEq + std::fmt::Debug>(
 }
 
 #[test]
-fn every_word_has_its_bytes() {
+fn primitive_types_have_the_expected_encoding() {
     check(&-2i8, PLAIN, &[0xfe]);
     check(&0x0102i16, PLAIN, &[1, 2]);
     check(&0xfffeu16, PLAIN, &[0xff, 0xfe]);
@@ -49,7 +49,7 @@ fn every_word_has_its_bytes() {
 }
 
 #[test]
-fn nulls_and_lengths_that_must_not_be_are_refused() {
+fn invalid_nulls_and_lengths_are_rejected() {
     let null_text = <&str>::decode(&mut Reader::request(&[0xff, 0xff]), PLAIN);
     assert_eq!(null_text, Err(DecodeError::UnexpectedNull));
     let null_list = Vec::<i32>::decode(&mut Reader::request(&[0]), COMPACT);
@@ -61,7 +61,7 @@ fn nulls_and_lengths_that_must_not_be_are_refused() {
 }
 
 #[test]
-fn an_error_number_that_nobody_knows_reads_as_unknown() {
+fn unknown_error_code_decodes_as_unknown_server_error() {
     let read = ErrorCode::decode(&mut Reader::request(&[0x7f, 0x00]), PLAIN);
     assert_eq!(read, Ok(ErrorCode::UnknownServerError));
 }
@@ -88,73 +88,73 @@ crate::message! {
     }
 }
 
-fn said(message: &Everything<'_>, number: i16) -> Result<Vec<u8>, EncodeError> {
+fn encoded(message: &Everything<'_>, number: i16) -> Result<Vec<u8>, EncodeError> {
     let mut bytes = Vec::new();
     let version = Version { number, flexible: number >= 9 };
     message.encode(&mut bytes, version).map(|()| bytes)
 }
 
-fn sane<'a>() -> Everything<'a> {
+fn minimal<'a>() -> Everything<'a> {
     Everything { maybe_null: Some(""), ..Default::default() }
 }
 
 #[test]
-fn a_field_travels_only_in_its_versions() {
-    let message = Everything { always: 1, dropped: 2, list: vec![Item { number: 3 }], ..sane() };
+fn field_is_encoded_only_in_its_versions() {
+    let message = Everything { always: 1, dropped: 2, list: vec![Item { number: 3 }], ..minimal() };
     let head = [&[0, 0, 0, 1][..], &[0xff; 8]].concat();
     let old = [&head[..], &[0, 0], &[0, 0, 0, 1, 0, 3]].concat();
-    assert_eq!(said(&message, 0), Ok(old));
+    assert_eq!(encoded(&message, 0), Ok(old));
     let kept = Everything { kept: 9, ..message.clone() };
-    assert_eq!(said(&kept, 0), Err(EncodeError::NotInVersion { field: "kept", version: 0 }));
+    assert_eq!(encoded(&kept, 0), Err(EncodeError::NotInVersion { field: "kept", version: 0 }));
     let middle = [&head[..], &[0, 0, 0, 2, 0, 0, 0, 9], &[0, 0], &[0, 0, 0, 1, 0, 3]].concat();
-    assert_eq!(said(&kept, 2), Ok(middle));
+    assert_eq!(encoded(&kept, 2), Ok(middle));
 }
 
 #[test]
-fn null_is_said_only_where_it_may_be() {
+fn null_is_allowed_only_in_nullable_versions() {
     let null = Everything::default();
     let expected = Err(EncodeError::NullInVersion { field: "maybe_null", version: 0 });
-    assert_eq!(said(&null, 0), expected);
-    let bytes = said(&null, 2).expect("null from version 2 on");
+    assert_eq!(encoded(&null, 0), expected);
+    let bytes = encoded(&null, 2).expect("null from version 2 on");
     let version = |number| Version { number, flexible: false };
     assert_eq!(Everything::decode(&mut Reader::request(&bytes), version(2)), Ok(null));
-    let mut old = said(&sane(), 0).expect("encodable");
+    let mut old = encoded(&minimal(), 0).expect("encodable");
     old[12..14].copy_from_slice(&[0xff, 0xff]);
     let read = Everything::decode(&mut Reader::request(&old), version(0));
     assert_eq!(read, Err(DecodeError::UnexpectedNull));
 }
 
 #[test]
-fn a_structure_that_may_be_null_has_a_byte_before_it() {
-    let bytes = said(&sane(), 3).expect("encodable");
+fn nullable_structure_has_a_presence_byte() {
+    let bytes = encoded(&minimal(), 3).expect("encodable");
     assert_eq!(bytes.last(), Some(&0xff));
-    let bytes = said(&Everything { nested: Some(Item { number: 4 }), ..sane() }, 3);
+    let bytes = encoded(&Everything { nested: Some(Item { number: 4 }), ..minimal() }, 3);
     assert!(bytes.expect("encodable").ends_with(&[1, 0, 4]));
 }
 
 #[test]
-fn tagged_fields_travel_only_when_they_say_something() {
-    let plain = said(&sane(), 9).expect("encodable");
+fn tagged_fields_are_encoded_only_when_not_default() {
+    let plain = encoded(&minimal(), 9).expect("encodable");
     assert_eq!(plain.last(), Some(&0), "an empty tag section");
-    let tagged = Everything { hint: 1, text: "t", ..sane() };
+    let tagged = Everything { hint: 1, text: "t", ..minimal() };
     let expected = [&plain[..plain.len() - 1], &[2, 0, 4, 0, 0, 0, 1, 5, 2, 2, b't']].concat();
-    assert_eq!(said(&tagged, 9), Ok(expected.clone()));
+    assert_eq!(encoded(&tagged, 9), Ok(expected.clone()));
     let read = Everything::decode(&mut Reader::request(&expected), COMPACT);
     assert_eq!(read, Ok(tagged));
     // In an earlier version, `hint` is an error and `text` (`else ignored`) is dropped.
     assert_eq!(
-        said(&Everything { hint: 1, ..sane() }, 3),
+        encoded(&Everything { hint: 1, ..minimal() }, 3),
         Err(EncodeError::NotInVersion { field: "hint", version: 3 })
     );
-    assert_eq!(said(&Everything { text: "t", ..sane() }, 3), said(&sane(), 3));
+    assert_eq!(encoded(&Everything { text: "t", ..minimal() }, 3), encoded(&minimal(), 3));
 }
 
 #[test]
-fn long_tagged_values_are_moved_up_to_make_room_for_their_length() {
+fn long_tagged_values_get_a_multi_byte_length() {
     for count in [62, 63, 64, 127, 8_190, 8_191, 8_192, 9_000] {
         let items: Vec<Item> = (0..count).map(|number| Item { number }).collect();
-        let message = Everything { items, ..sane() };
-        let bytes = said(&message, 10).expect("encodable");
+        let message = Everything { items, ..minimal() };
+        let bytes = encoded(&message, 10).expect("encodable");
         let version = Version { number: 10, flexible: true };
         let mut from = Reader::request(&bytes);
         assert_eq!(Everything::decode(&mut from, version), Ok(message), "{count} items");
@@ -163,13 +163,13 @@ fn long_tagged_values_are_moved_up_to_make_room_for_their_length() {
 }
 
 #[test]
-fn a_count_is_held_against_the_limit_it_is_declared_with() {
+fn array_count_is_checked_against_its_declared_cap() {
     let version = Version { number: 10, flexible: true };
     let with = |list: usize, items: usize| {
         let item = Item { number: 1 };
         let message =
-            Everything { list: vec![item.clone(); list], items: vec![item; items], ..sane() };
-        let bytes = said(&message, 10).expect("encodable");
+            Everything { list: vec![item.clone(); list], items: vec![item; items], ..minimal() };
+        let bytes = encoded(&message, 10).expect("encodable");
         Everything::decode(&mut Reader::request(&bytes), version).map(|_| ())
     };
     assert_eq!(with(100_000, 10_000), Ok(()));
@@ -178,10 +178,10 @@ fn a_count_is_held_against_the_limit_it_is_declared_with() {
 }
 
 #[test]
-fn the_fewest_bytes_are_those_of_the_emptiest_value() {
+fn min_bytes_equals_the_size_of_the_smallest_value() {
     for number in [0, 2, 3, 9, 10] {
         let version = Version { number, flexible: number >= 9 };
-        let bytes = said(&sane(), number).expect("encodable").len();
+        let bytes = encoded(&minimal(), number).expect("encodable").len();
         assert_eq!(Everything::min_bytes(version), bytes, "v{number}");
     }
 }

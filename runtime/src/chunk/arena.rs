@@ -47,7 +47,7 @@ struct State {
     /// Unused units that are backed by pages.
     free: Extents,
     /// Unused units that are not backed by pages.
-    bare: Extents,
+    unbacked: Extents,
 }
 
 impl Arena {
@@ -58,7 +58,7 @@ impl Arena {
         let region = Region::new(units);
         let mut state = State::default();
         if region.is_some() {
-            state.bare.put(0, units);
+            state.unbacked.put(0, units);
         }
         Arc::new(Self {
             region,
@@ -81,16 +81,16 @@ impl Arena {
         let bytes = bytes.max(1).next_multiple_of(UNIT_BYTES);
         let mut state = self.state();
         let units = bytes / UNIT_BYTES;
-        let known = state.free.take(units);
-        let first = known.or_else(|| state.bare.take(units));
+        let recycled = state.free.take(units);
+        let first = recycled.or_else(|| state.unbacked.take(units));
         let base = self.region.as_ref().zip(first).map(|(region, first)| region.unit(first));
-        match known {
+        match recycled {
             Some(_) => self.free_bytes.fetch_sub(bytes, Ordering::Relaxed),
             None => self.all_bytes.fetch_add(bytes, Ordering::Relaxed),
         };
         drop(state);
         let base = base.unwrap_or_else(|| allocate(bytes));
-        (Piece { base, bytes, first, arena: self.clone() }, known.is_some())
+        (Piece { base, bytes, first, arena: self.clone() }, recycled.is_some())
     }
 
     /// Like [`Self::release_pages`], but keeps a reserve. Otherwise, while usage exceeds the
@@ -100,36 +100,36 @@ impl Arena {
         let spare = self.free_bytes().saturating_sub(self.bytes_max / RESERVE_SHARE);
         match bytes.min(spare) {
             0 => 0,
-            bytes => self.give_up(bytes),
+            bytes => self.release_pages(bytes),
         }
     }
 
     /// Returns free pages to the OS until at least `bytes` are released, and returns the amount.
     /// The shortest extents go first, since they are the least likely to be reused.
-    pub(super) fn give_up(&self, bytes: usize) -> usize {
-        let mut gone = 0;
+    pub(super) fn release_pages(&self, bytes: usize) -> usize {
+        let mut released = 0;
         let mut state = self.state();
-        while gone < bytes
+        while released < bytes
             && let Some((first, units)) = state.free.shortest()
         {
-            let given = units.min((bytes - gone).div_ceil(UNIT_BYTES));
-            state.free.take_at(first, units, given);
-            self.strip(&mut state, first, given);
-            gone += given * UNIT_BYTES;
+            let released_units = units.min((bytes - released).div_ceil(UNIT_BYTES));
+            state.free.take_at(first, units, released_units);
+            self.unback(&mut state, first, released_units);
+            released += released_units * UNIT_BYTES;
         }
-        self.free_bytes.fetch_sub(gone, Ordering::Relaxed);
-        self.all_bytes.fetch_sub(gone, Ordering::Relaxed);
-        gone
+        self.free_bytes.fetch_sub(released, Ordering::Relaxed);
+        self.all_bytes.fetch_sub(released, Ordering::Relaxed);
+        released
     }
 
     /// Discards the pages of unused units and marks them as unbacked.
-    fn strip(&self, state: &mut State, first: usize, units: usize) {
+    fn unback(&self, state: &mut State, first: usize, units: usize) {
         if let Some(region) = &self.region {
             // SAFETY: the caller removed these units from `free` and holds the lock, so they cannot
             // be allocated until they are in `unbacked` (invariant 1).
-            unsafe { region.forget(first, units) };
+            unsafe { region.discard_pages(first, units) };
         }
-        state.bare.put(first, units);
+        state.unbacked.put(first, units);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -235,7 +235,7 @@ impl Region {
     ///
     /// # Safety
     /// The units must not be in use.
-    unsafe fn forget(&self, first: usize, units: usize) {
+    unsafe fn discard_pages(&self, first: usize, units: usize) {
         let base = self.unit(first).as_ptr().cast();
         // SAFETY: the units are inside the region, and the caller has exclusive access to them.
         memory::forget(unsafe { slice::from_raw_parts_mut(base, units * UNIT_BYTES) });

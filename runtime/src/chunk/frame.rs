@@ -40,7 +40,7 @@ impl Frame {
     }
 
     /// The part of the buffer that is still to be filled.
-    pub fn missing(&mut self) -> &mut [u8] {
+    pub fn unfilled(&mut self) -> &mut [u8] {
         &mut self.memory.as_mut()[self.range.start + self.received..self.range.end]
     }
 
@@ -48,7 +48,7 @@ impl Frame {
     ///
     /// # Panics
     /// If `bytes` exceeds the unfilled part.
-    pub fn arrived(&mut self, bytes: usize) {
+    pub fn advance(&mut self, bytes: usize) {
         assert!(self.received + bytes <= self.bytes(), "advanced past the end of the frame");
         self.received += bytes;
     }

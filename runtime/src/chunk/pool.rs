@@ -104,23 +104,23 @@ impl Pool {
     /// Allocates at least `bytes`. The flag is true if the caller should pre-fault the pages.
     pub(super) fn take(&self, bytes: usize) -> (Memory, bool) {
         let Some(class) = class_of(bytes) else {
-            let (piece, wants_pages) = self.take_large(bytes);
-            return (Memory::Large(piece), wants_pages);
+            let (piece, needs_prefault) = self.take_large(bytes);
+            return (Memory::Large(piece), needs_prefault);
         };
         let bytes = BLOCK_BYTES << class;
         self.small_used_bytes.set(self.small_used_bytes.get() + bytes);
-        let kept = self.small.borrow_mut()[class].pop();
-        if kept.is_some() {
+        let recycled = self.small.borrow_mut()[class].pop();
+        if recycled.is_some() {
             self.small_free_bytes.set(self.small_free_bytes.get() - bytes);
         }
-        self.note(kept.is_some());
-        (Memory::Small(kept.unwrap_or_else(|| Small::new(bytes))), false)
+        self.record_allocation(recycled.is_some());
+        (Memory::Small(recycled.unwrap_or_else(|| Small::new(bytes))), false)
     }
 
     /// Memory for a frame: see [`crate::World::frame`].
     pub(crate) fn frame(&self, bytes: usize, aligned: usize) -> Frame {
-        let (piece, wants_pages) = self.take_large(Frame::memory_bytes(bytes));
-        if wants_pages {
+        let (piece, needs_prefault) = self.take_large(Frame::memory_bytes(bytes));
+        if needs_prefault {
             real::memory::populate(piece.base(), piece.len());
         }
         Frame::new(piece, bytes, aligned)
@@ -128,18 +128,18 @@ impl Pool {
 
     fn take_large(&self, bytes: usize) -> (Piece, bool) {
         let (piece, recycled) = self.large.take(bytes);
-        self.note(recycled);
+        self.record_allocation(recycled);
         (piece, !recycled && self.paging == Paging::Ahead)
     }
 
     /// Counts an allocation. If new memory exceeds the budget, releases free memory to compensate.
-    fn note(&self, recycled: bool) {
+    fn record_allocation(&self, recycled: bool) {
         let count = if recycled { &self.recycled_count } else { &self.fresh_count };
         count.set(count.get() + 1);
         let excess = self.all_bytes().saturating_sub(self.all_bytes_max);
         if !recycled && excess > 0 {
-            let gone = self.large.trim(excess);
-            self.give_up_small(excess.saturating_sub(gone));
+            let released = self.large.trim(excess);
+            self.release_small(excess.saturating_sub(released));
         }
     }
 
@@ -149,16 +149,16 @@ impl Pool {
 
     /// Returns free small buffers to the allocator, largest first, until at least `bytes` are
     /// released.
-    fn give_up_small(&self, bytes: usize) {
-        let mut gone = 0;
+    fn release_small(&self, bytes: usize) {
+        let mut released = 0;
         for class in self.small.borrow_mut().iter_mut().rev() {
-            while gone < bytes
+            while released < bytes
                 && let Some(small) = class.pop()
             {
-                gone += small.layout.size();
+                released += small.layout.size();
             }
         }
-        self.small_free_bytes.set(self.small_free_bytes.get() - gone);
+        self.small_free_bytes.set(self.small_free_bytes.get() - released);
     }
 
     /// Returns all free memory to the OS.
@@ -168,7 +168,7 @@ impl Pool {
             real::memory::forget(small.bytes());
         }
         self.small_free_bytes.set(0);
-        self.large.give_up(usize::MAX);
+        self.large.release_pages(usize::MAX);
     }
 
     /// Keeps the memory for reuse, or frees it if the pool is over its budget.

@@ -9,7 +9,7 @@ fn pool(free_bytes_max: usize) -> Rc<Pool> {
 }
 
 #[test]
-fn appending_goes_on_while_slices_are_held() {
+fn append_works_while_slices_are_held() {
     let chunk = Chunk::new(&pool(0), 10_000);
     assert_eq!(chunk.capacity(), 16384, "rounded up to the next size class");
     assert!((chunk.as_bytes().as_ptr() as usize).is_multiple_of(BLOCK_BYTES));
@@ -32,7 +32,7 @@ fn appending_goes_on_while_slices_are_held() {
 }
 
 #[test]
-fn published_bytes_change_only_when_nobody_else_sees_them() {
+fn published_bytes_are_mutable_only_through_sole_reference() {
     let mut chunk = Chunk::new(&pool(0), 100);
     chunk.push(b"head").unwrap();
     chunk.unique().unwrap()[0] = b'H';
@@ -47,7 +47,7 @@ fn published_bytes_change_only_when_nobody_else_sees_them() {
 }
 
 #[test]
-fn a_slice_keeps_the_memory_and_its_end_returns_it() {
+fn memory_returns_to_pool_when_last_slice_is_dropped() {
     let pool = pool(1 << 20);
     let chunk = Chunk::new(&pool, 8192);
     chunk.push(b"kept").unwrap();
@@ -60,7 +60,7 @@ fn a_slice_keeps_the_memory_and_its_end_returns_it() {
 }
 
 #[test]
-fn memory_is_recycled_by_size_up_to_the_bound() {
+fn memory_is_recycled_by_size_class_up_to_budget() {
     let pool = pool(12 << 10);
     let three: Vec<_> = [4096, 8192, 4096].map(|bytes| Chunk::new(&pool, bytes)).into();
     drop(three);
@@ -71,7 +71,7 @@ fn memory_is_recycled_by_size_up_to_the_bound() {
 }
 
 #[test]
-fn what_is_released_is_kept_no_more_and_what_is_in_use_is_left_alone() {
+fn release_frees_only_unused_memory() {
     let pool = pool(1 << 20);
     let used = Chunk::new(&pool, 4096);
     used.push(b"in use").unwrap();
@@ -85,7 +85,7 @@ fn what_is_released_is_kept_no_more_and_what_is_in_use_is_left_alone() {
 }
 
 #[test]
-fn memory_handed_out_to_fill_never_shows_what_the_allocator_left() {
+fn new_memory_is_zeroed() {
     let chunk = Chunk::new(&pool(0), 4096);
     chunk
         .push_with(4096, |bytes| assert!(bytes.iter().all(|&byte| byte == 0), "never written"))
@@ -94,14 +94,14 @@ fn memory_handed_out_to_fill_never_shows_what_the_allocator_left() {
 
 #[test]
 #[should_panic(expected = "re-entrant append")]
-fn an_append_within_an_append_is_refused() {
+fn reentrant_append_panics() {
     let chunk = Chunk::new(&pool(0), 4096);
     let again = chunk.clone();
     chunk.push_with(10, |_| assert!(again.push(b"x").is_ok())).unwrap();
 }
 
 #[test]
-fn an_append_that_panics_leaves_the_chunk_as_it_was() {
+fn panicking_append_leaves_chunk_unchanged() {
     let chunk = Chunk::new(&pool(0), 4096);
     chunk.push(b"before").unwrap();
     let filling = std::panic::AssertUnwindSafe(|| chunk.push_with(10, |_| panic!("planted")));
@@ -113,26 +113,26 @@ fn an_append_that_panics_leaves_the_chunk_as_it_was() {
 
 /// Bytes whose value is their position modulo 256. Copied and compared in bulk because Miri is slow
 /// per byte.
-fn counted(places: Range<usize>) -> Vec<u8> {
+fn counted(positions: Range<usize>) -> Vec<u8> {
     let all: Vec<u8> = (0..=255).collect();
-    let first = places.start % 256;
-    all.repeat(places.len() / 256 + 2)[first..first + places.len()].to_vec()
+    let first = positions.start % 256;
+    all.repeat(positions.len() / 256 + 2)[first..first + positions.len()].to_vec()
 }
 
 /// Receives a frame of `bytes` whose byte at offset 10 is block-aligned.
 fn received(pool: &Pool, bytes: usize) -> Bytes {
     let mut frame = pool.frame(bytes, 10);
     while frame.received() < bytes {
-        let count = frame.missing().len().min(5000);
+        let count = frame.unfilled().len().min(5000);
         let from = frame.received();
-        frame.missing()[..count].copy_from_slice(&counted(from..from + count));
-        frame.arrived(count);
+        frame.unfilled()[..count].copy_from_slice(&counted(from..from + count));
+        frame.advance(count);
     }
     frame.finish()
 }
 
 #[test]
-fn whole_blocks_of_a_frame_become_a_chunk_where_they_lie() {
+fn aligned_frame_blocks_become_chunk_without_copy() {
     let pool = pool(1 << 20);
     let frame = received(&pool, 20_010);
     assert_eq!(frame.len(), 20_010);
@@ -142,7 +142,7 @@ fn whole_blocks_of_a_frame_become_a_chunk_where_they_lie() {
     assert!(Chunk::shared(frame.slice(10..10)).is_none(), "empty");
     let mut chunk = Chunk::shared(frame.slice(10..16_394)).unwrap();
     assert_eq!(chunk.as_bytes().as_ptr(), frame[10..].as_ptr());
-    assert_eq!((chunk.len(), chunk.capacity(), chunk.room()), (16_384, 16_384, 0));
+    assert_eq!((chunk.len(), chunk.capacity(), chunk.remaining()), (16_384, 16_384, 0));
     drop(frame);
     // Other holders of the `Bytes` might still exist.
     assert!(chunk.unique().is_none() && !chunk.clear());
@@ -161,7 +161,7 @@ fn all_bytes(pool: &Pool) -> usize {
 }
 
 #[test]
-fn large_memory_is_used_again_for_any_size_wherever_it_was_given_back() {
+fn large_memory_freed_on_any_thread_is_reused_for_any_size() {
     let pool = pool(1 << 20);
     let frames: Vec<_> = (0..4).map(|_| received(&pool, 250_000)).collect();
     assert_eq!((pool.stats().used_bytes, pool.stats().fresh_count), (1 << 20, 4));
@@ -180,7 +180,7 @@ fn large_memory_is_used_again_for_any_size_wherever_it_was_given_back() {
 }
 
 #[test]
-fn memory_is_used_again_while_more_is_in_use_than_planned() {
+fn memory_is_reused_while_over_budget() {
     let pool = pool(1 << 20);
     let _cache = Chunk::new(&pool, 1 << 20);
     for _ in 0..10 {
@@ -192,7 +192,7 @@ fn memory_is_used_again_while_more_is_in_use_than_planned() {
 }
 
 #[test]
-fn shreds_give_way_to_what_does_not_fit_them() {
+fn fragments_are_released_for_larger_allocation() {
     let pool = pool(1 << 20);
     let mut chunks: Vec<_> = (0..16).map(|_| Some(Chunk::new(&pool, 64 << 10))).collect();
     chunks.iter_mut().step_by(2).for_each(|it| drop(it.take()));
@@ -206,7 +206,7 @@ fn shreds_give_way_to_what_does_not_fit_them() {
 }
 
 #[test]
-fn no_two_pieces_share_a_byte() {
+fn allocations_never_overlap() {
     let pool = pool(4 << 20);
     let mut chunks = Vec::new();
     let mut random = 1_u32;
@@ -239,7 +239,7 @@ fn no_two_pieces_share_a_byte() {
 }
 
 #[test]
-fn a_lazy_chunk_asks_for_pages_as_it_is_filled_and_only_if_they_are_fresh() {
+fn lazy_chunk_prefaults_new_pages_as_it_is_filled() {
     const STEP: usize = PAGING_STEP_BYTES;
     let pool = Pool::new(Paging::Ahead, 16 * STEP);
     let chunk = Chunk::lazy(&pool, 4 * STEP);

@@ -8,7 +8,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::thread::JoinHandle;
 
-use super::shard::{Cpus, run_on};
+use super::shard::{Cpus, set_affinity};
 
 /// Maximum threads per shard. Threads are started on demand.
 const THREADS_MAX: usize = 4;
@@ -16,7 +16,7 @@ const THREADS_MAX: usize = 4;
 type Work = Box<dyn FnOnce() + Send>;
 
 /// One shard's blocking thread pool. Closing it finishes all queued work and joins the threads.
-pub(crate) struct Blocking {
+pub(crate) struct BlockingPool {
     shared: Arc<Shared>,
     threads: RefCell<Vec<JoinHandle<()>>>,
     cpus: Cpus,
@@ -35,7 +35,7 @@ struct Jobs {
     closed: bool,
 }
 
-impl Blocking {
+impl BlockingPool {
     /// Creates a pool whose threads may run on any of `cpus`, instead of inheriting the shard's CPU
     /// pinning.
     pub(super) fn new(cpus: Cpus) -> Self {
@@ -48,21 +48,21 @@ impl Blocking {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> std::thread::Result<T> {
-        let outcome = Arc::new(Mutex::new(Outcome::Awaited(None)));
-        let there = outcome.clone();
+        let outcome = Arc::new(Mutex::new(Outcome::Pending(None)));
+        let shared_outcome = outcome.clone();
         self.start(Box::new(move || {
             let value = catch_unwind(AssertUnwindSafe(work));
-            let before = std::mem::replace(&mut *lock(&there), Outcome::Is(value));
-            if let Outcome::Awaited(Some(waker)) = before {
+            let before = std::mem::replace(&mut *lock(&shared_outcome), Outcome::Done(value));
+            if let Outcome::Pending(Some(waker)) = before {
                 waker.wake();
             }
         }));
         poll_fn(|context| {
             let mut outcome = lock(&outcome);
-            match std::mem::replace(&mut *outcome, Outcome::Awaited(None)) {
-                Outcome::Is(value) => Poll::Ready(value),
-                Outcome::Awaited(_) => {
-                    *outcome = Outcome::Awaited(Some(context.waker().clone()));
+            match std::mem::replace(&mut *outcome, Outcome::Pending(None)) {
+                Outcome::Done(value) => Poll::Ready(value),
+                Outcome::Pending(_) => {
+                    *outcome = Outcome::Pending(Some(context.waker().clone()));
                     Poll::Pending
                 }
             }
@@ -84,7 +84,7 @@ impl Blocking {
         if busy && threads.len() < THREADS_MAX {
             let (shared, cpus) = (self.shared.clone(), self.cpus.clone());
             let spawned = std::thread::Builder::new().name("blocking".into()).spawn(move || {
-                run_on(&cpus);
+                set_affinity(&cpus);
                 shared.work();
             });
             match spawned {
@@ -115,7 +115,7 @@ impl Blocking {
     }
 }
 
-impl Drop for Blocking {
+impl Drop for BlockingPool {
     fn drop(&mut self) {
         self.close();
     }
@@ -142,8 +142,8 @@ impl Shared {
 
 /// The result slot shared between a job and the future that awaits it.
 enum Outcome<T> {
-    Awaited(Option<Waker>),
-    Is(std::thread::Result<T>),
+    Pending(Option<Waker>),
+    Done(std::thread::Result<T>),
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -53,7 +53,7 @@ impl Disk {
     ) -> io::Result<()> {
         // Duplicate the descriptors: the work may outlive the files if the future is dropped.
         let files = files.map(File::duplicate).collect::<io::Result<Vec<OwnedFd>>>()?;
-        self.world.run_blocking(move || sync_side_by_side(&files, &dirs)).await?
+        self.world.run_blocking(move || sync_concurrently(&files, &dirs)).await?
     }
 
     pub(crate) async fn list(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -84,12 +84,12 @@ impl Disk {
         self.blocking(path.to_owned(), Path::try_exists).await
     }
     pub(crate) async fn free_bytes(&self, path: &Path) -> io::Result<u64> {
-        let found = self.blocking(path.to_owned(), statfs).await?;
-        Ok(found.f_bavail.saturating_mul(found.f_bsize.unsigned_abs()))
+        let stats = self.blocking(path.to_owned(), statfs).await?;
+        Ok(stats.f_bavail.saturating_mul(stats.f_bsize.unsigned_abs()))
     }
     pub(crate) async fn file_system(&self, path: &Path) -> io::Result<FileSystem> {
-        let found = self.blocking(path.to_owned(), statfs).await?;
-        Ok(match found.f_type {
+        let stats = self.blocking(path.to_owned(), statfs).await?;
+        Ok(match stats.f_type {
             libc::TMPFS_MAGIC => FileSystem::Tmpfs,
             libc::OVERLAYFS_SUPER_MAGIC => FileSystem::Overlay,
             other => FileSystem::Other(other.unsigned_abs()),
@@ -174,7 +174,7 @@ fn sync_dir(path: &Path) -> io::Result<()> {
 const SYNC_WIDTH: usize = 32;
 
 /// Syncs files and directories on several threads and returns the first error.
-fn sync_side_by_side(files: &[OwnedFd], dirs: &[PathBuf]) -> io::Result<()> {
+fn sync_concurrently(files: &[OwnedFd], dirs: &[PathBuf]) -> io::Result<()> {
     let count = files.len() + dirs.len();
     let next = AtomicUsize::new(0);
     let failure = Mutex::new(None);
@@ -217,11 +217,11 @@ fn fdatasync(file: &OwnedFd) -> io::Result<()> {
 
 fn statfs(path: &Path) -> io::Result<libc::statfs> {
     let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
-    let mut found = MaybeUninit::<libc::statfs>::uninit();
+    let mut stats = MaybeUninit::<libc::statfs>::uninit();
     // SAFETY: `path` is NUL-terminated and `stats` is valid for writing one `statfs`.
-    if unsafe { libc::statfs(path.as_ptr(), found.as_mut_ptr()) } != 0 {
+    if unsafe { libc::statfs(path.as_ptr(), stats.as_mut_ptr()) } != 0 {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: the call succeeded, so it initialized the struct.
-    Ok(unsafe { found.assume_init() })
+    Ok(unsafe { stats.assume_init() })
 }

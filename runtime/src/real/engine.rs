@@ -16,7 +16,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use super::kernel::Wait;
-use super::task::{self, Next, TaskId, Tasks, poll_task};
+use super::task::{self, NextTask, TaskId, Tasks, poll_task};
 use super::{World, clock};
 use crate::lag::LagHistogram;
 use crate::{Nanos, TaskClass};
@@ -25,13 +25,13 @@ use crate::{Nanos, TaskClass};
 const ROUND_MAX: Duration = Duration::from_micros(500);
 /// Minimum interval between system calls while tasks are ready. Tasks often wake other tasks, so
 /// this batches their submissions.
-const ENTER_EVERY: Duration = Duration::from_micros(50);
+const SYSCALL_INTERVAL_MIN: Duration = Duration::from_micros(50);
 /// Number of tasks run between two clock reads.
-const LOOK_EVERY: usize = 8;
+const CLOCK_CHECK_INTERVAL: usize = 8;
 /// `should_yield` returns true once this much time has passed since the last I/O poll.
-const TURN_AFTER: Duration = Duration::from_micros(200);
+const YIELD_AFTER: Duration = Duration::from_micros(200);
 /// Even on a busy shard, one task waiting in `yield_until_idle` resumes after this long.
-const GIVE_WAY_MAX: Duration = Duration::from_micros(300);
+const IDLE_YIELD_MAX: Duration = Duration::from_micros(300);
 /// On a busy shard, background tasks get 1/`BACKGROUND_SHARE` of the time that serving tasks use.
 const BACKGROUND_SHARE: i64 = 9;
 /// Bounds on the time credit and debt of background tasks, in nanoseconds.
@@ -40,27 +40,27 @@ const DEBT_MAX: i64 = 50_000_000;
 
 /// Event loop state that persists between rounds.
 #[derive(Default)]
-pub(crate) struct Rounds {
+pub(crate) struct LoopState {
     /// Tasks to wake after the next I/O poll.
-    turns: RefCell<Vec<Waker>>,
+    yielded: RefCell<Vec<Waker>>,
     /// Queue of tasks that yielded until the shard is idle, and when one was last resumed.
-    giving_way: RefCell<VecDeque<Waker>>,
-    went_on: Cell<Nanos>,
+    idle_waiters: RefCell<VecDeque<Waker>>,
+    idle_waiter_resumed_at: Cell<Nanos>,
     /// Time of the last I/O poll. Events may have been waiting since then.
-    visited: Cell<Nanos>,
+    polled_at: Cell<Nanos>,
     /// Start time of the current round.
-    begun: Cell<Nanos>,
+    started_at: Cell<Nanos>,
     /// Nanoseconds that background tasks may run while the shard is busy; negative after an
     /// overrun.
     credit: Cell<i64>,
     /// Tasks woken by other threads.
-    called: RefCell<Vec<TaskId>>,
+    remote_wakeups: RefCell<Vec<TaskId>>,
     pub(super) lag: Lag,
 }
 
-impl Rounds {
-    pub(super) fn should_turn(&self) -> bool {
-        clock::now().since(self.visited.get()) > TURN_AFTER
+impl LoopState {
+    pub(super) fn should_yield(&self) -> bool {
+        clock::now().since(self.polled_at.get()) > YIELD_AFTER
     }
 }
 
@@ -69,13 +69,13 @@ pub(super) fn run<F: Future>(world: &World, main: F) -> F::Output {
     let _entered = Entered::new(world);
     let mut main = pin!(main);
     let now = clock::now();
-    world.0.rounds.visited.set(now);
-    world.0.rounds.begun.set(now);
+    world.0.loop_state.polled_at.set(now);
+    world.0.loop_state.started_at.set(now);
     loop {
         if let Some(value) = world.round(main.as_mut()) {
             return value;
         }
-        world.visit();
+        world.poll_io();
     }
 }
 
@@ -97,7 +97,7 @@ impl Drop for Entered<'_> {
         let inner = &self.world.0;
         inner.tasks.clear();
         inner.blocking.close();
-        inner.kernel.settle();
+        inner.kernel.drain();
         task::enter(self.before.take());
     }
 }
@@ -106,13 +106,13 @@ impl World {
     /// Runs the tasks that are ready now. Returns the output of `main` if it completes.
     fn round<T>(&self, mut main: Pin<&mut dyn Future<Output = T>>) -> Option<T> {
         let inner = &*self.0;
-        let (tasks, rounds) = (&inner.tasks, &inner.rounds);
-        let begun = rounds.begun.get();
+        let (tasks, rounds) = (&inner.tasks, &inner.loop_state);
+        let started_at = rounds.started_at.get();
         let ready = tasks.ready(TaskClass::Serve);
         for count in 1..=ready {
             match tasks.next(TaskClass::Serve) {
-                Some(Next::Task(id, task)) => tasks.run(id, task),
-                Some(Next::Main(id)) => {
+                Some(NextTask::Task(id, task)) => tasks.run(id, task),
+                Some(NextTask::Main(id)) => {
                     let waker = id.waker();
                     let outcome = poll_task(main.as_mut(), &mut Context::from_waker(&waker));
                     if let Poll::Ready(value) = outcome {
@@ -121,7 +121,7 @@ impl World {
                 }
                 None => break,
             }
-            if count % LOOK_EVERY == 0 && clock::now().since(begun) > ROUND_MAX {
+            if count % CLOCK_CHECK_INTERVAL == 0 && clock::now().since(started_at) > ROUND_MAX {
                 break;
             }
         }
@@ -133,67 +133,67 @@ impl World {
 
     /// Runs one background task if no serving task was ready or background tasks have credit.
     fn background_round(&self, quiet: bool) {
-        let (tasks, rounds) = (&self.0.tasks, &self.0.rounds);
-        let begun = clock::now();
+        let (tasks, rounds) = (&self.0.tasks, &self.0.loop_state);
+        let started_at = clock::now();
         let nanos = |from: Nanos, to: Nanos| to.since(from).as_nanos() as i64;
-        let earned = nanos(rounds.begun.get(), begun) / BACKGROUND_SHARE;
+        let earned = nanos(rounds.started_at.get(), started_at) / BACKGROUND_SHARE;
         let credit = (rounds.credit.get() + earned).min(CREDIT_MAX);
         rounds.credit.set(credit);
         if !quiet && credit <= 0 {
             return;
         }
-        if let Some(Next::Task(id, task)) = tasks.next(TaskClass::Background) {
+        if let Some(NextTask::Task(id, task)) = tasks.next(TaskClass::Background) {
             tasks.run(id, task);
         }
         if !quiet {
-            rounds.credit.set((credit - nanos(begun, clock::now())).max(-DEBT_MAX));
+            rounds.credit.set((credit - nanos(started_at, clock::now())).max(-DEBT_MAX));
         }
     }
 
     /// Polls for I/O and wakes tasks for completions, expired timers and cross-thread wake-ups.
-    fn visit(&self) {
+    fn poll_io(&self) {
         let inner = &*self.0;
-        let rounds = &inner.rounds;
-        self.take_calls();
+        let rounds = &inner.loop_state;
+        self.drain_remote_wakeups();
         let mut now = clock::now();
-        let waited = now.since(rounds.visited.get());
+        let waited = now.since(rounds.polled_at.get());
         let wait = self.wait(now);
-        let turns = rounds.turns.take();
-        if wait == Wait::No && turns.is_empty() && waited < ENTER_EVERY {
+        let yielded = rounds.yielded.take();
+        if wait == Wait::No && yielded.is_empty() && waited < SYSCALL_INTERVAL_MIN {
             inner.kernel.reap();
         } else {
-            rounds.lag.note(now, waited);
+            rounds.lag.record(now, waited);
             let sleeps = wait != Wait::No && !self.spin(wait, now) && inner.remote().sleep();
             if sleeps {
-                inner.kernel.poll_calls(inner.remote().event());
+                inner.kernel.poll_wakeups(inner.remote().event());
             }
             inner.kernel.enter(if sleeps { wait } else { Wait::No });
             if wait != Wait::No {
                 inner.remote().awake();
                 now = clock::now();
             }
-            rounds.visited.set(now);
+            rounds.polled_at.set(now);
         }
         inner.kernel.dispatch();
         if let Some(late) = inner.timers.expire(now) {
-            rounds.lag.note(now, late);
+            rounds.lag.record(now, late);
         }
-        turns.into_iter().for_each(Waker::wake);
-        self.end_giving_way(now);
-        rounds.begun.set(now);
+        yielded.into_iter().for_each(Waker::wake);
+        self.resume_idle_waiter(now);
+        rounds.started_at.set(now);
     }
 
     /// Resumes the first task that yielded until idle, if the shard is idle or `IDLE_YIELD_MAX` has
     /// passed.
-    fn end_giving_way(&self, now: Nanos) {
-        let rounds = &self.0.rounds;
-        let may = |_: &mut Waker| {
+    fn resume_idle_waiter(&self, now: Nanos) {
+        let rounds = &self.0.loop_state;
+        let may_resume = |_: &mut Waker| {
             self.0.tasks.ready(TaskClass::Serve) == 0
-                || now.since(rounds.went_on.get()) >= GIVE_WAY_MAX
+                || now.since(rounds.idle_waiter_resumed_at.get()) >= IDLE_YIELD_MAX
         };
-        let first = rounds.giving_way.borrow_mut().pop_front_if(may);
+        let first = rounds.idle_waiters.borrow_mut().pop_front_if(may_resume);
         if let Some(waker) = first {
-            rounds.went_on.set(now);
+            rounds.idle_waiter_resumed_at.set(now);
             waker.wake();
         }
     }
@@ -202,8 +202,9 @@ impl World {
     fn wait(&self, now: Nanos) -> Wait {
         let inner = &*self.0;
         let ready = inner.tasks.ready(TaskClass::Serve) + inner.tasks.ready(TaskClass::Background);
-        let in_line = inner.rounds.turns.borrow().len() + inner.rounds.giving_way.borrow().len();
-        if ready + in_line > 0 || inner.kernel.has_reaped() {
+        let yielded_count =
+            inner.loop_state.yielded.borrow().len() + inner.loop_state.idle_waiters.borrow().len();
+        if ready + yielded_count > 0 || inner.kernel.has_reaped() {
             return Wait::No;
         }
         match inner.timers.next() {
@@ -214,17 +215,17 @@ impl World {
     }
 
     /// Busy-polls for events for up to the configured spin time. Returns true if an event arrived.
-    fn spin(&self, wait: Wait, begun: Nanos) -> bool {
+    fn spin(&self, wait: Wait, started_at: Nanos) -> bool {
         let most = match wait {
             Wait::AtMost(time) => time.min(self.0.spin),
             Wait::Event => self.0.spin,
             Wait::No => Duration::ZERO,
         };
         while !most.is_zero() {
-            if self.0.kernel.has_events() || self.0.remote().is_called() {
+            if self.0.kernel.has_events() || self.0.remote().is_notified() {
                 return true;
             }
-            if clock::now().since(begun) >= most {
+            if clock::now().since(started_at) >= most {
                 break;
             }
             std::hint::spin_loop();
@@ -232,22 +233,22 @@ impl World {
         false
     }
 
-    fn take_calls(&self) {
-        if self.0.remote().is_called() {
-            let mut called = self.0.rounds.called.borrow_mut();
+    fn drain_remote_wakeups(&self) {
+        if self.0.remote().is_notified() {
+            let mut called = self.0.loop_state.remote_wakeups.borrow_mut();
             self.0.remote().take(&mut called);
             called.drain(..).for_each(|id| self.0.tasks.wake(id));
         }
     }
 
-    /// Wakes the task as described for [`crate::World::give_way`].
-    pub(super) fn wake_in_a_lull(&self, waker: &Waker) {
-        self.0.rounds.giving_way.borrow_mut().push_back(waker.clone());
+    /// Wakes the task as described for [`crate::World::yield_until_idle`].
+    pub(super) fn wake_when_idle(&self, waker: &Waker) {
+        self.0.loop_state.idle_waiters.borrow_mut().push_back(waker.clone());
     }
 
     /// Wakes the task after the ready tasks have run and I/O has been polled.
-    pub(super) fn wake_after_visit(&self, waker: &Waker) {
-        self.0.rounds.turns.borrow_mut().push(waker.clone());
+    pub(super) fn wake_after_poll(&self, waker: &Waker) {
+        self.0.loop_state.yielded.borrow_mut().push(waker.clone());
     }
 }
 
@@ -263,7 +264,7 @@ pub(crate) struct Lag {
 const WINDOW: Duration = Duration::from_millis(5);
 
 impl Lag {
-    fn note(&self, now: Nanos, waited: Duration) {
+    fn record(&self, now: Nanos, waited: Duration) {
         self.longest.set(self.longest.get().max(waited));
         if now.since(self.since.get()) >= WINDOW {
             self.all.record(self.longest.take());

@@ -33,16 +33,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::blocking::Blocking;
+use super::blocking::BlockingPool;
 use super::disk::Descriptor;
-use super::machine::MachineUnfit;
+use super::machine::UringUnavailable;
 use super::remote::Remote;
-use super::source::{Source, Way};
-use crate::{Chunk, Io};
+use super::source::{Direction, Source};
+use crate::{Chunk, IoBackend};
 use epoll::Epoll;
 use files::Files;
 use slots::{Memory, Slot, Slots, Waiter};
-use transfer::{Operation, Transfer, What};
+use transfer::{Operation, OperationKind, Transfer};
 use uring::Uring;
 
 pub(crate) struct Kernel {
@@ -51,9 +51,9 @@ pub(crate) struct Kernel {
     /// Completions that were reaped but not yet dispatched.
     reaped: RefCell<Vec<Completion>>,
     /// Whether the eventfd for cross-thread wake-ups is being polled.
-    hears_calls: Cell<bool>,
+    polls_wakeups: Cell<bool>,
     /// Why io_uring could not be used, if epoll is a fallback and was not requested.
-    pub(super) unfit: Option<MachineUnfit>,
+    pub(super) uring_unavailable: Option<UringUnavailable>,
 }
 
 enum Backend {
@@ -70,7 +70,7 @@ struct Completion {
 }
 
 /// Slot number for completions that belong to no slot and are ignored.
-const NOBODY: u64 = u64::MAX;
+const NO_SLOT: u64 = u64::MAX;
 
 /// How long a call into the kernel may block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,33 +86,33 @@ pub(super) enum Wait {
 impl Kernel {
     /// Creates the requested backend. By default, uses io_uring and falls back to epoll.
     pub(super) fn new(
-        asked: Option<Io>,
+        requested: Option<IoBackend>,
         setup: Setup,
         remote: &Arc<Remote>,
-        blocking: &Rc<Blocking>,
+        blocking: &Rc<BlockingPool>,
     ) -> io::Result<Rc<Self>> {
         let epoll = || Epoll::new(Files::new(setup.aio, remote, blocking)).map(Backend::Epoll);
-        let (backend, unfit) = match asked {
-            Some(Io::Epoll) => (epoll()?, None),
-            Some(Io::Uring) => (Backend::Uring(Uring::new(setup)?), None),
+        let (backend, unavailable) = match requested {
+            Some(IoBackend::Epoll) => (epoll()?, None),
+            Some(IoBackend::Uring) => (Backend::Uring(Uring::new(setup)?), None),
             None => match Uring::new(setup) {
                 Ok(ring) => (Backend::Uring(ring), None),
-                Err(unfit) => (epoll()?, Some(unfit)),
+                Err(unavailable) => (epoll()?, Some(unavailable)),
             },
         };
         Ok(Rc::new(Self {
             backend,
             slots: RefCell::default(),
             reaped: RefCell::default(),
-            hears_calls: Cell::new(false),
-            unfit,
+            polls_wakeups: Cell::new(false),
+            uring_unavailable: unavailable,
         }))
     }
 
-    pub(super) fn io(&self) -> Io {
+    pub(super) fn io(&self) -> IoBackend {
         match self.backend {
-            Backend::Uring(_) => Io::Uring,
-            Backend::Epoll(_) => Io::Epoll,
+            Backend::Uring(_) => IoBackend::Uring,
+            Backend::Epoll(_) => IoBackend::Epoll,
         }
     }
 
@@ -150,11 +150,11 @@ impl Kernel {
     /// Whether undispatched completions exist. They can appear between polls, because a full
     /// submission queue is submitted immediately and threads finish at any time.
     pub(super) fn has_reaped(&self) -> bool {
-        let elsewhere = match &self.backend {
+        let from_threads = match &self.backend {
             Backend::Uring(_) => false,
             Backend::Epoll(epoll) => epoll.files.has_finished(),
         };
-        elsewhere || !self.reaped.borrow().is_empty()
+        from_threads || !self.reaped.borrow().is_empty()
     }
 
     /// Wakes the waiters of all reaped completions.
@@ -170,13 +170,13 @@ impl Kernel {
     }
 
     fn complete(&self, Completion { slot: number, result, more }: Completion) {
-        if number == NOBODY {
+        if number == NO_SLOT {
             return;
         }
         let number = number as u32;
         let mut slots = self.slots.borrow_mut();
         match slots.at(number) {
-            Slot::Transfer { waiter: Waiter::Gone, .. } => {
+            Slot::Transfer { waiter: Waiter::Dropped, .. } => {
                 let held = slots.remove(number);
                 drop(slots);
                 drop(held);
@@ -184,28 +184,28 @@ impl Kernel {
             Slot::Transfer { waiter, .. } => {
                 let before = std::mem::replace(waiter, Waiter::Done(result));
                 drop(slots);
-                if let Waiter::Waits(Some(waker)) = before {
+                if let Waiter::Waiting(Some(waker)) = before {
                     waker.wake();
                 }
             }
-            Slot::Poll(source, way) => {
-                let (source, way) = (source.clone(), *way);
+            Slot::Poll(source, direction) => {
+                let (source, direction) = (source.clone(), *direction);
                 let held = (!more).then(|| slots.remove(number));
                 drop(slots);
-                source.tell(way, result, more);
+                source.on_event(direction, result, more);
                 drop(held);
             }
             Slot::Watch { source, .. } => {
                 let source = source.clone();
                 let held = (!more).then(|| slots.remove(number));
                 drop(slots);
-                source.tell_both(result, more);
+                source.on_events(result, more);
                 drop(held);
             }
-            Slot::Calls(_) if more => {}
-            Slot::Calls(_) => {
+            Slot::Wakeups(_) if more => {}
+            Slot::Wakeups(_) => {
                 slots.remove(number);
-                self.hears_calls.set(false);
+                self.polls_wakeups.set(false);
             }
             Slot::Free => unreachable!("a slot is free only after its last completion"),
         }
@@ -227,7 +227,7 @@ impl Kernel {
         // The kernel writes between `len` and `capacity`, which no other code accesses: the reader
         // has the only reference and publishes the bytes afterwards.
         let memory = chunk.base().wrapping_add(range.start);
-        let operation = Operation::new(What::Read, file, memory, range.len(), position);
+        let operation = Operation::new(OperationKind::Read, file, memory, range.len(), position);
         self.transfer(operation, file, Memory::One { _chunk: chunk.clone() })
     }
 
@@ -241,7 +241,7 @@ impl Kernel {
     ) -> Transfer {
         assert!(range.start <= range.end && range.end <= chunk.len(), "published bytes");
         let memory = chunk.base().wrapping_add(range.start);
-        let operation = Operation::new(What::Write, file, memory, range.len(), position);
+        let operation = Operation::new(OperationKind::Write, file, memory, range.len(), position);
         self.transfer(operation, file, Memory::One { _chunk: chunk.clone() })
     }
 
@@ -260,7 +260,8 @@ impl Kernel {
         };
         let list: Vec<_> = parts.iter().map(part).collect();
         let memory = list.as_ptr().cast_mut().cast();
-        let operation = Operation::new(What::WriteDurable, file, memory, list.len(), position);
+        let operation =
+            Operation::new(OperationKind::WriteDurable, file, memory, list.len(), position);
         self.transfer(operation, file, Memory::Many { _parts: parts, _list: list })
     }
 
@@ -272,7 +273,7 @@ impl Kernel {
         file: &Rc<Descriptor>,
         memory: Memory,
     ) -> Transfer {
-        let waiter = Waiter::Waits(None);
+        let waiter = Waiter::Waiting(None);
         let slot = self.insert(Slot::Transfer { waiter, _memory: memory, _file: file.clone() });
         match &self.backend {
             Backend::Uring(ring) => self.push(ring, &uring::transfer(&operation, slot)),
@@ -282,33 +283,33 @@ impl Kernel {
     }
 
     /// Registers `source` for readiness notifications.
-    pub(super) fn poll(&self, source: &Rc<Source>, way: Way) {
+    pub(super) fn poll(&self, source: &Rc<Source>, direction: Direction) {
         match &self.backend {
             // Multishot for reading, one-shot for writing.
             Backend::Uring(ring) => {
-                let slot = self.insert(Slot::Poll(source.clone(), way));
-                source.polled(way, slot);
-                self.push(ring, &uring::poll(source.raw(), way, slot));
+                let slot = self.insert(Slot::Poll(source.clone(), direction));
+                source.set_poll(direction, slot);
+                self.push(ring, &uring::poll(source.raw(), direction, slot));
             }
             // One permanent registration covers both directions.
             Backend::Epoll(epoll) => {
-                let slot = self.insert(Slot::Watch { source: source.clone(), ends: false });
-                source.polled(Way::In, slot);
-                source.polled(Way::Out, slot);
+                let slot = self.insert(Slot::Watch { source: source.clone(), cancelled: false });
+                source.set_poll(Direction::In, slot);
+                source.set_poll(Direction::Out, slot);
                 self.watch(epoll, source.raw(), epoll::SOCKET, slot);
             }
         }
     }
 
     /// Polls the eventfd `event`, so that signalling it wakes the event loop.
-    pub(super) fn poll_calls(&self, event: &impl AsRawFd) {
-        if self.hears_calls.replace(true) {
+    pub(super) fn poll_wakeups(&self, event: &impl AsRawFd) {
+        if self.polls_wakeups.replace(true) {
             return;
         }
         let event = event.as_raw_fd();
-        let slot = self.insert(Slot::Calls(event));
+        let slot = self.insert(Slot::Wakeups(event));
         match &self.backend {
-            Backend::Uring(ring) => self.push(ring, &uring::poll(event, Way::In, slot)),
+            Backend::Uring(ring) => self.push(ring, &uring::poll(event, Direction::In, slot)),
             Backend::Epoll(epoll) => self.watch(epoll, event, epoll::EVENT, slot),
         }
     }
@@ -329,7 +330,7 @@ impl Kernel {
             Backend::Epoll(epoll) => {
                 let Some(file) = self.slots.borrow_mut().end_watch(slot) else { return };
                 // No more events are reported for the descriptor after this.
-                epoll.forget(file);
+                epoll.unwatch(file);
                 let last = Completion { slot: slot.into(), result: -libc::ECANCELED, more: false };
                 self.reaped.borrow_mut().push(last);
             }
@@ -352,10 +353,10 @@ impl Kernel {
     }
 
     /// Cancels all polls and waits until no operation is in flight.
-    pub(super) fn settle(&self) {
+    pub(super) fn drain(&self) {
         let polls = self.slots.borrow().polls();
         polls.into_iter().for_each(|slot| self.cancel(slot));
-        while self.slots.borrow().under_way() {
+        while self.slots.borrow().has_in_flight() {
             self.enter(Wait::Event);
             self.dispatch();
         }
@@ -364,6 +365,6 @@ impl Kernel {
 
 impl Drop for Kernel {
     fn drop(&mut self) {
-        self.settle();
+        self.drain();
     }
 }

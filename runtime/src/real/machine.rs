@@ -11,7 +11,7 @@ const RING_BYTES: usize = 192 << 10;
 
 /// The reason why io_uring cannot be used on this host.
 #[derive(Debug)]
-pub(crate) enum MachineUnfit {
+pub(crate) enum UringUnavailable {
     /// The kernel has no io_uring, or this process may not use it.
     NoIoUring { error: io::Error, cause: &'static str },
     /// The kernel's io_uring lacks required features.
@@ -23,9 +23,9 @@ pub(crate) enum MachineUnfit {
     },
 }
 
-impl MachineUnfit {
+impl UringUnavailable {
     /// Classifies an error from setting up or using a ring.
-    pub(super) fn of(error: io::Error) -> Self {
+    pub(super) fn from_error(error: io::Error) -> Self {
         if error.raw_os_error() == Some(libc::ENOMEM) {
             return Self::MemoryLock { allowed_bytes: limit_of(libc::RLIMIT_MEMLOCK).rlim_cur };
         }
@@ -37,8 +37,8 @@ impl MachineUnfit {
 
     /// Logs the fallback to epoll, once per process.
     pub(super) fn warn(&self) {
-        static TOLD: Once = Once::new();
-        TOLD.call_once(|| {
+        static WARNED: Once = Once::new();
+        WARNED.call_once(|| {
             tracing::warn!("{self}. Falling back to epoll, which uses more CPU");
         });
     }
@@ -64,7 +64,7 @@ fn likely_cause(error: &io::Error, disabled: &str, status: &str) -> &'static str
     }
 }
 
-impl fmt::Display for MachineUnfit {
+impl fmt::Display for UringUnavailable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoIoUring { error, cause } => {
@@ -83,17 +83,17 @@ impl fmt::Display for MachineUnfit {
         }
     }
 }
-impl std::error::Error for MachineUnfit {}
-impl From<MachineUnfit> for io::Error {
-    fn from(unfit: MachineUnfit) -> Self {
-        Self::new(io::ErrorKind::Unsupported, unfit)
+impl std::error::Error for UringUnavailable {}
+impl From<UringUnavailable> for io::Error {
+    fn from(unavailable: UringUnavailable) -> Self {
+        Self::new(io::ErrorKind::Unsupported, unavailable)
     }
 }
 
 /// Disables transparent huge pages. Allocating one may compact memory synchronously on first
 /// access; when the page cache has filled memory, that single stall costs several times as much as
 /// 512 page faults.
-pub(crate) fn refuse_huge_pages() {
+pub(crate) fn disable_huge_pages() {
     // SAFETY: the call only sets a process flag and takes no pointers.
     if unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) } != 0 {
         tracing::debug!(error = %io::Error::last_os_error(), "cannot disable transparent huge pages");
@@ -103,7 +103,7 @@ pub(crate) fn refuse_huge_pages() {
 /// Keeps keys, passwords and records out of core dumps. Collectors that receive dumps through a
 /// pipe may ignore the size limit, so the coredump filter is cleared too. An operator can raise
 /// both for a running process.
-pub(crate) fn refuse_core_dumps() {
+pub(crate) fn disable_core_dumps() {
     let none = libc::rlimit { rlim_cur: 0, ..limit_of(libc::RLIMIT_CORE) };
     // SAFETY: the pointer refers to a valid `rlimit`. (Lowering a soft limit cannot fail.)
     unsafe { libc::setrlimit(libc::RLIMIT_CORE, &raw const none) };
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_likely_cause_is_named() {
+    fn likely_cause_is_identified() {
         let (denied, missing) = (libc::EPERM, libc::ENOSYS);
         let (free, filtered) = ("Name:\tx\nSeccomp:\t0\n", "Seccomp:\t2\nSeccomp_filters:\t1\n");
         for (error, disabled, status, cause) in [

@@ -4,7 +4,7 @@
 //! drained its rings sets the flag and wakes the receiving task; later messages find the flag
 //! already set.
 
-mod bell;
+mod notifier;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -16,7 +16,7 @@ use std::task::{Poll, Waker};
 
 use rtrb::{Consumer, Producer, PushError, RingBuffer};
 
-use self::bell::Bell;
+use self::notifier::Notifier;
 use super::{World, threads};
 use crate::mesh::{Inbox, MeshFull, RING_COUNT};
 use crate::sync::Notify;
@@ -25,7 +25,7 @@ use crate::{ShardId, TaskClass};
 /// Maximum messages taken from one ring before yielding to other tasks.
 const BATCH_MAX: usize = 512;
 
-pub(crate) struct Builder<M: Send>(Arc<Common<M>>);
+pub(crate) struct Builder<M: Send>(Arc<Shared<M>>);
 
 impl<M: Send> Clone for Builder<M> {
     fn clone(&self) -> Self {
@@ -34,33 +34,33 @@ impl<M: Send> Clone for Builder<M> {
 }
 
 /// State shared by all shards.
-struct Common<M: Send> {
-    seats: Mutex<Vec<Option<Seat<M>>>>,
+struct Shared<M: Send> {
+    endpoints: Mutex<Vec<Option<Endpoint<M>>>>,
     /// One notifier per shard.
-    bells: Vec<Bell>,
+    notifiers: Vec<Notifier>,
     /// One flag per ring, set by the sender when the ring is full. Indexed by sender, then
     /// receiver.
-    short_of_room: Vec<AtomicBool>,
-    arrived: Mutex<Arrived>,
+    ring_full: Vec<AtomicBool>,
+    barrier: Mutex<JoinBarrier>,
 }
 
 #[derive(Default)]
-struct Arrived {
+struct JoinBarrier {
     count: usize,
     waiting: Vec<Waker>,
 }
 
 /// One shard's ends of all rings. The entries for the shard itself are `None`.
-struct Seat<M: Send> {
+struct Endpoint<M: Send> {
     senders: Vec<Option<Producer<M>>>,
     receivers: Vec<Option<Consumer<M>>>,
 }
 
 impl<M: Send + 'static> Builder<M> {
     pub(crate) fn new(shards: usize) -> Self {
-        let mut seats: Vec<Seat<M>> = Vec::new();
+        let mut endpoints: Vec<Endpoint<M>> = Vec::new();
         for _ in 0..shards {
-            seats.push(Seat {
+            endpoints.push(Endpoint {
                 senders: (0..shards).map(|_| None).collect(),
                 receivers: (0..shards).map(|_| None).collect(),
             });
@@ -68,62 +68,63 @@ impl<M: Send + 'static> Builder<M> {
         for from in 0..shards {
             for to in (0..shards).filter(|to| *to != from) {
                 let (sender, receiver) = RingBuffer::new(RING_COUNT);
-                seats[from].senders[to] = Some(sender);
-                seats[to].receivers[from] = Some(receiver);
+                endpoints[from].senders[to] = Some(sender);
+                endpoints[to].receivers[from] = Some(receiver);
             }
         }
-        Self(Arc::new(Common {
-            seats: Mutex::new(seats.into_iter().map(Some).collect()),
-            bells: (0..shards).map(|_| Bell::default()).collect(),
-            short_of_room: (0..shards * shards).map(|_| AtomicBool::new(false)).collect(),
-            arrived: Mutex::default(),
+        Self(Arc::new(Shared {
+            endpoints: Mutex::new(endpoints.into_iter().map(Some).collect()),
+            notifiers: (0..shards).map(|_| Notifier::default()).collect(),
+            ring_full: (0..shards * shards).map(|_| AtomicBool::new(false)).collect(),
+            barrier: Mutex::default(),
         }))
     }
 
     pub(crate) async fn join(&self, world: &World, overflow_max: usize) -> Mesh<M> {
         let shard = world.0.shard;
-        let seat = lock(&self.0.seats)[shard.index()].take().expect("each shard joins once");
-        let peers = seat.senders.into_iter().map(|sender| Some(Peer::new(sender?))).collect();
-        let carrier = Rc::new(Carrier {
+        let endpoint =
+            lock(&self.0.endpoints)[shard.index()].take().expect("each shard joins once");
+        let peers = endpoint.senders.into_iter().map(|sender| Some(Peer::new(sender?))).collect();
+        let channels = Rc::new(Channels {
             shard,
-            common: self.0.clone(),
+            shared: self.0.clone(),
             peers,
             inbox: Inbox::new(),
             overflow_max,
             drained: Notify::new(),
         });
-        let receivers = Receivers { rings: seat.receivers, common: self.0.clone() };
-        world.spawn(TaskClass::Serve, carrier.clone().carry(receivers));
-        self.0.everybody().await;
-        Mesh(carrier)
+        let receivers = Receivers { rings: endpoint.receivers, shared: self.0.clone() };
+        world.spawn(TaskClass::Serve, channels.clone().run(receivers));
+        self.0.wait_for_all_shards().await;
+        Mesh(channels)
     }
 }
 
-impl<M: Send> Common<M> {
-    fn short_of_room(&self, from: ShardId, to: ShardId) -> &AtomicBool {
-        &self.short_of_room[from.index() * self.bells.len() + to.index()]
+impl<M: Send> Shared<M> {
+    fn ring_full(&self, from: ShardId, to: ShardId) -> &AtomicBool {
+        &self.ring_full[from.index() * self.notifiers.len() + to.index()]
     }
 
     /// Waits until every shard has registered the waker of its channel task.
-    async fn everybody(&self) {
+    async fn wait_for_all_shards(&self) {
         poll_fn(|context| {
-            let mut arrived = lock(&self.arrived);
-            if arrived.count == self.bells.len() {
+            let mut barrier = lock(&self.barrier);
+            if barrier.count == self.notifiers.len() {
                 return Poll::Ready(());
             }
-            arrived.waiting.push(context.waker().clone());
+            barrier.waiting.push(context.waker().clone());
             Poll::Pending
         })
         .await;
     }
 
-    fn arrive(&self, shard: ShardId, task: &Waker) {
-        if self.bells[shard.index()].task.set(task.clone()).is_ok() {
-            let mut arrived = lock(&self.arrived);
-            arrived.count += 1;
-            let all = arrived.count == self.bells.len();
-            let waiting = if all { std::mem::take(&mut arrived.waiting) } else { Vec::new() };
-            drop(arrived);
+    fn register(&self, shard: ShardId, task: &Waker) {
+        if self.notifiers[shard.index()].task.set(task.clone()).is_ok() {
+            let mut barrier = lock(&self.barrier);
+            barrier.count += 1;
+            let all = barrier.count == self.notifiers.len();
+            let waiting = if all { std::mem::take(&mut barrier.waiting) } else { Vec::new() };
+            drop(barrier);
             waiting.into_iter().for_each(Waker::wake);
         }
     }
@@ -133,11 +134,11 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-pub(crate) struct Mesh<M: Send>(Rc<Carrier<M>>);
+pub(crate) struct Mesh<M: Send>(Rc<Channels<M>>);
 
-struct Carrier<M: Send> {
+struct Channels<M: Send> {
     shard: ShardId,
-    common: Arc<Common<M>>,
+    shared: Arc<Shared<M>>,
     peers: Vec<Option<Peer<M>>>,
     inbox: Rc<Inbox<M>>,
     overflow_max: usize,
@@ -158,7 +159,7 @@ impl<M: Send> Peer<M> {
 
     /// Moves overflow messages into the ring while they fit, and returns whether any moved. If some
     /// remain, sets `is_full` so that the receiver wakes this shard after draining the ring.
-    fn refill(&self, short: &AtomicBool) -> bool {
+    fn refill(&self, is_full: &AtomicBool) -> bool {
         let (mut ring, mut overflow) = (self.ring.borrow_mut(), self.overflow.borrow_mut());
         let before = overflow.len();
         let mut announced = false;
@@ -175,7 +176,7 @@ impl<M: Send> Peer<M> {
             }
             // Set the flag and retry once: the receiver may have drained the ring before it could
             // see the flag.
-            short.store(true, Ordering::Relaxed);
+            is_full.store(true, Ordering::Relaxed);
             fence(Ordering::SeqCst);
             announced = true;
         }
@@ -186,22 +187,22 @@ impl<M: Send> Peer<M> {
 /// The receiving ends of a shard's rings. Dropping them wakes senders that wait for ring capacity.
 struct Receivers<M: Send> {
     rings: Vec<Option<Consumer<M>>>,
-    common: Arc<Common<M>>,
+    shared: Arc<Shared<M>>,
 }
 
 impl<M: Send> Drop for Receivers<M> {
     fn drop(&mut self) {
         self.rings.clear();
-        self.common.bells.iter().for_each(Bell::ring);
+        self.shared.notifiers.iter().for_each(Notifier::notify);
     }
 }
 
-impl<M: Send + 'static> Carrier<M> {
+impl<M: Send + 'static> Channels<M> {
     /// The channel task: receives messages for this shard and flushes its overflow queues.
-    async fn carry(self: Rc<Self>, mut receivers: Receivers<M>) {
+    async fn run(self: Rc<Self>, mut receivers: Receivers<M>) {
         poll_fn(|context| {
-            self.common.arrive(self.shard, context.waker());
-            self.common.bells[self.shard.index()].answer();
+            self.shared.register(self.shard, context.waker());
+            self.shared.notifiers[self.shard.index()].reset();
             if self.take(&mut receivers.rings) {
                 context.waker().wake_by_ref();
             }
@@ -226,29 +227,29 @@ impl<M: Send + 'static> Carrier<M> {
             any |= taken > 0;
             more |= taken == BATCH_MAX;
             fence(Ordering::SeqCst);
-            let short = self.common.short_of_room(from, self.shard);
-            if taken > 0 && short.load(Ordering::Relaxed) {
-                short.store(false, Ordering::Relaxed);
-                self.common.bells[from.index()].ring();
+            let is_full = self.shared.ring_full(from, self.shard);
+            if taken > 0 && is_full.load(Ordering::Relaxed) {
+                is_full.store(false, Ordering::Relaxed);
+                self.shared.notifiers[from.index()].notify();
             }
         }
         if any {
-            self.inbox.tell();
+            self.inbox.notify();
         }
         more
     }
 
     fn refill(&self) {
-        let mut waits = false;
+        let mut has_overflow = false;
         for (to, peer) in ShardId::all(self.peers.len()).zip(&self.peers) {
             let Some(peer) = peer else { continue };
-            let short = self.common.short_of_room(self.shard, to);
-            if !peer.overflow.borrow().is_empty() && peer.refill(short) {
-                self.common.bells[to.index()].ring();
+            let is_full = self.shared.ring_full(self.shard, to);
+            if !peer.overflow.borrow().is_empty() && peer.refill(is_full) {
+                self.shared.notifiers[to.index()].notify();
             }
-            waits |= !peer.overflow.borrow().is_empty();
+            has_overflow |= !peer.overflow.borrow().is_empty();
         }
-        if !waits {
+        if !has_overflow {
             self.drained.notify_all();
         }
     }
@@ -258,14 +259,14 @@ impl<M: Send + 'static> Mesh<M> {
     pub(crate) fn send(&self, to: ShardId, message: M) -> Result<(), MeshFull<M>> {
         let Some(peer) = &self.0.peers[to.index()] else {
             self.0.inbox.push(self.0.shard, message);
-            self.0.inbox.tell();
+            self.0.inbox.notify();
             return Ok(());
         };
         let mut overflow = peer.overflow.borrow_mut();
         let message = if overflow.is_empty() {
             match peer.ring.borrow_mut().push(message) {
                 Ok(()) => {
-                    self.0.common.bells[to.index()].ring();
+                    self.0.shared.notifiers[to.index()].notify();
                     return Ok(());
                 }
                 Err(PushError::Full(message)) => message,
@@ -279,7 +280,7 @@ impl<M: Send + 'static> Mesh<M> {
         overflow.push_back(message);
         // Wake this shard's channel task: the receiver may have just drained the ring, and would
         // then send no wake-up.
-        self.0.common.bells[self.0.shard.index()].ring();
+        self.0.shared.notifiers[self.0.shard.index()].notify();
         Ok(())
     }
 

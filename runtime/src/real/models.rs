@@ -3,7 +3,10 @@
 //! loom runs the runtime's own source files on its own atomics and locks, and reports a lost
 //! wake-up as a deadlock. The same files must fail without their fences, which shows that the model
 //! can detect the bug.
-#![expect(clippy::duplicate_mod, reason = "the runtime's files are compiled again with loom's atomics")]
+#![expect(
+    clippy::duplicate_mod,
+    reason = "the runtime's files are compiled again with loom's atomics"
+)]
 
 use std::sync::Arc;
 use std::task::{Wake, Waker};
@@ -18,10 +21,10 @@ mod sound {
         pub(super) use loom::sync::Mutex;
         pub(super) use loom::sync::atomic::{AtomicBool, Ordering, fence};
     }
-    #[path = "mesh/notifier.rs"]
-    pub(super) mod bell;
     #[path = "remote/calls.rs"]
     pub(super) mod calls;
+    #[path = "mesh/notifier.rs"]
+    pub(super) mod notifier;
 }
 
 #[path = "."]
@@ -32,18 +35,18 @@ mod unfenced {
 
         pub(super) fn fence(_order: Ordering) {}
     }
-    #[path = "mesh/notifier.rs"]
-    pub(super) mod bell;
     #[path = "remote/calls.rs"]
     pub(super) mod calls;
+    #[path = "mesh/notifier.rs"]
+    pub(super) mod notifier;
 }
 
 /// Runs `scenario` in every interleaving with up to three preemptions. A higher bound finds nothing
 /// new and takes minutes.
-fn tried(story: impl Fn() + Sync + Send + 'static) {
+fn check_model(scenario: impl Fn() + Sync + Send + 'static) {
     let mut model = loom::model::Builder::new();
     model.preemption_bound = Some(3);
-    model.check(story);
+    model.check(scenario);
 }
 
 /// A thread that waits until it is woken.
@@ -57,23 +60,23 @@ impl Wake for Sleeper {
 
 /// One thread sends two messages; the other sleeps whenever it finds no new message.
 macro_rules! messages_are_found {
-    ($bell:ty) => {
-        tried(|| {
-            let bell = Arc::new(<$bell>::default());
+    ($notifier:ty) => {
+        check_model(|| {
+            let notifier = Arc::new(<$notifier>::default());
             let sent = Arc::new(AtomicUsize::new(0));
             let sleeper = Arc::new(Sleeper(Notify::new()));
-            assert!(bell.task.set(Waker::from(sleeper.clone())).is_ok());
+            assert!(notifier.task.set(Waker::from(sleeper.clone())).is_ok());
             let sender = thread::spawn({
-                let (bell, sent) = (bell.clone(), sent.clone());
+                let (notifier, sent) = (notifier.clone(), sent.clone());
                 move || {
                     for count in 1..=2 {
                         sent.store(count, Ordering::Release);
-                        bell.notify();
+                        notifier.notify();
                     }
                 }
             });
             loop {
-                bell.reset();
+                notifier.reset();
                 if sent.load(Ordering::Acquire) == 2 {
                     break;
                 }
@@ -87,7 +90,7 @@ macro_rules! messages_are_found {
 /// Two threads wake a third, which sleeps the way the event loop does.
 macro_rules! wakeups_are_received {
     ($calls:ty) => {
-        tried(|| {
+        check_model(|| {
             let calls = Arc::new(<$calls>::new());
             let event = Arc::new(Notify::new());
             let callers = [1, 2].map(|call| {
@@ -119,23 +122,23 @@ macro_rules! wakeups_are_received {
 }
 
 #[test]
-fn whoever_rings_is_looked_after() {
-    messages_are_found!(sound::bell::Bell);
+fn notifier_never_loses_a_wakeup() {
+    messages_are_found!(sound::notifier::Notifier);
 }
 
 #[test]
 #[should_panic(expected = "deadlock")]
-fn a_bell_without_fences_is_missed() {
-    messages_are_found!(unfenced::bell::Bell);
+fn notifier_without_fences_loses_a_wakeup() {
+    messages_are_found!(unfenced::notifier::Notifier);
 }
 
 #[test]
-fn whoever_calls_is_heard_by_one_that_falls_asleep() {
-    wakeups_are_received!(sound::calls::Calls<u8>);
+fn remote_wakeup_is_never_lost_while_falling_asleep() {
+    wakeups_are_received!(sound::calls::WakeupQueue<u8>);
 }
 
 #[test]
 #[should_panic(expected = "deadlock")]
-fn a_call_without_fences_is_missed() {
-    wakeups_are_received!(unfenced::calls::Calls<u8>);
+fn remote_wakeup_without_fences_is_lost() {
+    wakeups_are_received!(unfenced::calls::WakeupQueue<u8>);
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::World;
-use super::source::{Watched, Way};
+use super::source::{Direction, PolledFd};
 use crate::net::ListenOptions;
 
 /// Maximum number of slices in one `sendmsg` (IOV_MAX).
@@ -30,7 +30,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) struct Listener {
     /// `None` once the listener is closed.
-    socket: RefCell<Option<Watched>>,
+    socket: RefCell<Option<PolledFd>>,
     world: World,
     addr: SocketAddr,
 }
@@ -56,13 +56,13 @@ impl Listener {
         }
         socket::listen(&socket, options.backlog)?;
         let addr = local_addr(&socket)?;
-        let socket = RefCell::new(Some(Watched::new(&world.0.kernel, socket)));
+        let socket = RefCell::new(Some(PolledFd::new(&world.0.kernel, socket)));
         Ok(Self { socket, world: world.clone(), addr })
     }
 
     pub(crate) async fn accept(&self) -> io::Result<Stream> {
         let accepted = poll_fn(|context| match &*self.socket.borrow() {
-            Some(socket) => socket.poll(Way::In, context, || socket::accept(socket.raw())),
+            Some(socket) => socket.poll(Direction::In, context, || socket::accept(socket.raw())),
             None => Err(io::ErrorKind::ConnectionAborted.into()).into(),
         });
         match accepted.await {
@@ -98,11 +98,11 @@ impl Drop for Listener {
 /// A connected socket shared by both halves. One task may wait to read while another waits to
 /// write.
 struct Socket {
-    watched: Watched,
+    watched: PolledFd,
     world: World,
     peer: SocketAddr,
     /// The current `SO_RCVLOWAT`: the reader is not woken for fewer bytes.
-    worth_waking: Cell<usize>,
+    low_watermark: Cell<usize>,
 }
 
 impl Drop for Socket {
@@ -130,8 +130,8 @@ impl Closer {
 
 impl Stream {
     fn new(world: &World, socket: OwnedFd, peer: SocketAddr) -> Self {
-        let watched = Watched::new(&world.0.kernel, socket);
-        Self(Rc::new(Socket { watched, world: world.clone(), peer, worth_waking: Cell::new(1) }))
+        let watched = PolledFd::new(&world.0.kernel, socket);
+        Self(Rc::new(Socket { watched, world: world.clone(), peer, low_watermark: Cell::new(1) }))
     }
 
     pub(crate) async fn connect(world: &World, addr: SocketAddr) -> io::Result<Self> {
@@ -140,7 +140,7 @@ impl Stream {
         let stream = Self::new(world, socket, addr);
         let watched = &stream.0.watched;
         let connected = || socket::connected(watched.raw());
-        poll_fn(|context| watched.poll(Way::Out, context, connected)).await?;
+        poll_fn(|context| watched.poll(Direction::Out, context, connected)).await?;
         Ok(stream)
     }
 
@@ -194,12 +194,12 @@ impl Receiver {
 
 /// Upper bound for `SO_RCVLOWAT`. The receive buffer must keep enough space for the peer to
 /// continue sending while these bytes are read.
-const WORTH_WAKING_MAX: usize = 64 * 1024;
+const LOW_WATERMARK_MAX: usize = 64 * 1024;
 
 impl Socket {
     fn expect(&self, bytes: usize) {
-        let bytes = bytes.clamp(1, WORTH_WAKING_MAX);
-        if self.worth_waking.replace(bytes) != bytes {
+        let bytes = bytes.clamp(1, LOW_WATERMARK_MAX);
+        if self.low_watermark.replace(bytes) != bytes {
             let value = libc::c_int::try_from(bytes).unwrap_or(1);
             // Best effort: a failure only causes more reads for the same data.
             let _tried = socket::set_option_of(
@@ -220,7 +220,8 @@ impl Socket {
             usize::try_from(got).map_err(|_negative| io::Error::last_os_error())
         };
         let mut receive = receive;
-        let got = poll_fn(|context| self.watched.poll(Way::In, context, &mut receive)).await?;
+        let got =
+            poll_fn(|context| self.watched.poll(Direction::In, context, &mut receive)).await?;
         if got < into.len() {
             self.watched.drained();
         }
@@ -229,12 +230,13 @@ impl Socket {
 
     /// Sends from the front of `slices`, no more than [`SEND_BYTES_MAX`].
     fn send_some(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        let mut room = SEND_BYTES_MAX;
+        let mut remaining = SEND_BYTES_MAX;
         for (at, slice) in slices.iter().enumerate().take(SLICES_MAX) {
-            if slice.len() > room {
-                return self.send_now(&[&slices[..at], &[IoSlice::new(&slice[..room])]].concat());
+            if slice.len() > remaining {
+                return self
+                    .send_now(&[&slices[..at], &[IoSlice::new(&slice[..remaining])]].concat());
             }
-            room -= slice.len();
+            remaining -= slice.len();
         }
         self.send_now(slices)
     }
@@ -263,10 +265,11 @@ impl Sender {
         IoSlice::advance_slices(&mut slices, 0);
         while !slices.is_empty() {
             let send = || self.0.send_some(slices);
-            let sent = poll_fn(|context| self.0.watched.poll(Way::Out, context, send)).await?;
+            let sent =
+                poll_fn(|context| self.0.watched.poll(Direction::Out, context, send)).await?;
             IoSlice::advance_slices(&mut slices, sent);
             if !slices.is_empty() {
-                self.0.world.give_way().await;
+                self.0.world.yield_until_idle().await;
             }
         }
         Ok(())

@@ -14,13 +14,13 @@ use std::time::{Duration, Instant};
 use super::net::{bound_socket, local_addr, set_option};
 
 /// How long to retry a port that another process holds, in case that process is about to exit.
-const HELD_PATIENCE: Duration = Duration::from_secs(2);
+const HELD_PORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to retry a port with an orphaned listener, which the kernel is about to free.
-const FREED_PATIENCE: Duration = Duration::from_secs(30);
+const ORPHANED_PORT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(10);
+const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 /// How often to look up the port's holder again.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const HOLDER_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) struct PortClaim {
     _socket: OwnedFd,
@@ -32,27 +32,27 @@ impl PortClaim {
     /// enables it so that this process's shards can bind too. SO_REUSEADDR ignores connections that
     /// are closing.
     pub(crate) fn new(addr: SocketAddr) -> io::Result<Self> {
-        let began = Instant::now();
-        let mut looked = None;
+        let started_at = Instant::now();
+        let mut last_lookup = None;
         let socket = loop {
             match bound_socket(addr, &[libc::SO_REUSEADDR]) {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                    if looked
+                    if last_lookup
                         .as_ref()
-                        .is_none_or(|(at, _): &(Instant, _)| at.elapsed() > LOOK_EVERY)
+                        .is_none_or(|(at, _): &(Instant, _)| at.elapsed() > HOLDER_REFRESH_INTERVAL)
                     {
-                        looked = Some((Instant::now(), holder(addr.port())));
+                        last_lookup = Some((Instant::now(), holder(addr.port())));
                     }
-                    let holder = looked.as_ref().map(|(_, holder)| holder);
-                    let patience = match holder {
-                        Some(Holder::Nobody) => FREED_PATIENCE,
-                        _ => HELD_PATIENCE,
+                    let holder = last_lookup.as_ref().map(|(_, holder)| holder);
+                    let timeout = match holder {
+                        Some(Holder::Orphaned) => ORPHANED_PORT_TIMEOUT,
+                        _ => HELD_PORT_TIMEOUT,
                     };
-                    if began.elapsed() >= patience {
-                        let who = holder.map(ToString::to_string).unwrap_or_default();
-                        return Err(io::Error::new(error.kind(), format!("{error}{who}")));
+                    if started_at.elapsed() >= timeout {
+                        let detail = holder.map(ToString::to_string).unwrap_or_default();
+                        return Err(io::Error::new(error.kind(), format!("{error}{detail}")));
                     }
-                    std::thread::sleep(PAUSE);
+                    std::thread::sleep(RETRY_BACKOFF);
                 }
                 bound => break bound?,
             }
@@ -75,7 +75,7 @@ enum Holder {
         name: String,
     },
     /// A listener without a process: the kernel is about to free it.
-    Nobody,
+    Orphaned,
     /// There is no listener (the port may still be bound), or /proc is not fully readable.
     Unknown,
 }
@@ -84,7 +84,9 @@ impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Process { id, name } => write!(f, "; process {id} ({name}) listens there"),
-            Self::Nobody => f.write_str("; its process has ended, but the kernel has not freed it"),
+            Self::Orphaned => {
+                f.write_str("; its process has ended, but the kernel has not freed it")
+            }
             Self::Unknown => Ok(()),
         }
     }
@@ -124,7 +126,7 @@ fn holder(port: u16) -> Holder {
             return Holder::Process { id, name: name.trim().to_owned() };
         }
     }
-    if all_seen { Holder::Nobody } else { Holder::Unknown }
+    if all_seen { Holder::Orphaned } else { Holder::Unknown }
 }
 
 /// The inodes of the sockets that listen on `port`, from the text of /proc/net/tcp or tcp6.
@@ -149,7 +151,7 @@ mod tests {
     use std::os::unix::net::UnixDatagram;
 
     #[test]
-    fn the_table_of_sockets_is_read() {
+    fn proc_net_tcp_is_parsed() {
         let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
              0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4711 1 0 100 0 0 10 0\n\
              1: 0100007F:2384 0100007F:9C40 01 00000000:00000000 00:00000000 00000000     0        0 4712 1 0 20 4 30 10 -1\n\
@@ -160,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_without_a_process_is_told_from_one_that_is_used() {
+    fn orphaned_listener_is_detected() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let addr = listener.local_addr().unwrap();
         // A descriptor that is queued in a Unix socket belongs to no process.
         let (queue, other_end) = UnixDatagram::pair().unwrap();
         send_descriptor(&queue, &listener);
         drop(listener);
-        assert_eq!(holder(addr.port()), Holder::Nobody);
+        assert_eq!(holder(addr.port()), Holder::Orphaned);
         drop((queue, other_end));
         assert_eq!(PortClaim::new(addr).unwrap().addr(), addr);
     }
@@ -198,18 +200,18 @@ mod tests {
     }
 
     #[test]
-    fn who_listens_is_named() {
+    fn error_names_the_listening_process() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let addr = listener.local_addr().unwrap();
         let Holder::Process { id, name } = holder(addr.port()) else {
             panic!("{:?}", holder(addr.port()));
         };
         assert_eq!(id, std::process::id());
-        let refused = PortClaim::new(addr).err().unwrap();
-        assert_eq!(refused.kind(), io::ErrorKind::AddrInUse);
+        let error = PortClaim::new(addr).err().unwrap();
+        assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
         assert!(
-            refused.to_string().contains(&format!("process {id} ({name}) listens there")),
-            "{refused}"
+            error.to_string().contains(&format!("process {id} ({name}) listens there")),
+            "{error}"
         );
         drop(listener);
         assert_eq!(PortClaim::new(addr).unwrap().addr(), addr);

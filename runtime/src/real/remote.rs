@@ -10,14 +10,14 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use self::calls::Calls;
+use self::calls::WakeupQueue;
 use super::signal::{event, raise};
 use super::task::TaskId;
 use super::threads;
 
 /// The handle through which other threads wake an event loop.
 pub(crate) struct Remote {
-    woken: Calls<TaskId>,
+    woken: WakeupQueue<TaskId>,
     event: OwnedFd,
 }
 
@@ -25,14 +25,14 @@ pub(crate) struct Remote {
 static ENGINES: RwLock<Vec<Option<Arc<Remote>>>> = RwLock::new(Vec::new());
 
 /// An event loop's entry in `ENGINES`. Removed on drop.
-pub(super) struct Place {
+pub(super) struct Registration {
     pub(super) engine: u16,
     pub(super) remote: Arc<Remote>,
 }
 
-impl Place {
-    pub(super) fn take() -> io::Result<Self> {
-        let remote = Arc::new(Remote { woken: Calls::new(), event: event()? });
+impl Registration {
+    pub(super) fn register() -> io::Result<Self> {
+        let remote = Arc::new(Remote { woken: WakeupQueue::new(), event: event()? });
         let mut engines = ENGINES.write().unwrap_or_else(PoisonError::into_inner);
         let at = engines.iter().position(Option::is_none).unwrap_or(engines.len());
         let engine = u16::try_from(at).map_err(|_too_large| io::Error::other("too many shards"))?;
@@ -44,7 +44,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Registration {
     fn drop(&mut self) {
         let mut engines = ENGINES.write().unwrap_or_else(PoisonError::into_inner);
         engines[usize::from(self.engine)] = None;
@@ -68,8 +68,8 @@ impl Remote {
 
     /// Wakes the event loop without naming a task, so that it checks for other work such as
     /// completions from threads.
-    pub(super) fn call(&self) {
-        if self.woken.call() {
+    pub(super) fn notify(&self) {
+        if self.woken.notify() {
             raise(&self.event);
         }
     }
@@ -80,7 +80,7 @@ impl Remote {
     }
 
     /// Whether a wake-up arrived since the last [`Remote::take`].
-    pub(super) fn is_called(&self) -> bool {
+    pub(super) fn is_notified(&self) -> bool {
         self.woken.any()
     }
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 
-use super::machine::MachineUnfit;
-use super::signal::{Signals, Stopper, leave_signals_to_others};
+use super::machine::UringUnavailable;
+use super::signal::{Signals, Stopper, block_stop_signals};
 use super::{World, engine};
-use crate::world::Kind;
+use crate::world::WorldKind;
 use crate::{ShardContext, ShardId, ShardsConfig, StopHandle};
 
 pub(crate) fn run<F, R, T>(config: &ShardsConfig, start: F) -> io::Result<Vec<T>>
@@ -46,32 +46,32 @@ where
     T: Send + 'static,
 {
     super::machine::raise_locked_memory();
-    super::machine::refuse_huge_pages();
-    super::machine::refuse_core_dumps();
+    super::machine::disable_huge_pages();
+    super::machine::disable_core_dumps();
     let shards = config.shards.clamp(1, usize::from(u16::MAX));
     let cpus = cpus();
     let pin = config.pin
         && shards <= cpus.len()
-        && !super::allowance::Allowance::of_this_process().is_cpu_limited();
+        && !super::resource_limits::ResourceLimits::of_this_process().is_cpu_limited();
     let start = Arc::new(start);
     let mut running = Vec::with_capacity(shards);
     for shard in ShardId::all(shards) {
         let cpu = cpus.get(shard.index()).copied().filter(|_| pin);
-        let (start, stop_all, config_there) = (start.clone(), stop.clone(), config.clone());
+        let (start, stop_all, shard_config) = (start.clone(), stop.clone(), config.clone());
         let (started, has_started) = mpsc::channel();
         let run = move || {
-            leave_signals_to_others()?;
+            block_stop_signals()?;
             // Create the world before pinning, so that its blocking pool may use every CPU.
-            let world = World::new(shard, &config_there)?;
-            world.0.kernel.unfit.iter().for_each(MachineUnfit::warn);
+            let world = World::new(shard, &shard_config)?;
+            world.0.kernel.uring_unavailable.iter().for_each(UringUnavailable::warn);
             if let Some(cpu) = cpu {
-                run_on(&[cpu].into());
+                set_affinity(&[cpu].into());
             }
             started.send(()).expect("the spawning thread is waiting on this channel");
             let _on_panic = StopOnPanic(stop_all.clone());
             stop_all.watch(&world);
             let context = ShardContext {
-                world: crate::World(Kind::Real(world.clone())),
+                world: crate::World(WorldKind::Real(world.clone())),
                 shard,
                 shards,
                 stop: StopHandle::real(stop_all.clone()),
@@ -87,7 +87,8 @@ where
             Ok(()) => Ok(handle),
             Err(_dropped) => {
                 let ended = joined(handle).err();
-                Err(ended.unwrap_or_else(|| io::Error::other("a shard thread exited during startup")))
+                Err(ended
+                    .unwrap_or_else(|| io::Error::other("a shard thread exited during startup")))
             }
         });
         match spawned {
@@ -122,7 +123,7 @@ pub(crate) fn block_on<R: Future>(
 ) -> io::Result<R::Output> {
     super::machine::raise_locked_memory();
     let world = World::new(ShardId(0), config)?;
-    let handle = crate::World(Kind::Real(world.clone()));
+    let handle = crate::World(WorldKind::Real(world.clone()));
     Ok(engine::run(&world, start(handle)))
 }
 
@@ -146,7 +147,7 @@ pub(crate) fn cpus() -> Cpus {
 
 /// Restricts this thread, and threads it spawns, to `cpus`. On failure, logs a warning and leaves
 /// the affinity unchanged.
-pub(super) fn run_on(cpus: &Cpus) {
+pub(super) fn set_affinity(cpus: &Cpus) {
     // SAFETY: all-zero is a valid, empty set.
     let mut set = unsafe { MaybeUninit::<libc::cpu_set_t>::zeroed().assume_init() };
     for &cpu in cpus.iter().filter(|cpu| **cpu < 8 * size_of::<libc::cpu_set_t>()) {

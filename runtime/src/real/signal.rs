@@ -13,10 +13,10 @@ use crate::TaskClass;
 
 /// A stop request shared by a set of shards. Can be triggered from any thread.
 #[derive(Clone)]
-pub(crate) struct Stopper(Arc<Mutex<Told>>);
+pub(crate) struct Stopper(Arc<Mutex<StopState>>);
 
 #[derive(Default)]
-struct Told {
+struct StopState {
     stop: bool,
     /// The waker of each shard's watcher task.
     waiting: Vec<Waker>,
@@ -29,29 +29,29 @@ impl Stopper {
 
     /// Requests all shards to stop. Idempotent.
     pub(crate) fn stop(&self) {
-        let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        told.stop = true;
-        let waiting = std::mem::take(&mut told.waiting);
-        drop(told);
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.stop = true;
+        let waiting = std::mem::take(&mut state.waiting);
+        drop(state);
         waiting.into_iter().for_each(Waker::wake);
     }
 
     /// Spawns a task that forwards the stop request to `world`.
     pub(crate) fn watch(&self, world: &World) {
-        let (told, inner) = (self.0.clone(), world.0.clone());
+        let (state, inner) = (self.0.clone(), world.0.clone());
         world.spawn(TaskClass::Serve, async move {
             poll_fn(|context| {
-                let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
-                if told.stop {
+                let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+                if state.stop {
                     return Poll::Ready(());
                 }
-                if !told.waiting.iter().any(|waker| waker.will_wake(context.waker())) {
-                    told.waiting.push(context.waker().clone());
+                if !state.waiting.iter().any(|waker| waker.will_wake(context.waker())) {
+                    state.waiting.push(context.waker().clone());
                 }
                 Poll::Pending
             })
             .await;
-            inner.stop.told.set(true);
+            inner.stop.requested.set(true);
             inner.stop.changed.notify_all();
         });
     }
@@ -92,7 +92,7 @@ fn block(set: &libc::sigset_t) -> io::Result<libc::sigset_t> {
 
 /// Blocks SIGTERM and SIGINT in this thread. Otherwise they could be delivered here instead of to
 /// the thread that waits for them.
-pub(super) fn leave_signals_to_others() -> io::Result<()> {
+pub(super) fn block_stop_signals() -> io::Result<()> {
     block(&stop_signals()).map(drop)
 }
 

@@ -14,7 +14,7 @@ use super::kernel::Kernel;
 
 /// An I/O direction: reading or writing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Way {
+pub(crate) enum Direction {
     In,
     Out,
 }
@@ -23,14 +23,14 @@ pub(crate) enum Way {
 /// is closed, and its number reused, only after the last poll has completed.
 pub(crate) struct Source {
     file: OwnedFd,
-    reading: Side,
-    writing: Side,
+    reading: Readiness,
+    writing: Readiness,
     /// The peer closed the connection or it failed. This event is reported only once.
     ended: Cell<bool>,
 }
 
 #[derive(Default)]
-struct Side {
+struct Readiness {
     /// The next system call may succeed.
     ready: Cell<bool>,
     /// Slot of the active poll. Both directions may share one.
@@ -39,10 +39,10 @@ struct Side {
 }
 
 impl Source {
-    fn side(&self, way: Way) -> &Side {
-        match way {
-            Way::In => &self.reading,
-            Way::Out => &self.writing,
+    fn side(&self, direction: Direction) -> &Readiness {
+        match direction {
+            Direction::In => &self.reading,
+            Direction::Out => &self.writing,
         }
     }
     pub(super) fn raw(&self) -> RawFd {
@@ -50,25 +50,25 @@ impl Source {
     }
 
     /// Records the slot of a newly started poll.
-    pub(super) fn polled(&self, way: Way, poll: u32) {
-        self.side(way).poll.set(Some(poll));
+    pub(super) fn set_poll(&self, direction: Direction, poll: u32) {
+        self.side(direction).poll.set(Some(poll));
     }
 
     /// Handles an event from a poll that covers both directions.
-    pub(super) fn tell_both(&self, events: i32, more: bool) {
+    pub(super) fn on_events(&self, events: i32, more: bool) {
         let ends = libc::POLLHUP | libc::POLLERR;
         let input = i32::from(libc::POLLIN | libc::POLLRDHUP | ends);
         let output = i32::from(libc::POLLOUT | ends);
-        for (way, wanted) in [(Way::In, input), (Way::Out, output)] {
+        for (direction, wanted) in [(Direction::In, input), (Direction::Out, output)] {
             if events < 0 || events & wanted != 0 {
-                self.tell(way, events, more);
+                self.on_event(direction, events, more);
             }
         }
     }
 
     /// Handles a poll event for one direction. If `more` is false, the poll has ended.
-    pub(super) fn tell(&self, way: Way, events: i32, more: bool) {
-        let side = self.side(way);
+    pub(super) fn on_event(&self, direction: Direction, events: i32, more: bool) {
+        let side = self.side(direction);
         if !more {
             side.poll.set(None);
         }
@@ -89,14 +89,14 @@ impl Source {
 }
 
 /// The owning handle of a `Source`. Cancels its polls on drop.
-pub(super) struct Watched {
+pub(super) struct PolledFd {
     source: Rc<Source>,
     kernel: Rc<Kernel>,
 }
 
-impl Watched {
+impl PolledFd {
     pub(super) fn new(kernel: &Rc<Kernel>, file: OwnedFd) -> Self {
-        let (reading, writing) = (Side::default(), Side::default());
+        let (reading, writing) = (Readiness::default(), Readiness::default());
         // A new socket is writable and has nothing to read yet.
         writing.ready.set(true);
         let source = Rc::new(Source { file, reading, writing, ended: Cell::new(false) });
@@ -116,11 +116,11 @@ impl Watched {
     /// `WouldBlock`.
     pub(super) fn poll<T>(
         &self,
-        way: Way,
+        direction: Direction,
         context: &mut Context<'_>,
         mut attempt: impl FnMut() -> io::Result<T>,
     ) -> Poll<io::Result<T>> {
-        let side = self.source.side(way);
+        let side = self.source.side(direction);
         loop {
             if side.ready.get() {
                 match attempt() {
@@ -138,7 +138,7 @@ impl Watched {
             }
             if side.poll.get().is_none() {
                 // The poll fires immediately if the socket has become ready in the meantime.
-                self.kernel.poll(&self.source, way);
+                self.kernel.poll(&self.source, direction);
             }
             return Poll::Pending;
         }
@@ -164,7 +164,7 @@ impl Watched {
     }
 }
 
-impl Drop for Watched {
+impl Drop for PolledFd {
     fn drop(&mut self) {
         self.release();
     }

@@ -84,11 +84,11 @@ pub(super) fn enter(tasks: Option<Rc<Tasks>>) -> Option<Rc<Tasks>> {
 /// All tasks of a shard.
 pub(crate) struct Tasks {
     engine: u16,
-    all: RefCell<All>,
+    all: RefCell<TaskTable>,
 }
 
 #[derive(Default)]
-struct All {
+struct TaskTable {
     slots: Vec<Slot>,
     free: Vec<usize>,
     serve: VecDeque<TaskId>,
@@ -109,7 +109,7 @@ struct Slot {
 const MAIN: usize = 0;
 
 /// The next task to run.
-pub(super) enum Next {
+pub(super) enum NextTask {
     Main(TaskId),
     Task(TaskId, BoxedTask),
 }
@@ -137,15 +137,15 @@ impl Tasks {
     }
 
     /// Takes the next ready task of a class out of its slot, to be polled.
-    pub(super) fn next(&self, class: TaskClass) -> Option<Next> {
+    pub(super) fn next(&self, class: TaskClass) -> Option<NextTask> {
         let mut all = self.all.borrow_mut();
         loop {
             let id = all.queue(class).pop_front()?;
             let Some(slot) = all.live(id) else { continue };
             slot.queued = false;
             match slot.task.take() {
-                Some(task) => return Some(Next::Task(id, task)),
-                None if id.slot() == MAIN => return Some(Next::Main(id)),
+                Some(task) => return Some(NextTask::Task(id, task)),
+                None if id.slot() == MAIN => return Some(NextTask::Main(id)),
                 // The task woke itself and then completed.
                 None => {}
             }
@@ -182,7 +182,7 @@ impl Tasks {
     }
 }
 
-impl All {
+impl TaskTable {
     fn queue(&mut self, class: TaskClass) -> &mut VecDeque<TaskId> {
         match class {
             TaskClass::Serve => &mut self.serve,

@@ -12,15 +12,19 @@ use super::kernel::{Mode, Setup};
 use super::{World, engine};
 use crate::net::ListenOptions;
 use crate::sync::Gate;
-use crate::world::Kind;
-use crate::{BLOCK_BYTES, Io, OpenOptions, ShardId, ShardsConfig, TaskClass};
+use crate::world::WorldKind;
+use crate::{BLOCK_BYTES, IoBackend, OpenOptions, ShardId, ShardsConfig, TaskClass};
 
-fn run<F: Future>(io: Io, setup: Setup, story: impl FnOnce(crate::World) -> F) -> F::Output {
+fn run<F: Future>(
+    io: IoBackend,
+    setup: Setup,
+    scenario: impl FnOnce(crate::World) -> F,
+) -> F::Output {
     let config = ShardsConfig { io: Some(io), ..ShardsConfig::default() };
     let world = World::with(setup, ShardId(0), &config).unwrap();
     assert_eq!(world.io(), io);
-    let handle = crate::World(Kind::Real(world.clone()));
-    engine::run(&world, story(handle))
+    let handle = crate::World(WorldKind::Real(world.clone()));
+    engine::run(&world, scenario(handle))
 }
 
 fn any_port() -> SocketAddr {
@@ -62,13 +66,13 @@ async fn echo(world: crate::World, count: usize) {
 }
 
 #[test]
-fn polls_that_end_because_the_ring_overflows_begin_again() {
+fn polls_are_rearmed_after_completion_queue_overflow() {
     let setup = Setup { completions: 16, ..Setup::default() };
-    run(Io::Uring, setup, |world| echo(world, 300));
+    run(IoBackend::Uring, setup, |world| echo(world, 300));
 }
 
 /// Exercises connections, a file at `path`, the blocking pool and timers.
-async fn a_bit_of_everything(world: crate::World, path: PathBuf) {
+async fn exercise_all_io(world: crate::World, path: PathBuf) {
     echo(world.clone(), 20).await;
     let options = OpenOptions { create: true, write: true, synchronous: true };
     let file = world.disk().open(path, options).await.unwrap();
@@ -86,33 +90,33 @@ async fn a_bit_of_everything(world: crate::World, path: PathBuf) {
 }
 
 #[test]
-fn every_mode_of_the_ring_serves() {
+fn io_uring_works_in_every_task_work_mode() {
     let directory = tempfile::tempdir().unwrap();
     for mode in [Mode::Deferred, Mode::Cooperative, Mode::Interrupting] {
         let path = directory.path().join(format!("{mode:?}"));
         let setup = Setup { mode: Some(mode), ..Setup::default() };
-        run(Io::Uring, setup, |world| a_bit_of_everything(world, path));
+        run(IoBackend::Uring, setup, |world| exercise_all_io(world, path));
     }
 }
 
 #[test]
-fn epoll_serves_with_and_without_aio() {
+fn epoll_works_with_and_without_aio() {
     let directory = tempfile::tempdir().unwrap();
     for aio in [true, false] {
         let path = directory.path().join(format!("{aio}"));
         let setup = Setup { aio, ..Setup::default() };
-        run(Io::Epoll, setup, |world| a_bit_of_everything(world, path));
+        run(IoBackend::Epoll, setup, |world| exercise_all_io(world, path));
     }
 }
 
 /// Issues more concurrent writes than the AIO limit: first to unallocated blocks, which AIO
 /// rejects, then as overwrites.
 #[test]
-fn a_thousand_writes_at_once_find_their_way() {
+fn concurrent_writes_above_aio_limit_complete() {
     const COUNT: u64 = 1_000;
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("f");
-    run(Io::Epoll, Setup::default(), |world| async move {
+    run(IoBackend::Epoll, Setup::default(), |world| async move {
         let options = OpenOptions { create: true, write: true, synchronous: false };
         let file = Rc::new(world.disk().open(path, options).await.unwrap());
         for round in 0..2u64 {
@@ -140,10 +144,10 @@ fn a_thousand_writes_at_once_find_their_way() {
 
 #[test]
 fn accepted_connections_inherit_their_listeners_options() {
-    run(Io::Uring, Setup::default(), |world| async move {
+    run(IoBackend::Uring, Setup::default(), |world| async move {
         let keepalive = Some(Duration::from_secs(77));
         let options = ListenOptions { keepalive, ..ListenOptions::default() };
-        let Kind::Real(real) = &world.0 else { unreachable!() };
+        let WorldKind::Real(real) = &world.0 else { unreachable!() };
         let listener = super::net::Listener::bind(real, any_port(), options).unwrap();
         let _client = world.connect(listener.local_addr()).await.unwrap();
         let stream = listener.accept().await.unwrap();

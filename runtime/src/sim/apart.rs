@@ -30,7 +30,7 @@ fn simulated(work: &mut dyn FnMut()) {
 }
 
 /// Polls a simulated kernel operation with instruction counting suspended.
-pub(crate) async fn apart<F: Future>(machine: F) -> F::Output {
+pub(crate) async fn uncounted<F: Future>(machine: F) -> F::Output {
     let mut machine = pin!(machine);
     poll_fn(|context| {
         if !IS_COUNTED.get() {

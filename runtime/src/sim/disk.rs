@@ -206,7 +206,7 @@ impl SimDisk {
     }
 
     /// Waits for `bytes` to be transferred under the bandwidth limit, behind earlier transfers.
-    async fn carry(&self, world: &World, bytes: usize) {
+    async fn throttle(&self, world: &World, bytes: usize) {
         let Some(rate) = self.0.faults.borrow().bytes_per_second else { return };
         let now = world.now();
         let until = self.0.busy_until.get().max(now) + Duration::from_secs(bytes as u64) / rate;
@@ -245,8 +245,8 @@ impl SimDisk {
             DiskOp::Allocate | DiskOp::Name => faults.name,
         };
         let mut rng = self.0.rng.borrow_mut();
-        let spread = latency.spread.as_nanos() as u64;
-        let mut time = latency.least;
+        let spread = latency.jitter.as_nanos() as u64;
+        let mut time = latency.min;
         if spread > 0 {
             time += Duration::from_nanos(rng.below(spread + 1));
         }
@@ -257,7 +257,7 @@ impl SimDisk {
     }
 
     /// Draws whether a fault with the given probability hits an operation on `path`.
-    fn strikes(&self, path: &Path, chance: impl Fn(&DiskFaults) -> f64) -> bool {
+    fn fault_occurs(&self, path: &Path, chance: impl Fn(&DiskFaults) -> f64) -> bool {
         let faults = self.0.faults.borrow();
         let chance = chance(&faults);
         if chance == 0.0 {
@@ -305,7 +305,7 @@ impl SimDisk {
 
     pub(crate) async fn sync_dir(&self, world: &World, path: &Path) -> io::Result<()> {
         self.begin(world, DiskOp::Sync, path).await?;
-        let fails = self.strikes(path, |faults| faults.sync_error);
+        let fails = self.fault_occurs(path, |faults| faults.sync_error);
         let mut image = self.0.image.borrow_mut();
         if !image.visible.is_directory(path) {
             return Err(not_found(path));

@@ -22,7 +22,7 @@ impl<M> Clone for Builder<M> {
 /// Messages in flight to one shard. Locked only because the builder must be `Send`.
 struct Inbox<M> {
     /// One queue per sender, with arrival times.
-    flying: Vec<VecDeque<(Nanos, M)>>,
+    in_flight: Vec<VecDeque<(Nanos, M)>>,
     waker: Option<Waker>,
 }
 
@@ -35,8 +35,8 @@ pub(crate) struct Mesh<M> {
 impl<M> Builder<M> {
     pub(crate) fn new(shards: usize) -> Self {
         let inbox = |_| {
-            let flying = (0..shards).map(|_| VecDeque::new()).collect();
-            Mutex::new(Inbox { flying, waker: None })
+            let in_flight = (0..shards).map(|_| VecDeque::new()).collect();
+            Mutex::new(Inbox { in_flight, waker: None })
         };
         Self(Arc::new((0..shards).map(inbox).collect()))
     }
@@ -51,13 +51,13 @@ impl<M> Mesh<M> {
     pub(crate) fn send(&self, to: ShardId, message: M) -> Result<(), MeshFull<M>> {
         let micros = 1 + self.world.executor().draw(40);
         let mut inbox = self.inboxes[to.index()].lock().unwrap_or_else(PoisonError::into_inner);
-        let flying = &mut inbox.flying[self.world.shard().index()];
-        if flying.len() >= self.count_max {
+        let in_flight = &mut inbox.in_flight[self.world.shard().index()];
+        if in_flight.len() >= self.count_max {
             return Err(MeshFull(message));
         }
-        let last = flying.back().map_or(Nanos::ZERO, |(at, _)| *at);
+        let last = in_flight.back().map_or(Nanos::ZERO, |(at, _)| *at);
         let at = (self.world.now() + Duration::from_micros(micros)).max(last);
-        flying.push_back((at, message));
+        in_flight.push_back((at, message));
         if let Some(waker) = inbox.waker.take() {
             waker.wake();
         }
@@ -76,7 +76,7 @@ impl<M> Mesh<M> {
                 return;
             }
             let mut registered = false;
-            let told = poll_fn(|context| {
+            let woken = poll_fn(|context| {
                 if std::mem::replace(&mut registered, true) {
                     return Poll::Ready(());
                 }
@@ -87,9 +87,9 @@ impl<M> Mesh<M> {
             match next {
                 Some(at) => {
                     let arrives = self.world.executor().sleep_until(at);
-                    futures_lite::future::or(arrives, told).await;
+                    futures_lite::future::or(arrives, woken).await;
                 }
-                None => told.await,
+                None => woken.await,
             }
         }
     }
@@ -98,16 +98,16 @@ impl<M> Mesh<M> {
     /// arrival time.
     fn take(&self, inbox: &mut Inbox<M>, into: &mut Vec<(ShardId, M)>) -> Option<Nanos> {
         let now = self.world.now();
-        let senders = inbox.flying.len();
+        let senders = inbox.in_flight.len();
         let first = self.world.executor().draw(senders as u64) as usize;
         for turn in 0..senders {
             let from = (first + turn) % senders;
-            let flying = &mut inbox.flying[from];
+            let in_flight = &mut inbox.in_flight[from];
             let shard = ShardId(u16::try_from(from).unwrap_or(u16::MAX));
-            while flying.front().is_some_and(|(at, _)| *at <= now) {
-                into.extend(flying.pop_front().map(|(_, message)| (shard, message)));
+            while in_flight.front().is_some_and(|(at, _)| *at <= now) {
+                into.extend(in_flight.pop_front().map(|(_, message)| (shard, message)));
             }
         }
-        inbox.flying.iter().filter_map(|flying| flying.front()).map(|(at, _)| *at).min()
+        inbox.in_flight.iter().filter_map(|in_flight| in_flight.front()).map(|(at, _)| *at).min()
     }
 }

@@ -29,7 +29,7 @@ const FIRST_EPHEMERAL_PORT: u16 = 49152;
 pub struct SimNet(Rc<State>);
 
 struct State {
-    listeners: RefCell<BTreeMap<SocketAddr, Vec<Rc<Accepting>>>>,
+    listeners: RefCell<BTreeMap<SocketAddr, Vec<Rc<AcceptQueue>>>>,
     connections: RefCell<Vec<Weak<Connection>>>,
     links: RefCell<BTreeMap<(NodeId, NodeId), LinkFaults>>,
     default_link: RefCell<LinkFaults>,
@@ -55,7 +55,7 @@ pub struct LinkFaults {
 impl Default for LinkFaults {
     /// A good local network that splits reads now and then.
     fn default() -> Self {
-        let delay = Latency { least: Duration::from_micros(20), spread: Duration::from_micros(80) };
+        let delay = Latency { min: Duration::from_micros(20), jitter: Duration::from_micros(80) };
         Self { delay, reset: 0.0, cut: false, split: 0.25 }
     }
 }
@@ -146,13 +146,13 @@ impl SimNet {
 
     fn delay(&self, from: NodeId, to: NodeId) -> Duration {
         let delay = self.link(from, to).delay;
-        let spread = delay.spread.as_nanos() as u64;
+        let spread = delay.jitter.as_nanos() as u64;
         let more = if spread == 0 { 0 } else { self.0.rng.borrow_mut().below(spread) };
-        delay.least + Duration::from_nanos(more)
+        delay.min + Duration::from_nanos(more)
     }
 
     /// Waits until the link is not cut.
-    async fn passable(&self, from: NodeId, to: NodeId) {
+    async fn wait_until_healed(&self, from: NodeId, to: NodeId) {
         while self.link(from, to).cut {
             self.0.changed.notified().await;
         }
@@ -160,7 +160,7 @@ impl SimNet {
 }
 
 /// A listener's accept queue.
-struct Accepting {
+struct AcceptQueue {
     node: NodeId,
     shared: bool,
     accepted: Queue<Stream>,
@@ -168,7 +168,7 @@ struct Accepting {
 
 pub(crate) struct Listener {
     net: SimNet,
-    accepting: Rc<Accepting>,
+    accepting: Rc<AcceptQueue>,
     addr: SocketAddr,
 }
 
@@ -182,20 +182,20 @@ impl Listener {
         if addr.port() == 0 {
             addr.set_port(net.port());
         }
-        let accepting = Rc::new(Accepting {
+        let accepting = Rc::new(AcceptQueue {
             node: world.node(),
             shared: options.shared,
             accepted: Queue::new(options.backlog as usize),
         });
         let mut listeners = net.0.listeners.borrow_mut();
-        let there = listeners.entry(addr).or_default();
+        let bound = listeners.entry(addr).or_default();
         let may_join =
-            there.iter().all(|other| other.shared && options.shared && other.node == world.node());
+            bound.iter().all(|other| other.shared && options.shared && other.node == world.node());
         if !may_join {
             let message = format!("{addr}: address in use");
             return Err(io::Error::new(ErrorKind::AddrInUse, message));
         }
-        there.push(accepting.clone());
+        bound.push(accepting.clone());
         drop(listeners);
         Ok(Self { net, accepting, addr })
     }
@@ -207,9 +207,9 @@ impl Listener {
 
     pub(crate) fn close(&self) {
         let mut listeners = self.net.0.listeners.borrow_mut();
-        if let Some(there) = listeners.get_mut(&self.addr) {
-            there.retain(|other| !Rc::ptr_eq(other, &self.accepting));
-            if there.is_empty() {
+        if let Some(bound) = listeners.get_mut(&self.addr) {
+            bound.retain(|other| !Rc::ptr_eq(other, &self.accepting));
+            if bound.is_empty() {
                 listeners.remove(&self.addr);
             }
         }
@@ -241,14 +241,14 @@ struct Connection {
 
 #[derive(Default)]
 struct Pipe {
-    flying: RefCell<VecDeque<(Nanos, Bytes)>>,
-    flying_bytes: Cell<usize>,
+    in_flight: RefCell<VecDeque<(Nanos, Bytes)>>,
+    in_flight_bytes: Cell<usize>,
     /// Arrival time of the last byte sent. Later data never arrives earlier.
     last_arrival: Cell<Nanos>,
     /// Arrival time of the end of stream, once the sender has shut down.
     ended: Cell<Option<Nanos>>,
     /// The receiver has shut down reading.
-    deaf: Cell<bool>,
+    read_closed: Cell<bool>,
     /// Notified when data is sent or read, and on shutdown or reset.
     changed: Notify,
 }
@@ -257,7 +257,7 @@ impl Connection {
     fn reset(&self) {
         self.broken.set(true);
         for pipe in &self.pipes {
-            pipe.flying.borrow_mut().clear();
+            pipe.in_flight.borrow_mut().clear();
             pipe.changed.notify_all();
         }
     }
@@ -273,7 +273,7 @@ impl Connection {
             }
         }
         if matches!(how, Shutdown::Read | Shutdown::Both) {
-            self.pipes[1 - end].deaf.set(true);
+            self.pipes[1 - end].read_closed.set(true);
             self.pipes[1 - end].changed.notify_all();
         }
     }
@@ -286,18 +286,18 @@ impl Connection {
             if self.broken.get() {
                 return Err(ErrorKind::ConnectionReset.into());
             }
-            if pipe.deaf.get() {
+            if pipe.read_closed.get() {
                 return Ok(());
             }
             let changed = pipe.changed.notified();
-            let first = pipe.flying.borrow().front().map(|(at, _)| *at);
+            let first = pipe.in_flight.borrow().front().map(|(at, _)| *at);
             let Some(arrival) = first.or(pipe.ended.get()) else {
                 changed.await;
                 continue;
             };
             let net = self.world.net();
             if net.link(from, to).cut {
-                futures_lite::future::or(net.passable(from, to), changed).await;
+                futures_lite::future::or(net.wait_until_healed(from, to), changed).await;
             } else if arrival > self.world.now() {
                 let arrives = self.world.executor().sleep_until(arrival);
                 futures_lite::future::or(arrives, changed).await;
@@ -324,7 +324,7 @@ impl Connection {
     /// than are available.
     fn take(&self, end: usize, mut limit: usize, mut into: impl FnMut(&[u8])) -> usize {
         let pipe = &self.pipes[1 - end];
-        if pipe.deaf.get() {
+        if pipe.read_closed.get() {
             return 0;
         }
         let now = self.world.now();
@@ -335,9 +335,9 @@ impl Connection {
                 limit = 1 + rng.below(limit.min(2048) as u64) as usize;
             }
         }
-        let mut flying = pipe.flying.borrow_mut();
+        let mut in_flight = pipe.in_flight.borrow_mut();
         let mut taken = 0;
-        while let Some((at, bytes)) = flying.front_mut() {
+        while let Some((at, bytes)) = in_flight.front_mut() {
             if *at > now || taken == limit {
                 break;
             }
@@ -346,11 +346,11 @@ impl Connection {
             bytes.advance(count);
             taken += count;
             if bytes.is_empty() {
-                flying.pop_front();
+                in_flight.pop_front();
             }
         }
-        drop(flying);
-        pipe.flying_bytes.set(pipe.flying_bytes.get() - taken);
+        drop(in_flight);
+        pipe.in_flight_bytes.set(pipe.in_flight_bytes.get() - taken);
         pipe.changed.notify_all();
         taken
     }
@@ -365,11 +365,11 @@ impl Connection {
             if self.broken.get() {
                 return Err(ErrorKind::ConnectionReset.into());
             }
-            if pipe.ended.get().is_some() || pipe.deaf.get() {
+            if pipe.ended.get().is_some() || pipe.read_closed.get() {
                 return Err(ErrorKind::BrokenPipe.into());
             }
-            let room = WINDOW_BYTES.saturating_sub(pipe.flying_bytes.get());
-            if room == 0 {
+            let capacity = WINDOW_BYTES.saturating_sub(pipe.in_flight_bytes.get());
+            if capacity == 0 {
                 changed.await;
                 continue;
             }
@@ -378,12 +378,12 @@ impl Connection {
                 self.reset();
                 continue;
             }
-            let packet = gather(&mut rest, room);
+            let packet = gather(&mut rest, capacity);
             let delay = self.world.net().delay(from, to);
             let at = (self.world.now() + delay).max(pipe.last_arrival.get());
             pipe.last_arrival.set(at);
-            pipe.flying_bytes.set(pipe.flying_bytes.get() + packet.len());
-            pipe.flying.borrow_mut().push_back((at, packet));
+            pipe.in_flight_bytes.set(pipe.in_flight_bytes.get() + packet.len());
+            pipe.in_flight.borrow_mut().push_back((at, packet));
             pipe.changed.notify_all();
         }
         Ok(())
@@ -391,11 +391,11 @@ impl Connection {
 }
 
 /// Takes up to `capacity` bytes from the front of `slices` as one packet.
-fn gather(slices: &mut VecDeque<&[u8]>, room: usize) -> Bytes {
+fn gather(slices: &mut VecDeque<&[u8]>, capacity: usize) -> Bytes {
     let all: usize = slices.iter().map(|slice| slice.len()).sum();
-    let mut packet = BytesMut::with_capacity(all.min(room));
+    let mut packet = BytesMut::with_capacity(all.min(capacity));
     while let Some(slice) = slices.pop_front() {
-        let (now, later) = slice.split_at(slice.len().min(room - packet.len()));
+        let (now, later) = slice.split_at(slice.len().min(capacity - packet.len()));
         packet.extend_from_slice(now);
         if !later.is_empty() {
             slices.push_front(later);
@@ -433,24 +433,24 @@ impl Closer {
 impl Stream {
     pub(crate) async fn connect(world: &World, addr: SocketAddr) -> io::Result<Self> {
         let net = world.net().clone();
-        let refused = || io::Error::new(ErrorKind::ConnectionRefused, format!("{addr}: refused"));
+        let rejection = || io::Error::new(ErrorKind::ConnectionRefused, format!("{addr}: refused"));
         let find = || {
             let listeners = net.0.listeners.borrow();
-            let there = listeners.get(&addr)?;
-            let choice = net.0.rng.borrow_mut().below(there.len() as u64) as usize;
-            Some(there[choice].clone())
+            let bound = listeners.get(&addr)?;
+            let choice = net.0.rng.borrow_mut().below(bound.len() as u64) as usize;
+            Some(bound[choice].clone())
         };
         let Some(target) = find() else {
             world.sleep(net.delay(world.node(), world.node())).await;
-            return Err(refused());
+            return Err(rejection());
         };
         let (from, to) = (world.node(), target.node);
-        net.passable(from, to).await;
+        net.wait_until_healed(from, to).await;
         world.sleep(net.delay(from, to)).await;
-        net.passable(to, from).await;
+        net.wait_until_healed(to, from).await;
         world.sleep(net.delay(to, from)).await;
         // The listener may have been closed or replaced in the meantime.
-        let target = find().ok_or_else(refused)?;
+        let target = find().ok_or_else(rejection)?;
         let local = SocketAddr::from((Ipv4Addr::LOCALHOST, net.port()));
         let connection = Rc::new(Connection {
             world: world.clone(),
@@ -467,7 +467,7 @@ impl Stream {
         drop(connections);
         let ours = Self(Rc::new(End { connection: connection.clone(), end: 0 }));
         let theirs = Self(Rc::new(End { connection, end: 1 }));
-        target.accepted.try_push(theirs).map_err(|_full_or_closed| refused())?;
+        target.accepted.try_push(theirs).map_err(|_full_or_closed| rejection())?;
         Ok(ours)
     }
 
@@ -500,8 +500,8 @@ impl Receiver {
     }
     pub(crate) async fn read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         self.0.connection.readable(self.0.end).await?;
-        let room = buffer.capacity() - buffer.len();
-        Ok(self.0.connection.take(self.0.end, room, |bytes| buffer.extend_from_slice(bytes)))
+        let capacity = buffer.capacity() - buffer.len();
+        Ok(self.0.connection.take(self.0.end, capacity, |bytes| buffer.extend_from_slice(bytes)))
     }
     pub(crate) fn peer_addr(&self) -> SocketAddr {
         self.0.peer_addr()

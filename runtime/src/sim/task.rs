@@ -8,7 +8,7 @@ use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
-use super::{NodeId, Stuck, apart, salt};
+use super::{NodeId, SimStall, apart, salt};
 use crate::Nanos;
 use crate::random::Rng;
 
@@ -144,7 +144,7 @@ impl Executor {
     }
 
     /// Runs all tasks until `first` completes.
-    pub(crate) fn run<R: Future>(&self, first: R) -> Result<R::Output, Stuck> {
+    pub(crate) fn run<R: Future>(&self, first: R) -> Result<R::Output, SimStall> {
         let mut first = pin!(first);
         let first_waker =
             Waker::from(Arc::new(TaskWaker { task: FIRST, ready: self.ready.clone() }));
@@ -158,15 +158,15 @@ impl Executor {
                 if self.advance() {
                     continue;
                 }
-                break Err(Stuck::Deadlock(self.names(|_| true)));
+                break Err(SimStall::Deadlock(self.names(|_| true)));
             }
             polls_at_once += 1;
             if polls_at_once > POLLS_AT_ONCE_MAX {
-                break Err(Stuck::Livelock(self.names(|task| ready.contains(&task))));
+                break Err(SimStall::Livelock(self.names(|task| ready.contains(&task))));
             }
             let choice = self.draw(ready.len() as u64) as usize;
             let task = ready.swap_remove(choice);
-            self.note(task);
+            self.record_in_trace(task);
             if task == FIRST {
                 let mut context = Context::from_waker(&first_waker);
                 if let Poll::Ready(value) = first.as_mut().poll(&mut context) {
@@ -219,7 +219,7 @@ impl Executor {
         true
     }
 
-    fn note(&self, task: u64) {
+    fn record_in_trace(&self, task: u64) {
         let mixed =
             self.trace.get() ^ task.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ self.now.get().get();
         self.trace.set(mixed.rotate_left(23).wrapping_mul(0xBF58_476D_1CE4_E5B9));

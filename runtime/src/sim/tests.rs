@@ -19,17 +19,17 @@ fn node_addr(port: u16) -> std::net::SocketAddr {
 
 /// Runs five tasks that sleep for random durations for one virtual hour. Returns the trace hash and
 /// a log of wake-ups.
-fn hour(seed: u64) -> (u64, Vec<(u64, usize)>) {
+fn simulate_one_hour(seed: u64) -> (u64, Vec<(u64, usize)>) {
     let sim = Sim::new(seed);
     let log = Rc::new(RefCell::new(Vec::new()));
     sim.run(|world| {
         for id in 0..5 {
-            let (napper, log) = (world.clone(), log.clone());
+            let (sleeper, log) = (world.clone(), log.clone());
             world.spawn(TaskClass::Serve, async move {
                 loop {
-                    let millis = 10 + napper.random() % 50;
-                    napper.sleep(Duration::from_millis(millis)).await;
-                    log.borrow_mut().push((napper.now().get(), id));
+                    let millis = 10 + sleeper.random() % 50;
+                    sleeper.sleep(Duration::from_millis(millis)).await;
+                    log.borrow_mut().push((sleeper.now().get(), id));
                 }
             });
         }
@@ -41,25 +41,30 @@ fn hour(seed: u64) -> (u64, Vec<(u64, usize)>) {
 }
 
 #[test]
-fn an_hour_passes_at_once_and_the_same_seed_repeats_it() {
-    let (hash, log) = hour(7);
+fn virtual_time_run_is_reproducible_from_its_seed() {
+    let (hash, log) = simulate_one_hour(7);
     assert!(log.len() > 500_000, "{}", log.len());
-    assert_eq!((hash, &log), (hour(7).0, &hour(7).1));
-    assert_ne!(log, hour(8).1, "different seeds give different runs");
+    assert_eq!((hash, &log), (simulate_one_hour(7).0, &simulate_one_hour(7).1));
+    assert_ne!(log, simulate_one_hour(8).1, "different seeds give different runs");
 }
 
 #[test]
-fn tasks_that_wake_each_other_for_ever_are_reported() {
+fn livelock_is_reported() {
     let stuck = Sim::new(1).run(|_| {
         poll_fn::<(), _>(|context| {
             context.waker().wake_by_ref();
             Poll::Pending
         })
     });
-    assert!(matches!(stuck, Err(Stuck::Livelock(_))), "{stuck:?}");
+    assert!(matches!(stuck, Err(SimStall::Livelock(_))), "{stuck:?}");
 }
 
-async fn filled(world: &crate::World, file: &File, fill: u8, position: u64) -> std::io::Result<()> {
+async fn write_block(
+    world: &crate::World,
+    file: &File,
+    fill: u8,
+    position: u64,
+) -> std::io::Result<()> {
     let chunk = world.chunk(BLOCK_BYTES);
     chunk.push(&[fill; BLOCK_BYTES]).unwrap();
     file.write_chunk(&chunk, 0..BLOCK_BYTES, position).await
@@ -72,19 +77,19 @@ fn block(disk: &SimDisk, index: usize) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn a_power_cut_keeps_what_was_synced_and_tears_what_was_not() {
+fn power_loss_keeps_synced_writes_and_tears_unsynced_ones() {
     let sim = Sim::new(3);
     let disk = sim.disk(NodeId(0));
     sim.run(|world| async move {
         let files = world.disk();
         let file = files.open("/f", WRITE).await.unwrap();
         files.sync_dir("/").await.unwrap();
-        filled(&world, &file, 1, 0).await.unwrap();
-        filled(&world, &file, 2, BLOCK).await.unwrap();
+        write_block(&world, &file, 1, 0).await.unwrap();
+        write_block(&world, &file, 2, BLOCK).await.unwrap();
         file.sync().await.unwrap();
-        filled(&world, &file, 3, BLOCK).await.unwrap();
-        filled(&world, &file, 4, BLOCK).await.unwrap();
-        filled(&world, &file, 5, 2 * BLOCK).await.unwrap();
+        write_block(&world, &file, 3, BLOCK).await.unwrap();
+        write_block(&world, &file, 4, BLOCK).await.unwrap();
+        write_block(&world, &file, 5, 2 * BLOCK).await.unwrap();
     })
     .unwrap();
     let plan = CrashPlan { survive: 0.5, garbage: 0.0 };
@@ -115,11 +120,19 @@ fn a_power_cut_keeps_what_was_synced_and_tears_what_was_not() {
     assert_eq!(seen, all);
     let garbled = (0..100).any(|seed| {
         let after = disk.crash_with(&CrashPlan { survive: 0.5, garbage: 0.2 }, seed);
-        assert_eq!(block(&after, 0).unwrap(), [1; BLOCK_BYTES], "only unsynced sectors become garbage");
+        assert_eq!(
+            block(&after, 0).unwrap(),
+            [1; BLOCK_BYTES],
+            "only unsynced sectors become garbage"
+        );
         block(&after, 1).unwrap().iter().any(|byte| !(2..=4).contains(byte))
     });
     assert!(garbled);
-    assert_eq!(disk.crash(9).peek("/f"), disk.crash(9).peek("/f"), "the same seed gives the same image");
+    assert_eq!(
+        disk.crash(9).peek("/f"),
+        disk.crash(9).peek("/f"),
+        "the same seed gives the same image"
+    );
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -132,13 +145,13 @@ struct Seen {
 }
 
 #[test]
-fn a_killed_process_keeps_completed_writes_and_a_later_cut_may_still_take_them() {
+fn unsynced_writes_survive_kill_but_not_later_power_loss() {
     let sim = Sim::new(4);
     let disk = sim.disk(NodeId(0));
     sim.run(|world| async move {
         let file = world.disk().open("/f", WRITE).await.unwrap();
         world.disk().sync_dir("/").await.unwrap();
-        filled(&world, &file, 7, 0).await.unwrap();
+        write_block(&world, &file, 7, 0).await.unwrap();
     })
     .unwrap();
     let killed = disk.kill();
@@ -148,7 +161,7 @@ fn a_killed_process_keeps_completed_writes_and_a_later_cut_may_still_take_them()
 }
 
 #[test]
-fn synchronous_writes_survive_and_lying_devices_lose_them() {
+fn synchronous_writes_survive_unless_device_ignores_syncs() {
     for lies in [false, true] {
         let sim = Sim::new(5);
         let disk = sim.disk(NodeId(0));
@@ -157,7 +170,7 @@ fn synchronous_writes_survive_and_lying_devices_lose_them() {
         sim.run(|world| async move {
             let file = world.disk().open("/f", SYNC).await.unwrap();
             for index in 0..8 {
-                filled(&world, &file, 1, index * BLOCK).await.unwrap();
+                write_block(&world, &file, 1, index * BLOCK).await.unwrap();
             }
         })
         .unwrap();
@@ -168,7 +181,7 @@ fn synchronous_writes_survive_and_lying_devices_lose_them() {
 }
 
 #[test]
-fn names_revert_unless_their_directory_was_synced() {
+fn directory_changes_revert_unless_synced() {
     let sim = Sim::new(6);
     let disk = sim.disk(NodeId(0));
     disk.plant("/d/old", b"old").unwrap();
@@ -196,7 +209,7 @@ fn names_revert_unless_their_directory_was_synced() {
 }
 
 #[test]
-fn a_failed_sync_loses_its_writes_and_the_next_one_succeeds() {
+fn failed_sync_loses_its_writes_and_next_sync_succeeds() {
     let sim = Sim::new(7);
     let disk = sim.disk(NodeId(0));
     disk.plant("/f", &vec![1; BLOCK_BYTES]).unwrap();
@@ -205,7 +218,7 @@ fn a_failed_sync_loses_its_writes_and_the_next_one_succeeds() {
     sim.run(|world| async move {
         let file = world.disk().open("/f", WRITE).await.unwrap();
         file.sync().await.unwrap();
-        filled(&world, &file, 2, 0).await.unwrap();
+        write_block(&world, &file, 2, 0).await.unwrap();
         assert!(file.sync().await.is_err());
         file.sync().await.unwrap();
         assert_eq!(file.read_at(0, 1).await.unwrap()[0], 1, "the write is gone");
@@ -216,7 +229,7 @@ fn a_failed_sync_loses_its_writes_and_the_next_one_succeeds() {
 }
 
 #[test]
-fn every_fault_strikes_and_only_where_it_is_told_to() {
+fn each_fault_occurs_only_on_matching_paths() {
     type Set = fn(&mut DiskFaults);
     let faults: [(&str, Set); 7] = [
         ("read error", |faults| faults.read_error = 0.3),
@@ -235,27 +248,27 @@ fn every_fault_strikes_and_only_where_it_is_told_to() {
             let mut plan = DiskFaults { only: only.into(), ..DiskFaults::instant() };
             set(&mut plan);
             disk.set_faults(plan);
-            let strikes = sim.run(|world| async move {
+            let failures = sim.run(|world| async move {
                 let file = world.disk().open("/f", WRITE).await.unwrap();
-                let mut strikes = 0;
+                let mut failures = 0;
                 for round in 1..=60u8 {
-                    let mut right = filled(&world, &file, round, BLOCK).await.is_ok();
+                    let mut ok = write_block(&world, &file, round, BLOCK).await.is_ok();
                     let read = file.read_at(BLOCK, BLOCK_BYTES).await;
-                    right &= read.is_ok_and(|read| read.iter().all(|&byte| byte == round));
+                    ok &= read.is_ok_and(|read| read.iter().all(|&byte| byte == round));
                     if round % 10 == 0 {
-                        right &= file.sync().await.is_ok();
+                        ok &= file.sync().await.is_ok();
                     }
-                    strikes += u32::from(!right);
+                    failures += u32::from(!ok);
                 }
-                strikes
+                failures
             });
-            assert_eq!(strikes.unwrap() > 0, only != "/g", "{name} on {only}");
+            assert_eq!(failures.unwrap() > 0, only != "/g", "{name} on {only}");
         }
     }
 }
 
 #[test]
-fn a_full_disk_refuses_and_heals() {
+fn full_disk_rejects_writes_until_space_is_freed() {
     let sim = Sim::new(9);
     let disk = sim.disk(NodeId(0));
     disk.set_faults(DiskFaults { capacity_bytes: Some(4 * BLOCK), ..DiskFaults::instant() });
@@ -266,22 +279,22 @@ fn a_full_disk_refuses_and_heals() {
         assert_eq!(full.kind(), ErrorKind::StorageFull);
         file.allocate(3 * BLOCK).await.unwrap();
         assert_eq!(files.free_bytes("/").await.unwrap(), BLOCK);
-        filled(&world, &file, 1, 2 * BLOCK).await.unwrap();
+        write_block(&world, &file, 1, 2 * BLOCK).await.unwrap();
         let other = files.open("/g", WRITE).await.unwrap();
-        filled(&world, &other, 1, 0).await.unwrap();
-        let full = filled(&world, &other, 1, BLOCK).await.unwrap_err();
+        write_block(&world, &other, 1, 0).await.unwrap();
+        let full = write_block(&world, &other, 1, BLOCK).await.unwrap_err();
         assert_eq!(full.kind(), ErrorKind::StorageFull);
-        filled(&world, &file, 2, 0).await.unwrap();
+        write_block(&world, &file, 2, 0).await.unwrap();
         drop(file);
         files.remove_file("/f").await.unwrap();
         files.sync_dir("/").await.unwrap();
-        filled(&world, &other, 1, BLOCK).await.unwrap();
+        write_block(&world, &other, 1, BLOCK).await.unwrap();
     })
     .unwrap();
 }
 
 #[test]
-fn after_the_power_is_cut_nothing_completes() {
+fn no_operation_completes_after_power_loss() {
     let sim = Sim::new(10);
     let disk = sim.disk(NodeId(0));
     disk.plant("/f", &vec![0; BLOCK_BYTES]).unwrap();
@@ -293,7 +306,7 @@ fn after_the_power_is_cut_nothing_completes() {
         world.spawn(TaskClass::Serve, async move {
             let file = writer.disk().open("/f", WRITE).await.unwrap();
             loop {
-                filled(&writer, &file, 1, 0).await.unwrap();
+                write_block(&writer, &file, 1, 0).await.unwrap();
                 *count.borrow_mut() += 1;
             }
         });
@@ -304,13 +317,13 @@ fn after_the_power_is_cut_nothing_completes() {
 }
 
 #[test]
-fn a_lock_file_ends_with_its_process() {
+fn lock_file_is_released_when_process_is_killed() {
     let sim = Sim::new(11);
     let disk = sim.disk(NodeId(0));
     sim.run(|world| async move {
         let held = world.disk().lock("/lock").await.unwrap();
-        let refused = world.disk().lock("/lock").await;
-        assert_eq!(refused.err().unwrap().kind(), ErrorKind::WouldBlock);
+        let result = world.disk().lock("/lock").await;
+        assert_eq!(result.err().unwrap().kind(), ErrorKind::WouldBlock);
         drop(held);
         std::mem::forget(world.disk().lock("/lock").await.unwrap());
     })
@@ -320,42 +333,46 @@ fn a_lock_file_ends_with_its_process() {
 }
 
 #[test]
-fn a_cut_way_holds_back_and_a_reset_breaks() {
+fn cut_link_delays_data_and_reset_breaks_connection() {
     for seed in 0..50 {
         let sim = Sim::new(seed);
         let (one, two) = (NodeId(0), NodeId(1));
-        let far = sim.world(two);
+        let server_world = sim.world(two);
         let net = sim.net().clone();
         sim.run(|world| async move {
-            let listener = far.listen(node_addr(80), ListenOptions::default()).await.unwrap();
+            let listener =
+                server_world.listen(node_addr(80), ListenOptions::default()).await.unwrap();
             let stream = world.connect(node_addr(80)).await.unwrap();
             let (mut receiver, mut sender) = listener.accept().await.unwrap().split();
-            let (mut back, mut forth) = stream.split();
+            let (mut client_receiver, mut client_sender) = stream.split();
             net.set_cut(one, two, true);
-            forth.send_all(b"held").await.unwrap();
+            client_sender.send_all(b"held").await.unwrap();
             sender.send_all(b"other way").await.unwrap();
             let mut buffer = [0; 64];
             let second = Duration::from_secs(1);
             assert!(world.timeout(second, receiver.read(&mut buffer)).await.is_err());
-            assert!(world.timeout(second, back.read(&mut buffer)).await.unwrap().unwrap() > 0);
+            assert!(
+                world.timeout(second, client_receiver.read(&mut buffer)).await.unwrap().unwrap()
+                    > 0
+            );
             assert!(world.timeout(second, world.connect(node_addr(80))).await.is_err());
             net.set_cut(one, two, false);
             let mut got = 0;
             while got < 4 {
                 got += receiver.read(&mut buffer).await.unwrap();
             }
-            forth.send_all(b"lost").await.unwrap();
+            client_sender.send_all(b"lost").await.unwrap();
             net.reset(two, one);
             let error = receiver.read(&mut buffer).await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::ConnectionReset);
-            assert!(forth.send_all(b"x").await.is_err());
+            assert!(client_sender.send_all(b"x").await.is_err());
         })
         .unwrap_or_else(|stuck| panic!("seed {seed}: {stuck}"));
     }
 }
 
 #[test]
-fn a_killed_node_frees_its_ports_and_breaks_its_connections() {
+fn killing_node_frees_ports_and_resets_connections() {
     let sim = Sim::new(12);
     let dying = NodeId(1);
     let serve = |sim: &Sim| {
@@ -381,8 +398,8 @@ fn a_killed_node_frees_its_ports_and_breaks_its_connections() {
         assert_eq!(receiver.read(&mut byte).await.unwrap(), 1);
         killer.kill(dying);
         assert!(receiver.read(&mut byte).await.is_err());
-        let refused = world.connect(node_addr(80)).await;
-        assert_eq!(refused.err().unwrap().kind(), ErrorKind::ConnectionRefused);
+        let result = world.connect(node_addr(80)).await;
+        assert_eq!(result.err().unwrap().kind(), ErrorKind::ConnectionRefused);
         serve(&killer);
         world.sleep(Duration::from_millis(1)).await;
         world.connect(node_addr(80)).await.unwrap();

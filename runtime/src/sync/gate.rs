@@ -19,7 +19,7 @@ struct Shared {
 }
 
 /// Guard for one operation in progress. Dropping it leaves the gate.
-pub struct Pass(Rc<Shared>);
+pub struct GateGuard(Rc<Shared>);
 
 /// Error returned by [`Gate::enter`] once the gate is closing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,12 +42,12 @@ impl Gate {
     ///
     /// # Errors
     /// Fails if the gate is closing or closed.
-    pub fn enter(&self) -> Result<Pass, GateClosed> {
+    pub fn enter(&self) -> Result<GateGuard, GateClosed> {
         if self.0.closing.get() {
             return Err(GateClosed);
         }
         self.0.inside.set(self.0.inside.get() + 1);
-        Ok(Pass(self.0.clone()))
+        Ok(GateGuard(self.0.clone()))
     }
 
     /// Closes the gate and waits until all guards are dropped. May be called more than once.
@@ -82,7 +82,7 @@ impl Gate {
     }
 }
 
-impl Drop for Pass {
+impl Drop for GateGuard {
     fn drop(&mut self) {
         self.0.inside.set(self.0.inside.get() - 1);
         if self.0.inside.get() == 0 {

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 /// Maximum capacity of the waiter queue that is kept for reuse after `notify_all`.
-const ROOM_KEPT: usize = 64;
+const RETAINED_CAPACITY_MAX: usize = 64;
 
 /// Lets tasks wait for a notification that some state has changed.
 ///
@@ -28,16 +28,16 @@ pub struct Notify {
 
 struct Waiter {
     waker: RefCell<Waker>,
-    told: Cell<bool>,
+    notified: Cell<bool>,
 }
 
 impl Waiter {
     fn new(waker: &Waker) -> Self {
-        Self { waker: RefCell::new(waker.clone()), told: Cell::new(false) }
+        Self { waker: RefCell::new(waker.clone()), notified: Cell::new(false) }
     }
 
-    fn tell(&self) {
-        self.told.set(true);
+    fn notify(&self) {
+        self.notified.set(true);
         self.waker.borrow().wake_by_ref();
     }
 }
@@ -57,7 +57,7 @@ impl Notify {
     pub fn notify_one(&self) {
         let first = self.waiters.borrow_mut().pop_front();
         match first {
-            Some(waiter) => waiter.tell(),
+            Some(waiter) => waiter.notify(),
             None => self.permit.set(true),
         }
     }
@@ -71,11 +71,11 @@ impl Notify {
         // Take the queue first: a waker may run arbitrary code that re-enters this `Notify`.
         let mut waiters = std::mem::take(&mut *self.waiters.borrow_mut());
         while let Some(waiter) = waiters.pop_front() {
-            waiter.tell();
+            waiter.notify();
         }
         // The same tasks usually wait again, so reuse the allocation.
         let mut next = self.waiters.borrow_mut();
-        if next.capacity() == 0 && waiters.capacity() <= ROOM_KEPT {
+        if next.capacity() == 0 && waiters.capacity() <= RETAINED_CAPACITY_MAX {
             *next = waiters;
         }
     }
@@ -102,7 +102,7 @@ impl Notified<'_> {
         if let Some(waiter) = self.waiter.take().filter(only_ours) {
             // Clear the waker so that the spare waiter does not keep a finished task alive.
             waiter.waker.replace(Waker::noop().clone());
-            waiter.told.set(false);
+            waiter.notified.set(false);
             self.notify.spare.set(Some(waiter));
         }
     }
@@ -117,7 +117,7 @@ impl Future for Notified<'_> {
             return Poll::Ready(());
         }
         match &self.waiter {
-            Some(waiter) if waiter.told.get() => {
+            Some(waiter) if waiter.notified.get() => {
                 self.end();
                 return Poll::Ready(());
             }
@@ -144,7 +144,7 @@ impl Future for Notified<'_> {
 impl Drop for Notified<'_> {
     fn drop(&mut self) {
         let Some(waiter) = self.waiter.take() else { return };
-        if !waiter.told.get() {
+        if !waiter.notified.get() {
             self.notify.waiters.borrow_mut().retain(|other| !Rc::ptr_eq(other, &waiter));
         } else if self.generation == self.notify.generation.get() {
             // This future received a `notify_one` but was not polled again, so pass it on.

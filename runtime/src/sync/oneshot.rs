@@ -15,24 +15,24 @@ struct Shared<T> {
 }
 
 /// Creates a oneshot channel.
-pub fn oneshot<T>() -> (OneSender<T>, OneReceiver<T>) {
+pub fn oneshot<T>() -> (OneshotSender<T>, OneshotReceiver<T>) {
     let shared = Rc::new(Shared {
         value: Cell::new(None),
         waker: RefCell::new(None),
         sender_gone: Cell::new(false),
         receiver_gone: Cell::new(false),
     });
-    (OneSender { shared: shared.clone() }, OneReceiver { shared })
+    (OneshotSender { shared: shared.clone() }, OneshotReceiver { shared })
 }
 
 /// The sending half of a oneshot channel.
-pub struct OneSender<T> {
+pub struct OneshotSender<T> {
     shared: Rc<Shared<T>>,
 }
 
 /// The receiving half of a oneshot channel. Await it to get the value.
 #[must_use = "a future does nothing until awaited"]
-pub struct OneReceiver<T> {
+pub struct OneshotReceiver<T> {
     shared: Rc<Shared<T>>,
 }
 
@@ -47,7 +47,7 @@ impl fmt::Display for Dropped {
 }
 impl std::error::Error for Dropped {}
 
-impl<T> OneSender<T> {
+impl<T> OneshotSender<T> {
     /// Sends the value.
     ///
     /// # Errors
@@ -66,7 +66,7 @@ impl<T> OneSender<T> {
     }
 }
 
-impl<T> Drop for OneSender<T> {
+impl<T> Drop for OneshotSender<T> {
     fn drop(&mut self) {
         self.shared.sender_gone.set(true);
         let waker = self.shared.waker.borrow_mut().take();
@@ -76,14 +76,14 @@ impl<T> Drop for OneSender<T> {
     }
 }
 
-impl<T> OneReceiver<T> {
+impl<T> OneshotReceiver<T> {
     /// Takes the value if it has already been sent.
     pub fn try_take(&mut self) -> Option<T> {
         self.shared.value.take()
     }
 }
 
-impl<T> Future for OneReceiver<T> {
+impl<T> Future for OneshotReceiver<T> {
     type Output = Result<T, Dropped>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -102,7 +102,7 @@ impl<T> Future for OneReceiver<T> {
     }
 }
 
-impl<T> Drop for OneReceiver<T> {
+impl<T> Drop for OneshotReceiver<T> {
     fn drop(&mut self) {
         self.shared.receiver_gone.set(true);
         self.shared.value.set(None);

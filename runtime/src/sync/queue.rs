@@ -24,7 +24,7 @@ pub struct QueueClosed<T>(pub T);
 
 /// Why [`Queue::try_push`] failed. Contains the item that was not pushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TryPush<T> {
+pub enum TryPushError<T> {
     /// The queue is at its capacity.
     Full(T),
     /// The queue is closed.
@@ -60,13 +60,13 @@ impl<T> Queue<T> {
     ///
     /// # Errors
     /// Returns the item if the queue is full or closed.
-    pub fn try_push(&self, item: T) -> Result<(), TryPush<T>> {
+    pub fn try_push(&self, item: T) -> Result<(), TryPushError<T>> {
         if self.0.closed.get() {
-            return Err(TryPush::Closed(item));
+            return Err(TryPushError::Closed(item));
         }
         let mut items = self.0.items.borrow_mut();
         if items.len() >= self.0.count_max {
-            return Err(TryPush::Full(item));
+            return Err(TryPushError::Full(item));
         }
         items.push_back(item);
         drop(items);
@@ -83,8 +83,8 @@ impl<T> Queue<T> {
         loop {
             match self.try_push(item) {
                 Ok(()) => return Ok(()),
-                Err(TryPush::Closed(back)) => return Err(QueueClosed(back)),
-                Err(TryPush::Full(back)) => item = back,
+                Err(TryPushError::Closed(back)) => return Err(QueueClosed(back)),
+                Err(TryPushError::Full(back)) => item = back,
             }
             self.0.emptied.notified().await;
         }

@@ -13,7 +13,7 @@ pub struct Semaphore(Rc<Shared>);
 struct Shared {
     total: u64,
     free: Cell<u64>,
-    line: RefCell<VecDeque<Rc<Waiter>>>,
+    waiters: RefCell<VecDeque<Rc<Waiter>>>,
 }
 
 struct Waiter {
@@ -31,7 +31,7 @@ pub struct Permit {
 impl Semaphore {
     /// Creates a semaphore with `total` available units.
     pub fn new(total: u64) -> Self {
-        Self(Rc::new(Shared { total, free: Cell::new(total), line: RefCell::default() }))
+        Self(Rc::new(Shared { total, free: Cell::new(total), waiters: RefCell::default() }))
     }
 
     /// Acquires `units` without waiting. Returns `None` if too few are available or other tasks are
@@ -39,7 +39,7 @@ impl Semaphore {
     /// of never.
     pub fn try_acquire(&self, units: u64) -> Option<Permit> {
         let units = units.min(self.0.total);
-        if !self.0.line.borrow().is_empty() || self.0.free.get() < units {
+        if !self.0.waiters.borrow().is_empty() || self.0.free.get() < units {
             return None;
         }
         self.0.free.set(self.0.free.get() - units);
@@ -54,10 +54,10 @@ impl Semaphore {
         let units = units.min(self.0.total);
         let waiter =
             Rc::new(Waiter { wanted: units, granted: Cell::new(false), waker: RefCell::new(None) });
-        self.0.line.borrow_mut().push_back(waiter.clone());
-        let mut place = Place { shared: &self.0, waiter: Some(waiter) };
+        self.0.waiters.borrow_mut().push_back(waiter.clone());
+        let mut guard = WaitGuard { shared: &self.0, waiter: Some(waiter) };
         poll_fn(|context| {
-            let waiter = place.waiter.as_ref().expect("the waiter is only cleared below");
+            let waiter = guard.waiter.as_ref().expect("the waiter is only cleared below");
             if waiter.granted.get() {
                 return Poll::Ready(());
             }
@@ -65,7 +65,7 @@ impl Semaphore {
             Poll::Pending
         })
         .await;
-        place.waiter = None;
+        guard.waiter = None;
         Permit { shared: self.0.clone(), units }
     }
 
@@ -80,18 +80,18 @@ impl Semaphore {
 }
 
 impl Shared {
-    fn give_back(&self, units: u64) {
+    fn release(&self, units: u64) {
         self.free.set(self.free.get() + units);
-        self.serve();
+        self.grant_waiters();
     }
 
     /// Grants units to waiters from the front of the queue while enough are available.
-    fn serve(&self) {
+    fn grant_waiters(&self) {
         loop {
             let first = {
-                let mut line = self.line.borrow_mut();
-                match line.front() {
-                    Some(first) if first.wanted <= self.free.get() => line.pop_front(),
+                let mut waiters = self.waiters.borrow_mut();
+                match waiters.front() {
+                    Some(first) if first.wanted <= self.free.get() => waiters.pop_front(),
                     _ => None,
                 }
             };
@@ -108,19 +108,19 @@ impl Shared {
 
 /// Guard for a queued `acquire`. On cancellation it leaves the queue, or releases the units if they
 /// were already granted.
-struct Place<'a> {
+struct WaitGuard<'a> {
     shared: &'a Rc<Shared>,
     waiter: Option<Rc<Waiter>>,
 }
 
-impl Drop for Place<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         let Some(waiter) = self.waiter.take() else { return };
         if waiter.granted.get() {
-            self.shared.give_back(waiter.wanted);
+            self.shared.release(waiter.wanted);
         } else {
-            self.shared.line.borrow_mut().retain(|other| !Rc::ptr_eq(other, &waiter));
-            self.shared.serve();
+            self.shared.waiters.borrow_mut().retain(|other| !Rc::ptr_eq(other, &waiter));
+            self.shared.grant_waiters();
         }
     }
 }
@@ -135,7 +135,7 @@ impl Permit {
     pub fn release(&mut self, units: u64) {
         let units = units.min(self.units);
         self.units -= units;
-        self.shared.give_back(units);
+        self.shared.release(units);
     }
 
     /// Moves up to `units` units into a separate permit.
@@ -148,6 +148,6 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.shared.give_back(self.units);
+        self.shared.release(self.units);
     }
 }

@@ -9,12 +9,12 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use super::*;
-use crate::sim::{Sim, Stuck};
+use crate::sim::{Sim, SimStall};
 use crate::{TaskClass, World};
 
-fn check<F: Future<Output = ()>>(story: impl Fn(World) -> F) {
+fn check<F: Future<Output = ()>>(scenario: impl Fn(World) -> F) {
     for seed in 0..200 {
-        Sim::new(seed).run(&story).unwrap_or_else(|stuck| panic!("seed {seed}: {stuck}"));
+        Sim::new(seed).run(&scenario).unwrap_or_else(|stuck| panic!("seed {seed}: {stuck}"));
     }
 }
 
@@ -23,7 +23,7 @@ fn poll<F: Future>(future: std::pin::Pin<&mut F>) -> Poll<F::Output> {
 }
 
 #[test]
-fn a_notification_reaches_waits_made_before_it_and_none_made_after() {
+fn notify_all_wakes_only_futures_created_before_it() {
     let notify = Notify::new();
     let (mut early, mut polled) = (pin!(notify.notified()), pin!(notify.notified()));
     assert!(poll(polled.as_mut()).is_pending());
@@ -36,7 +36,7 @@ fn a_notification_reaches_waits_made_before_it_and_none_made_after() {
 }
 
 #[test]
-fn one_notification_is_kept_and_passed_on_when_its_waiter_is_dropped() {
+fn notify_one_is_stored_once_and_passed_on_when_waiter_is_dropped() {
     let notify = Notify::new();
     notify.notify_one();
     notify.notify_one();
@@ -55,7 +55,7 @@ fn one_notification_is_kept_and_passed_on_when_its_waiter_is_dropped() {
 }
 
 #[test]
-fn a_oneshot_carries_a_value_or_says_that_an_end_is_gone() {
+fn oneshot_delivers_value_or_reports_dropped_half() {
     let (sender, receiver) = oneshot();
     sender.send(7).unwrap();
     assert_eq!(poll(pin!(receiver)), Poll::Ready(Ok(7)));
@@ -71,17 +71,17 @@ fn a_oneshot_carries_a_value_or_says_that_an_end_is_gone() {
 }
 
 #[test]
-fn a_queue_hands_over_every_item_once_and_in_order_per_producer() {
+fn queue_delivers_every_item_exactly_once() {
     check(|world| async move {
         let queue = Queue::new(3);
         let taken = Rc::new(RefCell::new(Vec::new()));
         let consumers = Gate::new();
         for producer in 0..4 {
-            let (queue, nap) = (queue.clone(), world.clone());
+            let (queue, task_world) = (queue.clone(), world.clone());
             world.spawn(TaskClass::Serve, async move {
                 for item in 0..20 {
                     if item % 7 == producer {
-                        nap.turn().await;
+                        task_world.yield_now().await;
                     }
                     queue.push((producer, item)).await.unwrap();
                 }
@@ -98,11 +98,11 @@ fn a_queue_hands_over_every_item_once_and_in_order_per_producer() {
             });
         }
         while taken.borrow().len() < 80 {
-            world.turn().await;
+            world.yield_now().await;
         }
         queue.close();
         consumers.close().await;
-        assert_eq!(queue.try_push((9, 9)), Err(TryPush::Closed((9, 9))));
+        assert_eq!(queue.try_push((9, 9)), Err(TryPushError::Closed((9, 9))));
         assert_eq!(queue.push((9, 9)).await, Err(QueueClosed((9, 9))));
         let mut taken = taken.take();
         taken.sort_unstable();
@@ -112,7 +112,7 @@ fn a_queue_hands_over_every_item_once_and_in_order_per_producer() {
 }
 
 #[test]
-fn a_closed_queue_still_gives_what_waits() {
+fn closed_queue_still_yields_queued_items() {
     check(|_| async move {
         let queue = Queue::new(5);
         for item in 0..4 {
@@ -128,7 +128,7 @@ fn a_closed_queue_still_gives_what_waits() {
 }
 
 #[test]
-fn a_semaphore_serves_in_order_and_gets_everything_back() {
+fn semaphore_is_fifo_and_recovers_all_units() {
     check(|world| async move {
         let semaphore = Semaphore::new(10);
         let (inside, served) = (Rc::new(Cell::new(0)), Rc::new(RefCell::new(Vec::new())));
@@ -136,29 +136,29 @@ fn a_semaphore_serves_in_order_and_gets_everything_back() {
         let first = semaphore.acquire(10).await;
         for number in 0..12u64 {
             let (semaphore, inside, served) = (semaphore.clone(), inside.clone(), served.clone());
-            let (pass, nap) = (workers.enter().unwrap(), world.clone());
+            let (pass, task_world) = (workers.enter().unwrap(), world.clone());
             // Queue each task before starting the next, so that the grant order is known.
-            let lined_up = Rc::new(Cell::new(false));
-            let told = lined_up.clone();
+            let queued = Rc::new(Cell::new(false));
+            let queued_flag = queued.clone();
             world.spawn(TaskClass::Serve, async move {
-                told.set(true);
+                queued_flag.set(true);
                 // Request more than half, so that only one task holds a permit at a time.
                 let units = 6 + number % 5;
                 let permit = semaphore.acquire(units).await;
                 served.borrow_mut().push(number);
                 inside.set(inside.get() + units);
                 assert!(inside.get() <= 10);
-                nap.sleep(Duration::from_micros(number)).await;
+                task_world.sleep(Duration::from_micros(number)).await;
                 inside.set(inside.get() - units);
                 drop((permit, pass));
             });
-            while !lined_up.get() {
-                world.turn().await;
+            while !queued.get() {
+                world.yield_now().await;
             }
         }
         assert!(semaphore.try_acquire(1).is_none(), "try_acquire does not overtake waiters");
-        let given_up = world.timeout(Duration::from_micros(50), semaphore.acquire(99)).await;
-        assert!(given_up.is_err(), "more than the total waits for the total");
+        let timed_out = world.timeout(Duration::from_micros(50), semaphore.acquire(99)).await;
+        assert!(timed_out.is_err(), "more than the total waits for the total");
         drop(first);
         workers.close().await;
         assert_eq!(*served.borrow(), (0..12).collect::<Vec<_>>());
@@ -172,21 +172,21 @@ fn a_semaphore_serves_in_order_and_gets_everything_back() {
 }
 
 #[test]
-fn a_gate_waits_for_those_inside_and_refuses_those_outside() {
+fn gate_waits_for_guards_and_rejects_new_entries() {
     check(|world| async move {
         let gate = Gate::new();
         let left = Rc::new(Cell::new(0));
         for _ in 0..5 {
-            let (pass, left, nap) = (gate.enter().unwrap(), left.clone(), world.clone());
+            let (pass, left, task_world) = (gate.enter().unwrap(), left.clone(), world.clone());
             let stop = gate.clone();
             world.spawn(TaskClass::Serve, async move {
                 stop.closing().await;
-                nap.turn().await;
+                task_world.yield_now().await;
                 left.set(left.get() + 1);
                 drop(pass);
             });
         }
-        world.turn().await;
+        world.yield_now().await;
         assert_eq!((gate.inside(), gate.is_closing()), (5, false));
         gate.close().await;
         assert_eq!((left.get(), gate.inside()), (5, 0));
@@ -196,7 +196,7 @@ fn a_gate_waits_for_those_inside_and_refuses_those_outside() {
 }
 
 #[test]
-fn a_wait_that_nobody_ends_is_reported_with_its_place() {
+fn deadlock_is_reported_with_spawn_location() {
     let stuck = Sim::new(1).run(|world| async move {
         let (kept, never) = oneshot::<()>();
         world.spawn(TaskClass::Serve, async move {
@@ -205,7 +205,7 @@ fn a_wait_that_nobody_ends_is_reported_with_its_place() {
         std::future::pending::<()>().await;
         drop(kept);
     });
-    let Err(Stuck::Deadlock(tasks)) = stuck else { panic!("{stuck:?}") };
+    let Err(SimStall::Deadlock(tasks)) = stuck else { panic!("{stuck:?}") };
     assert_eq!(tasks.len(), 2);
     assert!(tasks[1].contains("sync/tests.rs"), "{tasks:?}");
 }

@@ -3,27 +3,30 @@
 use std::future::Future;
 use std::io;
 
-use runtime::{Io, ShardsConfig, World};
+use runtime::{IoBackend, ShardsConfig, World};
 
 /// Generates one test per I/O backend for each function.
 macro_rules! on_both {
     ($($test:ident)*) => {
         mod uring {
-            $(#[test] fn $test() { super::$test(runtime::Io::Uring); })*
+            $(#[test] fn $test() { super::$test(runtime::IoBackend::Uring); })*
         }
         mod epoll {
-            $(#[test] fn $test() { super::$test(runtime::Io::Epoll); })*
+            $(#[test] fn $test() { super::$test(runtime::IoBackend::Epoll); })*
         }
     };
 }
 pub(crate) use on_both;
 
 /// A configuration for `shards` shards with the given backend.
-pub(crate) fn shards(io: Io, shards: usize) -> ShardsConfig {
+pub(crate) fn shards(io: IoBackend, shards: usize) -> ShardsConfig {
     ShardsConfig { shards, signals: false, io: Some(io), ..ShardsConfig::default() }
 }
 
 /// Runs one shard on the current thread.
-pub(crate) fn block_on<R: Future>(io: Io, start: impl FnOnce(World) -> R) -> io::Result<R::Output> {
+pub(crate) fn block_on<R: Future>(
+    io: IoBackend,
+    start: impl FnOnce(World) -> R,
+) -> io::Result<R::Output> {
     runtime::block_on_with(&shards(io, 1), start)
 }

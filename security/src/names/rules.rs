@@ -7,7 +7,7 @@ const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 /// An ordered list of principal mapping rules. The first matching rule applies.
 #[derive(Debug, Clone)]
-pub struct Rules(Vec<Rule>);
+pub struct MappingRules(Vec<Rule>);
 
 /// One principal mapping rule.
 #[derive(Debug, Clone)]
@@ -21,19 +21,19 @@ pub enum Rule {
         /// The replacement, in which `$1` refers to the first capture group.
         replacement: String,
         /// The case conversion applied to the result.
-        letters: Letters,
+        case: Case,
     },
 }
 
 /// The case conversion of a mapped name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Letters {
+pub enum Case {
     /// No conversion.
     Same,
     /// `L`: convert to lowercase.
-    Small,
+    Lower,
     /// `U`: convert to uppercase.
-    Capital,
+    Upper,
 }
 
 /// An invalid principal mapping rule.
@@ -44,13 +44,13 @@ pub struct RuleError {
     reason: String,
 }
 
-impl Default for Rules {
+impl Default for MappingRules {
     fn default() -> Self {
         Self(vec![Rule::Whole])
     }
 }
 
-impl Rules {
+impl MappingRules {
     /// Parses a comma-separated list of rules in Kafka's syntax.
     ///
     /// # Errors
@@ -60,26 +60,30 @@ impl Rules {
         let mut rules = Vec::new();
         let mut left = text.trim();
         while !left.is_empty() {
-            let wrong = |reason: &str| RuleError { rule: left.to_owned(), reason: reason.into() };
+            let invalid = |reason: &str| RuleError { rule: left.to_owned(), reason: reason.into() };
             let (rule, rest) = if let Some(rest) = left.strip_prefix("DEFAULT") {
                 (Rule::Whole, rest)
             } else {
                 let rest = left.strip_prefix("RULE:");
-                let rest = rest.ok_or_else(|| wrong("it must start with RULE: or DEFAULT"))?;
-                let slash = || wrong("expected the form RULE:pattern/replacement/[LU]");
+                let rest = rest.ok_or_else(|| invalid("it must start with RULE: or DEFAULT"))?;
+                let slash = || invalid("expected the form RULE:pattern/replacement/[LU]");
                 let (pattern, rest) = until_slash(rest).ok_or_else(slash)?;
                 let (replacement, rest) = until_slash(rest).ok_or_else(slash)?;
-                let (letters, rest) = match rest.as_bytes().first() {
-                    Some(b'L') => (Letters::Small, &rest[1..]),
-                    Some(b'U') => (Letters::Capital, &rest[1..]),
-                    _ => (Letters::Same, rest),
+                let (case, rest) = match rest.as_bytes().first() {
+                    Some(b'L') => (Case::Lower, &rest[1..]),
+                    Some(b'U') => (Case::Upper, &rest[1..]),
+                    _ => (Case::Same, rest),
                 };
                 let pattern = RegexBuilder::new(&format!("^(?:{pattern})$"))
                     .size_limit(PATTERN_BYTES_MAX)
                     .build()
-                    .map_err(|error| wrong(&error.to_string().replace('\n', " ")))?;
+                    .map_err(|error| invalid(&error.to_string().replace('\n', " ")))?;
                 (
-                    Rule::Replace { replacement: groups(replacement, &pattern), pattern, letters },
+                    Rule::Replace {
+                        replacement: convert_replacement(replacement, &pattern),
+                        pattern,
+                        case,
+                    },
                     rest,
                 )
             };
@@ -88,7 +92,7 @@ impl Rules {
             left = match rest.strip_prefix(',') {
                 Some(rest) => rest.trim_start(),
                 None if rest.is_empty() => rest,
-                None => return Err(wrong("expected a comma after the rule")),
+                None => return Err(invalid("expected a comma after the rule")),
             };
         }
         Ok(if rules.is_empty() { Self::default() } else { Self(rules) })
@@ -98,14 +102,14 @@ impl Rules {
     pub fn apply(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
             Rule::Whole => Some(name.to_owned()),
-            Rule::Replace { pattern, replacement, letters } => {
+            Rule::Replace { pattern, replacement, case } => {
                 let found = pattern.captures(name)?;
-                let mut made = String::new();
-                found.expand(replacement, &mut made);
-                Some(match letters {
-                    Letters::Same => made,
-                    Letters::Small => made.to_lowercase(),
-                    Letters::Capital => made.to_uppercase(),
+                let mut result = String::new();
+                found.expand(replacement, &mut result);
+                Some(match case {
+                    Case::Same => result,
+                    Case::Lower => result.to_lowercase(),
+                    Case::Upper => result.to_uppercase(),
                 })
             }
         })
@@ -115,8 +119,8 @@ impl Rules {
 /// Splits `text` at the first unescaped slash.
 fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut escaped = false;
-    for (at, letter) in text.char_indices() {
-        match letter {
+    for (at, ch) in text.char_indices() {
+        match ch {
             '/' if !escaped => return Some((&text[..at], &text[at + 1..])),
             '\\' => escaped = !escaped,
             _ => escaped = false,
@@ -127,21 +131,21 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
 
 /// Converts a replacement to the `regex` crate's syntax. `$1` refers to group 1 regardless of what
 /// follows; a reference to a missing group stays literal.
-fn groups(replacement: &str, pattern: &Regex) -> String {
-    let mut made = String::with_capacity(replacement.len());
-    let mut letters = replacement.chars().peekable();
-    while let Some(letter) = letters.next() {
-        let group = letters.peek().and_then(|next| next.to_digit(10));
-        match (letter, group) {
+fn convert_replacement(replacement: &str, pattern: &Regex) -> String {
+    let mut result = String::with_capacity(replacement.len());
+    let mut chars = replacement.chars().peekable();
+    while let Some(ch) = chars.next() {
+        let group = chars.peek().and_then(|next| next.to_digit(10));
+        match (ch, group) {
             ('$', Some(group)) if (group as usize) < pattern.captures_len() => {
-                letters.next();
-                made.push_str(&format!("${{{group}}}"));
+                chars.next();
+                result.push_str(&format!("${{{group}}}"));
             }
-            ('$', _) => made.push_str("$$"),
-            _ => made.push(letter),
+            ('$', _) => result.push_str("$$"),
+            _ => result.push(ch),
         }
     }
-    made
+    result
 }
 
 #[cfg(test)]
@@ -149,9 +153,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_rule_that_fits_counts() {
+    fn first_matching_rule_applies() {
         let rules = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/, RULE:^CN=(.*?),OU=(.*?),O=(.*?)$/$1@$2x/L,DEFAULT";
-        let rules = Rules::parse(rules).unwrap();
+        let rules = MappingRules::parse(rules).unwrap();
         for (name, user) in [
             ("CN=kafka,OU=ServiceUsers,O=Org", "kafka"),
             ("CN=Alice,OU=Adult,O=Org", "alice@adultx"),
@@ -159,18 +163,18 @@ mod tests {
         ] {
             assert_eq!(rules.apply(name).as_deref(), Some(user), "{name}");
         }
-        let strict = Rules::parse("RULE:^CN=([a-z]+)$/u-$1-$7/U").unwrap();
+        let strict = MappingRules::parse("RULE:^CN=([a-z]+)$/u-$1-$7/U").unwrap();
         assert_eq!(strict.apply("CN=bob").as_deref(), Some("U-BOB-$7"));
         assert_eq!(strict.apply("CN=bob,O=x"), None);
-        assert_eq!(Rules::parse("").unwrap().apply("CN=x").as_deref(), Some("CN=x"));
+        assert_eq!(MappingRules::parse("").unwrap().apply("CN=x").as_deref(), Some("CN=x"));
     }
 
     #[test]
-    fn rules_that_cannot_be_are_named() {
+    fn invalid_rules_are_rejected_with_a_one_line_error() {
         for rule in
             ["RULE:a/b", "ULE:a/b/", "RULE:(?=a)b/c/", "RULE:(a)\\1/c/", "DEFAULT x", "RULE:(/a/"]
         {
-            let error = Rules::parse(rule).unwrap_err().to_string();
+            let error = MappingRules::parse(rule).unwrap_err().to_string();
             assert!(error.contains("cannot be used") && !error.contains('\n'), "{rule}: {error}");
         }
     }

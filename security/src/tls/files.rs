@@ -16,7 +16,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite};
 use webpki::{BorrowedCertRevocationList, CertRevocationList};
 
-use crate::nodes::Nodes;
+use crate::nodes::AllowedNodes;
 use crate::{provider, store};
 
 /// The maximum size of a certificate file in bytes; larger than a system CA bundle.
@@ -36,9 +36,9 @@ pub enum ClientAuth {
 
 /// The TLS files and settings of a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Files {
+pub struct TlsFiles {
     /// The listener's certificate and its private key.
-    pub source: Source,
+    pub source: KeySource,
     /// Whether clients must present a certificate.
     pub client_auth: ClientAuth,
     /// The CA certificates that client certificates are verified against.
@@ -74,7 +74,7 @@ impl FromStr for CipherSuite {
 
 /// The location of a certificate chain and its private key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Source {
+pub enum KeySource {
     /// PEM files.
     Pem {
         /// The certificate chain, leaf first.
@@ -91,7 +91,7 @@ pub enum Source {
     },
 }
 
-impl Source {
+impl KeySource {
     /// Returns the certificate and key files, or the store and password files.
     fn files(&self) -> (&Path, &Path) {
         match self {
@@ -104,14 +104,15 @@ impl Source {
     fn open(&self, first: &[u8], second: &[u8]) -> Result<store::Contents, FilesError> {
         match self {
             Self::Pem { certificate, key } => {
-                let chain = certificates(first).map_err(|error| unfit(certificate, error))?;
-                Ok((chain, private_key(second).map_err(|error| unfit(key, error))?))
+                let chain =
+                    certificates(first).map_err(|error| invalid_file(certificate, error))?;
+                Ok((chain, private_key(second).map_err(|error| invalid_file(key, error))?))
             }
             Self::Store { store, password } => {
                 let text = std::str::from_utf8(second);
-                let text = text.map_err(|error| unfit(password, error))?;
+                let text = text.map_err(|error| invalid_file(password, error))?;
                 let open = store::open(first, text.trim_end_matches(['\r', '\n']));
-                open.map_err(|error| unfit(store, error))
+                open.map_err(|error| invalid_file(store, error))
             }
         }
     }
@@ -130,7 +131,7 @@ pub enum FilesError {
     },
     /// A file has invalid contents.
     #[error("{}: {reason}", path.display())]
-    Unfit {
+    Invalid {
         /// The file's path.
         path: PathBuf,
         /// Why the contents are invalid.
@@ -145,7 +146,7 @@ pub struct Identity(pub(super) Arc<ServerConfig>);
 
 /// A digest of the contents of [`TlsFiles`], used to detect changes without retaining the keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Version(Vec<u8>);
+pub struct FilesDigest(Vec<u8>);
 
 /// The raw contents of [`TlsFiles`].
 pub struct Contents {
@@ -157,7 +158,7 @@ pub struct Contents {
 
 impl Contents {
     /// Returns a digest of the contents, for change detection.
-    pub fn version(&self) -> Version {
+    pub fn digest(&self) -> FilesDigest {
         let mut context = digest::Context::new(&digest::SHA256);
         let files = [
             Some(&self.first),
@@ -169,11 +170,11 @@ impl Contents {
             context.update(&file.len().to_be_bytes());
             context.update(file);
         }
-        Version(context.finish().as_ref().to_vec())
+        FilesDigest(context.finish().as_ref().to_vec())
     }
 }
 
-impl Files {
+impl TlsFiles {
     /// Reads all configured files.
     ///
     /// # Errors
@@ -202,7 +203,7 @@ impl Files {
     pub async fn open(&self, world: &World, contents: Contents) -> Result<Identity, FilesError> {
         let files = self.clone();
         let opened = world.blocking(move || files.identity(&contents)).await;
-        opened.unwrap_or_else(|panicked| Err(unfit(self.source.files().0, panicked)))
+        opened.unwrap_or_else(|panicked| Err(invalid_file(self.source.files().0, panicked)))
     }
 
     fn identity(&self, contents: &Contents) -> Result<Identity, FilesError> {
@@ -214,11 +215,11 @@ impl Files {
         }
         let builder = ServerConfig::builder_with_provider(Arc::new(ciphers))
             .with_safe_default_protocol_versions()
-            .map_err(|error| unfit(certificate, error))?;
+            .map_err(|error| invalid_file(certificate, error))?;
         let builder = match (self.client_auth, &self.client_ca, &contents.authorities) {
             (ClientAuth::None, ..) => builder.with_no_client_auth(),
             (auth, Some(path), Some(authorities)) => {
-                let roots = roots(authorities).map_err(|error| unfit(path, error))?;
+                let roots = roots(authorities).map_err(|error| invalid_file(path, error))?;
                 let verifier =
                     WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
                 let verifier = match auth {
@@ -228,27 +229,28 @@ impl Files {
                 let (verifier, path) = match self.client_crl.as_ref().zip(contents.revoked.as_ref())
                 {
                     Some((path, pem)) => {
-                        let lists = revocation_lists(pem).map_err(|error| unfit(path, error))?;
+                        let lists =
+                            revocation_lists(pem).map_err(|error| invalid_file(path, error))?;
                         (verifier.with_crls(lists), path)
                     }
                     None => (verifier, path),
                 };
                 builder.with_client_cert_verifier(
-                    verifier.build().map_err(|error| unfit(path, error))?,
+                    verifier.build().map_err(|error| invalid_file(path, error))?,
                 )
             }
-            _ => return Err(unfit(certificate, "client authentication requires client-ca")),
+            _ => return Err(invalid_file(certificate, "client authentication requires client-ca")),
         };
         let mut config = builder.with_single_cert(chain, key).map_err(|error| {
-            unfit(key_file, format!("it does not fit the certificate: {error}"))
+            invalid_file(key_file, format!("it does not fit the certificate: {error}"))
         })?;
         config.ignore_client_order = !self.cipher_suites.is_empty();
         config.session_storage = Arc::new(NoServerSessionStorage {});
         if self.client_auth == ClientAuth::None {
             // Enable session tickets only without client authentication, because a resumed session
             // would not re-verify the client's certificate.
-            config.ticketer =
-                rustls::crypto::ring::Ticketer::new().map_err(|error| unfit(certificate, error))?;
+            config.ticketer = rustls::crypto::ring::Ticketer::new()
+                .map_err(|error| invalid_file(certificate, error))?;
         } else {
             config.send_tls13_tickets = 0;
         }
@@ -301,22 +303,22 @@ pub const MEMBER: &str = "corelog-member";
 /// The mutual TLS configuration between the cluster's nodes. Their CA must issue certificates only
 /// to nodes.
 #[derive(Clone)]
-pub struct Members {
+pub struct InterBrokerTls {
     /// The server configuration, which requires a client certificate.
     pub identity: Identity,
     /// The client configuration.
     pub trust: Trust,
     /// The node ids that this node's certificate is valid for.
-    pub nodes: Nodes,
+    pub nodes: AllowedNodes,
 }
 
-impl std::fmt::Debug for Members {
+impl std::fmt::Debug for InterBrokerTls {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("InterBrokerTls")
     }
 }
 
-impl Members {
+impl InterBrokerTls {
     /// Builds the inter-broker TLS identity from a CA, a certificate chain and a key, each in PEM.
     ///
     /// # Errors
@@ -337,7 +339,7 @@ impl Members {
         Ok(Self {
             identity: Identity(Arc::new(config)),
             trust: Trust { name: Some(MEMBER), ..trust },
-            nodes: Nodes::of(certificates(chain)?.first()),
+            nodes: AllowedNodes::of(certificates(chain)?.first()),
         })
     }
 }
@@ -388,6 +390,6 @@ fn roots(pem: &[u8]) -> Result<RootCertStore, String> {
     Ok(roots)
 }
 
-fn unfit(path: &Path, reason: impl std::fmt::Display) -> FilesError {
-    FilesError::Unfit { path: path.to_owned(), reason: reason.to_string() }
+fn invalid_file(path: &Path, reason: impl std::fmt::Display) -> FilesError {
+    FilesError::Invalid { path: path.to_owned(), reason: reason.to_string() }
 }

@@ -156,12 +156,12 @@ impl Sender {
                 partial.clear();
                 if encrypted >= SEND_BYTES && unsent > 0 {
                     self.flush().await?;
-                    self.world.give_way().await;
+                    self.world.yield_until_idle().await;
                 }
             }
         }
         self.flush().await?;
-        self.world.turn_if_needed().await;
+        self.world.yield_if_needed().await;
         Ok(())
     }
 

@@ -39,22 +39,22 @@ fn issue(by: &Authority, name: &str) -> Pair {
     (signed.pem().into_bytes(), key.serialize_pem().into_bytes())
 }
 
-struct Setting {
-    files: Files,
+struct Fixture {
+    files: TlsFiles,
     ca: Vec<u8>,
     server: Pair,
     client: Pair,
-    stranger: Pair,
+    untrusted_client: Pair,
 }
 
-fn pem(certificate: &str, key: &str) -> Source {
-    Source::Pem { certificate: certificate.into(), key: key.into() }
+fn pem(certificate: &str, key: &str) -> KeySource {
+    KeySource::Pem { certificate: certificate.into(), key: key.into() }
 }
 
-fn setting(client_auth: ClientAuth) -> Setting {
+fn fixture(client_auth: ClientAuth) -> Fixture {
     let ours = authority("ours");
-    Setting {
-        files: Files {
+    Fixture {
+        files: TlsFiles {
             source: pem("/tls/server.pem", "/tls/server.key"),
             client_auth,
             client_ca: Some("/tls/ca.pem".into()),
@@ -64,11 +64,11 @@ fn setting(client_auth: ClientAuth) -> Setting {
         ca: ours.pem().into_bytes(),
         server: issue(&ours, "server"),
         client: issue(&ours, "alice"),
-        stranger: issue(&authority("theirs"), "mallory"),
+        untrusted_client: issue(&authority("theirs"), "mallory"),
     }
 }
 
-impl Setting {
+impl Fixture {
     /// Creates a simulation whose disk holds the TLS files.
     fn sim(&self, seed: u64) -> Sim {
         let sim = Sim::new(seed);
@@ -86,9 +86,9 @@ impl Setting {
     }
 }
 
-fn with_version(setting: &Setting, version: &'static SupportedProtocolVersion) -> Trust {
+fn with_version(fixture: &Fixture, version: &'static SupportedProtocolVersion) -> Trust {
     let mut roots = RootCertStore::empty();
-    roots.add(rustls::pki_types::pem::PemObject::from_pem_slice(&setting.ca).unwrap()).unwrap();
+    roots.add(rustls::pki_types::pem::PemObject::from_pem_slice(&fixture.ca).unwrap()).unwrap();
     let builder = ClientConfig::builder_with_provider(crate::provider());
     let builder = builder.with_protocol_versions(&[version]).unwrap();
     let config = builder.with_root_certificates(roots).with_no_client_auth();
@@ -98,14 +98,14 @@ fn with_version(setting: &Setting, version: &'static SupportedProtocolVersion) -
 const ADDRESS: ([u8; 4], u16) = ([10, 0, 0, 1], 443);
 
 /// Performs a handshake using `trust`. Returns the server's and the client's result.
-fn meet(
-    setting: &Setting,
+fn run_handshake(
+    fixture: &Fixture,
     trust: Trust,
     host: &'static str,
-) -> (Result<Accepted, HandshakeError>, Result<Accepted, HandshakeError>) {
-    let sim = setting.sim(1);
+) -> (Result<TlsConnection, HandshakeError>, Result<TlsConnection, HandshakeError>) {
+    let sim = fixture.sim(1);
     sim.run(|world| async move {
-        let identity = setting.identity(&world).await;
+        let identity = fixture.identity(&world).await;
         let address = SocketAddr::from(ADDRESS);
         let listener = world.listen(address, ListenOptions::default()).await.unwrap();
         let client = async {
@@ -122,14 +122,14 @@ fn meet(
 }
 
 #[test]
-fn megabytes_go_both_ways_in_every_version() {
+fn large_transfers_work_in_both_directions_and_versions() {
     for version in [&version::TLS12, &version::TLS13] {
-        let setting = setting(ClientAuth::None);
-        let trust = with_version(&setting, version);
+        let fixture = fixture(ClientAuth::None);
+        let trust = with_version(&fixture, version);
         let bytes: Vec<u8> = (0..3_000_000_u32).map(|it| (it % 251).to_le_bytes()[0]).collect();
-        let sim = setting.sim(7);
+        let sim = fixture.sim(7);
         let done = sim.run(|world| async move {
-            let identity = setting.identity(&world).await;
+            let identity = fixture.identity(&world).await;
             let address = SocketAddr::from(ADDRESS);
             let listener = world.listen(address, ListenOptions::default()).await.unwrap();
             let client = async {
@@ -178,10 +178,10 @@ fn deliver(from: &mut Session, to: &mut Session) -> Result<Vec<u8>, rustls::Erro
 
 #[test]
 fn key_updates_are_followed_and_a_modified_record_fails_the_connection() {
-    let setting = setting(ClientAuth::None);
-    let trust = with_version(&setting, &version::TLS13);
-    let sim = setting.sim(1);
-    let identity = sim.run(|world| async move { setting.identity(&world).await }).unwrap();
+    let fixture = fixture(ClientAuth::None);
+    let trust = with_version(&fixture, &version::TLS13);
+    let sim = fixture.sim(1);
+    let identity = sim.run(|world| async move { fixture.identity(&world).await }).unwrap();
     let name = ServerName::try_from("localhost").unwrap();
     let client = UnbufferedClientConnection::new(trust.config, name).unwrap();
     let mut client = Session::new(Connection::Client(client));
@@ -211,65 +211,70 @@ fn key_updates_are_followed_and_a_modified_record_fails_the_connection() {
 }
 
 #[test]
-fn certificates_say_who_is_there() {
-    let required = setting(ClientAuth::Required);
+fn certificates_authenticate_client_and_server() {
+    let required = fixture(ClientAuth::Required);
     let own = |pair: &Pair| Trust::new(&required.ca, Some((&pair.0, &pair.1))).unwrap();
-    let (server, client) = meet(&required, own(&required.client), "localhost");
+    let (server, client) = run_handshake(&required, own(&required.client), "localhost");
     client.unwrap();
     let certificate = server.unwrap().certificate.unwrap();
     // The certificate lists the common name first, so it is printed last.
     assert_eq!(names::subject(&certificate).as_deref(), Some("OU=tests,CN=alice"));
 
-    let (server, _) = meet(&required, own(&required.stranger), "localhost");
-    assert!(matches!(server, Err(HandshakeError::Refused(_))), "signed by an untrusted CA");
-    let nobody = Trust::new(&required.ca, None).unwrap();
-    let (server, _) = meet(&required, nobody.clone(), "localhost");
-    assert!(matches!(server, Err(HandshakeError::Refused(_))), "no certificate");
+    let (server, _) = run_handshake(&required, own(&required.untrusted_client), "localhost");
+    assert!(matches!(server, Err(HandshakeError::Rejected(_))), "signed by an untrusted CA");
+    let no_client_cert = Trust::new(&required.ca, None).unwrap();
+    let (server, _) = run_handshake(&required, no_client_cert.clone(), "localhost");
+    assert!(matches!(server, Err(HandshakeError::Rejected(_))), "no certificate");
 
-    let requested = setting(ClientAuth::Requested);
-    let (server, client) = meet(&requested, Trust::new(&requested.ca, None).unwrap(), "localhost");
+    let requested = fixture(ClientAuth::Requested);
+    let (server, client) =
+        run_handshake(&requested, Trust::new(&requested.ca, None).unwrap(), "localhost");
     client.unwrap();
     assert!(server.unwrap().certificate.is_none());
-    let (_, client) = meet(&requested, nobody, "localhost");
+    let (_, client) = run_handshake(&requested, no_client_cert, "localhost");
     assert!(client.is_err(), "the server's CA is not trusted");
-    let (_, client) = meet(&requested, Trust::new(&requested.ca, None).unwrap(), "example.com");
+    let (_, client) =
+        run_handshake(&requested, Trust::new(&requested.ca, None).unwrap(), "example.com");
     assert!(client.is_err(), "another host");
 }
 
 #[test]
-fn files_that_cannot_be_used_are_named() {
-    let setting = setting(ClientAuth::None);
-    let sim = setting.sim(1);
+fn load_errors_name_the_invalid_file() {
+    let fixture = fixture(ClientAuth::None);
+    let sim = fixture.sim(1);
     let done = sim.run(|world| async move {
         let disk = world.disk();
-        let files = &setting.files;
-        let complain = async |files: &Files| match files.read(&disk).await {
-            Ok(contents) => {
-                files.open(&world, contents).await.err().expect("the files are rejected").to_string()
-            }
+        let files = &fixture.files;
+        let load_error = async |files: &TlsFiles| match files.read(&disk).await {
+            Ok(contents) => files
+                .open(&world, contents)
+                .await
+                .err()
+                .expect("the files are rejected")
+                .to_string(),
             Err(error) => error.to_string(),
         };
-        let with = |certificate, key| Files { source: pem(certificate, key), ..files.clone() };
+        let with = |certificate, key| TlsFiles { source: pem(certificate, key), ..files.clone() };
         let missing = with("/tls/server.pem", "/nowhere");
-        assert!(complain(&missing).await.starts_with("/nowhere: "));
+        assert!(load_error(&missing).await.starts_with("/nowhere: "));
         let swapped = with("/tls/server.pem", "/tls/alice.key");
-        assert!(complain(&swapped).await.contains("does not fit the certificate"));
+        assert!(load_error(&swapped).await.contains("does not fit the certificate"));
         let empty = with("/tls/server.key", "/tls/server.key");
-        assert!(complain(&empty).await.contains("no certificate"));
-        let version = files.read(&disk).await.unwrap().version();
-        assert!(files.read(&disk).await.unwrap().version() == version, "nothing has changed");
-        assert!(swapped.read(&disk).await.unwrap().version() != version);
+        assert!(load_error(&empty).await.contains("no certificate"));
+        let version = files.read(&disk).await.unwrap().digest();
+        assert!(files.read(&disk).await.unwrap().digest() == version, "nothing has changed");
+        assert!(swapped.read(&disk).await.unwrap().digest() != version);
     });
     done.unwrap();
 }
 
 #[test]
-fn whatever_a_stranger_sends_is_refused_and_harms_nobody() {
-    let setting = setting(ClientAuth::Required);
-    let sim = setting.sim(1);
-    let trust = with_version(&setting, &version::TLS13);
+fn malformed_handshakes_are_rejected_without_panic() {
+    let fixture = fixture(ClientAuth::Required);
+    let sim = fixture.sim(1);
+    let trust = with_version(&fixture, &version::TLS13);
     let done = sim.run(|world| async move {
-        let identity = setting.identity(&world).await;
+        let identity = fixture.identity(&world).await;
         // Capture a valid ClientHello.
         let name = ServerName::try_from("localhost").unwrap();
         let client = UnbufferedClientConnection::new(Arc::clone(&trust.config), name).unwrap();
@@ -284,22 +289,25 @@ fn whatever_a_stranger_sends_is_refused_and_harms_nobody() {
             server.incoming.extend_from_slice(bytes);
             (server.write(Write::Nothing).is_err(), server.buffers.outgoing)
         };
-        let (refused, answer) = attempt(&hello);
-        assert!(!refused && !answer.is_empty());
+        let (rejected, response) = attempt(&hello);
+        assert!(!rejected && !response.is_empty());
         let kafka = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 255, 255];
-        for strange in [&kafka[..], b"GET / HTTP/1.1\r\n\r\n", &[0; 300], &[22; 300], &[0xff; 9]] {
-            let (refused, alert) = attempt(strange);
-            assert!(refused && alert.first() == Some(&21), "{strange:?} got the response {alert:?}");
+        for not_tls in [&kafka[..], b"GET / HTTP/1.1\r\n\r\n", &[0; 300], &[22; 300], &[0xff; 9]] {
+            let (rejected, alert) = attempt(not_tls);
+            assert!(
+                rejected && alert.first() == Some(&21),
+                "{not_tls:?} got the response {alert:?}"
+            );
         }
-        for place in 0..hello.len() {
+        for position in 0..hello.len() {
             let mut changed = hello.clone();
             for bits in [1, 0x80, 0xff] {
-                changed[place] ^= bits;
+                changed[position] ^= bits;
                 attempt(&changed);
-                changed[place] ^= bits;
+                changed[position] ^= bits;
             }
-            assert!(!attempt(&hello[..place]).0, "a partial message is not an error");
-            attempt(&[&hello[..place], &hello[..]].concat());
+            assert!(!attempt(&hello[..position]).0, "a partial message is not an error");
+            attempt(&[&hello[..position], &hello[..]].concat());
         }
     });
     done.unwrap();

@@ -28,22 +28,22 @@ mod persist;
 mod rebalance;
 mod sync;
 
-pub use join::{Join, Joined};
-pub use leave::Leaving;
-pub use member::{Described, Member, Protocol};
-pub use migrate::{Moving, MovingMember};
-pub use sync::{Sync, Synced};
+pub use join::{JoinParams, JoinResult};
+pub use leave::LeavingMember;
+pub use member::{ClassicMemberDescription, Member, Protocol};
+pub use migrate::{MigratingGroup, MigratingMember};
+pub use sync::{SyncParams, SyncResult};
 
 /// Identifies a pending request. The caller chooses the number.
-pub type Asker = u64;
+pub type WaiterId = u64;
 
 /// A new member whose join is pending for this long is removed: its client has retried or
 /// disconnected.
-const NEW_MEMBER_PATIENCE: Duration = Duration::from_secs(300);
+const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Configuration shared by all classic groups.
 #[derive(Debug, Clone)]
-pub struct Rules {
+pub struct ClassicGroupConfig {
     /// How long an empty group waits for more members before its first rebalance
     /// (`group.initial.rebalance.delay.ms`).
     pub initial_delay: Duration,
@@ -53,7 +53,7 @@ pub struct Rules {
 
 /// The state of a classic group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum State {
+pub enum ClassicGroupState {
     /// The group has no members.
     Empty,
     /// The group is waiting for its members to rejoin.
@@ -64,7 +64,7 @@ pub enum State {
     Stable,
 }
 
-impl State {
+impl ClassicGroupState {
     /// Returns Kafka's name for the state.
     pub const fn name(self) -> &'static str {
         match self {
@@ -80,9 +80,9 @@ impl State {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Send a JoinGroup response.
-    Joined(Asker, Joined),
+    Joined(WaiterId, JoinResult),
     /// Send a SyncGroup response.
-    Synced(Asker, Synced),
+    Synced(WaiterId, SyncResult),
     /// Write this value under the group's key, and report the outcome with
     /// [`ClassicGroup::on_write_complete`].
     Write(u64, Vec<u8>),
@@ -90,27 +90,27 @@ pub enum Action {
 
 /// The member identity that a request presents.
 #[derive(Debug, Clone, Copy)]
-pub struct Claim<'a> {
+pub struct MemberIdentity<'a> {
     pub member_id: &'a str,
     pub instance_id: Option<&'a str>,
 }
 
 /// The operation that is waiting for a record to be committed.
 #[derive(Debug)]
-enum Writing {
+enum PendingWrite {
     /// The assignments of a generation.
-    Shares { generation: i32, shares: BTreeMap<Rc<str>, Bytes> },
+    Assignments { generation: i32, assignments: BTreeMap<Rc<str>, Bytes> },
     /// A static member rejoined under a new member ID; `response` is sent once the write completes.
-    Replaced { asker: Asker, answer: Joined },
+    Replaced { waiter: WaiterId, response: JoinResult },
     /// No request is waiting for this write.
     Nothing,
 }
 
 /// A group that uses the classic rebalance protocol (JoinGroup and SyncGroup).
 #[derive(Debug)]
-pub struct Classic {
-    rules: Rc<Rules>,
-    state: State,
+pub struct ClassicGroup {
+    config: Rc<ClassicGroupConfig>,
+    state: ClassicGroupState,
     state_since_ms: i64,
     protocol_type: Option<Rc<str>>,
     protocol: Option<Rc<str>>,
@@ -118,43 +118,43 @@ pub struct Classic {
     leader: Option<Rc<str>>,
     members: BTreeMap<Rc<str>, Member>,
     /// Maps the `group.instance.id` of each static member to its member ID.
-    statics: BTreeMap<Rc<str>, Rc<str>>,
+    static_members: BTreeMap<Rc<str>, Rc<str>>,
     /// Member IDs that were issued but have not joined yet, with their deadlines.
     pending: BTreeMap<Rc<str>, Nanos>,
     /// The current rebalance started from an empty group, so it waits for more members.
     is_initial: bool,
     /// A member joined during the initial rebalance delay.
-    newcomer: bool,
+    new_member_added: bool,
     /// The end of the join phase, and the time by which the initial rebalance may still extend it.
-    join_until: Option<Nanos>,
-    join_more: Duration,
+    join_deadline: Option<Nanos>,
+    initial_delay_left: Duration,
     /// When members that have not sent SyncGroup are removed.
-    sync_until: Option<Nanos>,
-    writes: BTreeMap<u64, Writing>,
+    sync_deadline: Option<Nanos>,
+    writes: BTreeMap<u64, PendingWrite>,
     next_write: u64,
     /// A lower bound on the next deadline; see [`Self::wake_at`].
     wake_at: Nanos,
 }
 
-impl Classic {
+impl ClassicGroup {
     /// Creates an empty group.
-    pub fn new(rules: Rc<Rules>, now: Now) -> Self {
+    pub fn new(config: Rc<ClassicGroupConfig>, now: Now) -> Self {
         Self {
-            rules,
-            state: State::Empty,
+            config,
+            state: ClassicGroupState::Empty,
             state_since_ms: now.wall_ms,
             protocol_type: None,
             protocol: None,
             generation: 0,
             leader: None,
             members: BTreeMap::new(),
-            statics: BTreeMap::new(),
+            static_members: BTreeMap::new(),
             pending: BTreeMap::new(),
             is_initial: false,
-            newcomer: false,
-            join_until: None,
-            join_more: Duration::ZERO,
-            sync_until: None,
+            new_member_added: false,
+            join_deadline: None,
+            initial_delay_left: Duration::ZERO,
+            sync_deadline: None,
             writes: BTreeMap::new(),
             next_write: 0,
             wake_at: Nanos::MAX,
@@ -162,7 +162,7 @@ impl Classic {
     }
 
     /// Returns the group's state.
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> ClassicGroupState {
         self.state
     }
 
@@ -178,7 +178,7 @@ impl Classic {
 
     /// Whether the group has no members, no pending members and no writes in progress.
     pub fn is_idle(&self) -> bool {
-        self.state == State::Empty
+        self.state == ClassicGroupState::Empty
             && self.members.is_empty()
             && self.pending.is_empty()
             && self.writes.is_empty()
@@ -195,48 +195,53 @@ impl Classic {
         if now.at < self.wake_at {
             return;
         }
-        let silent: Vec<Rc<str>> =
-            self.pending.iter().filter(|(_, until)| **until <= now.at).map(first).collect();
-        if !silent.is_empty() {
-            for id in silent {
+        let expired_pending: Vec<Rc<str>> =
+            self.pending.iter().filter(|(_, until)| **until <= now.at).map(entry_id).collect();
+        if !expired_pending.is_empty() {
+            for id in expired_pending {
                 self.pending.remove(&id);
             }
-            self.complete_join_if_all_are_here(now, out);
+            self.maybe_complete_join(now, out);
         }
-        let late: Vec<Rc<str>> = self
+        let expired: Vec<Rc<str>> = self
             .members
             .iter()
             .filter(|(_, member)| member.deadline <= now.at)
-            .map(first)
+            .map(entry_id)
             .collect();
-        for id in late {
-            self.member_is_late(now, &id, out);
+        for id in expired {
+            self.on_session_timeout(now, &id, out);
         }
-        if self.join_until.is_some_and(|until| until <= now.at) {
-            self.join_time_is_up(now, out);
+        if self.join_deadline.is_some_and(|until| until <= now.at) {
+            self.on_join_timeout(now, out);
         }
-        if self.sync_until.is_some_and(|until| until <= now.at) {
-            self.sync_time_is_up(now, out);
+        if self.sync_deadline.is_some_and(|until| until <= now.at) {
+            self.on_sync_timeout(now, out);
         }
-        self.wake_at = self.next_due();
+        self.wake_at = self.next_deadline();
     }
 
     /// Handles a Heartbeat request: validates the member and renews its session.
-    pub fn heartbeat(&mut self, now: Now, claim: Claim<'_>, generation: i32) -> ErrorCode {
-        if let Err(code) = self.check(claim) {
+    pub fn heartbeat(
+        &mut self,
+        now: Now,
+        identity: MemberIdentity<'_>,
+        generation: i32,
+    ) -> ErrorCode {
+        if let Err(code) = self.validate_member(identity) {
             return code;
         }
         if generation != self.generation {
             return ErrorCode::IllegalGeneration;
         }
         match self.state {
-            State::Empty => ErrorCode::UnknownMemberId,
-            State::PreparingRebalance => {
-                self.renew(now, claim.member_id);
+            ClassicGroupState::Empty => ErrorCode::UnknownMemberId,
+            ClassicGroupState::PreparingRebalance => {
+                self.renew_session(now, identity.member_id);
                 ErrorCode::RebalanceInProgress
             }
-            State::CompletingRebalance | State::Stable => {
-                self.renew(now, claim.member_id);
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
+                self.renew_session(now, identity.member_id);
                 ErrorCode::None
             }
         }
@@ -250,29 +255,29 @@ impl Classic {
     pub fn check_commit(
         &mut self,
         now: Now,
-        claim: Claim<'_>,
+        identity: MemberIdentity<'_>,
         generation: i32,
     ) -> Result<(), ErrorCode> {
-        if generation < 0 && self.state == State::Empty {
+        if generation < 0 && self.state == ClassicGroupState::Empty {
             return Ok(());
         }
-        if generation < 0 && claim.member_id.is_empty() && claim.instance_id.is_none() {
+        if generation < 0 && identity.member_id.is_empty() && identity.instance_id.is_none() {
             // Only members may commit while the group is not empty.
             return Err(ErrorCode::UnknownMemberId);
         }
-        self.check(claim)?;
+        self.validate_member(identity)?;
         if generation != self.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
-        if self.state == State::CompletingRebalance {
+        if self.state == ClassicGroupState::CompletingRebalance {
             return Err(ErrorCode::RebalanceInProgress);
         }
-        self.renew(now, claim.member_id);
+        self.renew_session(now, identity.member_id);
         Ok(())
     }
 
     /// Handles the outcome of an [`Action::Write`].
-    pub fn written(
+    pub fn on_write_complete(
         &mut self,
         now: Now,
         write: u64,
@@ -280,43 +285,44 @@ impl Classic {
         out: &mut Vec<Action>,
     ) {
         match self.writes.remove(&write) {
-            Some(Writing::Shares { generation, shares }) => {
-                self.shares_are_written(now, generation, shares, outcome, out);
+            Some(PendingWrite::Assignments { generation, assignments }) => {
+                self.on_assignments_written(now, generation, assignments, outcome, out);
             }
-            Some(Writing::Replaced { asker, answer }) => {
-                let stands = self.state == State::Stable && answer.generation == self.generation;
+            Some(PendingWrite::Replaced { waiter, response }) => {
+                let is_current = self.state == ClassicGroupState::Stable
+                    && response.generation == self.generation;
                 let outcome = match outcome {
                     // The prepared response is stale: a rebalance has started since.
-                    Ok(()) if !stands => Err(ErrorCode::RebalanceInProgress),
+                    Ok(()) if !is_current => Err(ErrorCode::RebalanceInProgress),
                     outcome => outcome,
                 };
-                let answer = match outcome {
-                    Ok(()) => answer,
-                    Err(code) => Joined::refused(code, &answer.member_id),
+                let response = match outcome {
+                    Ok(()) => response,
+                    Err(code) => JoinResult::error(code, &response.member_id),
                 };
-                out.push(Action::Joined(asker, answer));
+                out.push(Action::Joined(waiter, response));
             }
-            Some(Writing::Nothing) | None => {}
+            Some(PendingWrite::Nothing) | None => {}
         }
     }
 
     /// Checks that `identity` belongs to a current member that has not been fenced.
-    fn check(&self, claim: Claim<'_>) -> Result<(), ErrorCode> {
-        if let Some(instance) = claim.instance_id {
-            match self.statics.get(instance) {
+    fn validate_member(&self, identity: MemberIdentity<'_>) -> Result<(), ErrorCode> {
+        if let Some(instance) = identity.instance_id {
+            match self.static_members.get(instance) {
                 None => return Err(ErrorCode::UnknownMemberId),
-                Some(id) if **id != *claim.member_id => return Err(ErrorCode::FencedInstanceId),
+                Some(id) if **id != *identity.member_id => return Err(ErrorCode::FencedInstanceId),
                 Some(_) => {}
             }
         }
-        if self.members.contains_key(claim.member_id) {
+        if self.members.contains_key(identity.member_id) {
             Ok(())
         } else {
             Err(ErrorCode::UnknownMemberId)
         }
     }
 
-    fn renew(&mut self, now: Now, member_id: &str) {
+    fn renew_session(&mut self, now: Now, member_id: &str) {
         let Some(member) = self.members.get_mut(member_id) else { return };
         member.deadline = now.at + member.session_timeout;
         let deadline = member.deadline;
@@ -327,26 +333,27 @@ impl Classic {
         self.wake_at = self.wake_at.min(moment);
     }
 
-    fn next_due(&self) -> Nanos {
+    fn next_deadline(&self) -> Nanos {
         let members = self.members.values().map(|member| member.deadline);
         let pending = self.pending.values().copied();
         members
             .chain(pending)
-            .chain(self.join_until)
-            .chain(self.sync_until)
+            .chain(self.join_deadline)
+            .chain(self.sync_deadline)
             .min()
             .unwrap_or(Nanos::MAX)
     }
 
-    fn enter(&mut self, now: Now, state: State) {
-        let is_led = self.leader.as_ref().is_some_and(|id| self.members.contains_key(id));
+    fn transition_to(&mut self, now: Now, state: ClassicGroupState) {
+        let has_leader = self.leader.as_ref().is_some_and(|id| self.members.contains_key(id));
         debug_assert!(
             match state {
-                State::Empty => self.members.is_empty(),
-                State::PreparingRebalance => true,
-                State::CompletingRebalance | State::Stable => is_led && self.protocol.is_some(),
+                ClassicGroupState::Empty => self.members.is_empty(),
+                ClassicGroupState::PreparingRebalance => true,
+                ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable =>
+                    has_leader && self.protocol.is_some(),
             },
-            "{state:?} with {} members, has leader: {is_led}",
+            "{state:?} with {} members, has leader: {has_leader}",
             self.members.len()
         );
         self.state = state;
@@ -358,7 +365,7 @@ impl Classic {
     }
 }
 
-fn first<V>((id, _): (&Rc<str>, V)) -> Rc<str> {
+fn entry_id<V>((id, _): (&Rc<str>, V)) -> Rc<str> {
     Rc::clone(id)
 }
 

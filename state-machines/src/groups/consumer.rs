@@ -31,10 +31,10 @@ use std::time::Duration;
 use protocol::{ErrorCode, TopicPartition};
 use runtime::Nanos;
 
-use super::classic::{Asker, Joined, Synced};
+use super::classic::{JoinResult, SyncResult, WaiterId};
 use super::streams;
 use crate::{Now, Records};
-use subscription::Found;
+use subscription::ResolvedRegex;
 
 mod assign;
 mod classic_members;
@@ -47,11 +47,11 @@ mod reconcile;
 mod subscription;
 
 pub use assign::Assignor;
-pub use describe::{Described, DescribedMember};
-pub use join::Beat;
-pub use member::{AWAY, LEAVE};
+pub use describe::{ConsumerGroupDescription, ConsumerMemberDescription};
+pub use join::ConsumerHeartbeat;
+pub use member::{LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_EPOCH};
 pub use persist::{by_topic, partitions};
-pub use subscription::{Topics, compile_expression, hash};
+pub use subscription::{TopicCatalog, compile_topic_regex, hash};
 
 use member::Member;
 
@@ -59,15 +59,15 @@ use member::Member;
 pub type Partitions = BTreeSet<TopicPartition>;
 
 /// Delay before retrying a failed write, unless a request triggers the retry earlier.
-const WRITE_AGAIN: Duration = Duration::from_secs(5);
+const WRITE_RETRY_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Configuration shared by all consumer groups.
 #[derive(Debug, Clone)]
-pub struct Rules {
+pub struct ConsumerGroupConfig {
     /// A member that sends no heartbeat for this long is removed.
-    pub session: Duration,
+    pub session_timeout: Duration,
     /// The interval at which members should send heartbeats.
-    pub interval: Duration,
+    pub heartbeat_interval: Duration,
     /// The maximum number of members in a group.
     pub size_max: usize,
     /// The assignors that members may select. The first is the default.
@@ -76,14 +76,14 @@ pub struct Rules {
 
 /// The error code and message with which a group request is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Refusal {
+pub struct GroupError {
     pub code: ErrorCode,
     pub message: &'static str,
 }
 
 /// The content of a ConsumerGroupHeartbeat response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct ConsumerHeartbeatResult {
     pub code: ErrorCode,
     pub message: Option<&'static str>,
     pub member_id: String,
@@ -93,12 +93,12 @@ pub struct Told {
     pub assignment: Option<Partitions>,
 }
 
-impl Told {
+impl ConsumerHeartbeatResult {
     /// Creates an error response.
-    pub fn refused(refusal: Refusal) -> Self {
+    pub fn error(error: GroupError) -> Self {
         Self {
-            code: refusal.code,
-            message: Some(refusal.message).filter(|text| !text.is_empty()),
+            code: error.code,
+            message: Some(error.message).filter(|text| !text.is_empty()),
             member_id: String::new(),
             epoch: 0,
             interval: Duration::ZERO,
@@ -107,7 +107,7 @@ impl Told {
     }
 }
 
-impl From<ErrorCode> for Refusal {
+impl From<ErrorCode> for GroupError {
     fn from(code: ErrorCode) -> Self {
         Self { code, message: "" }
     }
@@ -117,23 +117,25 @@ impl From<ErrorCode> for Refusal {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
     /// A ConsumerGroupHeartbeat or ShareGroupHeartbeat response.
-    Told(Told),
+    Heartbeat(ConsumerHeartbeatResult),
     /// A JoinGroup response to a classic member.
-    Joined(Joined),
+    Joined(JoinResult),
     /// A SyncGroup response to a classic member.
-    Synced(Synced),
+    Synced(SyncResult),
     /// A StreamsGroupHeartbeat response.
-    Streams(Box<streams::Told>),
+    Streams(Box<streams::StreamsHeartbeatResult>),
 }
 
 impl Reply {
     /// Returns an error response of the same type.
-    fn refused(&self, code: ErrorCode) -> Self {
+    fn to_error(&self, code: ErrorCode) -> Self {
         match self {
-            Self::Told(_) => Self::Told(Told::refused(code.into())),
-            Self::Joined(joined) => Self::Joined(Joined::refused(code, &joined.member_id)),
-            Self::Synced(_) => Self::Synced(Synced::refused(code)),
-            Self::Streams(_) => Self::Streams(Box::new(streams::Told::refused(code.into()))),
+            Self::Heartbeat(_) => Self::Heartbeat(ConsumerHeartbeatResult::error(code.into())),
+            Self::Joined(joined) => Self::Joined(JoinResult::error(code, &joined.member_id)),
+            Self::Synced(_) => Self::Synced(SyncResult::error(code)),
+            Self::Streams(_) => {
+                Self::Streams(Box::new(streams::StreamsHeartbeatResult::error(code.into())))
+            }
         }
     }
 }
@@ -142,7 +144,7 @@ impl Reply {
 #[derive(Debug)]
 pub enum Action {
     /// Send a response to a member.
-    Tell(Asker, Reply),
+    Respond(WaiterId, Reply),
     /// Write these records atomically, and report the outcome with
     /// [`ConsumerGroup::on_write_complete`].
     Write(u64, Records),
@@ -150,7 +152,7 @@ pub enum Action {
 
 /// The state of a consumer group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum State {
+pub enum ConsumerGroupState {
     /// The group has no members.
     Empty,
     /// The target assignment has not been computed for the current group epoch.
@@ -161,7 +163,7 @@ pub enum State {
     Stable,
 }
 
-impl State {
+impl ConsumerGroupState {
     /// Returns Kafka's name for the state.
     pub const fn name(self) -> &'static str {
         match self {
@@ -175,122 +177,122 @@ impl State {
 
 /// The group's records that are out of date in the log and must be rewritten.
 #[derive(Debug, Default)]
-struct Marks {
+struct DirtyRecords {
     /// The log has a classic group's record under this group ID, which must be deleted.
     classic: bool,
     group: bool,
     target: bool,
-    members: BTreeMap<Rc<str>, MemberMarks>,
+    members: BTreeMap<Rc<str>, DirtyMemberRecords>,
 }
 
 /// Which of a member's three records are out of date: metadata, target assignment and current
 /// assignment.
 #[derive(Debug, Default, Clone, Copy)]
-struct MemberMarks {
-    description: bool,
+struct DirtyMemberRecords {
+    metadata: bool,
     target: bool,
     current: bool,
 }
 
-impl Marks {
+impl DirtyRecords {
     fn is_empty(&self) -> bool {
         !self.classic && !self.group && !self.target && self.members.is_empty()
     }
 
-    fn member(&mut self, id: &Rc<str>) -> &mut MemberMarks {
+    fn member(&mut self, id: &Rc<str>) -> &mut DirtyMemberRecords {
         self.members.entry(Rc::clone(id)).or_default()
     }
 
-    fn add(&mut self, other: Self) {
+    fn merge(&mut self, other: Self) {
         self.classic |= other.classic;
         self.group |= other.group;
         self.target |= other.target;
         for (id, more) in other.members {
-            let marks = self.member(&id);
-            marks.description |= more.description;
-            marks.target |= more.target;
-            marks.current |= more.current;
+            let dirty = self.member(&id);
+            dirty.metadata |= more.metadata;
+            dirty.target |= more.target;
+            dirty.current |= more.current;
         }
     }
 }
 
 /// A write in progress, and the responses to send when it completes.
 #[derive(Debug)]
-struct Writing {
+struct PendingWrite {
     write: u64,
-    marks: Marks,
-    waiting: Vec<(Asker, Reply)>,
+    dirty: DirtyRecords,
+    waiting: Vec<(WaiterId, Reply)>,
 }
 
 /// A consumer group (KIP-848).
 #[derive(Debug)]
-pub struct Consumer {
+pub struct ConsumerGroup {
     id: Rc<str>,
-    rules: Rc<Rules>,
+    config: Rc<ConsumerGroupConfig>,
     /// When the group became empty, in milliseconds since the Unix epoch.
     empty_since_ms: i64,
     epoch: i32,
     target_epoch: i32,
     /// A hash of the subscribed topics and their partition counts; 0 if there are none.
-    fingerprint: i64,
+    metadata_hash: i64,
     members: BTreeMap<Rc<str>, Member>,
     /// Maps the `group.instance.id` of each static member to its member ID.
-    statics: BTreeMap<Rc<str>, Rc<str>>,
+    static_members: BTreeMap<Rc<str>, Rc<str>>,
     /// The owner of each partition. A member remains the owner until it acknowledges the
     /// revocation.
     owners: BTreeMap<TopicPartition, Rc<str>>,
     /// The regular expressions that members subscribe to, and the topics that each matches.
-    expressions: BTreeMap<Rc<str>, Found>,
+    regexes: BTreeMap<Rc<str>, ResolvedRegex>,
     /// The version of the topic metadata that the group last checked.
-    seen: Option<i64>,
+    metadata_version: Option<i64>,
     /// The earliest time at which regular expressions are resolved again.
-    find_again: Nanos,
-    unwritten: Marks,
-    writing: Option<Writing>,
+    next_regex_refresh: Nanos,
+    dirty: DirtyRecords,
+    writing: Option<PendingWrite>,
     /// Responses to send once the changes in `dirty` and `writing` are committed.
-    waiting: Vec<(Asker, Reply)>,
+    waiting: Vec<(WaiterId, Reply)>,
     next_write: u64,
-    write_again: Option<Nanos>,
+    write_retry_at: Option<Nanos>,
     /// A lower bound on the next deadline; see [`Self::wake_at`].
     wake_at: Nanos,
 }
 
-impl Consumer {
+impl ConsumerGroup {
     /// Creates an empty group. `was_classic` means that it replaces a classic group whose record is
     /// still in the log.
-    pub fn new(id: Rc<str>, rules: Rc<Rules>, was_classic: bool, now: Now) -> Self {
+    pub fn new(id: Rc<str>, config: Rc<ConsumerGroupConfig>, was_classic: bool, now: Now) -> Self {
         Self {
             id,
-            rules,
+            config,
             empty_since_ms: now.wall_ms,
             epoch: 0,
             target_epoch: 0,
-            fingerprint: 0,
+            metadata_hash: 0,
             members: BTreeMap::new(),
-            statics: BTreeMap::new(),
+            static_members: BTreeMap::new(),
             owners: BTreeMap::new(),
-            expressions: BTreeMap::new(),
-            seen: None,
-            find_again: Nanos::ZERO,
-            unwritten: Marks { classic: was_classic, ..Marks::default() },
+            regexes: BTreeMap::new(),
+            metadata_version: None,
+            next_regex_refresh: Nanos::ZERO,
+            dirty: DirtyRecords { classic: was_classic, ..DirtyRecords::default() },
             writing: None,
             waiting: Vec::new(),
             next_write: 0,
-            write_again: None,
+            write_retry_at: None,
             wake_at: Nanos::MAX,
         }
     }
 
     /// Returns the group's state.
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> ConsumerGroupState {
         if self.members.is_empty() {
-            State::Empty
+            ConsumerGroupState::Empty
         } else if self.epoch > self.target_epoch {
-            State::Assigning
+            ConsumerGroupState::Assigning
         } else if self.members.values().all(|member| member.has_reached(self.target_epoch)) {
-            State::Stable
+            ConsumerGroupState::Stable
         } else {
-            State::Reconciling
+            ConsumerGroupState::Reconciling
         }
     }
 
@@ -317,24 +319,25 @@ impl Consumer {
         if now.at < self.wake_at {
             return;
         }
-        let late = |member: &Member| {
-            let due = [Some(member.deadline), member.revoke_until, member.act_until()];
+        let is_expired = |member: &Member| {
+            let due =
+                [Some(member.deadline), member.revocation_deadline, member.rebalance_deadline()];
             due.into_iter().flatten().any(|until| until <= now.at)
         };
-        let gone: Vec<Rc<str>> = self
+        let expired: Vec<Rc<str>> = self
             .members
             .iter()
-            .filter(|(_, member)| late(member))
+            .filter(|(_, member)| is_expired(member))
             .map(|(id, _)| Rc::clone(id))
             .collect();
-        for id in gone {
+        for id in expired {
             self.remove(now, &id);
         }
-        if self.write_again.is_some_and(|at| at <= now.at) {
-            self.write_again = None;
+        if self.write_retry_at.is_some_and(|at| at <= now.at) {
+            self.write_retry_at = None;
         }
         self.flush(out);
-        self.wake_at = self.next_due();
+        self.wake_at = self.next_deadline();
     }
 
     /// Validates an offset commit for `partitions`, in which `None` is an unknown partition.
@@ -356,7 +359,7 @@ impl Consumer {
         let checked = self.check_epoch(member_id, epoch);
         if checked == Err(ErrorCode::StaleMemberEpoch)
             && let Some(member) = self.members.get(member_id)
-            && partitions.all(|one| one.is_some_and(|one| member.has_kept(&one, epoch)))
+            && partitions.all(|one| one.is_some_and(|one| member.has_owned_since(&one, epoch)))
         {
             return Ok(());
         }
@@ -392,7 +395,7 @@ impl Consumer {
     }
 
     /// Handles the outcome of an [`Action::Write`].
-    pub fn written(
+    pub fn on_write_complete(
         &mut self,
         now: Now,
         write: u64,
@@ -402,17 +405,19 @@ impl Consumer {
         let Some(writing) = self.writing.take_if(|writing| writing.write == write) else { return };
         match outcome {
             Ok(()) => {
-                tell(writing.waiting, out);
+                respond_all(writing.waiting, out);
                 self.flush(out);
             }
             Err(code) => {
                 // The responses queued behind this write depend on its changes too.
-                let refused = writing.waiting.into_iter().chain(self.waiting.drain(..));
-                out.extend(refused.map(|(asker, reply)| Action::Tell(asker, reply.refused(code))));
-                self.unwritten.add(writing.marks);
-                let again = now.at + WRITE_AGAIN;
-                self.write_again = Some(again);
-                self.wake_by(again);
+                let failed = writing.waiting.into_iter().chain(self.waiting.drain(..));
+                out.extend(
+                    failed.map(|(waiter, reply)| Action::Respond(waiter, reply.to_error(code))),
+                );
+                self.dirty.merge(writing.dirty);
+                let retry_at = now.at + WRITE_RETRY_BACKOFF;
+                self.write_retry_at = Some(retry_at);
+                self.wake_by(retry_at);
             }
         }
     }
@@ -422,23 +427,23 @@ impl Consumer {
         if self.writing.is_some() {
             return;
         }
-        if self.unwritten.is_empty() {
-            tell(std::mem::take(&mut self.waiting), out);
+        if self.dirty.is_empty() {
+            respond_all(std::mem::take(&mut self.waiting), out);
             return;
         }
-        let marks = std::mem::take(&mut self.unwritten);
-        let lines = self.lines(&marks);
+        let dirty = std::mem::take(&mut self.dirty);
+        let records = self.encode_records(&dirty);
         let write = self.next_write;
         self.next_write += 1;
         let waiting = std::mem::take(&mut self.waiting);
-        self.writing = Some(Writing { write, marks, waiting });
-        out.push(Action::Write(write, lines));
+        self.writing = Some(PendingWrite { write, dirty, waiting });
+        out.push(Action::Write(write, records));
     }
 
     /// Increments the group epoch, which triggers a new target assignment.
-    fn raise_epoch(&mut self) {
+    fn bump_epoch(&mut self) {
         self.epoch = self.epoch.saturating_add(1);
-        self.unwritten.group = true;
+        self.dirty.group = true;
     }
 
     /// Removes a member and releases its partitions.
@@ -449,38 +454,42 @@ impl Consumer {
             debug_assert_eq!(owner.as_ref(), Some(&id), "{partition} was held by another member");
         }
         if let Some(name) = &member.instance_id
-            && self.statics.get(name) == Some(&id)
+            && self.static_members.get(name) == Some(&id)
         {
-            self.statics.remove(name);
+            self.static_members.remove(name);
         }
-        self.unwritten
+        self.dirty
             .members
-            .insert(id, MemberMarks { description: true, target: true, current: true });
+            .insert(id, DirtyMemberRecords { metadata: true, target: true, current: true });
         if self.members.is_empty() {
             self.empty_since_ms = now.wall_ms;
         }
-        self.raise_epoch();
+        self.bump_epoch();
     }
 
     fn wake_by(&mut self, moment: Nanos) {
         self.wake_at = self.wake_at.min(moment);
     }
 
-    fn next_due(&self) -> Nanos {
+    fn next_deadline(&self) -> Nanos {
         self.members
             .values()
             .flat_map(|member| {
-                let due = [Some(member.deadline), member.revoke_until, member.act_until()];
+                let due = [
+                    Some(member.deadline),
+                    member.revocation_deadline,
+                    member.rebalance_deadline(),
+                ];
                 due.into_iter().flatten()
             })
-            .chain(self.write_again)
+            .chain(self.write_retry_at)
             .min()
             .unwrap_or(Nanos::MAX)
     }
 }
 
-fn tell(waiting: Vec<(Asker, Reply)>, out: &mut Vec<Action>) {
-    out.extend(waiting.into_iter().map(|(asker, reply)| Action::Tell(asker, reply)));
+fn respond_all(waiting: Vec<(WaiterId, Reply)>, out: &mut Vec<Action>) {
+    out.extend(waiting.into_iter().map(|(waiter, reply)| Action::Respond(waiter, reply)));
 }
 
 #[cfg(test)]

@@ -22,11 +22,11 @@ use metadata::control::NewTopic;
 use protocol::ErrorCode;
 use runtime::Nanos;
 
-use super::classic::Asker;
-use super::consumer::{Action, Refusal, Reply, State, Topics};
+use super::classic::WaiterId;
+use super::consumer::{Action, ConsumerGroupState, GroupError, Reply, TopicCatalog};
 use crate::Now;
 use member::Member;
-use persist::Line;
+use persist::RecordKey;
 use topology::Layout;
 
 mod assign;
@@ -38,32 +38,32 @@ mod reconcile;
 mod tasks;
 mod topology;
 
-pub use describe::{Described, Person};
-pub use join::Beat;
+pub use describe::{StreamsGroupDescription, StreamsMemberDescription};
+pub use join::StreamsHeartbeat;
 pub use tasks::{Tasks, from_ids, to_ids};
 pub use topology::Topology;
 
 /// Delay before retrying a failed write, unless a request triggers the retry earlier.
-const WRITE_AGAIN: Duration = Duration::from_secs(5);
+const WRITE_RETRY_BACKOFF: Duration = Duration::from_secs(5);
 
 /// The effective configuration of one streams group.
 #[derive(Debug, Clone, Copy)]
-pub struct Rules {
+pub struct StreamsGroupConfig {
     /// A member that sends no heartbeat for this long is removed.
-    pub session: Duration,
+    pub session_timeout: Duration,
     /// The interval at which members should send heartbeats.
-    pub interval: Duration,
+    pub heartbeat_interval: Duration,
     /// How long a new group waits for more members before its first assignment.
-    pub delay: Duration,
+    pub initial_delay: Duration,
     /// The number of standby replicas for each stateful task.
-    pub copies: usize,
+    pub standby_replicas: usize,
     /// The maximum number of members in the group.
     pub size_max: usize,
 }
 
 /// The status codes of a StreamsGroupHeartbeat response, with Kafka's numeric values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum StatusCode {
     /// The member has an older topology than the group.
     StaleTopology = 0,
     MissingSourceTopics = 1,
@@ -78,33 +78,33 @@ pub enum Obstacle {
 /// A status code with a human-readable explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    pub code: Obstacle,
+    pub code: StatusCode,
     pub detail: String,
 }
 
 impl Status {
     /// Whether the status reports internal topics that have yet to be created.
-    pub fn is_about_missing_topics(&self) -> bool {
-        self.code == Obstacle::MissingInternalTopics
+    pub fn is_missing_internal_topics(&self) -> bool {
+        self.code == StatusCode::MissingInternalTopics
     }
 }
 
 /// Partition indexes, grouped by topic name.
-pub type Places = Vec<(Arc<str>, Vec<i32>)>;
+pub type PartitionsByTopic = Vec<(Arc<str>, Vec<i32>)>;
 
 /// The partitions that can be queried at one Interactive Queries endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
     pub address: (String, u16),
     /// The source partitions of the endpoint's active tasks.
-    pub active: Places,
+    pub active: PartitionsByTopic,
     /// The source partitions of the endpoint's standby tasks.
-    pub standby: Places,
+    pub standby: PartitionsByTopic,
 }
 
 /// The content of a StreamsGroupHeartbeat response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct StreamsHeartbeatResult {
     pub code: ErrorCode,
     pub message: Option<&'static str>,
     pub member_id: Arc<str>,
@@ -120,12 +120,12 @@ pub struct Told {
     pub missing: Vec<NewTopic>,
 }
 
-impl Told {
+impl StreamsHeartbeatResult {
     /// Creates an error response.
-    pub fn refused(refusal: Refusal) -> Self {
+    pub fn error(error: GroupError) -> Self {
         Self {
-            code: refusal.code,
-            message: Some(refusal.message).filter(|text| !text.is_empty()),
+            code: error.code,
+            message: Some(error.message).filter(|text| !text.is_empty()),
             member_id: Arc::from(""),
             epoch: 0,
             interval: Duration::ZERO,
@@ -140,15 +140,15 @@ impl Told {
 
 /// A write in progress, and the responses to send when it completes.
 #[derive(Debug)]
-struct Writing {
+struct PendingWrite {
     write: u64,
-    lines: BTreeSet<Line>,
-    waiting: Vec<(Asker, Told)>,
+    keys: BTreeSet<RecordKey>,
+    waiting: Vec<(WaiterId, StreamsHeartbeatResult)>,
 }
 
 /// A streams group (KIP-1071). See the module documentation.
 #[derive(Debug)]
-pub struct Streams {
+pub struct StreamsGroup {
     id: Rc<str>,
     /// When the group became empty, in milliseconds since the Unix epoch.
     empty_since_ms: i64,
@@ -158,32 +158,32 @@ pub struct Streams {
     /// The topology, configured against the topic metadata that the group last checked.
     layout: Layout,
     /// The hash of `layout`.
-    fingerprint: i64,
+    metadata_hash: i64,
     /// The version of the topic metadata that the group last checked.
-    seen: Option<i64>,
+    metadata_version: Option<i64>,
     /// See [`StreamsGroupConfig::standby_replicas`].
-    copies: usize,
+    standby_replicas: usize,
     members: BTreeMap<Arc<str>, Member>,
     /// Maps the `group.instance.id` of each static member to its member ID.
-    statics: BTreeMap<String, Arc<str>>,
+    static_members: BTreeMap<String, Arc<str>>,
     /// The end of the initial rebalance delay.
     delayed_until: Option<Nanos>,
     /// The member that requested a shutdown of the whole application.
-    stopped_by: Option<Arc<str>>,
+    shutdown_requested_by: Option<Arc<str>>,
     /// Incremented when the endpoints or their partitions change.
     endpoints_epoch: i32,
     /// The records that are out of date in the log and must be rewritten.
-    unwritten: BTreeSet<Line>,
-    writing: Option<Writing>,
+    dirty: BTreeSet<RecordKey>,
+    writing: Option<PendingWrite>,
     /// Responses to send once the changes in `dirty` and `writing` are committed.
-    waiting: Vec<(Asker, Told)>,
+    waiting: Vec<(WaiterId, StreamsHeartbeatResult)>,
     next_write: u64,
-    write_again: Option<Nanos>,
+    write_retry_at: Option<Nanos>,
     /// A lower bound on the next deadline.
     wake_at: Nanos,
 }
 
-impl Streams {
+impl StreamsGroup {
     /// Creates an empty group.
     pub fn new(id: Rc<str>, now: Now) -> Self {
         Self {
@@ -193,21 +193,21 @@ impl Streams {
             target_epoch: 0,
             topology: None,
             layout: Layout::default(),
-            fingerprint: 0,
-            seen: None,
-            copies: 0,
+            metadata_hash: 0,
+            metadata_version: None,
+            standby_replicas: 0,
             members: BTreeMap::new(),
-            statics: BTreeMap::new(),
+            static_members: BTreeMap::new(),
             delayed_until: None,
-            stopped_by: None,
+            shutdown_requested_by: None,
             // Start from the clock, so that members cannot mistake an epoch from a previous group
             // coordinator for the current one.
             endpoints_epoch: i32::try_from(now.wall_ms / 1_000 % (1 << 30)).unwrap_or(0),
-            unwritten: BTreeSet::new(),
+            dirty: BTreeSet::new(),
             writing: None,
             waiting: Vec::new(),
             next_write: 0,
-            write_again: None,
+            write_retry_at: None,
             wake_at: Nanos::MAX,
         }
     }
@@ -215,15 +215,15 @@ impl Streams {
     /// Returns Kafka's name for the group's state.
     pub fn state(&self) -> &'static str {
         if self.members.is_empty() {
-            State::Empty.name()
-        } else if self.seen.is_some() && !self.layout.is_ready() {
+            ConsumerGroupState::Empty.name()
+        } else if self.metadata_version.is_some() && !self.layout.is_ready() {
             "NotReady"
         } else if self.epoch > self.target_epoch {
-            State::Assigning.name()
+            ConsumerGroupState::Assigning.name()
         } else if self.members.values().all(|member| member.has_reached(self.target_epoch)) {
-            State::Stable.name()
+            ConsumerGroupState::Stable.name()
         } else {
-            State::Reconciling.name()
+            ConsumerGroupState::Reconciling.name()
         }
     }
 
@@ -248,7 +248,7 @@ impl Streams {
     /// Whether the group has members and `topic` is a source topic of its topology.
     pub fn is_subscribed(&self, topic: &str) -> bool {
         let topology = self.topology.as_ref().filter(|_| !self.members.is_empty());
-        topology.is_some_and(|topology| topology.reader(topic).is_some())
+        topology.is_some_and(|topology| topology.subtopology_of(topic).is_some())
     }
 
     /// Removes members whose deadlines have expired, and retries a failed write.
@@ -256,21 +256,21 @@ impl Streams {
         if now.at < self.wake_at {
             return;
         }
-        let is_late = |member: &Member| member.due() <= now.at;
-        let late = self.members.iter().filter(|(_, member)| is_late(member));
-        let late: Vec<Arc<str>> = late.map(|(id, _)| Arc::clone(id)).collect();
-        for id in late {
+        let is_expired = |member: &Member| member.due() <= now.at;
+        let expired = self.members.iter().filter(|(_, member)| is_expired(member));
+        let expired: Vec<Arc<str>> = expired.map(|(id, _)| Arc::clone(id)).collect();
+        for id in expired {
             self.remove(now, &id);
         }
-        if self.write_again.is_some_and(|at| at <= now.at) {
-            self.write_again = None;
+        if self.write_retry_at.is_some_and(|at| at <= now.at) {
+            self.write_retry_at = None;
         }
         self.flush(out);
-        self.wake_at = self.next_due();
+        self.wake_at = self.next_deadline();
     }
 
-    fn next_due(&self) -> Nanos {
-        let due = self.members.values().map(Member::due).chain(self.write_again);
+    fn next_deadline(&self) -> Nanos {
+        let due = self.members.values().map(Member::due).chain(self.write_retry_at);
         due.min().unwrap_or(Nanos::MAX)
     }
 
@@ -283,17 +283,20 @@ impl Streams {
         &self,
         member_id: &str,
         epoch: i32,
-        mut places: impl Iterator<Item = (&'a str, i32)>,
+        mut partitions: impl Iterator<Item = (&'a str, i32)>,
     ) -> Result<(), ErrorCode> {
         if epoch < 0 && self.members.is_empty() {
             return Ok(());
         }
         let member = self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        let has_kept = |(topic, index): (&str, i32)| {
-            let part = self.topology.as_ref().and_then(|topology| topology.reader(topic));
-            part.is_some_and(|part| member.has_kept(&(Arc::clone(part), index), epoch))
+        let has_owned_since = |(topic, index): (&str, i32)| {
+            let subtopology =
+                self.topology.as_ref().and_then(|topology| topology.subtopology_of(topic));
+            subtopology.is_some_and(|subtopology| {
+                member.has_owned_since(&(Arc::clone(subtopology), index), epoch)
+            })
         };
-        if epoch == member.epoch || epoch < member.epoch && places.all(has_kept) {
+        if epoch == member.epoch || epoch < member.epoch && partitions.all(has_owned_since) {
             Ok(())
         } else {
             Err(ErrorCode::StaleMemberEpoch)
@@ -314,7 +317,7 @@ impl Streams {
     }
 
     /// Handles the outcome of an [`Action::Write`].
-    pub fn written(
+    pub fn on_write_complete(
         &mut self,
         now: Now,
         write: u64,
@@ -324,18 +327,19 @@ impl Streams {
         let Some(writing) = self.writing.take_if(|writing| writing.write == write) else { return };
         match outcome {
             Ok(()) => {
-                tell(writing.waiting, out);
+                respond_all(writing.waiting, out);
                 self.flush(out);
             }
             Err(code) => {
                 // The responses queued behind this write depend on its changes too.
-                let refused = writing.waiting.into_iter().chain(self.waiting.drain(..));
-                let refused = refused.map(|(asker, _)| (asker, Told::refused(code.into())));
-                tell(refused, out);
-                self.unwritten.extend(writing.lines);
-                let again = now.at + WRITE_AGAIN;
-                self.write_again = Some(again);
-                self.wake_by(again);
+                let failed = writing.waiting.into_iter().chain(self.waiting.drain(..));
+                let failed =
+                    failed.map(|(waiter, _)| (waiter, StreamsHeartbeatResult::error(code.into())));
+                respond_all(failed, out);
+                self.dirty.extend(writing.keys);
+                let retry_at = now.at + WRITE_RETRY_BACKOFF;
+                self.write_retry_at = Some(retry_at);
+                self.wake_by(retry_at);
             }
         }
     }
@@ -346,42 +350,42 @@ impl Streams {
             return;
         }
         let waiting = std::mem::take(&mut self.waiting);
-        if self.unwritten.is_empty() {
-            tell(waiting, out);
+        if self.dirty.is_empty() {
+            respond_all(waiting, out);
             return;
         }
-        let lines = std::mem::take(&mut self.unwritten);
-        let records = self.records(&lines);
+        let keys = std::mem::take(&mut self.dirty);
+        let records = self.records(&keys);
         let write = self.next_write;
         self.next_write += 1;
-        self.writing = Some(Writing { write, lines, waiting });
+        self.writing = Some(PendingWrite { write, keys, waiting });
         out.push(Action::Write(write, records));
     }
 
     /// Increments the group epoch, which triggers a new target assignment.
-    fn raise_epoch(&mut self) {
+    fn bump_epoch(&mut self) {
         // Epoch 1 is reserved for members during the initial rebalance delay.
         self.epoch = self.epoch.saturating_add(1).max(2);
-        self.unwritten.insert(Line::Group);
+        self.dirty.insert(RecordKey::Group);
     }
 
     /// Removes a member and releases its tasks.
     fn remove(&mut self, now: Now, id: &str) {
         let Some((id, member)) = self.members.remove_entry(id) else { return };
-        if let Some(name) = &member.who.instance_id
-            && self.statics.get(name) == Some(&id)
+        if let Some(name) = &member.profile.instance_id
+            && self.static_members.get(name) == Some(&id)
         {
-            self.statics.remove(name);
+            self.static_members.remove(name);
         }
-        if member.who.endpoint.is_some() {
+        if member.profile.endpoint.is_some() {
             self.endpoints_epoch += 1;
         }
-        self.unwritten.extend(Line::of_member(&id));
+        self.dirty.extend(RecordKey::of_member(&id));
         if self.members.is_empty() {
             self.empty_since_ms = now.wall_ms;
-            (self.stopped_by, self.delayed_until) = (None, None);
+            (self.shutdown_requested_by, self.delayed_until) = (None, None);
         }
-        self.raise_epoch();
+        self.bump_epoch();
     }
 
     fn wake_by(&mut self, moment: Nanos) {
@@ -389,9 +393,12 @@ impl Streams {
     }
 }
 
-fn tell(waiting: impl IntoIterator<Item = (Asker, Told)>, out: &mut Vec<Action>) {
-    let tell = |(asker, told)| Action::Tell(asker, Reply::Streams(Box::new(told)));
-    out.extend(waiting.into_iter().map(tell));
+fn respond_all(
+    waiting: impl IntoIterator<Item = (WaiterId, StreamsHeartbeatResult)>,
+    out: &mut Vec<Action>,
+) {
+    let respond = |(waiter, result)| Action::Respond(waiter, Reply::Streams(Box::new(result)));
+    out.extend(waiting.into_iter().map(respond));
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_are_read_and_garbage_is_not() {
+    fn topics_are_decoded_and_malformed_metadata_is_rejected() {
         let two = b"\0\x03\0\0\0\x02\0\x01b\0\x01aREST";
         assert_eq!(topics(two).map(Iterator::collect::<Vec<_>>), Some(vec!["b", "a"]));
         assert!(same_topics(two, b"\0\x01\0\0\0\x02\0\x01a\0\x01b"));

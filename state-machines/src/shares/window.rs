@@ -28,17 +28,17 @@ mod acquire;
 mod keys;
 mod spans;
 
-pub use acknowledge::{Acknowledged, Wrong};
-pub use acquire::{Acquired, Ask, Batch};
-pub use spans::Place;
+pub use acknowledge::{AcknowledgeError, Acknowledged};
+pub use acquire::{AcquireRequest, AcquiredRecords, Batch};
+pub use spans::OffsetRange;
 
 /// A share group's settings for delivering records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rules {
+pub struct WindowConfig {
     /// The duration of an acquisition lock.
-    pub lock: Duration,
+    pub lock_duration: Duration,
     /// The maximum number of delivery attempts for a record.
-    pub deliveries_max: u16,
+    pub delivery_count_limit: u16,
     /// The maximum distance in offsets from the first unfinished record to `end`, as in Kafka.
     /// `None` if records may be delayed on purpose, because one delayed record would then block all
     /// others.
@@ -46,33 +46,33 @@ pub struct Rules {
     /// The maximum number of unfinished records.
     pub open_max: i64,
     /// Whether acquisition locks may be renewed.
-    pub renews: bool,
+    pub allow_renew: bool,
     /// Whether rejected and undeliverable records are copied to a dead-letter queue before they are
     /// archived.
     pub has_dead_letters: bool,
     /// The initial and the maximum delay before a released record is redelivered. The delay doubles
     /// with each delivery.
-    pub rest: Duration,
-    pub rest_max: Duration,
+    pub redelivery_backoff: Duration,
+    pub redelivery_backoff_max: Duration,
 }
 
 /// The delivery state of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum State {
+enum RecordState {
     Available,
     /// Not deliverable until this time: in redelivery backoff, or scheduled for later delivery.
-    Resting(Nanos),
+    Delayed(Nanos),
     /// Waiting for an earlier record with the same key to finish.
     Parked,
     /// Locked by this member until this time.
     Acquired(Arc<str>, Nanos),
     Accepted,
     /// No longer deliverable, and waiting to be copied to the dead-letter queue.
-    Archiving(Reason),
+    Archiving(ArchiveReason),
     Archived,
 }
 
-impl State {
+impl RecordState {
     const fn is_finished(&self) -> bool {
         matches!(self, Self::Accepted | Self::Archived)
     }
@@ -85,7 +85,7 @@ impl State {
 
 /// Why a record is sent to the dead-letter queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reason {
+pub enum ArchiveReason {
     /// A member rejected the record.
     Rejected,
     /// The record reached the delivery count limit.
@@ -96,33 +96,33 @@ pub enum Reason {
 
 /// A range of records that are waiting to be copied to the dead-letter queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Dead {
+pub struct ArchivingRange {
     pub first: i64,
     pub last: i64,
     pub count: u16,
-    pub reason: Reason,
+    pub reason: ArchiveReason,
 }
 
-impl Dead {
+impl ArchivingRange {
     /// Whether a member rejected the records. If the reason is unknown, it is inferred from the
     /// delivery count limit.
     pub const fn is_rejected(&self, deliveries_max: u16) -> bool {
         match self.reason {
-            Reason::Rejected => true,
-            Reason::Exceeded => false,
-            Reason::Unknown => self.count < deliveries_max,
+            ArchiveReason::Rejected => true,
+            ArchiveReason::Exceeded => false,
+            ArchiveReason::Unknown => self.count < deliveries_max,
         }
     }
 }
 
 /// The persistent state of a share-partition: its start offset and state batches.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Kept {
+pub struct ShareSnapshot {
     pub start: i64,
     pub batches: Vec<StateBatch>,
 }
 
-impl Kept {
+impl ShareSnapshot {
     /// Returns the number of accepted or archived records at or after the start offset.
     pub fn finished(&self) -> i64 {
         self.count(|state| matches!(state, ACCEPTED | ARCHIVED))
@@ -133,9 +133,9 @@ impl Kept {
         self.count(|state| state == ARCHIVING)
     }
 
-    fn count(&self, which: impl Fn(i8) -> bool) -> i64 {
-        let those = self.batches.iter().filter(|batch| which(batch.delivery_state));
-        those.map(|batch| batch.last_offset - batch.first_offset + 1).sum()
+    fn count(&self, predicate: impl Fn(i8) -> bool) -> i64 {
+        let matching = self.batches.iter().filter(|batch| predicate(batch.delivery_state));
+        matching.map(|batch| batch.last_offset - batch.first_offset + 1).sum()
     }
 }
 
@@ -154,7 +154,7 @@ const GATHER_MAX: Duration = Duration::from_millis(5);
 const GATHER_PART: i64 = 3;
 
 /// A record's offset and its byte range within its batch; see [`Batch::bytes`].
-pub type Seen = (i64, (u32, u32));
+pub type RecordLocation = (i64, (u32, u32));
 
 /// The in-flight records of one share-partition. See the module documentation.
 #[derive(Debug, Clone)]
@@ -169,19 +169,19 @@ pub struct Window {
     /// A lower bound on the next lock or backoff expiry.
     wake_at: Nanos,
     /// When a member last acquired records.
-    handed_at: Nanos,
+    last_acquired_at: Nanos,
     /// Incremented by every change that must be persisted.
     changes: u64,
     /// Incremented whenever more records may have become available.
-    openings: u64,
+    availability_version: u64,
     /// The unfinished records by key, used if the group orders by key.
     keys: Keys,
 }
 
 impl Window {
     /// Restores a window from a snapshot.
-    pub fn restore(kept: &Kept) -> Self {
-        let start = kept.start;
+    pub fn restore(snapshot: &ShareSnapshot) -> Self {
+        let start = snapshot.start;
         let mut window = Self {
             start,
             end: start,
@@ -189,24 +189,24 @@ impl Window {
             log_start: 0,
             spans: Spans::default(),
             wake_at: Nanos::MAX,
-            handed_at: Nanos::ZERO,
+            last_acquired_at: Nanos::ZERO,
             changes: 0,
-            openings: 0,
+            availability_version: 0,
             keys: Keys::default(),
         };
-        for batch in &kept.batches {
+        for batch in &snapshot.batches {
             let state = match batch.delivery_state {
-                ACCEPTED => State::Accepted,
-                ARCHIVING => State::Archiving(Reason::Unknown),
-                ARCHIVED => State::Archived,
-                _ => State::Available,
+                ACCEPTED => RecordState::Accepted,
+                ARCHIVING => RecordState::Archiving(ArchiveReason::Unknown),
+                ARCHIVED => RecordState::Archived,
+                _ => RecordState::Available,
             };
             let first = batch.first_offset.max(window.end);
             if batch.last_offset < first {
                 continue;
             }
             // Offsets that the snapshot omits were never delivered.
-            window.extend(first - 1, 0, State::Available);
+            window.extend(first - 1, 0, RecordState::Available);
             let count = u16::try_from(batch.delivery_count).unwrap_or(0);
             window.extend(batch.last_offset, count, state);
         }
@@ -223,16 +223,18 @@ impl Window {
 
     /// Returns the state to persist. Acquisitions are not included, so acquired records become
     /// available again after a crash.
-    pub fn keep(&self) -> Kept {
+    pub fn snapshot(&self) -> ShareSnapshot {
         let mut batches: Vec<StateBatch> = Vec::new();
         for span in self.spans.iter() {
             let (delivery_state, count) = match &span.state {
-                State::Available | State::Resting(_) | State::Parked => (AVAILABLE, span.count),
+                RecordState::Available | RecordState::Delayed(_) | RecordState::Parked => {
+                    (AVAILABLE, span.count)
+                }
                 // The current delivery is not counted until it is acknowledged or its lock expires.
-                State::Acquired(..) => (AVAILABLE, span.count.saturating_sub(1)),
-                State::Accepted => (ACCEPTED, span.count),
-                State::Archiving(_) => (ARCHIVING, span.count),
-                State::Archived => (ARCHIVED, span.count),
+                RecordState::Acquired(..) => (AVAILABLE, span.count.saturating_sub(1)),
+                RecordState::Accepted => (ACCEPTED, span.count),
+                RecordState::Archiving(_) => (ARCHIVING, span.count),
+                RecordState::Archived => (ARCHIVED, span.count),
             };
             if delivery_state == AVAILABLE && count == 0 {
                 continue;
@@ -254,7 +256,7 @@ impl Window {
                 }),
             }
         }
-        Kept { start: self.start, batches }
+        ShareSnapshot { start: self.start, batches }
     }
 
     /// Returns a counter of the changes that must be persisted.
@@ -263,8 +265,8 @@ impl Window {
     }
 
     /// Returns a counter that is incremented whenever more records may have become available.
-    pub const fn openings(&self) -> u64 {
-        self.openings
+    pub const fn availability_version(&self) -> u64 {
+        self.availability_version
     }
 
     /// Returns when [`Self::tick`] must next be called.
@@ -274,37 +276,40 @@ impl Window {
 
     /// Returns the number of currently acquired records.
     pub fn acquired(&self) -> i64 {
-        let held = self.spans.iter().filter(|span| matches!(span.state, State::Acquired(..)));
+        let held = self.spans.iter().filter(|span| matches!(span.state, RecordState::Acquired(..)));
         held.map(Span::records).sum()
     }
 
     /// Returns when the next acquisition lock expires, if any record is acquired.
-    pub fn first_lock(&self) -> Option<Nanos> {
+    pub fn next_lock_expiry(&self) -> Option<Nanos> {
         let until = |span: &Span| match span.state {
-            State::Acquired(_, until) => Some(until),
+            RecordState::Acquired(_, until) => Some(until),
             _ => None,
         };
         self.spans.iter().filter_map(until).min()
     }
 
     /// Whether any record is in redelivery backoff.
-    pub fn has_rests(&self) -> bool {
-        self.spans.iter().any(|span| span.count > 0 && matches!(span.state, State::Resting(_)))
+    pub fn has_redelivery_backoff(&self) -> bool {
+        self.spans
+            .iter()
+            .any(|span| span.count > 0 && matches!(span.state, RecordState::Delayed(_)))
     }
 
     /// Whether so many records are waiting for the dead-letter queue that acquisition will soon
     /// stop.
-    pub fn is_crowded(&self) -> bool {
-        let letters = self.spans.iter().filter(|span| matches!(span.state, State::Archiving(_)));
-        self.spans.len() >= SPANS_MAX / 2 && letters.count() >= SPANS_MAX / 4
+    pub fn is_dlq_backlog_full(&self) -> bool {
+        let archiving =
+            self.spans.iter().filter(|span| matches!(span.state, RecordState::Archiving(_)));
+        self.spans.len() >= SPANS_MAX / 2 && archiving.count() >= SPANS_MAX / 4
     }
 
     /// Returns the records that are waiting to be copied to the dead-letter queue.
-    pub fn dead(&self) -> Vec<Dead> {
+    pub fn archiving_ranges(&self) -> Vec<ArchivingRange> {
         let dead = |span: &Span| match span.state {
-            State::Archiving(reason) => {
+            RecordState::Archiving(reason) => {
                 let Span { first, last, count, .. } = *span;
-                Some(Dead { first, last, count, reason })
+                Some(ArchivingRange { first, last, count, reason })
             }
             _ => None,
         };
@@ -312,11 +317,11 @@ impl Window {
     }
 
     /// Marks the given `Archiving` records as archived, after they were copied or dropped.
-    pub fn archived(&mut self, dead: &[Dead]) {
-        let places: Vec<Place> = dead.iter().map(|it| (it.first, it.last)).collect();
-        self.spans.edit(&places, |_, span| {
-            if matches!(span.state, State::Archiving(_)) {
-                span.state = State::Archived;
+    pub fn mark_archived(&mut self, dead: &[ArchivingRange]) {
+        let ranges: Vec<OffsetRange> = dead.iter().map(|it| (it.first, it.last)).collect();
+        self.spans.edit(&ranges, |_, span| {
+            if matches!(span.state, RecordState::Archiving(_)) {
+                span.state = RecordState::Archived;
             }
         });
         self.changed();
@@ -324,9 +329,9 @@ impl Window {
 
     /// Returns the next offset to fetch: the first available record, or else `end` if the window
     /// has capacity.
-    pub fn next(&self, rules: &Rules) -> Option<i64> {
-        let free = self.spans.iter().find(|span| span.state == State::Available);
-        free.map(|span| span.first).or_else(|| (self.room(rules) > 0).then_some(self.end))
+    pub fn next_fetch_offset(&self, config: &WindowConfig) -> Option<i64> {
+        let free = self.spans.iter().find(|span| span.state == RecordState::Available);
+        free.map(|span| span.first).or_else(|| (self.capacity(config) > 0).then_some(self.end))
     }
 
     /// Returns until when a fetch for `wanted` records should wait for more capacity, given the
@@ -340,51 +345,52 @@ impl Window {
         now: Nanos,
         wanted: i64,
         log_end: i64,
-        rules: &Rules,
+        config: &WindowConfig,
     ) -> Option<Nanos> {
-        let (until, room) = (self.handed_at + GATHER_MAX, self.room(rules).max(0));
-        if now >= until || log_end - self.end <= room {
+        let (until, capacity) = (self.last_acquired_at + GATHER_MAX, self.capacity(config).max(0));
+        if now >= until || log_end - self.end <= capacity {
             return None;
         }
-        let available = self.spans.iter().filter(|span| span.state == State::Available);
-        let free = room + available.map(Span::records).sum::<i64>();
+        let available = self.spans.iter().filter(|span| span.state == RecordState::Available);
+        let free = capacity + available.map(Span::records).sum::<i64>();
         (free < wanted.min(self.acquired() / GATHER_PART)).then_some(until)
     }
 
     /// Returns how many offsets to read at `from` to find `wanted` records. Previously delayed
     /// records are scattered across the window.
-    pub fn reach(&self, from: i64, wanted: i64, rules: &Rules) -> i64 {
-        let near = from + 2 * rules.open_max;
+    pub fn read_span(&self, from: i64, wanted: i64, config: &WindowConfig) -> i64 {
+        let near = from + 2 * config.open_max;
         if self.end <= near {
             return (self.end - from).max(0) + wanted;
         }
-        self.free(from, near).last().map_or(1, |(_, last)| last - from + 1)
+        self.available_ranges(from, near).last().map_or(1, |(_, last)| last - from + 1)
     }
 
     /// Makes all delayed records available, so that they are evaluated again after a change of the
     /// group's settings.
-    pub fn end_rests(&mut self) {
-        self.wake(Nanos::MAX);
+    pub fn clear_delays(&mut self) {
+        self.expire_delays(Nanos::MAX);
     }
 
-    fn wake(&mut self, now: Nanos) {
-        let is_rested = |span: &Span| matches!(span.state, State::Resting(until) if until <= now);
-        let rested = self.places(is_rested);
-        self.spans.edit(&rested, |_, span| span.state = State::Available);
-        self.openings += u64::from(!rested.is_empty());
+    fn expire_delays(&mut self, now: Nanos) {
+        let is_due =
+            |span: &Span| matches!(span.state, RecordState::Delayed(until) if until <= now);
+        let due = self.ranges(is_due);
+        self.spans.edit(&due, |_, span| span.state = RecordState::Available);
+        self.availability_version += u64::from(!due.is_empty());
     }
 
     /// Returns the available offset ranges between `first` and `last`, inclusive.
-    pub fn free(&self, first: i64, last: i64) -> Vec<Place> {
+    pub fn available_ranges(&self, first: i64, last: i64) -> Vec<OffsetRange> {
         let spans = self.spans.from(first).iter().take_while(|span| span.first <= last);
-        let known = spans.filter(|span| span.state == State::Available);
+        let known = spans.filter(|span| span.state == RecordState::Available);
         let new = (last >= self.end).then_some((self.end.max(first), last));
         known.map(|span| (span.first.max(first), span.last.min(last))).chain(new).collect()
     }
 
     /// Returns the byte ranges of the records in `free` within their batch, if all were noted
     /// earlier.
-    pub fn seen(&self, free: &[Place]) -> Option<Vec<Seen>> {
+    pub fn record_locations(&self, free: &[OffsetRange]) -> Option<Vec<RecordLocation>> {
         let mut offsets = free.iter().flat_map(|(first, last)| *first..=*last);
         offsets.try_fold(Vec::new(), |mut seen, offset| {
             seen.push((offset, self.keys.bytes(offset)?));
@@ -394,34 +400,34 @@ impl Window {
 
     /// Returns how many new records may be acquired. Records waiting for the dead-letter queue are
     /// not counted, so that an unavailable queue does not block the group.
-    fn room(&self, rules: &Rules) -> i64 {
+    fn capacity(&self, config: &WindowConfig) -> i64 {
         if self.spans.len() >= SPANS_MAX {
             return 0;
         }
-        let room = rules.open_max - self.spans.open();
-        let Some(width_max) = rules.width_max else { return room };
+        let capacity = config.open_max - self.spans.open();
+        let Some(width_max) = config.width_max else { return capacity };
         let oldest = self.spans.iter().find(|span| span.state.is_open());
         let oldest = oldest.map_or(self.end, |span| span.first);
-        room.min(width_max - (self.end - oldest))
+        capacity.min(width_max - (self.end - oldest))
     }
 
     /// Adjusts the window to the log's start and end offsets. Deleted records are archived, but
     /// `Archiving` records still get their dead-letter entry.
-    pub fn fit(&mut self, log_start: i64, log_end: i64) {
+    pub fn clamp_to_log(&mut self, log_start: i64, log_end: i64) {
         if self.start.max(self.log_start) < log_start {
             self.log_start = log_start;
             self.spans.edit(&[(self.start, log_start - 1)], |_, span| {
                 if span.state.is_open() {
-                    span.state = State::Archived;
+                    span.state = RecordState::Archived;
                 }
             });
-            self.extend(log_start - 1, 0, State::Archived);
+            self.extend(log_start - 1, 0, RecordState::Archived);
             self.unpark(&[(0, log_start - 1)]);
             self.changed();
         }
         if self.end > log_end.max(log_start) {
             // The log can be shorter than the window only if its newest records were lost.
-            self.spans.clip(log_end);
+            self.spans.truncate(log_end);
             self.end = log_end;
             self.start = self.start.min(log_end);
             self.changed();
@@ -429,103 +435,108 @@ impl Window {
     }
 
     /// Expires acquisition locks and delays. Returns the number of records whose lock expired.
-    pub fn tick(&mut self, now: Nanos, rules: &Rules) -> i64 {
+    pub fn tick(&mut self, now: Nanos, config: &WindowConfig) -> i64 {
         if now < self.wake_at {
             return 0;
         }
-        let is_over =
-            |span: &Span| matches!(&span.state, State::Acquired(_, until) if *until <= now);
-        let given_back = self.give_back(now, is_over, rules);
-        self.wake(now);
+        let is_expired =
+            |span: &Span| matches!(&span.state, RecordState::Acquired(_, until) if *until <= now);
+        let released = self.release_where(now, is_expired, config);
+        self.expire_delays(now);
         let ends = self.spans.iter().filter_map(|span| match &span.state {
-            State::Acquired(_, until) | State::Resting(until) => Some(*until),
-            State::Available
-            | State::Parked
-            | State::Accepted
-            | State::Archiving(_)
-            | State::Archived => None,
+            RecordState::Acquired(_, until) | RecordState::Delayed(until) => Some(*until),
+            RecordState::Available
+            | RecordState::Parked
+            | RecordState::Accepted
+            | RecordState::Archiving(_)
+            | RecordState::Archived => None,
         });
         self.wake_at = ends.min().unwrap_or(Nanos::MAX);
-        given_back
+        released
     }
 
     /// Releases all records acquired by `member`. Returns their number.
-    pub fn leave(&mut self, now: Nanos, member: &str, rules: &Rules) -> i64 {
-        let is_its =
-            |span: &Span| matches!(&span.state, State::Acquired(owner, _) if **owner == *member);
-        self.give_back(now, is_its, rules)
+    pub fn leave(&mut self, now: Nanos, member: &str, config: &WindowConfig) -> i64 {
+        let is_owned = |span: &Span| matches!(&span.state, RecordState::Acquired(owner, _) if **owner == *member);
+        self.release_where(now, is_owned, config)
     }
 
     /// Returns the offset ranges of the spans that match `predicate`.
-    fn places(&self, which: impl Fn(&Span) -> bool) -> Vec<Place> {
-        let spans = self.spans.iter().filter(|span| which(span));
+    fn ranges(&self, predicate: impl Fn(&Span) -> bool) -> Vec<OffsetRange> {
+        let spans = self.spans.iter().filter(|span| predicate(span));
         spans.map(|span| (span.first, span.last)).collect()
     }
 
-    fn give_back(&mut self, now: Nanos, which: impl Fn(&Span) -> bool, rules: &Rules) -> i64 {
-        let places = self.places(which);
-        self.spans.edit(&places, |_, span| span.state = rules.after(now, span.count));
-        self.came_back(&places);
-        if !places.is_empty() {
+    fn release_where(
+        &mut self,
+        now: Nanos,
+        predicate: impl Fn(&Span) -> bool,
+        config: &WindowConfig,
+    ) -> i64 {
+        let ranges = self.ranges(predicate);
+        self.spans
+            .edit(&ranges, |_, span| span.state = config.state_after_release(now, span.count));
+        self.on_records_returned(&ranges);
+        if !ranges.is_empty() {
             self.changed();
         }
-        places.iter().map(|(first, last)| last - first + 1).sum()
+        ranges.iter().map(|(first, last)| last - first + 1).sum()
     }
 
     /// Updates the timer and key ordering after records were released, accepted or archived.
-    fn came_back(&mut self, places: &[Place]) {
-        for (first, last) in places {
+    fn on_records_returned(&mut self, ranges: &[OffsetRange]) {
+        for (first, last) in ranges {
             for span in self.spans.from(*first).iter().take_while(|span| span.first <= *last) {
-                if let State::Resting(until) = span.state {
+                if let RecordState::Delayed(until) = span.state {
                     self.wake_at = self.wake_at.min(until);
                 }
             }
         }
-        self.unpark(places);
+        self.unpark(ranges);
     }
 
     /// For each keyed record in `ranges` that is no longer deliverable, makes the next record with
     /// the same key available.
-    fn unpark(&mut self, places: &[Place]) {
-        let mut next_ones: Vec<Place> = Vec::new();
-        for (first, last) in places {
+    fn unpark(&mut self, ranges: &[OffsetRange]) {
+        let mut successors: Vec<OffsetRange> = Vec::new();
+        for (first, last) in ranges {
             let mut spans = self.spans.from(*first).iter().peekable();
             for at in self.keys.between(*first, *last) {
                 while spans.next_if(|span| span.last < at).is_some() {}
                 let is_open = spans.peek().is_some_and(|it| it.first <= at && it.state.is_open());
                 let next = (!is_open).then(|| self.keys.finish(at)).flatten();
-                next_ones.extend(next.map(|next| (next, next)));
+                successors.extend(next.map(|next| (next, next)));
             }
         }
-        next_ones.sort_unstable();
-        next_ones.dedup();
-        self.spans.edit(&next_ones, |_, span| {
-            if span.state == State::Parked {
-                span.state = State::Available;
+        successors.sort_unstable();
+        successors.dedup();
+        self.spans.edit(&successors, |_, span| {
+            if span.state == RecordState::Parked {
+                span.state = RecordState::Available;
             }
         });
     }
 
     /// Forces a write even though nothing has changed.
-    pub const fn write_again(&mut self) {
+    pub const fn force_write(&mut self) {
         self.changes += 1;
     }
 
     /// Records a change that must be persisted and may make more records available.
     fn changed(&mut self) {
         self.advance();
-        self.spans.join_finished();
+        self.spans.merge_finished();
         self.changes += 1;
-        self.openings += 1;
+        self.availability_version += 1;
     }
 
     /// Advances `start` past finished records.
     fn advance(&mut self) {
-        self.start = self.spans.pass_finished().unwrap_or(self.start);
+        self.start = self.spans.pop_finished().unwrap_or(self.start);
     }
 
     /// Appends a span from `end` through `last`.
-    fn extend(&mut self, last: i64, count: u16, state: State) {
+    fn extend(&mut self, last: i64, count: u16, state: RecordState) {
         if last < self.end {
             return;
         }
@@ -534,33 +545,35 @@ impl Window {
     }
 }
 
-impl Rules {
+impl WindowConfig {
     /// Returns the state of a record that is released after `count` deliveries.
-    fn after(&self, now: Nanos, count: u16) -> State {
-        if count >= self.deliveries_max {
-            return self.given_up(Reason::Exceeded);
+    fn state_after_release(&self, now: Nanos, count: u16) -> RecordState {
+        if count >= self.delivery_count_limit {
+            return self.archive_state(ArchiveReason::Exceeded);
         }
-        if self.rest.is_zero() {
-            return State::Available;
+        if self.redelivery_backoff.is_zero() {
+            return RecordState::Available;
         }
         let times = 1_u32.checked_shl(u32::from(count.saturating_sub(1))).unwrap_or(u32::MAX);
-        State::Resting(now + self.rest.saturating_mul(times).min(self.rest_max))
+        RecordState::Delayed(
+            now + self.redelivery_backoff.saturating_mul(times).min(self.redelivery_backoff_max),
+        )
     }
 
     /// Returns the state of a record that will not be delivered again.
-    fn given_up(&self, reason: Reason) -> State {
-        if self.has_dead_letters { State::Archiving(reason) } else { State::Archived }
+    fn archive_state(&self, reason: ArchiveReason) -> RecordState {
+        if self.has_dead_letters { RecordState::Archiving(reason) } else { RecordState::Archived }
     }
 
     /// Returns how many records of a batch may be delivered together after `count` earlier
     /// deliveries; `None` means no limit. Smaller portions keep one bad record from exhausting its
     /// neighbors' delivery attempts.
     fn portion(&self, count: u16, batch_records: i64) -> Option<i64> {
-        let whole = self.deliveries_max.div_ceil(2).max(2);
-        if count < whole || count >= self.deliveries_max {
+        let whole = self.delivery_count_limit.div_ceil(2).max(2);
+        if count < whole || count >= self.delivery_count_limit {
             return None;
         }
-        if count + 1 == self.deliveries_max {
+        if count + 1 == self.delivery_count_limit {
             return Some(1);
         }
         let halvings = u32::from(count - whole + 1).min(62);

@@ -10,7 +10,7 @@ fn sample() -> LogState {
     state.log_start = 15;
     state.end = 500;
     state.high_watermark = 400;
-    state.epochs = Epochs::from_pairs(vec![(3, 10), (4, 100)]);
+    state.epochs = LeaderEpochCache::from_pairs(vec![(3, 10), (4, 100)]);
     state.quarantined = vec![20..30, 50..60];
     let mut sealed = SegmentState::new(10, 1000);
     sealed.length = 9000;
@@ -28,9 +28,9 @@ fn sample() -> LogState {
 }
 
 #[test]
-fn a_checkpoint_is_read_as_written() {
+fn checkpoint_round_trips() {
     let state = sample();
-    let mut writer = Writer::default();
+    let mut writer = CheckpointWriter::default();
     writer.add(&state, 42);
     writer.add(&LogState::new(78, state.partition, -1, 0), 43);
     let file = writer.finish(&[1; 16], 5, 79);
@@ -44,8 +44,8 @@ fn a_checkpoint_is_read_as_written() {
 }
 
 #[test]
-fn a_flipped_or_missing_byte_is_seen_and_never_panics() {
-    let mut writer = Writer::default();
+fn corrupt_or_truncated_checkpoint_is_rejected_without_panic() {
+    let mut writer = CheckpointWriter::default();
     writer.add(&sample(), 42);
     let file = writer.finish(&[1; 16], 5, 79);
     let used = HEADER_BYTES + u64::from_le_bytes(file[40..48].try_into().expect("8")) as usize;
@@ -60,8 +60,8 @@ fn a_flipped_or_missing_byte_is_seen_and_never_panics() {
     let mut body = Vec::new();
     encode_record(&mut body, &sample(), 1);
     for at in 4..body.len() {
-        let mut lie = body.clone();
-        lie[at] = 0xff;
-        let _either = decode_record(&mut Decoder(&lie)).is_ok();
+        let mut corrupt = body.clone();
+        corrupt[at] = 0xff;
+        let _either = decode_record(&mut Decoder(&corrupt)).is_ok();
     }
 }

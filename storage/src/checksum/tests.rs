@@ -12,8 +12,8 @@ proptest! {
         b in prop::collection::vec(any::<u8>(), 0..9000),
     ) {
         let whole = crc32c_append(crc32c(&a), &b);
-        prop_assert_eq!(join(crc32c(&a), crc32c(&b), b.len() as u32), whole);
-        prop_assert_eq!(without_end(whole, crc32c(&b), b.len() as u32), crc32c(&a));
+        prop_assert_eq!(combine(crc32c(&a), crc32c(&b), b.len() as u32), whole);
+        prop_assert_eq!(remove_suffix(whole, crc32c(&b), b.len() as u32), crc32c(&a));
     }
 }
 
@@ -26,12 +26,12 @@ fn seeds_differ_by_journal_and_position() {
 }
 
 #[test]
-fn lengths_of_three_and_four_bytes_are_joined_too() {
+fn combine_handles_three_and_four_byte_lengths() {
     let bytes: Vec<u8> = (0..17_000_000u32).map(|at| (at * 7) as u8).collect();
     for length in [70_000, 65_536, 16_777_216, 17_000_000] {
         let (first, second) = (crc32c(b"first"), crc32c(&bytes[..length]));
         let whole = crc32c_append(first, &bytes[..length]);
-        assert_eq!(join(first, second, length as u32), whole, "{length}");
-        assert_eq!(without_end(whole, second, length as u32), first, "{length}");
+        assert_eq!(combine(first, second, length as u32), whole, "{length}");
+        assert_eq!(remove_suffix(whole, second, length as u32), first, "{length}");
     }
 }

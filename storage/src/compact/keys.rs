@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_offset_of_each_key_is_found() {
+    fn latest_offset_of_each_key_is_returned() {
         let mut map = KeyMap::new(1000, 1 << 20, [1, 2]);
         let mut model = BTreeMap::new();
         for offset in 0..5000_i64 {
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_map_takes_known_keys_only() {
+    fn full_map_accepts_only_existing_keys() {
         for bytes_max in [0, 48, 96, 1000, 5000] {
             let mut map = KeyMap::new(u64::MAX, bytes_max, [3, 4]);
             let slots = map.slots.len() as u64;
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_no_larger_than_the_keys_need() {
+    fn map_is_sized_for_the_requested_keys() {
         assert_eq!(KeyMap::new(10, 1 << 30, [0; 2]).slots.len(), 16);
         assert_eq!(KeyMap::new(0, 1 << 30, [0; 2]).slots.len(), 2);
         // A million keys in 50 MB.

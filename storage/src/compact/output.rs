@@ -10,17 +10,17 @@ use runtime::{Chunk, File, OpenOptions};
 
 use crate::limits::{INDEX_PAGE_ENTRIES, PAGE_BYTES, SEGMENT_BYTES_MAX, round_up};
 use crate::log::Log;
-use crate::log::state::{LogState, Placement, SegmentState};
+use crate::log::state::{BatchPlacement, LogState, SegmentState};
 use crate::segment::SegmentName;
-use crate::segment::index::{Identity, IndexPage};
-use crate::store::{Inner, count};
+use crate::segment::index::{IndexPage, SegmentIdentity};
+use crate::store::{StoreInner, count};
 
 /// Size of each write. Small enough that a journal write queued behind it is not delayed for long.
 const WRITE_BYTES: usize = 64 << 10;
 
 /// A compacted segment that is being written.
-pub(crate) struct Output {
-    store: Rc<Inner>,
+pub(crate) struct SegmentWriter {
+    store: Rc<StoreInner>,
     log: Log,
     name: SegmentName,
     file: File,
@@ -33,11 +33,11 @@ pub(crate) struct Output {
     index_interval: u32,
 }
 
-impl Output {
+impl SegmentWriter {
     /// Creates the segment file and preallocates `bytes_max`. `created_ms` is the creation time
     /// inherited from the source segments.
     pub(crate) async fn create(
-        store: &Rc<Inner>,
+        store: &Rc<StoreInner>,
         log: &Log,
         name: SegmentName,
         bytes_max: u64,
@@ -71,7 +71,7 @@ impl Output {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         let header = BatchHeader::peek(batch).ok_or(io::ErrorKind::InvalidData)?;
-        let placement = Placement {
+        let placement = BatchPlacement {
             header,
             position: position as u32,
             bytes: batch.len() as u32,
@@ -80,14 +80,14 @@ impl Output {
             marker: None,
             settled: 0,
         };
-        self.state.place(&placement, |crc| crc32c_append(crc, batch));
+        self.state.apply_batch(&placement, |crc| crc32c_append(crc, batch));
         let mut rest = batch;
         let mut wrote = false;
         while !rest.is_empty() {
-            let (now, later) = rest.split_at(self.chunk.room().min(rest.len()));
+            let (now, later) = rest.split_at(self.chunk.remaining().min(rest.len()));
             self.chunk.push(now).map_err(|_full| io::ErrorKind::OutOfMemory)?;
             rest = later;
-            if self.chunk.room() == 0 {
+            if self.chunk.remaining() == 0 {
                 self.write().await?;
                 wrote = true;
             }
@@ -124,7 +124,7 @@ impl Output {
             let chunk = self.store.world.chunk(PAGE_BYTES);
             chunk.push(page).map_err(|_full| io::ErrorKind::OutOfMemory)?;
             index.write_chunk(&chunk, 0..PAGE_BYTES, (number * PAGE_BYTES) as u64).await?;
-            self.store.world.turn_if_needed().await;
+            self.store.world.yield_if_needed().await;
         }
         self.store.sync(&index).await?;
         index.close().await?;
@@ -137,7 +137,7 @@ impl Output {
 
 /// Encodes the segment's pending index entries as index pages, and clears them.
 fn pages(segment: &mut SegmentState, topic: [u8; 16], partition: i32) -> Vec<Vec<u8>> {
-    let identity = Identity { topic, partition, base: segment.base };
+    let identity = SegmentIdentity { topic, partition, base: segment.base };
     let regions = std::mem::take(&mut segment.pending);
     let mut pages = Vec::with_capacity(regions.len().div_ceil(INDEX_PAGE_ENTRIES));
     for entries in regions.chunks(INDEX_PAGE_ENTRIES) {

@@ -8,7 +8,7 @@ use crate::log::state::{LogState, SegmentState};
 
 /// The compaction work available in a log.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Backlog {
+pub(crate) struct CompactionBacklog {
     /// First dirty offset; everything below it is already compacted.
     pub(crate) from: i64,
     /// Offset up to which the log can be compacted now.
@@ -21,7 +21,7 @@ pub(crate) struct Backlog {
     pub(crate) overdue: bool,
 }
 
-impl Backlog {
+impl CompactionBacklog {
     /// The dirty ratio, from 0 to 1.
     pub(crate) fn ratio(&self) -> f64 {
         let all = self.clean_bytes + self.dirty_bytes;
@@ -50,10 +50,11 @@ pub(crate) fn assess(
     settled: i64,
     config: &LogConfig,
     now_ms: i64,
-) -> Option<Backlog> {
+) -> Option<CompactionBacklog> {
     let settings = config.compaction?;
     let from = state.cleaned.max(state.log_start);
-    let mut backlog = Backlog { from, until: from, clean_bytes: 0, dirty_bytes: 0, overdue: false };
+    let mut backlog =
+        CompactionBacklog { from, until: from, clean_bytes: 0, dirty_bytes: 0, overdue: false };
     let sealed = state.segments.len().saturating_sub(1);
     for segment in state.segments.iter().take(sealed) {
         if segment.end <= from {
@@ -63,8 +64,9 @@ pub(crate) fn assess(
         // Without record timestamps, use the segment's creation time.
         let newest =
             if segment.max_timestamp >= 0 { segment.max_timestamp } else { segment.created_ms };
-        let young = settings.lag_min_ms > 0 && now_ms.saturating_sub(newest) < settings.lag_min_ms;
-        if segment.end > settled || young {
+        let too_recent =
+            settings.lag_min_ms > 0 && now_ms.saturating_sub(newest) < settings.lag_min_ms;
+        if segment.end > settled || too_recent {
             break;
         }
         if backlog.dirty_bytes == 0 {

@@ -3,7 +3,7 @@
 
 use protocol::batch::HEADER_BYTES;
 
-use crate::bytes::{Decoder, Encode, Short};
+use crate::bytes::{DecodeError, Decoder, Encode};
 use crate::limits::ENTRY_HEADER_BYTES;
 
 /// `Bytes` flag: the data continues an extent of the same group and may start in the middle of a
@@ -24,7 +24,7 @@ pub(crate) enum Entry<'a> {
     Bytes {
         run: Run,
         position: u32,
-        kind: Carriage,
+        kind: BytesKind,
         bytes: &'a [u8],
     },
     /// Describes batches that were written directly to the segment.
@@ -114,7 +114,7 @@ pub(crate) enum Entry<'a> {
 
 /// The kind of data in a `Bytes` entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Carriage {
+pub(crate) enum BytesKind {
     /// Whole batches that are journaled for the first time.
     Whole,
     /// The remainder of an extent of the same group. May start in the middle of a batch.
@@ -124,7 +124,7 @@ pub(crate) enum Carriage {
     Repeated,
 }
 
-impl Carriage {
+impl BytesKind {
     const fn flags(self) -> u8 {
         match self {
             Self::Whole => 0,
@@ -170,7 +170,7 @@ pub(crate) fn put_bytes_front(
     out: &mut impl Encode,
     run: &Run,
     position: u32,
-    kind: Carriage,
+    kind: BytesKind,
     count: usize,
 ) {
     put_header(out, 1, kind.flags(), BYTES_FIXED + count);
@@ -287,13 +287,13 @@ fn put_offset(out: &mut impl Encode, kind: u8, log: u32, to: i64) {
 /// Why the entries of a group with valid checksums cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EntryError {
-    Short,
+    Truncated,
     UnknownKind(u8),
 }
 
-impl From<Short> for EntryError {
-    fn from(_: Short) -> Self {
-        Self::Short
+impl From<DecodeError> for EntryError {
+    fn from(_: DecodeError) -> Self {
+        Self::Truncated
     }
 }
 
@@ -316,13 +316,13 @@ impl<'a> Entries<'a> {
             1 => {
                 let (log, position) = (body.u32()?, body.u32()?);
                 let run = Run { log, segment: body.i64()?, first: body.i64()?, next: body.i64()? };
-                Entry::Bytes { run, position, kind: Carriage::from_flags(flags), bytes: body.0 }
+                Entry::Bytes { run, position, kind: BytesKind::from_flags(flags), bytes: body.0 }
             }
             2 => {
                 let (log, write_start, start) = (body.u32()?, body.u32()?, body.u32()?);
                 let (end, crc, count) = (body.u32()?, body.u32()?, body.u32()? as usize);
                 let run = Run { log, segment: body.i64()?, first: body.i64()?, next: body.i64()? };
-                let headers = body.take(count.checked_mul(HEADER_BYTES).ok_or(Short)?)?;
+                let headers = body.take(count.checked_mul(HEADER_BYTES).ok_or(DecodeError)?)?;
                 Entry::Extent { run, write_start, start, end, crc, headers }
             }
             3 => {
@@ -369,7 +369,7 @@ impl<'a> Entries<'a> {
 
 const ENTRY_HEADER_BYTES_HALF: usize = ENTRY_HEADER_BYTES / 2;
 
-fn offset(body: &mut Decoder<'_>) -> Result<(u32, i64), Short> {
+fn offset(body: &mut Decoder<'_>) -> Result<(u32, i64), DecodeError> {
     let log = body.u32()?;
     body.u32()?;
     Ok((log, body.i64()?))

@@ -1,6 +1,6 @@
 //! A journal group's header and its table of the previous group (`docs/format.md` 3.2).
 
-use crate::bytes::{Decoder, Encode, Short};
+use crate::bytes::{DecodeError, Decoder, Encode};
 use crate::checksum::seed;
 use crate::limits::{BLOCK_BYTES, GROUP_HEADER_BYTES, TABLE_ROW_BYTES};
 use protocol::crc::crc32c_append;
@@ -31,7 +31,7 @@ pub(crate) struct GroupHeader {
 
 /// Why a block does not start a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NoGroup {
+pub(crate) enum GroupParseError {
     /// The header bytes are all zero.
     Zero,
     /// The block holds other data, such as batch bytes or an abandoned payload.
@@ -86,28 +86,30 @@ impl GroupHeader {
 
     /// Parses and verifies the group at the start of `bytes`, which must extend to the end of the
     /// ring file.
-    pub(crate) fn parse(journal: &JournalId, bytes: &[u8]) -> Result<Self, NoGroup> {
+    pub(crate) fn parse(journal: &JournalId, bytes: &[u8]) -> Result<Self, GroupParseError> {
         let Some(header) = bytes.get(..GROUP_HEADER_BYTES) else {
-            return Err(NoGroup::Other);
+            return Err(GroupParseError::Other);
         };
         if header[..4] != MAGIC || header[16..32] != *journal {
             let zero = header.iter().all(|&byte| byte == 0);
-            return Err(if zero { NoGroup::Zero } else { NoGroup::Other });
+            return Err(if zero { GroupParseError::Zero } else { GroupParseError::Other });
         }
         if mutation::on(Bug::ZeroChecksumEndsJournal) && header[8..12] == [0; 4] {
             // Seeded bug: treat a zero checksum field as the end of the journal.
-            return Err(NoGroup::Zero);
+            return Err(GroupParseError::Zero);
         }
-        Self::parse_own(journal, header, bytes).map_err(|()| NoGroup::Damaged).and_then(|it| it)
+        Self::parse_own(journal, header, bytes)
+            .map_err(|()| GroupParseError::Damaged)
+            .and_then(|it| it)
     }
 
     fn parse_own(
         journal: &JournalId,
         header: &[u8],
         bytes: &[u8],
-    ) -> Result<Result<Self, NoGroup>, ()> {
+    ) -> Result<Result<Self, GroupParseError>, ()> {
         let mut fields = Decoder(&header[4..]);
-        let short = |_: Short| ();
+        let short = |_: DecodeError| ();
         let version = fields.u16().map_err(short)?;
         let header_bytes = fields.u16().map_err(short)?;
         let header_crc = fields.u32().map_err(short)?;
@@ -122,7 +124,7 @@ impl GroupHeader {
             return Err(());
         }
         if version != VERSION {
-            return Ok(Err(NoGroup::Newer));
+            return Ok(Err(GroupParseError::Newer));
         }
         let group = Self {
             position,
@@ -178,7 +180,7 @@ impl TableRow {
         out.put_i64(self.next);
     }
 
-    pub(crate) fn decode(fields: &mut Decoder<'_>) -> Result<Self, Short> {
+    pub(crate) fn decode(fields: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let log = fields.u32()?;
         fields.u32()?;
         Ok(Self { log, first: fields.i64()?, next: fields.i64()? })

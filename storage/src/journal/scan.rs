@@ -1,12 +1,12 @@
 //! Scans ring files for journal groups. Every block is checked; no group is trusted because of its
 //! position alone.
 
-use crate::journal::group::{GroupHeader, JournalId, NoGroup};
+use crate::journal::group::{GroupHeader, GroupParseError, JournalId};
 use crate::limits::BLOCK_BYTES;
 
 /// A group with valid checksums, and its location in the ring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct ScannedGroup {
     pub(crate) header: GroupHeader,
     /// The ring file it was found in.
     pub(crate) slot: u32,
@@ -18,9 +18,9 @@ pub(crate) struct Found {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RingScan {
     /// Valid groups at their correct position.
-    pub(crate) groups: Vec<Found>,
+    pub(crate) groups: Vec<ScannedGroup>,
     /// Groups with valid checksums at the wrong position or in the wrong file (R5).
-    pub(crate) misplaced: Vec<Found>,
+    pub(crate) misplaced: Vec<ScannedGroup>,
     /// Blocks with a group header of this journal that fails validation, as (slot, byte offset).
     pub(crate) damaged: Vec<(u32, u32)>,
     /// Number of read errors (R6). Unreadable blocks count as damaged.
@@ -45,16 +45,16 @@ impl RingScan {
         while at < file.len() {
             match GroupHeader::parse(journal, &file[at..]) {
                 Ok(header) => {
-                    let found = Found { header, slot, at: at as u32 };
+                    let found = ScannedGroup { header, slot, at: at as u32 };
                     if header.position % file_bytes == at as u64 && header.slot == slot {
                         self.groups.push(found);
                     } else {
                         self.misplaced.push(found);
                     }
                 }
-                Err(NoGroup::Damaged) => self.damaged.push((slot, at as u32)),
-                Err(NoGroup::Newer) => self.newer = true,
-                Err(NoGroup::Zero | NoGroup::Other) => {}
+                Err(GroupParseError::Damaged) => self.damaged.push((slot, at as u32)),
+                Err(GroupParseError::Newer) => self.newer = true,
+                Err(GroupParseError::Zero | GroupParseError::Other) => {}
             }
             at += BLOCK_BYTES as usize;
         }

@@ -3,7 +3,7 @@
 
 use protocol::crc::crc32c;
 
-use crate::bytes::{Decoder, Encode, Short};
+use crate::bytes::{DecodeError, Decoder, Encode};
 use crate::journal::group::JournalId;
 use crate::limits::{
     FORMAT_VERSION, PAGE_BYTES, RING_FILE_BYTES_MAX, RING_FILE_BYTES_MIN, SUPERBLOCK_COPIES,
@@ -24,7 +24,7 @@ pub(crate) struct Superblock {
     pub(crate) file_bytes: u64,
     /// The checkpoint number, or 0 if there is none yet.
     pub(crate) checkpoint: u64,
-    pub(crate) replay: Anchor,
+    pub(crate) replay: ChainLink,
     pub(crate) durable: u64,
     pub(crate) incarnation: u32,
     /// The UUID of the log directory, as in the manifest.
@@ -68,7 +68,7 @@ impl RingState {
 
 /// A point in the group chain: the expected position, sequence and previous hash of the next group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Anchor {
+pub(crate) struct ChainLink {
     /// Where the next group starts, unless it moves to the next generation.
     pub(crate) position: u64,
     /// The next group's sequence number.
@@ -79,7 +79,7 @@ pub(crate) struct Anchor {
 
 /// Why a superblock or manifest page was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BadPage {
+pub(crate) enum PageError {
     Damaged,
     /// The page is intact but has another format version.
     Version(u32),
@@ -107,21 +107,21 @@ impl Superblock {
         page.put_u32(self.ring_files);
         page.put_u32(self.ring_state.number());
         page.resize(PAGE_BYTES, 0);
-        self.crc = sign(&mut page);
+        self.crc = write_checksum(&mut page);
         page
     }
 
     /// Reads one copy.
-    pub(crate) fn decode(page: &[u8]) -> Result<Self, BadPage> {
+    pub(crate) fn decode(page: &[u8]) -> Result<Self, PageError> {
         let crc = verify(page, MAGIC, VERSION)?;
-        Self::fields(&page[16..], crc).map_err(|_short| BadPage::Damaged).and_then(|it| {
+        Self::fields(&page[16..], crc).map_err(|_short| PageError::Damaged).and_then(|it| {
             let size = it.file_bytes;
             let fits = (RING_FILE_BYTES_MIN..=RING_FILE_BYTES_MAX).contains(&size);
-            if fits && size.is_power_of_two() { Ok(it) } else { Err(BadPage::Damaged) }
+            if fits && size.is_power_of_two() { Ok(it) } else { Err(PageError::Damaged) }
         })
     }
 
-    fn fields(bytes: &[u8], crc: u32) -> Result<Self, Short> {
+    fn fields(bytes: &[u8], crc: u32) -> Result<Self, DecodeError> {
         let mut fields = Decoder(bytes);
         Ok(Self {
             journal: fields.array()?,
@@ -130,7 +130,7 @@ impl Superblock {
             parent_crc: fields.u32()?,
             file_bytes: fields.u64()?,
             checkpoint: fields.u64()?,
-            replay: Anchor {
+            replay: ChainLink {
                 position: fields.u64()?,
                 sequence: fields.u64()?,
                 prev_hash: fields.u64()?,
@@ -145,7 +145,7 @@ impl Superblock {
     }
 
     /// Returns the newest valid copy in a superblock file, and the number of damaged copies.
-    pub(crate) fn choose(file: &[u8]) -> Result<(Self, u32), BadPage> {
+    pub(crate) fn choose(file: &[u8]) -> Result<(Self, u32), PageError> {
         let mut newest: Option<Self> = None;
         let mut damaged = 0;
         for copy in file.chunks(PAGE_BYTES).take(SUPERBLOCK_COPIES) {
@@ -154,16 +154,16 @@ impl Superblock {
                     newest = Some(found);
                 }
                 Ok(_) => {}
-                Err(BadPage::Version(version)) => return Err(BadPage::Version(version)),
-                Err(BadPage::Damaged) => damaged += 1,
+                Err(PageError::Version(version)) => return Err(PageError::Version(version)),
+                Err(PageError::Damaged) => damaged += 1,
             }
         }
-        newest.map(|found| (found, damaged)).ok_or(BadPage::Damaged)
+        newest.map(|found| (found, damaged)).ok_or(PageError::Damaged)
     }
 }
 
 /// Computes the checksum of a page whose checksum field is zero, and stores it at byte 12.
-pub(crate) fn sign(page: &mut [u8]) -> u32 {
+pub(crate) fn write_checksum(page: &mut [u8]) -> u32 {
     let crc = crc32c(page);
     page[12..16].copy_from_slice(&crc.to_le_bytes());
     crc
@@ -171,9 +171,9 @@ pub(crate) fn sign(page: &mut [u8]) -> u32 {
 
 /// Verifies a page and returns its checksum. The checksum is checked before the version, so that
 /// corruption is not reported as another version.
-pub(crate) fn verify(page: &[u8], magic: [u8; 8], version: u32) -> Result<u32, BadPage> {
+pub(crate) fn verify(page: &[u8], magic: [u8; 8], version: u32) -> Result<u32, PageError> {
     if page.len() < PAGE_BYTES || page[..8] != magic {
-        return Err(BadPage::Damaged);
+        return Err(PageError::Damaged);
     }
     let number = |at: usize| {
         let bytes = page[at..at + 4].try_into().expect("four bytes");
@@ -182,10 +182,10 @@ pub(crate) fn verify(page: &[u8], magic: [u8; 8], version: u32) -> Result<u32, B
     let mut unsigned = page[..PAGE_BYTES].to_vec();
     unsigned[12..16].fill(0);
     if crc32c(&unsigned) != number(12) {
-        return Err(BadPage::Damaged);
+        return Err(PageError::Damaged);
     }
     if number(8) != version {
-        return Err(BadPage::Version(number(8)));
+        return Err(PageError::Version(number(8)));
     }
     Ok(number(12))
 }

@@ -16,21 +16,21 @@ use crate::config::{LogConfig, TimestampType};
 use crate::error::AppendError;
 use crate::journal::entry::{Entry, Run};
 use crate::limits::SEGMENT_BYTES_MAX;
-use crate::log::producers::{Admission, Refusal, Stamp};
-use crate::log::state::{Placement, SegmentState, crc_over_pieces};
-use crate::log::tail::Part;
+use crate::log::producers::{ProducerStamp, SequenceCheck, SequenceError};
+use crate::log::state::{BatchPlacement, SegmentState, crc_over_pieces};
+use crate::log::tail::SegmentTail;
 use crate::log::transactions::Marker;
 use crate::log::{Log, offset};
 use crate::store::flush::EVICT_TRIES;
 use crate::store::gather::PendingRun;
-use crate::store::{Inner, Ticket, count};
+use crate::store::{StoreInner, Ticket, count};
 
 /// Value of `open_run` that makes the next append start a new run.
 const NO_RUN: (u64, usize) = (0, 0);
 
 /// The source of an appended batch, like Kafka's `AppendOrigin`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
+pub enum AppendOrigin {
     /// A producer. The log assigns the offsets.
     Client,
     /// A transaction coordinator that writes a marker; see [`Log::end_transaction`].
@@ -49,7 +49,7 @@ pub struct AppendContext {
     /// The current time in milliseconds since the Unix epoch.
     pub now_ms: i64,
     /// Where the batch comes from.
-    pub origin: Origin,
+    pub origin: AppendOrigin,
     /// The largest record timestamp, if the caller parsed the records and found that it differs
     /// from the batch header.
     pub max_timestamp: Option<i64>,
@@ -57,7 +57,7 @@ pub struct AppendContext {
 
 /// The result of an append, like Kafka's `LogAppendInfo`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendInfo {
     /// The first record's offset.
     pub base_offset: Offset,
     /// The offset after the last record.
@@ -72,11 +72,11 @@ pub struct Appended {
 }
 
 /// A batch header with the offset, epoch and timestamps that the log stores.
-struct Stamped {
+struct StampedHeader {
     bytes: [u8; HEADER_BYTES],
 }
 
-impl Stamped {
+impl StampedHeader {
     fn header(&self) -> &BatchHeader {
         BatchHeader::peek(&self.bytes).expect("it is exactly a header")
     }
@@ -92,7 +92,7 @@ impl Log {
         &self,
         batch: &CheckedBatch<'_>,
         context: AppendContext,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         self.append_received(batch, context, None)
     }
 
@@ -107,15 +107,15 @@ impl Log {
         batch: &CheckedBatch<'_>,
         context: AppendContext,
         memory: Option<&Bytes>,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         let store = self.0.store.upgrade().ok_or(AppendError::Deleted)?;
-        if store.refuses() {
+        if store.rejects_writes() {
             let fenced = store.health.fence.borrow().is_some();
             return Err(if fenced { AppendError::Fenced } else { AppendError::Deleted });
         }
         let config = &*self.0.config.borrow();
-        self.admit(batch, &context, config)?;
-        if let Some(known) = self.duplicate(batch, &context)? {
+        self.validate_append(batch, &context, config)?;
+        if let Some(known) = self.check_producer(batch, &context)? {
             return Ok(known);
         }
         let bytes = batch.bytes().len();
@@ -125,15 +125,16 @@ impl Log {
         }
         let end = self.0.state.borrow().end;
         let base = match context.origin {
-            Origin::Client | Origin::Coordinator => end,
-            Origin::Replica => batch.base_offset().get(),
+            AppendOrigin::Client | AppendOrigin::Coordinator => end,
+            AppendOrigin::Replica => batch.base_offset().get(),
         };
         let next =
             base.checked_add(i64::from(batch.offset_count())).ok_or(AppendError::InvalidRecord)?;
         self.roll_if_needed(&store, config, base, bytes, context.now_ms);
         let stamped = stamp(batch, &context, config, base);
-        let kept = memory.and_then(|it| Kept::of(it, batch, store.config.tuning.keep_bytes));
-        let (segment, from, to) = self.put(&store, batch, &stamped, &context, kept);
+        let zero_copy = memory
+            .and_then(|it| ZeroCopyBlocks::of(it, batch, store.config.tuning.zero_copy_min_bytes));
+        let (segment, from, to) = self.put(&store, batch, &stamped, &context, zero_copy);
         // A marker gets its own run, because the journal may store only the batch headers of a
         // large run.
         let is_marker = batch.is_control();
@@ -143,16 +144,16 @@ impl Log {
         let pending = PendingRun { log: self.clone(), run, from, to };
         let group_bytes = store.config.tuning.group_bytes;
         let sequence =
-            store.journal.gathers.borrow_mut().add_run(group_bytes, &mut open_run, pending);
+            store.journal.pending_groups.borrow_mut().add_run(group_bytes, &mut open_run, pending);
         self.0.open_run.set(if is_marker { NO_RUN } else { open_run });
         self.0.last_ticket.set(sequence);
         store.appended(bytes);
         if self.0.on_append.waiting() > 0 {
             self.0.on_append.notify_all();
         }
-        self.tell_appended();
+        self.notify_appended();
         let append_time = config.timestamp_type == TimestampType::LogAppend;
-        Ok(Appended {
+        Ok(AppendInfo {
             base_offset: offset(base),
             next_offset: offset(next),
             log_append_time_ms: append_time.then_some(context.now_ms),
@@ -162,30 +163,30 @@ impl Log {
     }
 
     /// Checks the log's state and the batch's size, timestamps and offsets.
-    fn admit(
+    fn validate_append(
         &self,
         batch: &CheckedBatch<'_>,
         context: &AppendContext,
         config: &LogConfig,
     ) -> Result<(), AppendError> {
-        if self.is_going() {
+        if self.is_being_deleted() {
             return Err(AppendError::Deleted);
         }
         if self.is_offline() {
             return Err(AppendError::Offline);
         }
-        if self.0.cutting.get() {
+        if self.0.truncating.get() {
             return Err(AppendError::Busy);
         }
         let bytes = batch.bytes().len();
-        if context.origin == Origin::Replica {
+        if context.origin == AppendOrigin::Replica {
             let state = self.0.state.borrow();
             let last_epoch = state.epochs.last_written(state.end).unwrap_or(0);
             let continues = batch.base_offset().get() >= state.end
                 && batch.header().leader_epoch() >= last_epoch;
             return if continues { Ok(()) } else { Err(AppendError::InvalidRecord) };
         }
-        if context.origin == Origin::Coordinator {
+        if context.origin == AppendOrigin::Coordinator {
             return Ok(());
         }
         if bytes > config.max_message_bytes {
@@ -210,12 +211,12 @@ impl Log {
 
     /// Validates the producer's epoch and sequence. Returns the original result if the batch is a
     /// duplicate.
-    fn duplicate(
+    fn check_producer(
         &self,
         batch: &CheckedBatch<'_>,
         context: &AppendContext,
-    ) -> Result<Option<Appended>, AppendError> {
-        if context.origin != Origin::Client {
+    ) -> Result<Option<AppendInfo>, AppendError> {
+        if context.origin != AppendOrigin::Client {
             return Ok(None);
         }
         let Some(producer) = batch.producer() else { return Ok(None) };
@@ -230,17 +231,17 @@ impl Log {
                 _ => Ok(None),
             };
         };
-        let stamp = Stamp { id, epoch, first_sequence, last_sequence };
-        match state.producers.admit(&stamp) {
-            Ok(Admission::Append) => match state.transactions.open(id) {
+        let stamp = ProducerStamp { id, epoch, first_sequence, last_sequence };
+        match state.producers.check_sequence(&stamp) {
+            Ok(SequenceCheck::Append) => match state.transactions.open(id) {
                 Some(open) if open.epoch != epoch || !batch.is_transactional() => {
                     Err(AppendError::InTransaction)
                 }
                 _ => Ok(None),
             },
-            Ok(Admission::Duplicate(known)) => {
+            Ok(SequenceCheck::Duplicate(known)) => {
                 let append_time = self.0.config.borrow().timestamp_type == TimestampType::LogAppend;
-                Ok(Some(Appended {
+                Ok(Some(AppendInfo {
                     base_offset: offset(known.base),
                     next_offset: offset(known.last + 1),
                     log_append_time_ms: append_time.then_some(known.timestamp),
@@ -249,8 +250,8 @@ impl Log {
                     ticket: self.last_ticket(),
                 }))
             }
-            Err(Refusal::Fenced { current }) => Err(AppendError::ProducerFenced { current }),
-            Err(Refusal::OutOfOrder { expected }) => {
+            Err(SequenceError::Fenced { current }) => Err(AppendError::ProducerFenced { current }),
+            Err(SequenceError::OutOfOrder { expected }) => {
                 Err(AppendError::OutOfOrderSequence { expected, got: first_sequence })
             }
         }
@@ -260,13 +261,13 @@ impl Log {
     /// overflow.
     fn roll_if_needed(
         &self,
-        store: &Inner,
+        store: &StoreInner,
         config: &LogConfig,
         base: i64,
         bytes: usize,
         now_ms: i64,
     ) {
-        let append_at = self.0.parts.borrow().back().map(|part| part.append_at);
+        let append_at = self.0.tails.borrow().back().map(|tail| tail.append_at);
         let roll = {
             let state = self.0.state.borrow();
             match state.active() {
@@ -274,7 +275,7 @@ impl Log {
                 Some(active) if active.length == 0 && active.base <= base => false,
                 Some(active) => {
                     let mut end = u64::from(append_at.unwrap_or(active.append_position()));
-                    if bytes >= store.config.tuning.keep_bytes {
+                    if bytes >= store.config.tuning.zero_copy_min_bytes {
                         // A zero-copy batch may be padded to the next block.
                         end = end.next_multiple_of(BLOCK_BYTES as u64);
                     }
@@ -310,7 +311,7 @@ impl Log {
     }
 
     /// Seals the active segment, if there is one, and starts another at `base`.
-    pub(crate) fn roll(&self, store: &Inner, base: i64, now_ms: i64) {
+    pub(crate) fn roll(&self, store: &StoreInner, base: i64, now_ms: i64) {
         let sealed = {
             let mut state = self.0.state.borrow_mut();
             let sealed = state.active().map(|it| (it.base, it.length));
@@ -318,106 +319,123 @@ impl Log {
             sealed
         };
         {
-            let mut parts = self.0.parts.borrow_mut();
-            if let Some(part) = parts.back_mut() {
-                let padding = part.pad();
-                part.sealed = true;
+            let mut tails = self.0.tails.borrow_mut();
+            if let Some(tail) = tails.back_mut() {
+                let padding = tail.pad();
+                tail.sealed = true;
                 store.memory.unflushed.set(store.memory.unflushed.get() + u64::from(padding));
             }
-            parts.push_back(Part::new(base, 0));
+            tails.push_back(SegmentTail::new(base, 0));
         }
         let (sealed_base, sealed_bytes) = sealed.unwrap_or((base, 0));
-        store.say(self, &Entry::Roll { log: self.0.id, sealed_base, sealed_bytes, base });
+        store.queue_entry(self, &Entry::Roll { log: self.0.id, sealed_base, sealed_bytes, base });
     }
 
     /// Adds the batch to the active segment's tail, without copying `zero_copy`, and updates the
     /// log state. Returns the segment's base offset and the batch's start and end positions.
     fn put(
         &self,
-        store: &Inner,
+        store: &StoreInner,
         batch: &CheckedBatch<'_>,
-        stamped: &Stamped,
+        stamped: &StampedHeader,
         context: &AppendContext,
-        kept: Option<Kept>,
+        zero_copy: Option<ZeroCopyBlocks>,
     ) -> (i64, u32, u32) {
         let records = batch.record_bytes();
         let bytes = (HEADER_BYTES + records.len()) as u32;
         let mut state = self.0.state.borrow_mut();
         let segment = state.active().map_or(0, |it| it.base);
-        let mut parts = self.0.parts.borrow_mut();
-        if parts.back().is_none_or(|part| part.base != segment) {
+        let mut tails = self.0.tails.borrow_mut();
+        if tails.back().is_none_or(|tail| tail.base != segment) {
             let flushed = state.active().map_or(0, SegmentState::append_position);
-            parts.push_back(Part::new(segment, flushed));
+            tails.push_back(SegmentTail::new(segment, flushed));
         }
-        let part = parts.back_mut().expect("one was just added");
-        let before = part.append_at;
-        let from = match kept.filter(|kept| kept.fits(part.append_at)) {
-            Some(kept) => self.put_kept(store, part, [&stamped.bytes, records], kept),
-            None => self.put_copied(store, part, [&stamped.bytes, records]),
+        let tail = tails.back_mut().expect("one was just added");
+        let before = tail.append_at;
+        let from = match zero_copy.filter(|zero_copy| zero_copy.fits(tail.append_at)) {
+            Some(zero_copy) => {
+                self.put_zero_copy(store, tail, [&stamped.bytes, records], zero_copy)
+            }
+            None => self.put_copied(store, tail, [&stamped.bytes, records]),
         };
-        let grown = part.append_at - before;
+        let grown = tail.append_at - before;
         let header = stamped.header();
         let index_interval = self.0.config.borrow().index_interval_bytes;
         let now_ms = context.now_ms;
         let marker = Marker::of(header, records);
         let settled = if marker.is_some() { self.settled_offset() } else { 0 };
-        let placed =
-            Placement { header, position: from, bytes, now_ms, index_interval, marker, settled };
+        let placed = BatchPlacement {
+            header,
+            position: from,
+            bytes,
+            now_ms,
+            index_interval,
+            marker,
+            settled,
+        };
         let batch_crc = header.crc();
-        let new_producer =
-            state.place(&placed, |crc| crc_over_pieces(crc, &stamped.bytes, records, batch_crc));
+        let new_producer = state
+            .apply_batch(&placed, |crc| crc_over_pieces(crc, &stamped.bytes, records, batch_crc));
         store.memory.unflushed.set(store.memory.unflushed.get() + u64::from(grown));
         if new_producer {
-            let is_on_trust = context.origin == Origin::Client && header.base_sequence() > 0;
-            count(&store.counters.trusted_producers, u64::from(is_on_trust));
-            drop((state, parts));
-            store.knows_more_producers(1);
+            let is_unverified =
+                context.origin == AppendOrigin::Client && header.base_sequence() > 0;
+            count(&store.counters.unknown_producer_batches, u64::from(is_unverified));
+            drop((state, tails));
+            store.add_producers(1);
         }
         (segment, from, from + bytes)
     }
 
     /// Copies a batch (header and records) to the end of the tail. Returns its start position.
-    fn put_copied(&self, store: &Inner, part: &mut Part, batch: [&[u8]; 2]) -> u32 {
-        let (base, from) = (part.base, part.append_at);
+    fn put_copied(&self, store: &StoreInner, tail: &mut SegmentTail, batch: [&[u8]; 2]) -> u32 {
+        let (base, from) = (tail.base, tail.append_at);
         let bytes = (batch[0].len() + batch[1].len()) as u32;
         let mut chunk_bytes = self.next_chunk_bytes(store, bytes);
         if let Some(own) = own_chunk_bytes(store, bytes, chunk_bytes) {
-            part.close_chunk();
+            tail.close_chunk();
             chunk_bytes = own;
         }
-        let mut made = |start: u32, capacity: usize| {
-            store.chunk_made((self.0.id, base, start), capacity);
+        let mut on_new_chunk = |start: u32, capacity: usize| {
+            store.register_chunk((self.0.id, base, start), capacity);
             self.0.chunk_bytes.set((capacity * 2).min(store.config.tuning.chunk_bytes));
         };
         for bytes in batch {
-            part.push(&store.world, bytes, chunk_bytes, &mut made);
+            tail.push(&store.world, bytes, chunk_bytes, &mut on_new_chunk);
         }
         from
     }
 
     /// Appends a batch without copying its middle blocks, padding first if its alignment requires
     /// it (see [`ZeroCopyBlocks`]). Returns its start position.
-    fn put_kept(&self, store: &Inner, part: &mut Part, batch: [&[u8]; 2], kept: Kept) -> u32 {
-        if !kept.continues(part.append_at) {
-            part.pad();
+    fn put_zero_copy(
+        &self,
+        store: &StoreInner,
+        tail: &mut SegmentTail,
+        batch: [&[u8]; 2],
+        zero_copy: ZeroCopyBlocks,
+    ) -> u32 {
+        if !zero_copy.is_aligned_at(tail.append_at) {
+            tail.pad();
         }
-        let (base, from) = (part.base, part.append_at);
+        let (base, from) = (tail.base, tail.append_at);
         let [header, records] = batch;
-        let (first, rest) = records.split_at(kept.before - header.len());
-        let last = &rest[kept.blocks.len()..];
-        let mut made = |start, capacity| store.chunk_made((self.0.id, base, start), capacity);
+        let (first, rest) = records.split_at(zero_copy.before - header.len());
+        let last = &rest[zero_copy.blocks.len()..];
+        let mut on_new_chunk =
+            |start, capacity| store.register_chunk((self.0.id, base, start), capacity);
         // Two blocks hold this batch's last block and the next batch's first.
         for bytes in [header, first] {
-            part.push(&store.world, bytes, 2 * BLOCK_BYTES, &mut made);
+            tail.push(&store.world, bytes, 2 * BLOCK_BYTES, &mut on_new_chunk);
         }
-        part.keep(kept.blocks, made);
-        part.push(&store.world, last, 2 * BLOCK_BYTES, &mut made);
+        tail.push_zero_copy(zero_copy.blocks, on_new_chunk);
+        tail.push(&store.world, last, 2 * BLOCK_BYTES, &mut on_new_chunk);
         from
     }
 
     /// The size of the next chunk. It doubles with the log's traffic, and is smaller when many logs
     /// are dirty.
-    fn next_chunk_bytes(&self, store: &Inner, batch_bytes: u32) -> usize {
+    fn next_chunk_bytes(&self, store: &StoreInner, batch_bytes: u32) -> usize {
         let busy = store.memory.dirty.borrow().len().max(1) as u64;
         let share = (store.config.unflushed_bytes / 2 / busy) as usize;
         let most = share.clamp(BLOCK_BYTES, store.config.tuning.chunk_bytes);
@@ -428,7 +446,7 @@ impl Log {
     }
 }
 
-impl Inner {
+impl StoreInner {
     fn appended(&self, bytes: usize) {
         let counters = &self.counters;
         count(&counters.appended_bytes, bytes as u64);
@@ -440,21 +458,21 @@ impl Inner {
     }
 
     /// Adds a log's new chunk to the cache accounting and eviction order.
-    pub(crate) fn chunk_made(&self, place: crate::store::CachedChunk, capacity: usize) {
+    pub(crate) fn register_chunk(&self, key: crate::store::CachedChunk, capacity: usize) {
         self.memory.cached.set(self.memory.cached.get() + capacity as u64);
-        self.memory.cache_order.borrow_mut().push_back(place);
+        self.memory.cache_order.borrow_mut().push_back(key);
     }
 }
 
 /// The whole blocks of a batch that stay in its receive buffer. Excludes the first block, whose
 /// header is stamped, and the last partial block, which the next batch may share.
-struct Kept {
+struct ZeroCopyBlocks {
     blocks: Chunk,
     /// Number of batch bytes before `blocks`.
     before: usize,
 }
 
-impl Kept {
+impl ZeroCopyBlocks {
     /// The blocks of `batch` that can stay in `memory`, if the batch has at least `bytes_min`
     /// bytes.
     fn of(memory: &Bytes, batch: &CheckedBatch<'_>, bytes_min: usize) -> Option<Self> {
@@ -471,19 +489,19 @@ impl Kept {
 
     /// Whether `blocks` is block-aligned in the segment if the batch starts at `position`. This
     /// holds for consecutive batches of one frame.
-    const fn continues(&self, position: u32) -> bool {
+    const fn is_aligned_at(&self, position: u32) -> bool {
         (position as usize + self.before).is_multiple_of(BLOCK_BYTES)
     }
 
     /// Whether `blocks` is block-aligned at `position`, or after padding to the next block.
     const fn fits(&self, position: u32) -> bool {
-        self.continues(position) || self.before.is_multiple_of(BLOCK_BYTES)
+        self.is_aligned_at(position) || self.before.is_multiple_of(BLOCK_BYTES)
     }
 }
 
 /// The size of a dedicated chunk for a batch that is written directly to its segment. `None` if the
 /// batch would fill too little of it, or the log may not use chunks that large.
-fn own_chunk_bytes(store: &Inner, batch_bytes: u32, chunk_bytes_max: usize) -> Option<usize> {
+fn own_chunk_bytes(store: &StoreInner, batch_bytes: u32, chunk_bytes_max: usize) -> Option<usize> {
     let bytes = batch_bytes as usize;
     let own = bytes.next_power_of_two().min(store.config.tuning.chunk_bytes);
     let fits = batch_bytes >= store.config.tuning.direct_bytes && own <= 2 * chunk_bytes_max;
@@ -496,10 +514,10 @@ fn stamp(
     context: &AppendContext,
     config: &LogConfig,
     base: i64,
-) -> Stamped {
+) -> StampedHeader {
     let mut bytes = *batch.bytes().first_chunk::<HEADER_BYTES>().expect("a checked batch has one");
-    if context.origin == Origin::Replica {
-        return Stamped { bytes };
+    if context.origin == AppendOrigin::Replica {
+        return StampedHeader { bytes };
     }
     bytes[BASE_OFFSET_AT..LENGTH_AT].copy_from_slice(&base.to_be_bytes());
     bytes[LEADER_EPOCH_AT..MAGIC_AT].copy_from_slice(&context.epoch.get().to_be_bytes());
@@ -517,7 +535,7 @@ fn stamp(
         let crc = crc32c_append(crc32c(&bytes[CRC_COVERS_FROM..]), batch.record_bytes());
         bytes[CRC_AT..CRC_COVERS_FROM].copy_from_slice(&crc.to_be_bytes());
     }
-    Stamped { bytes }
+    StampedHeader { bytes }
 }
 
 /// Offset of the attributes in a batch header.

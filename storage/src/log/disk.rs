@@ -16,24 +16,24 @@ pub(crate) use cache::{ReadCache, Regions};
 use crate::error::ReadError;
 use crate::journal::entry::Entry;
 use crate::limits::PAGE_BYTES;
-use crate::log::read::{ReadLimit, ReadOutcome, Wanted, select};
+use crate::log::read::{ClippedRead, ReadLimit, ReadOutcome, select};
 use crate::log::{Log, offset};
 use crate::segment::SegmentName;
-use crate::segment::index::{BadIndex, Identity, IndexEntry, IndexPage};
+use crate::segment::index::{IndexEntry, IndexPage, IndexPageError, SegmentIdentity};
 use crate::store::files::FileKey;
-use crate::store::{Inner, Rule, count};
+use crate::store::{RecoveryRule, StoreInner, count};
 
 /// Maximum read-ahead in bytes, unless a single region is larger.
-const AHEAD_BYTES_MAX: usize = 1 << 20;
+const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 
 /// A run of index entries, from an index page or from the pending entries, and where it ends.
-struct Choice {
+struct IndexSlice {
     entries: Vec<IndexEntry>,
     end_position: u32,
     end_offset: i64,
 }
 
-impl Choice {
+impl IndexSlice {
     fn region_end(&self, at: usize) -> u32 {
         self.entries.get(at + 1).map_or(self.end_position, |next| next.position - next.gap)
     }
@@ -42,7 +42,7 @@ impl Choice {
     }
 }
 
-impl From<&IndexPage> for Choice {
+impl From<&IndexPage> for IndexSlice {
     fn from(page: &IndexPage) -> Self {
         Self {
             entries: page.entries.clone(),
@@ -68,14 +68,14 @@ impl Log {
             };
             let base = self.with_state(|state| state.segments.get(at).map(|it| it.base));
             let Some(base) = base else { continue };
-            if store.memory.reads.await_coming(self.0.id, wanted.from).await {
+            if store.memory.reads.wait_for_prefetch(self.0.id, wanted.from).await {
                 // The log may have changed while waiting, so start over.
                 continue;
             }
             let Some(regions) = self.regions(base, wanted.from, wanted.max_bytes).await? else {
                 continue;
             };
-            match answer(&regions, &wanted) {
+            match read_from_regions(&regions, &wanted) {
                 Some(outcome) => {
                     self.read_ahead(&store, &regions, &wanted, outcome.next.get());
                     return Ok(outcome);
@@ -88,27 +88,33 @@ impl Log {
 
     /// Prefetches from `next` after a read served from `regions`. Only does so if the reader is
     /// sequential, the data is not cached and the disk is not overloaded.
-    fn read_ahead(&self, store: &Rc<Inner>, regions: &Regions, wanted: &Wanted, next: i64) {
+    fn read_ahead(
+        &self,
+        store: &Rc<StoreInner>,
+        regions: &Regions,
+        wanted: &ClippedRead,
+        next: i64,
+    ) {
         let (id, base) = (self.0.id, regions.base);
-        let goes_on = store.memory.reads.goes_on(id, wanted.from, next);
+        let is_sequential = store.memory.reads.record_read(id, wanted.from, next);
         let more = self.with_state(|state| state.segment(base).is_some_and(|it| next < it.end));
         // Reads that saturate the device can delay writes by seconds.
         let busy = store.disk_is_slow();
-        if !goes_on
+        if !is_sequential
             || !more
             || busy
             || next < regions.end_offset
-            || !store.memory.reads.comes(id, next)
+            || !store.memory.reads.start_prefetch(id, next)
         {
             return;
         }
         let (log, store) = (self.clone(), Rc::clone(store));
         // Read-ahead is not charged to fetch memory, so cap it.
-        let bytes_wanted = wanted.max_bytes.min(AHEAD_BYTES_MAX);
+        let bytes_wanted = wanted.max_bytes.min(READ_AHEAD_BYTES_MAX);
         store.world.clone().spawn(TaskClass::Serve, async move {
             // Ignore errors: the real read of this range will report them.
-            let _unless_damaged = log.read_regions(&store, base, next, bytes_wanted).await;
-            store.memory.reads.is_here(id);
+            let _best_effort = log.read_regions(&store, base, next, bytes_wanted).await;
+            store.memory.reads.finish_prefetch(id);
         });
     }
 
@@ -137,7 +143,7 @@ impl Log {
     /// Like `regions`, but always reads from disk, and caches the result.
     async fn read_regions(
         &self,
-        store: &Rc<Inner>,
+        store: &Rc<StoreInner>,
         base: i64,
         from: i64,
         bytes_wanted: usize,
@@ -146,7 +152,7 @@ impl Log {
         let Some(name) = self.segment_name(base) else { return Ok(None) };
         let found = self.verified_regions(name, from, bytes_wanted).await?;
         if let Some(regions) = &found {
-            store.memory.reads.keep_regions(regions);
+            store.memory.reads.insert_regions(regions);
         }
         Ok(found)
     }
@@ -160,23 +166,25 @@ impl Log {
         bytes_wanted: usize,
     ) -> Result<Option<Rc<Regions>>, ReadError> {
         let store = self.0.store.upgrade().ok_or(ReadError::Deleted)?;
-        let (base, cuts) = (name.base, self.cuts());
-        let changed = || self.segment_name(base) != Some(name) || self.cuts() != cuts;
-        let Some(choice) = self.choose(&store, base, from).await? else { return Ok(None) };
+        let (base, truncations) = (name.base, self.truncations());
+        let changed = || self.segment_name(base) != Some(name) || self.truncations() != truncations;
+        let Some(index_slice) = self.index_slice_at(&store, base, from).await? else {
+            return Ok(None);
+        };
         // Compaction may have removed the offsets before the first entry.
-        let first = choice.entries.partition_point(|it| base + i64::from(it.relative) <= from);
+        let first = index_slice.entries.partition_point(|it| base + i64::from(it.relative) <= from);
         let first = first.saturating_sub(1);
-        if choice.entries.is_empty() || changed() {
+        if index_slice.entries.is_empty() || changed() {
             return Ok(None);
         }
-        let start = choice.entries[first].position;
+        let start = index_slice.entries[first].position;
         let mut last = first;
-        while last + 1 < choice.entries.len()
-            && (choice.region_end(last + 1) - start) as usize <= bytes_wanted
+        while last + 1 < index_slice.entries.len()
+            && (index_slice.region_end(last + 1) - start) as usize <= bytes_wanted
         {
             last += 1;
         }
-        let end = choice.region_end(last);
+        let end = index_slice.region_end(last);
         let block = self.load(&store, base, start..end).await;
         if changed() {
             return Ok(None);
@@ -187,32 +195,32 @@ impl Log {
             base,
             start,
             end,
-            end_offset: choice.region_end_offset(last, base),
-            entries: choice.entries[first..=last].to_vec(),
+            end_offset: index_slice.region_end_offset(last, base),
+            entries: index_slice.entries[first..=last].to_vec(),
             block,
         };
-        if let Some(damaged) = first_damaged(&regions, &choice, first) {
+        if let Some(damaged) = first_damaged(&regions, &index_slice, first) {
             // A concurrent read has already quarantined this range.
             if let Some(lost) = self.with_state(|state| state.quarantined_at(from)) {
                 return Err(ReadError::Lost(from..lost.end));
             }
-            let entry = choice.entries[damaged];
+            let entry = index_slice.entries[damaged];
             // If part of this region is already quarantined, the data before that part may still be
             // in memory.
             let known = self.with_state(|state| state.lost_before(from)).unwrap_or(base);
             let lost = (base + i64::from(entry.relative)).max(known)
-                ..choice.region_end_offset(damaged, base);
+                ..index_slice.region_end_offset(damaged, base);
             if !self.unchanged(base, &entry) {
                 return Ok(None);
             }
             if self.with_state(|state| state.quarantined_at(lost.start)).is_none() {
-                self.lose(&store, lost.clone(), Rule::R4);
+                self.mark_lost(&store, lost.clone(), RecoveryRule::R4);
             }
             if damaged == first {
                 return Err(ReadError::Lost(lost));
             }
             // Return the intact regions before the corrupt one.
-            regions.end = choice.region_end(damaged - 1);
+            regions.end = index_slice.region_end(damaged - 1);
             regions.end_offset = lost.start;
             regions.entries.truncate(damaged - first);
             regions.block = regions.block.slice(0..(regions.end - start) as usize);
@@ -261,29 +269,31 @@ impl Log {
                 let first = page.entries.first().map_or(0, |it| i64::from(it.relative));
                 from = from.max(base + first);
             }
-            let Some(choice) = self.choose(&store, base, from).await? else { return Ok(None) };
+            let Some(index_slice) = self.index_slice_at(&store, base, from).await? else {
+                return Ok(None);
+            };
             let at = |entry: &IndexEntry| base + i64::from(entry.relative);
-            let first = choice.entries.partition_point(|it| at(it) <= from).saturating_sub(1);
-            let hit = choice.entries[first..].iter().find(|it| it.max_timestamp >= timestamp);
+            let first = index_slice.entries.partition_point(|it| at(it) <= from).saturating_sub(1);
+            let hit = index_slice.entries[first..].iter().find(|it| it.max_timestamp >= timestamp);
             match hit {
                 Some(hit) => return self.regions(base, at(hit).max(from), 1).await,
-                None => from = choice.end_offset,
+                None => from = index_slice.end_offset,
             }
         }
     }
 
     /// The index entries around offset `from`. `None` if the segment no longer exists.
-    async fn choose(
+    async fn index_slice_at(
         &self,
-        store: &Rc<Inner>,
+        store: &Rc<StoreInner>,
         base: i64,
         from: i64,
-    ) -> Result<Option<Choice>, ReadError> {
+    ) -> Result<Option<IndexSlice>, ReadError> {
         let pending = self.with_state(|state| {
             let segment = state.segment(base)?;
             let first = segment.pending.first();
             let here = first.is_some_and(|it| base + i64::from(it.relative) <= from);
-            Some((here || segment.pages == 0).then(|| Choice {
+            Some((here || segment.pages == 0).then(|| IndexSlice {
                 entries: segment.pending.clone(),
                 end_position: segment.length,
                 end_offset: segment.end,
@@ -293,13 +303,13 @@ impl Log {
         if pending.is_some() {
             return Ok(pending);
         }
-        Ok(self.find_page(store, base, from).await?.map(|page| Choice::from(&*page)))
+        Ok(self.find_page(store, base, from).await?.map(|page| IndexSlice::from(&*page)))
     }
 
     /// The last index page that starts at or before `from`, or else the first page.
     pub(crate) async fn find_page(
         &self,
-        store: &Rc<Inner>,
+        store: &Rc<StoreInner>,
         base: i64,
         from: i64,
     ) -> Result<Option<Rc<IndexPage>>, ReadError> {
@@ -331,7 +341,7 @@ impl Log {
     /// segment or its index changed in the meantime.
     pub(crate) async fn page(
         &self,
-        store: &Rc<Inner>,
+        store: &Rc<StoreInner>,
         base: i64,
         number: u32,
     ) -> Result<Option<Rc<IndexPage>>, ReadError> {
@@ -339,43 +349,43 @@ impl Log {
             return Ok(Some(page));
         }
         let partition = self.partition();
-        let identity =
-            Identity { topic: partition.topic.get(), partition: partition.index.get(), base };
+        let identity = SegmentIdentity {
+            topic: partition.topic.get(),
+            partition: partition.index.get(),
+            base,
+        };
         let Some(name) = self.segment_name(base) else { return Ok(None) };
-        let cuts = self.cuts();
+        let truncations = self.truncations();
         let bytes = match store.file_of(self, name, true).await {
             Ok(file) => file.read_at(u64::from(number) * PAGE_BYTES as u64, PAGE_BYTES).await,
             Err(error) => Err(error),
         };
-        if self.segment_name(base) != Some(name) || self.cuts() != cuts {
+        if self.segment_name(base) != Some(name) || self.truncations() != truncations {
             return Ok(None);
         }
         let page = match bytes {
             Ok(bytes) => IndexPage::decode(&bytes, &identity, number),
-            Err(_) => Err(BadIndex::Damaged),
+            Err(_) => Err(IndexPageError::Damaged),
         };
         let length = self.with_state(|state| state.segment(base).map(|it| it.length));
         let Some(length) = length else { return Ok(None) };
-        let page =
-            page.and_then(
-                |page| {
-                    if page.end_position > length { Err(BadIndex::Wrong) } else { Ok(page) }
-                },
-            );
+        let page = page.and_then(|page| {
+            if page.end_position > length { Err(IndexPageError::Inconsistent) } else { Ok(page) }
+        });
         match page {
             Ok(page) => {
                 let page = Rc::new(page);
-                store.memory.reads.keep_page(self.0.id, &page);
+                store.memory.reads.insert_page(self.0.id, &page);
                 Ok(Some(page))
             }
             Err(bad) => {
                 let rule = match bad {
-                    BadIndex::Damaged => Rule::R7,
-                    BadIndex::Wrong => Rule::R8,
-                    BadIndex::Foreign => Rule::R16,
+                    IndexPageError::Damaged => RecoveryRule::R7,
+                    IndexPageError::Inconsistent => RecoveryRule::R8,
+                    IndexPageError::Foreign => RecoveryRule::R16,
                 };
                 tracing::warn!(%partition, base, number, ?bad, "invalid index page; rebuilding the index");
-                store.hit(rule);
+                store.count_rule(rule);
                 self.rebuild_index(store, base).await?;
                 Ok(None)
             }
@@ -385,11 +395,11 @@ impl Log {
     /// Reads a byte range of a segment from disk, taking unflushed bytes from memory.
     pub(crate) async fn load(
         &self,
-        store: &Rc<Inner>,
+        store: &Rc<StoreInner>,
         base: i64,
         range: Range<u32>,
     ) -> Result<ReadBlock, ReadError> {
-        let flushed = self.with_part(base, |part| part.flushed).unwrap_or(u32::MAX);
+        let flushed = self.with_tail(base, |tail| tail.flushed).unwrap_or(u32::MAX);
         if range.end <= flushed {
             return self.load_from_disk(store, base, range).await;
         }
@@ -397,16 +407,16 @@ impl Log {
         let chunk = store.world.chunk((range.end - range.start) as usize);
         let mut at = range.start;
         while at < range.end {
-            let from_memory = self.with_part(base, |part| {
-                let until = part.held_until(at)?.min(range.end);
-                part.bytes(at..until).try_for_each(|bytes| chunk.push(bytes).map(|_| ())).ok()?;
+            let from_memory = self.with_tail(base, |tail| {
+                let until = tail.cached_until(at)?.min(range.end);
+                tail.bytes(at..until).try_for_each(|bytes| chunk.push(bytes).map(|_| ())).ok()?;
                 Some(until)
             });
             if let Some(until) = from_memory.flatten() {
                 at = until;
                 continue;
             }
-            let held = self.with_part(base, |part| part.held_after(at)).flatten();
+            let held = self.with_tail(base, |tail| tail.first_cached_from(at)).flatten();
             let until = held.unwrap_or(range.end).min(range.end);
             let block = self.load_from_disk(store, base, at..until).await?;
             chunk.push(&block).map_err(short)?;
@@ -417,7 +427,7 @@ impl Log {
 
     async fn load_from_disk(
         &self,
-        store: &Rc<Inner>,
+        store: &Rc<StoreInner>,
         base: i64,
         range: Range<u32>,
     ) -> Result<ReadBlock, ReadError> {
@@ -428,13 +438,13 @@ impl Log {
     }
 
     /// Quarantines offsets in the log state and records that in the journal.
-    pub(crate) fn lose(&self, store: &Inner, lost: Range<i64>, rule: Rule) {
+    pub(crate) fn mark_lost(&self, store: &StoreInner, lost: Range<i64>, rule: RecoveryRule) {
         tracing::error!(partition = %self.partition(), first = lost.start, next = lost.end, "offsets are lost or corrupt; quarantining them");
-        store.hit(rule);
+        store.count_rule(rule);
         self.with_state_mut(|state| state.quarantine(lost.clone()));
-        if !store.refuses() {
+        if !store.rejects_writes() {
             let entry = Entry::Quarantine { log: self.0.id, first: lost.start, next: lost.end };
-            store.say(self, &entry);
+            store.queue_entry(self, &entry);
         }
     }
 }
@@ -445,18 +455,18 @@ pub(crate) fn io_error(error: io::Error) -> ReadError {
 }
 
 /// The index in `index_slice` of the first region whose checksum does not match.
-fn first_damaged(regions: &Regions, choice: &Choice, first: usize) -> Option<usize> {
+fn first_damaged(regions: &Regions, index_slice: &IndexSlice, first: usize) -> Option<usize> {
     (0..regions.entries.len()).map(|at| first + at).find(|&at| {
-        let entry = &choice.entries[at];
+        let entry = &index_slice.entries[at];
         let range = (entry.position - regions.start) as usize
-            ..(choice.region_end(at) - regions.start) as usize;
+            ..(index_slice.region_end(at) - regions.start) as usize;
         regions.block.get(range).is_none_or(|bytes| crc32c(bytes) != entry.crc)
     })
 }
 
 /// Selects the requested batches from `regions`. `None` if they all end before the requested
 /// offset.
-fn answer(regions: &Regions, wanted: &Wanted) -> Option<ReadOutcome> {
+fn read_from_regions(regions: &Regions, wanted: &ClippedRead) -> Option<ReadOutcome> {
     let found = select(regions, regions.base, wanted, regions.end)?;
     let within = |range: Range<u32>| {
         (range.start - regions.start) as usize..(range.end - regions.start) as usize
@@ -465,7 +475,7 @@ fn answer(regions: &Regions, wanted: &Wanted) -> Option<ReadOutcome> {
     Some(ReadOutcome { slices, bytes: found.bytes, next: offset(found.next) })
 }
 
-impl Inner {
+impl StoreInner {
     /// Opens a segment's log file for reading.
     pub(crate) async fn read_file(&self, log: &Log, base: i64) -> io::Result<Rc<runtime::File>> {
         let name = log.segment_name(base).ok_or(io::ErrorKind::NotFound)?;
@@ -490,9 +500,9 @@ impl Inner {
             self.paths.log_of(partition, name)
         };
         let options = OpenOptions { create: false, write: true, synchronous: false };
-        let cuts = log.cuts();
+        let truncations = log.truncations();
         let file = self.disk.open(path, options).await?;
-        if log.segment_name(name.base) != Some(name) || log.cuts() != cuts {
+        if log.segment_name(name.base) != Some(name) || log.truncations() != truncations {
             // Do not cache the handle: it would be mistaken for the file of the replacing segment.
             return Ok(Rc::new(file));
         }

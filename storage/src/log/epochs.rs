@@ -2,9 +2,9 @@
 
 /// Pairs of leader epoch and start offset, both increasing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Epochs(Vec<(i32, i64)>);
+pub(crate) struct LeaderEpochCache(Vec<(i32, i64)>);
 
-impl Epochs {
+impl LeaderEpochCache {
     pub(crate) const fn from_pairs(pairs: Vec<(i32, i64)>) -> Self {
         Self(pairs)
     }
@@ -14,7 +14,7 @@ impl Epochs {
     }
 
     /// Whether epochs and offsets are increasing and within the log (R9).
-    pub(crate) fn fits(&self, log_end: i64) -> bool {
+    pub(crate) fn is_consistent(&self, log_end: i64) -> bool {
         self.0.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1)
             && self.0.iter().all(|&(epoch, start)| epoch >= 0 && (0..=log_end).contains(&start))
     }
@@ -23,15 +23,15 @@ impl Epochs {
     ///
     /// A replica that was leader in a newer epoch without writing may later replicate records of
     /// older epochs. The empty epoch is removed so that it does not claim them.
-    pub(crate) fn wrote(&mut self, epoch: i32, offset: i64, end: i64) {
+    pub(crate) fn record_write(&mut self, epoch: i32, offset: i64, end: i64) {
         while self.0.last().is_some_and(|&(last, start)| last > epoch && start >= end) {
             self.0.pop();
         }
-        self.note(epoch, offset);
+        self.assign(epoch, offset);
     }
 
     /// Records that `epoch` starts at `offset`. Returns whether the cache changed.
-    pub(crate) fn note(&mut self, epoch: i32, offset: i64) -> bool {
+    pub(crate) fn assign(&mut self, epoch: i32, offset: i64) -> bool {
         match self.0.last_mut() {
             Some(last) if last.0 >= epoch => false,
             // Replace the previous epoch if it wrote nothing.

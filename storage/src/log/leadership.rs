@@ -29,7 +29,7 @@ impl Log {
     /// Records the high watermark of a replicated log. Call it before any other operation on such a
     /// log. Records above it may still be truncated, so compaction and retention leave them alone.
     /// It is persisted in checkpoints.
-    pub fn note_high_watermark(&self, to: Offset) {
+    pub fn update_high_watermark(&self, to: Offset) {
         let mut state = self.0.state.borrow_mut();
         state.high_watermark = state.high_watermark.max(to.get()).min(state.end);
         self.0.committed.set(Some(state.high_watermark));
@@ -57,11 +57,11 @@ impl Log {
             }
             state.epoch = epoch.get();
             let end = state.end;
-            state.epochs.note(epoch.get(), end);
+            state.epochs.assign(epoch.get(), end);
             end
         };
         let entry = Entry::EpochStart { log: self.0.id, epoch: epoch.get(), start };
-        Ok(store.say(self, &entry))
+        Ok(store.queue_entry(self, &entry))
     }
 
     /// Checks that the log's epoch is not above `newest`, the cluster's latest epoch, and returns
@@ -71,7 +71,7 @@ impl Log {
         let fits = self.0.state.borrow().epoch <= newest.get();
         if !fits {
             if let Some(store) = self.0.store.upgrade() {
-                store.hit(crate::Rule::R17);
+                store.count_rule(crate::RecoveryRule::R17);
             }
             tracing::error!(partition = %self.0.partition, "the log's leader epoch is ahead of the cluster's; taking the log offline");
             self.set_offline();

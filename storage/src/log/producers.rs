@@ -15,7 +15,7 @@ use crate::log::Log;
 
 /// The state of an idempotent producer, as returned by DescribeProducers (KIP-664).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KnownProducer {
+pub struct ActiveProducer {
     /// The producer id.
     pub id: i64,
     /// The producer epoch of the last batch.
@@ -27,7 +27,7 @@ pub struct KnownProducer {
     /// The epoch of the transaction coordinator that wrote the producer's last marker, or -1.
     pub coordinator_epoch: i32,
     /// The first offset of the producer's open transaction, or -1.
-    pub open_from: i64,
+    pub transaction_start_offset: i64,
 }
 
 /// Metadata of one of a producer's recent batches.
@@ -43,7 +43,7 @@ pub(crate) struct ProducedBatch {
 impl ProducedBatch {
     /// A placeholder for a batch of which only the last sequence number is known. It never matches
     /// as a duplicate.
-    const fn unseen(last_sequence: i32) -> Self {
+    const fn placeholder(last_sequence: i32) -> Self {
         Self { first_sequence: -1, last_sequence, base: -1, last: -1, timestamp: -1 }
     }
 }
@@ -54,17 +54,17 @@ pub(crate) struct Producer {
     pub(crate) epoch: i16,
     /// The producer is known only from a batch without a sequence number, so any next sequence is
     /// accepted.
-    pub(crate) is_on_trust: bool,
+    pub(crate) accepts_any_sequence: bool,
     /// Time of the last append, in milliseconds since the Unix epoch.
-    pub(crate) seen_ms: i64,
+    pub(crate) last_append_ms: i64,
     batches: [ProducedBatch; PRODUCER_BATCHES],
     count: u8,
 }
 
 impl Producer {
-    pub(crate) fn new(epoch: i16, seen_ms: i64) -> Self {
+    pub(crate) fn new(epoch: i16, last_append_ms: i64) -> Self {
         let batches = [ProducedBatch::default(); PRODUCER_BATCHES];
-        Self { epoch, is_on_trust: false, seen_ms, batches, count: 0 }
+        Self { epoch, accepts_any_sequence: false, last_append_ms, batches, count: 0 }
     }
 
     pub(crate) fn batches(&self) -> &[ProducedBatch] {
@@ -78,13 +78,13 @@ impl Producer {
         }
         self.batches[self.count as usize] = batch;
         self.count += 1;
-        self.is_on_trust = false;
+        self.accepts_any_sequence = false;
     }
 }
 
 /// The producer fields of a batch header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Stamp {
+pub(crate) struct ProducerStamp {
     pub(crate) id: i64,
     pub(crate) epoch: i16,
     pub(crate) first_sequence: i32,
@@ -93,14 +93,14 @@ pub(crate) struct Stamp {
 
 /// The result of validating a batch's sequence number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Admission {
+pub(crate) enum SequenceCheck {
     Append,
     Duplicate(ProducedBatch),
 }
 
 /// Why a producer's batch is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum SequenceError {
     /// The producer has a newer epoch.
     Fenced { current: i16 },
     /// The sequence number does not follow the producer's last batch.
@@ -116,7 +116,7 @@ impl Producers {
         self.0.len()
     }
 
-    pub(crate) fn knows(&self, id: i64) -> bool {
+    pub(crate) fn contains(&self, id: i64) -> bool {
         self.0.contains_key(&id)
     }
 
@@ -144,59 +144,73 @@ impl Producers {
     /// Validates a batch's epoch and sequence before it is appended. As in Apache Kafka, an unknown
     /// producer may use any sequence: its earlier batches may have been deleted or expired, and
     /// rejecting it would block it permanently.
-    pub(crate) fn admit(&self, stamp: &Stamp) -> Result<Admission, Refusal> {
-        let Some(producer) = self.0.get(&stamp.id) else { return Ok(Admission::Append) };
+    pub(crate) fn check_sequence(
+        &self,
+        stamp: &ProducerStamp,
+    ) -> Result<SequenceCheck, SequenceError> {
+        let Some(producer) = self.0.get(&stamp.id) else { return Ok(SequenceCheck::Append) };
         if stamp.epoch < producer.epoch {
-            return Err(Refusal::Fenced { current: producer.epoch });
+            return Err(SequenceError::Fenced { current: producer.epoch });
         }
         let expected = if stamp.epoch > producer.epoch {
             0
-        } else if producer.is_on_trust {
-            return Ok(Admission::Append);
+        } else if producer.accepts_any_sequence {
+            return Ok(SequenceCheck::Append);
         } else {
             let same = |batch: &&ProducedBatch| {
                 batch.first_sequence == stamp.first_sequence
                     && batch.last_sequence == stamp.last_sequence
             };
             if let Some(batch) = producer.batches().iter().find(same) {
-                return Ok(Admission::Duplicate(*batch));
+                return Ok(SequenceCheck::Duplicate(*batch));
             }
-            producer.batches().last().map_or(0, |last| following(last.last_sequence))
+            producer.batches().last().map_or(0, |last| next_sequence(last.last_sequence))
         };
         if stamp.first_sequence == expected {
-            Ok(Admission::Append)
+            Ok(SequenceCheck::Append)
         } else {
-            Err(Refusal::OutOfOrder { expected })
+            Err(SequenceError::OutOfOrder { expected })
         }
     }
 
     /// Records an appended batch. Returns whether the producer is new to this log.
-    pub(crate) fn note(&mut self, stamp: &Stamp, batch: ProducedBatch, seen_ms: i64) -> bool {
+    pub(crate) fn record_batch(
+        &mut self,
+        stamp: &ProducerStamp,
+        batch: ProducedBatch,
+        last_append_ms: i64,
+    ) -> bool {
         let mut new = false;
         let producer = self.0.entry(stamp.id).or_insert_with(|| {
             new = true;
-            Producer::new(stamp.epoch, seen_ms)
+            Producer::new(stamp.epoch, last_append_ms)
         });
         if producer.epoch != stamp.epoch {
-            *producer = Producer::new(stamp.epoch, seen_ms);
+            *producer = Producer::new(stamp.epoch, last_append_ms);
         }
-        producer.seen_ms = producer.seen_ms.max(seen_ms);
+        producer.last_append_ms = producer.last_append_ms.max(last_append_ms);
         producer.push(batch);
         new
     }
 
     /// Records a batch that has no sequence number. Returns whether the producer is new to this
     /// log.
-    pub(crate) fn meet(&mut self, id: i64, epoch: i16, seen_ms: i64) -> bool {
+    pub(crate) fn record_unsequenced_batch(
+        &mut self,
+        id: i64,
+        epoch: i16,
+        last_append_ms: i64,
+    ) -> bool {
         let Some(producer) = self.0.get_mut(&id) else {
-            let met = Producer { is_on_trust: true, ..Producer::new(epoch, seen_ms) };
-            self.0.insert(id, met);
+            let producer =
+                Producer { accepts_any_sequence: true, ..Producer::new(epoch, last_append_ms) };
+            self.0.insert(id, producer);
             return true;
         };
         if producer.epoch != epoch {
-            *producer = Producer::new(epoch, seen_ms);
+            *producer = Producer::new(epoch, last_append_ms);
         }
-        producer.seen_ms = producer.seen_ms.max(seen_ms);
+        producer.last_append_ms = producer.last_append_ms.max(last_append_ms);
         false
     }
 
@@ -212,21 +226,21 @@ impl Producers {
             let oldest = producer.batches()[0].first_sequence;
             producer.count = left as u8;
             if left == 0 && oldest > 0 {
-                producer.push(ProducedBatch::unseen(oldest - 1));
+                producer.push(ProducedBatch::placeholder(oldest - 1));
             }
         }
     }
 
     /// Removes producers whose last append was before `before_ms`, unless `is_retained` returns
     /// true for them. Returns the number removed.
-    pub(crate) fn expire(&mut self, before_ms: i64, stays: impl Fn(i64) -> bool) -> usize {
+    pub(crate) fn expire(&mut self, before_ms: i64, is_retained: impl Fn(i64) -> bool) -> usize {
         let before = self.0.len();
-        self.0.retain(|id, producer| producer.seen_ms >= before_ms || stays(*id));
+        self.0.retain(|id, producer| producer.last_append_ms >= before_ms || is_retained(*id));
         before - self.0.len()
     }
 
     /// Removes one producer.
-    pub(crate) fn forget(&mut self, id: i64) {
+    pub(crate) fn remove(&mut self, id: i64) {
         self.0.remove(&id);
     }
 
@@ -236,19 +250,19 @@ impl Producers {
     pub(crate) fn before(&self, start: i64, bytes_max: usize) -> Self {
         let mut found: Vec<(i64, Producer)> = Vec::new();
         for (id, known) in self.iter() {
-            let mut producer = Producer::new(known.epoch, known.seen_ms);
+            let mut producer = Producer::new(known.epoch, known.last_append_ms);
             let below = known.batches().iter().take_while(|it| it.base < start);
             below.for_each(|batch| producer.push(*batch));
             if !producer.batches().is_empty() || known.batches().is_empty() {
                 found.push((id, producer));
             }
         }
-        found.sort_unstable_by_key(|(id, producer)| (Reverse(producer.seen_ms), *id));
+        found.sort_unstable_by_key(|(id, producer)| (Reverse(producer.last_append_ms), *id));
         let mut left = bytes_max;
         let fits = |(_, producer): &(i64, Producer)| {
-            let room = left.checked_sub(codec::bytes_of(producer));
-            left = room.unwrap_or(0);
-            room.is_some()
+            let remaining = left.checked_sub(codec::bytes_of(producer));
+            left = remaining.unwrap_or(0);
+            remaining.is_some()
         };
         Self(found.into_iter().take_while(fits).collect())
     }
@@ -256,17 +270,20 @@ impl Producers {
 
 impl Log {
     /// The state of all idempotent producers, ordered by id (DescribeProducers, KIP-664).
-    pub fn producers(&self) -> Vec<KnownProducer> {
+    pub fn producers(&self) -> Vec<ActiveProducer> {
         self.with_state(|state| {
             let known = |(id, producer): (i64, &Producer)| {
                 let last = producer.batches().last();
-                KnownProducer {
+                ActiveProducer {
                     id,
                     epoch: producer.epoch,
                     last_sequence: last.map_or(-1, |batch| batch.last_sequence),
                     last_timestamp: last.map_or(-1, |batch| batch.timestamp),
                     coordinator_epoch: state.transactions.coordinator(id),
-                    open_from: state.transactions.open(id).map_or(-1, |open| open.first),
+                    transaction_start_offset: state
+                        .transactions
+                        .open(id)
+                        .map_or(-1, |open| open.first),
                 }
             };
             state.producers.iter().map(known).collect()
@@ -274,8 +291,8 @@ impl Log {
     }
 
     /// Whether the log has state for the producer.
-    pub fn knows_producer(&self, id: ProducerId) -> bool {
-        self.with_state(|state| state.producers.knows(id.get()))
+    pub fn has_producer(&self, id: ProducerId) -> bool {
+        self.with_state(|state| state.producers.contains(id.get()))
     }
 
     /// Encodes the producer state below `start` for a replica that starts at that offset, to be
@@ -283,13 +300,13 @@ impl Log {
     /// if there are none.
     pub fn producers_before(&self, start: Offset) -> Vec<u8> {
         self.with_state(|state| {
-            codec::seal(&state.producers.before(start.get(), PRODUCERS_COPIED_BYTES))
+            codec::encode_snapshot(&state.producers.before(start.get(), PRODUCERS_COPIED_BYTES))
         })
     }
 }
 
 /// The sequence after `last`: it wraps from `i32::MAX` to 0.
-const fn following(last: i32) -> i32 {
+const fn next_sequence(last: i32) -> i32 {
     protocol::batch::sequence_plus(last, 1)
 }
 

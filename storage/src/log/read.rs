@@ -12,10 +12,10 @@ use runtime::ReadBlock;
 use crate::error::ReadError;
 use crate::log::disk::Regions;
 use crate::log::state::SegmentState;
-use crate::log::tail::Part;
+use crate::log::tail::SegmentTail;
 use crate::log::{Log, offset};
 use crate::segment::index::IndexEntry;
-use crate::segment::walk::{Walk, header_at, next_offset};
+use crate::segment::walk::{BatchIter, header_at, next_offset};
 
 /// Limits for a read.
 #[derive(Debug, Clone, Copy)]
@@ -58,7 +58,7 @@ pub(crate) struct Selection {
 
 /// A read request, clipped to the offsets that are available.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Wanted {
+pub(crate) struct ClippedRead {
     pub(crate) from: i64,
     pub(crate) end: i64,
     pub(crate) max_bytes: usize,
@@ -66,7 +66,7 @@ pub(crate) struct Wanted {
 }
 
 /// Access to a segment's index entries and batch headers, in memory or read from disk.
-pub(crate) trait Source {
+pub(crate) trait BatchSource {
     fn entries(&self) -> usize;
     fn entry(&self, at: usize) -> IndexEntry;
     /// A copy of the header at a position.
@@ -77,9 +77,9 @@ pub(crate) trait Source {
 /// first batch does not end by `until`.
 #[inline]
 pub(crate) fn select(
-    source: &impl Source,
+    source: &impl BatchSource,
     base: i64,
-    wanted: &Wanted,
+    wanted: &ClippedRead,
     until: u32,
 ) -> Option<Selection> {
     let offset_of = |at: usize| base + i64::from(source.entry(at).relative);
@@ -147,14 +147,14 @@ pub(crate) fn select(
         if position >= until {
             break;
         }
-        let Some((its_next, its_size)) = header(position) else { break };
-        if its_next > wanted.end || !fits(found.bytes + its_size as usize) {
+        let Some((following_next, following_size)) = header(position) else { break };
+        if following_next > wanted.end || !fits(found.bytes + following_size as usize) {
             break;
         }
-        if position + its_size > until {
+        if position + following_size > until {
             break;
         }
-        (next, size) = (its_next, its_size);
+        (next, size) = (following_next, following_size);
     }
     if position > start {
         found.ranges.push(start..position);
@@ -179,24 +179,24 @@ fn last_before(count: usize, before: impl Fn(usize) -> bool) -> Option<usize> {
 
 /// The in-memory tail of a segment, as a source of batches.
 struct InMemory<'a> {
-    part: &'a Part,
+    tail: &'a SegmentTail,
     segment: &'a SegmentState,
 }
 
-impl Source for InMemory<'_> {
+impl BatchSource for InMemory<'_> {
     fn entries(&self) -> usize {
-        self.part.index.len() + self.segment.pending.len()
+        self.tail.index.len() + self.segment.pending.len()
     }
     fn entry(&self, at: usize) -> IndexEntry {
-        match at.checked_sub(self.part.index.len()) {
-            None => self.part.index[at],
+        match at.checked_sub(self.tail.index.len()) {
+            None => self.tail.index[at],
             Some(at) => self.segment.pending[at],
         }
     }
     #[inline]
     fn header(&self, position: u32) -> Option<[u8; HEADER_BYTES]> {
         let mut header = [0; HEADER_BYTES];
-        self.part.copy(position, &mut header)?;
+        self.tail.copy(position, &mut header)?;
         Some(header)
     }
 }
@@ -231,19 +231,19 @@ impl Log {
         };
         let state = self.0.state.borrow();
         let segment = &state.segments[at];
-        let parts = self.0.parts.borrow();
-        let Some(part) = parts.iter().rev().find(|part| part.base == segment.base) else {
+        let tails = self.0.tails.borrow();
+        let Some(tail) = tails.iter().rev().find(|tail| tail.base == segment.base) else {
             return Ok(None);
         };
-        let source = InMemory { part, segment };
+        let source = InMemory { tail, segment };
         let first = last_before(source.entries(), |at| {
             segment.base + i64::from(source.entry(at).relative) <= wanted.from
         });
-        let until = first.and_then(|at| part.held_until(source.entry(at).position));
+        let until = first.and_then(|at| tail.cached_until(source.entry(at).position));
         let Some(until) = until else { return Ok(None) };
         let until = until.min(segment.length);
         let Some(found) = select(&source, segment.base, &wanted, until) else { return Ok(None) };
-        let slices = found.ranges.into_iter().flat_map(|range| part.slices(range));
+        let slices = found.ranges.into_iter().flat_map(|range| tail.slices(range));
         let slices = slices.map(ReadBlock::from).collect();
         Ok(Some(ReadOutcome { slices, bytes: found.bytes, next: offset(found.next) }))
     }
@@ -254,7 +254,7 @@ impl Log {
         &self,
         from: Offset,
         limit: &ReadLimit,
-    ) -> Result<Option<(Wanted, usize)>, ReadError> {
+    ) -> Result<Option<(ClippedRead, usize)>, ReadError> {
         let state = self.0.state.borrow();
         if state.lifecycle != crate::log::state::Lifecycle::Live {
             return Err(ReadError::Deleted);
@@ -287,7 +287,7 @@ impl Log {
             return Ok(None);
         }
         let (max_bytes, at_least_one) = (limit.max_bytes, limit.at_least_one);
-        Ok(Some((Wanted { from, end, max_bytes, at_least_one }, at)))
+        Ok(Some((ClippedRead { from, end, max_bytes, at_least_one }, at)))
     }
 
     /// Finds the first record at or after the log start whose timestamp is at least `timestamp`
@@ -328,13 +328,13 @@ impl Regions {
                 continue;
             }
             let start = (entry.position - self.start) as usize;
-            for placed in Walk::new(&self.block[start..], entry.position, next) {
+            for placed in BatchIter::new(&self.block[start..], entry.position, next) {
                 next = placed.next_offset();
                 if placed.header.max_timestamp() < timestamp || next <= from {
                     continue;
                 }
                 let Ok(batch) = RawBatch(placed.bytes).check() else { continue };
-                if let Some(found) = first_in_time(&batch, timestamp, from) {
+                if let Some(found) = first_record_at_or_after(&batch, timestamp, from) {
                     return Some(found);
                 }
             }
@@ -344,11 +344,15 @@ impl Regions {
 }
 
 /// Maximum decompressed size of a batch in a timestamp lookup.
-const UNPACKED_MAX: usize = 64 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 /// The first record of a batch whose timestamp is at least `timestamp` and whose offset is at least
 /// `from`.
-fn first_in_time(batch: &CheckedBatch<'_>, timestamp: i64, from: i64) -> Option<TimestampedOffset> {
+fn first_record_at_or_after(
+    batch: &CheckedBatch<'_>,
+    timestamp: i64,
+    from: i64,
+) -> Option<TimestampedOffset> {
     let whole = |timestamp| {
         let offset = offset(batch.base_offset().get().max(from));
         Some(TimestampedOffset { timestamp, offset })
@@ -356,15 +360,15 @@ fn first_in_time(batch: &CheckedBatch<'_>, timestamp: i64, from: i64) -> Option<
     if batch.is_log_append_time() {
         return whole(batch.max_timestamp());
     }
-    let unpacked;
+    let decompressed;
     let mut records = match batch.compression() {
         Compression::None => batch.records(),
         codec => {
-            match decompress(codec, batch.record_bytes(), UNPACKED_MAX) {
-                Ok(bytes) => unpacked = bytes,
+            match decompress(codec, batch.record_bytes(), DECOMPRESSED_BYTES_MAX) {
+                Ok(bytes) => decompressed = bytes,
                 Err(_) => return whole(batch.max_timestamp()),
             }
-            Records::new(batch.header(), &unpacked)
+            Records::new(batch.header(), &decompressed)
         }
     };
     records.find_map(|record| {

@@ -12,15 +12,15 @@ use crate::error::ReadError;
 use crate::limits::{BLOCK_BYTES, INDEX_PAGE_ENTRIES_WANTED, PAGE_BYTES, round_up};
 use crate::log::Log;
 use crate::log::disk::io_error;
-use crate::log::state::{Placement, SegmentState};
-use crate::segment::index::{Identity, IndexEntry, IndexPage};
+use crate::log::state::{BatchPlacement, SegmentState};
+use crate::segment::index::{IndexEntry, IndexPage, SegmentIdentity};
 use crate::segment::walk::{batch_bytes, header_at, next_offset};
-use crate::store::{Inner, Rule};
+use crate::store::{RecoveryRule, StoreInner};
 
 /// How long to wait for the flusher to release a log before the caller retries.
-const FLUSHER_TAKES: Duration = Duration::from_millis(20);
+const FLUSH_WAIT_TIMEOUT: Duration = Duration::from_millis(20);
 
-struct Scanned {
+struct SegmentScan {
     entries: Vec<IndexEntry>,
     end: u32,
     end_offset: i64,
@@ -30,13 +30,13 @@ impl Log {
     /// Rebuilds a segment's index pages from its batches, up to the first pending index entry.
     pub(crate) async fn rebuild_index(
         &self,
-        store: &Rc<Inner>,
+        store: &Rc<StoreInner>,
         base: i64,
     ) -> Result<(), ReadError> {
         let Some(_busy) = self.begin_flush() else {
             // The flusher is working on this log. Wait briefly and let the caller retry.
-            let landed = store.memory.landed.notified();
-            let _either = store.world.timeout(FLUSHER_TAKES, landed).await;
+            let progress = store.memory.io_progress.notified();
+            let _either = store.world.timeout(FLUSH_WAIT_TIMEOUT, progress).await;
             return Ok(());
         };
         let segment = self.with_state(|state| state.segment(base).cloned());
@@ -45,15 +45,19 @@ impl Log {
         let scanned = self.scan_segment(store, &segment, paged_end).await?;
         let mut entries = scanned.entries;
         let partition = self.partition();
-        let identity =
-            Identity { topic: partition.topic.get(), partition: partition.index.get(), base };
+        let identity = SegmentIdentity {
+            topic: partition.topic.get(),
+            partition: partition.index.get(),
+            base,
+        };
         let mut number = 0;
         let mut largest = -1;
         let file = store.make_index(self, segment.name()).await.map_err(io_error)?;
         while !entries.is_empty() {
-            let some: Vec<_> =
+            let page_entries: Vec<_> =
                 entries.drain(..entries.len().min(INDEX_PAGE_ENTRIES_WANTED)).collect();
-            largest = some.iter().map(|it| it.max_timestamp).max().unwrap_or(-1).max(largest);
+            largest =
+                page_entries.iter().map(|it| it.max_timestamp).max().unwrap_or(-1).max(largest);
             let next = entries.first();
             let page = IndexPage {
                 identity,
@@ -61,7 +65,7 @@ impl Log {
                 end_position: next.map_or(scanned.end, |it| it.position - it.gap),
                 end_offset: next.map_or(scanned.end_offset, |it| base + i64::from(it.relative)),
                 max_timestamp: largest,
-                entries: some,
+                entries: page_entries,
             };
             let chunk = store.world.chunk(PAGE_BYTES);
             chunk.push(&page.encode()).expect("a page fits");
@@ -92,10 +96,10 @@ impl Log {
     /// ones.
     async fn scan_segment(
         &self,
-        store: &Rc<Inner>,
+        store: &Rc<StoreInner>,
         segment: &SegmentState,
         until: u32,
-    ) -> Result<Scanned, ReadError> {
+    ) -> Result<SegmentScan, ReadError> {
         let mut state = self.with_state(|state| {
             let mut fresh = crate::log::state::LogState::new(0, state.partition, -1, segment.base);
             fresh.roll(segment.base, 0);
@@ -135,12 +139,12 @@ impl Log {
                 // A compacted log, or a replica of one, has offset gaps. They are a loss only after
                 // corrupt bytes.
                 if missing {
-                    self.lose(store, next..base_offset, Rule::R4);
+                    self.mark_lost(store, next..base_offset, RecoveryRule::R4);
                 }
                 state.end = base_offset;
             }
             missing = false;
-            let placement = Placement {
+            let placement = BatchPlacement {
                 header,
                 position,
                 bytes: batch.len() as u32,
@@ -149,20 +153,20 @@ impl Log {
                 marker: None,
                 settled: 0,
             };
-            state.place(&placement, |crc| protocol::crc::crc32c_append(crc, batch));
+            state.apply_batch(&placement, |crc| protocol::crc::crc32c_append(crc, batch));
             position += batch_bytes(header).unwrap_or(batch.len()) as u32;
             debug_assert_eq!(state.end, next_offset(header));
-            store.world.turn_if_needed().await;
+            store.world.yield_if_needed().await;
         }
         let first_pending = segment.pending.first();
         let end_offset =
             first_pending.map_or(segment.end, |it| segment.base + i64::from(it.relative));
         if state.end < end_offset && missing {
-            self.lose(store, state.end..end_offset, Rule::R4);
+            self.mark_lost(store, state.end..end_offset, RecoveryRule::R4);
         }
         let scanned = state.segments.pop_back();
         let entries = scanned.as_ref().map_or(Vec::new(), |it| it.pending.clone());
-        Ok(Scanned { entries, end: scanned.map_or(0, |it| it.length), end_offset })
+        Ok(SegmentScan { entries, end: scanned.map_or(0, |it| it.length), end_offset })
     }
 
     /// Checks the segment files against the log state, once per log (R13, R14).
@@ -175,26 +179,26 @@ impl Log {
             let flushed = state.segments.iter().filter(|it| it.flushed > 0);
             flushed.map(|it| (it.base, it.flushed.min(it.length), it.base..it.end)).collect()
         });
-        let cuts = self.cuts();
-        for (base, least, offsets) in segments {
+        let truncations = self.truncations();
+        for (base, expected_len, offsets) in segments {
             let length = match store.read_file(self, base).await {
                 Ok(file) => file.len().await.map_err(io_error)?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
                 Err(error) => return Err(io_error(error)),
             };
-            if length < u64::from(least) && self.cuts() == cuts {
+            if length < u64::from(expected_len) && self.truncations() == truncations {
                 let lost = self.offsets_beyond(&store, base, length, offsets).await;
-                self.lose(&store, lost, Rule::R13);
+                self.mark_lost(&store, lost, RecoveryRule::R13);
             }
         }
-        let _held = self.hold_files(&store).await.map_err(io_error)?;
+        let _held = self.lock_files(&store).await.map_err(io_error)?;
         store.sweep_partition(self).await.map_err(io_error)
     }
 
     /// The offsets of a segment that lie beyond a file length of `length`.
     async fn offsets_beyond(
         &self,
-        store: &Rc<Inner>,
+        store: &Rc<StoreInner>,
         base: i64,
         length: u64,
         all: Range<i64>,

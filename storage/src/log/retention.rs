@@ -5,11 +5,11 @@ use crate::journal::entry::Entry;
 use crate::log::Log;
 use crate::log::state::SegmentState;
 use crate::segment::SegmentName;
-use crate::store::Inner;
+use crate::store::StoreInner;
 
 /// Which retention rules to apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum RetentionScope {
     /// Delete only segments below the log start offset.
     LogStart,
     /// Also apply `retention.ms` and `retention.bytes`.
@@ -19,8 +19,13 @@ pub(crate) enum Reach {
 impl Log {
     /// Rolls the active segment if it is too old, advances the log start offset according to
     /// retention, and returns the segments that are now below it.
-    pub(crate) fn retain(&self, store: &Inner, now_ms: i64, reach: Reach) -> Vec<SegmentName> {
-        let limited = reach == Reach::Limits;
+    pub(crate) fn apply_retention(
+        &self,
+        store: &StoreInner,
+        now_ms: i64,
+        scope: RetentionScope,
+    ) -> Vec<SegmentName> {
+        let limited = scope == RetentionScope::Limits;
         let config = self.0.config.borrow().clone();
         let old = {
             let state = self.0.state.borrow();
@@ -63,9 +68,9 @@ impl Log {
             }
             start
         };
-        let rose = self.0.state.borrow_mut().trim(start);
-        if rose {
-            store.say(self, &Entry::LogStart { log: self.id(), to: start });
+        let advanced = self.0.state.borrow_mut().trim(start);
+        if advanced {
+            store.queue_entry(self, &Entry::LogStart { log: self.id(), to: start });
         }
         let state = self.0.state.borrow();
         let sealed = state.segments.len().saturating_sub(1);
@@ -74,21 +79,21 @@ impl Log {
     }
 
     /// Removes a segment that is being deleted from the log state and from memory.
-    pub(crate) fn drop_segment(&self, store: &Inner, base: i64) {
+    pub(crate) fn drop_segment(&self, store: &StoreInner, base: i64) {
         self.0.state.borrow_mut().segments.retain(|it| it.base != base);
         self.forget_segment(store, base);
     }
 
     /// Drops a segment's in-memory tail and its cached file handles.
-    pub(crate) fn forget_segment(&self, store: &Inner, base: i64) {
+    pub(crate) fn forget_segment(&self, store: &StoreInner, base: i64) {
         let mut freed = 0;
         let mut held = 0;
-        self.0.parts.borrow_mut().retain(|part| {
-            if part.base == base {
-                freed += part.unflushed();
-                held += part.held_bytes();
+        self.0.tails.borrow_mut().retain(|tail| {
+            if tail.base == base {
+                freed += tail.unflushed();
+                held += tail.cached_bytes();
             }
-            part.base != base
+            tail.base != base
         });
         store.sub_unflushed(freed);
         store.memory.cached.set(store.memory.cached.get().saturating_sub(held as u64));

@@ -8,9 +8,9 @@ use protocol::batch::{Attributes, BatchHeader, HEADER_BYTES, NO_PRODUCER};
 use protocol::crc::crc32c_append;
 use protocol::ids::TopicPartition;
 
-use crate::checksum::{JOIN_FROM_BYTES, join};
-use crate::log::epochs::Epochs;
-use crate::log::producers::{ProducedBatch, Producers, Stamp};
+use crate::checksum::{COMBINE_MIN_BYTES, combine};
+use crate::log::epochs::LeaderEpochCache;
+use crate::log::producers::{ProducedBatch, ProducerStamp, Producers};
 use crate::log::transactions::{Marker, Transactions};
 use crate::segment::SegmentName;
 use crate::segment::index::IndexEntry;
@@ -23,7 +23,7 @@ pub(crate) enum Lifecycle {
     /// The log's files are being removed.
     Deleting,
     /// The log's directory is being moved to `.stray`.
-    Straying,
+    MovingToStray,
 }
 
 /// The state of one log.
@@ -39,7 +39,7 @@ pub(crate) struct LogState {
     pub(crate) high_watermark: i64,
     /// The latest leader epoch, or -1 if there is none.
     pub(crate) epoch: i32,
-    pub(crate) epochs: Epochs,
+    pub(crate) epochs: LeaderEpochCache,
     /// The offset below which the log has been compacted.
     pub(crate) cleaned: i64,
     /// Sorted offset ranges that are lost or unreadable on this replica.
@@ -111,7 +111,7 @@ impl SegmentState {
 }
 
 /// A batch and its position in the active segment, during an append or replay.
-pub(crate) struct Placement<'a> {
+pub(crate) struct BatchPlacement<'a> {
     /// The stored header, with base offset and leader epoch stamped.
     pub(crate) header: &'a BatchHeader,
     pub(crate) position: u32,
@@ -133,7 +133,7 @@ pub(crate) fn crc_over_pieces(
     records: &[u8],
     batch_crc: u32,
 ) -> u32 {
-    if HEADER_BYTES + records.len() < JOIN_FROM_BYTES {
+    if HEADER_BYTES + records.len() < COMBINE_MIN_BYTES {
         return crc32c_append(crc32c_append(crc, header), records);
     }
     crc_from_header(crc, header, (HEADER_BYTES + records.len()) as u32, batch_crc)
@@ -143,7 +143,7 @@ pub(crate) fn crc_over_pieces(
 /// first 21 bytes.
 pub(crate) fn crc_from_header(crc: u32, header: &[u8], batch_bytes: u32, batch_crc: u32) -> u32 {
     let front = protocol::batch::CRC_COVERS_FROM;
-    join(crc32c_append(crc, &header[..front]), batch_crc, batch_bytes - front as u32)
+    combine(crc32c_append(crc, &header[..front]), batch_crc, batch_bytes - front as u32)
 }
 
 impl LogState {
@@ -156,7 +156,7 @@ impl LogState {
             end: first,
             high_watermark: first,
             epoch,
-            epochs: Epochs::default(),
+            epochs: LeaderEpochCache::default(),
             cleaned: first,
             quarantined: Vec::new(),
             segments: VecDeque::new(),
@@ -199,14 +199,18 @@ impl LogState {
     pub(crate) fn swap(&mut self, bases: Range<i64>, segment: SegmentState) -> Vec<SegmentState> {
         let first = self.segments.partition_point(|it| it.base < bases.start);
         let next = self.segments.partition_point(|it| it.base < bases.end).max(first);
-        let gone = self.segments.drain(first..next).collect();
+        let removed = self.segments.drain(first..next).collect();
         self.segments.insert(first, segment);
-        gone
+        removed
     }
 
     /// Updates the state for a batch appended to the active segment. `crc` extends a region's
     /// checksum over the batch. Returns whether the batch's producer is new to this log.
-    pub(crate) fn place(&mut self, placed: &Placement<'_>, crc: impl FnOnce(u32) -> u32) -> bool {
+    pub(crate) fn apply_batch(
+        &mut self,
+        placed: &BatchPlacement<'_>,
+        crc: impl FnOnce(u32) -> u32,
+    ) -> bool {
         let header = placed.header;
         let (base, next) = (header.base_offset(), next_offset(header));
         debug_assert!(base >= self.end, "a batch of {base} behind the end {}", self.end);
@@ -238,19 +242,19 @@ impl LogState {
             segment.max_timestamp = timestamp;
             segment.max_timestamp_offset = base;
         }
-        self.epochs.wrote(header.leader_epoch(), base, self.end);
+        self.epochs.record_write(header.leader_epoch(), base, self.end);
         self.end = next;
         self.epoch = self.epoch.max(header.leader_epoch());
         if header.producer_id() == NO_PRODUCER {
             return false;
         }
         if header.attributes().has(Attributes::TRANSACTIONAL) {
-            self.note_transaction(placed, base, next - 1);
+            self.record_transaction(placed, base, next - 1);
         }
-        self.note_producer(header, base, next - 1, placed.now_ms)
+        self.record_producer(header, base, next - 1, placed.now_ms)
     }
 
-    fn note_transaction(&mut self, placed: &Placement<'_>, base: i64, last: i64) {
+    fn record_transaction(&mut self, placed: &BatchPlacement<'_>, base: i64, last: i64) {
         let header = placed.header;
         let producer = header.producer_id();
         if let Some(marker) = placed.marker {
@@ -258,18 +262,22 @@ impl LogState {
             self.transactions.end(producer, last, marker, settled);
         } else if header.record_count() > 0 {
             // Ignore batches that compaction emptied, because their marker may have been removed.
-            self.transactions.wrote(producer, header.producer_epoch(), base);
+            self.transactions.record_batch(producer, header.producer_epoch(), base);
         }
     }
 
-    fn note_producer(&mut self, header: &BatchHeader, base: i64, last: i64, now_ms: i64) -> bool {
+    fn record_producer(&mut self, header: &BatchHeader, base: i64, last: i64, now_ms: i64) -> bool {
         if header.base_sequence() < 0 {
-            return self.producers.meet(header.producer_id(), header.producer_epoch(), now_ms);
+            return self.producers.record_unsequenced_batch(
+                header.producer_id(),
+                header.producer_epoch(),
+                now_ms,
+            );
         }
         let first_sequence = header.base_sequence();
         let last_sequence =
             protocol::batch::sequence_plus(first_sequence, header.last_offset_delta());
-        let stamp = Stamp {
+        let stamp = ProducerStamp {
             id: header.producer_id(),
             epoch: header.producer_epoch(),
             first_sequence,
@@ -282,7 +290,7 @@ impl LogState {
             last,
             timestamp: header.max_timestamp(),
         };
-        self.producers.note(&stamp, batch, now_ms)
+        self.producers.record_batch(&stamp, batch, now_ms)
     }
 
     /// Marks offsets as lost. They are never reassigned.
@@ -318,15 +326,15 @@ impl LogState {
         kept: Option<SegmentState>,
         now_ms: i64,
     ) -> Vec<SegmentState> {
-        let first_gone = self.segments.partition_point(|it| it.base < end);
-        let mut gone: Vec<SegmentState> = self.segments.drain(first_gone..).collect();
+        let first_removed = self.segments.partition_point(|it| it.base < end);
+        let mut removed: Vec<SegmentState> = self.segments.drain(first_removed..).collect();
         if let Some(kept) = kept
             && let Some(last) = self.segments.back_mut().filter(|it| it.base == kept.base)
         {
             *last = kept;
         }
         // Also remove the last segment if it has no data below `end`.
-        gone.extend(self.segments.pop_back_if(|last| last.length == 0));
+        removed.extend(self.segments.pop_back_if(|last| last.length == 0));
         self.end = end;
         self.high_watermark = self.high_watermark.min(end);
         self.cleaned = self.cleaned.min(end);
@@ -338,21 +346,21 @@ impl LogState {
             lost.start < lost.end
         });
         self.roll(end, now_ms);
-        gone
+        removed
     }
 
     /// Empties the log and restarts it at `start`. Returns the removed segments.
     pub(crate) fn start_at(&mut self, start: i64, now_ms: i64) -> Vec<SegmentState> {
-        let gone = std::mem::take(&mut self.segments).into();
+        let removed = std::mem::take(&mut self.segments).into();
         let fresh = Self::new(self.id, self.partition, self.epoch, start);
         *self = Self { lifecycle: self.lifecycle, ..fresh };
         self.roll(start, now_ms);
-        gone
+        removed
     }
 
     /// Records that the log is compacted below `to`, so no records of aborted transactions remain
     /// there.
-    pub(crate) fn was_cleaned(&mut self, to: i64) {
+    pub(crate) fn mark_cleaned(&mut self, to: i64) {
         self.cleaned = self.cleaned.max(to);
         self.transactions.forget_aborted(to);
     }

@@ -15,7 +15,7 @@ use crate::segment::index::IndexEntry;
 /// in the segment.
 ///
 /// Invariant: `flushed <= submitted <= append_at`. The first two are block-aligned.
-pub(crate) struct Part {
+pub(crate) struct SegmentTail {
     pub(crate) base: i64,
     /// Position of the next batch.
     pub(crate) append_at: u32,
@@ -30,14 +30,14 @@ pub(crate) struct Part {
     /// All bytes below this are durable, in the journal or in the segment.
     pub(crate) durable: u32,
     /// All bytes below this were assigned to a journal group.
-    pub(crate) placed: u32,
+    pub(crate) journaled: u32,
     /// End of the last batch. Padding may follow.
     data_end: u32,
     /// (ring generation, position) pairs: which generation holds the bytes from that position on.
     marks: VecDeque<(u64, u32)>,
     /// Chunks in position order, each starting on a block boundary. Gaps between them are in the
     /// segment file or are lost.
-    held: VecDeque<Held>,
+    chunks: VecDeque<TailChunk>,
     /// Index entries that were already written to the index file but whose bytes are still in
     /// memory.
     pub(crate) index: VecDeque<IndexEntry>,
@@ -46,7 +46,7 @@ pub(crate) struct Part {
     /// The file is being created or extended.
     pub(crate) preparing: bool,
     /// The file's directory entry is durable.
-    pub(crate) named: bool,
+    pub(crate) name_is_durable: bool,
     /// Chunks that start below this position accept no bytes beyond it.
     closed_at: u32,
     /// End of the bytes that were last journaled again (`docs/format.md` 3.6), or 0 if there are
@@ -54,41 +54,41 @@ pub(crate) struct Part {
     repeated: u32,
 }
 
-struct Held {
+struct TailChunk {
     start: u32,
     chunk: Chunk,
 }
 
 /// Prints the positions but not the data.
-impl fmt::Debug for Part {
+impl fmt::Debug for SegmentTail {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SegmentTail")
             .field("base", &self.base)
             .field("flushed", &self.flushed)
             .field("submitted", &self.submitted)
             .field("outstanding", &self.outstanding)
-            .field("journaled", &self.placed)
+            .field("journaled", &self.journaled)
             .field("data_end", &self.data_end)
             .field("append_at", &self.append_at)
-            .field("cached_until", &self.held.back().map(Held::end))
+            .field("cached_until", &self.chunks.back().map(TailChunk::end))
             .finish_non_exhaustive()
     }
 }
 
-impl Held {
+impl TailChunk {
     fn end(&self) -> u32 {
         self.start + self.chunk.len() as u32
     }
 }
 
 /// One part of a segment write: a byte range of a chunk and its position in the segment.
-pub(crate) struct Piece {
+pub(crate) struct WritePiece {
     pub(crate) chunk: Chunk,
     pub(crate) range: Range<usize>,
     pub(crate) position: u32,
 }
 
-impl Part {
+impl SegmentTail {
     /// Creates an empty tail for a segment whose bytes below `flushed` are in its file. Appends
     /// continue at `flushed`, which must be block-aligned.
     pub(crate) fn new(base: i64, flushed: u32) -> Self {
@@ -100,27 +100,39 @@ impl Part {
             outstanding: Vec::new(),
             flushed,
             durable: flushed,
-            placed: flushed,
+            journaled: flushed,
             data_end: flushed,
             marks: VecDeque::new(),
-            held: VecDeque::new(),
+            chunks: VecDeque::new(),
             index: VecDeque::new(),
             allocated: 0,
             preparing: false,
-            named: flushed > 0,
+            name_is_durable: flushed > 0,
             closed_at: 0,
             repeated: 0,
         }
     }
 
     /// Asserts the position invariants in debug builds. Replay may violate them temporarily.
-    fn check(&self) {
+    fn check_invariants(&self) {
         debug_assert!(self.flushed <= self.submitted, "flushed is beyond submitted: {self:?}");
-        debug_assert!(self.submitted <= self.append_at, "submitted is beyond the append position: {self:?}");
-        debug_assert!(self.data_end <= self.append_at, "data ends beyond the append position: {self:?}");
-        debug_assert!(self.placed <= self.append_at, "journaled is beyond the append position: {self:?}");
-        let ends_with_memory = self.held.back().is_none_or(|held| held.end() == self.append_at);
-        debug_assert!(ends_with_memory, "the last chunk does not end at the append position: {self:?}");
+        debug_assert!(
+            self.submitted <= self.append_at,
+            "submitted is beyond the append position: {self:?}"
+        );
+        debug_assert!(
+            self.data_end <= self.append_at,
+            "data ends beyond the append position: {self:?}"
+        );
+        debug_assert!(
+            self.journaled <= self.append_at,
+            "journaled is beyond the append position: {self:?}"
+        );
+        let ends_with_memory = self.chunks.back().is_none_or(|entry| entry.end() == self.append_at);
+        debug_assert!(
+            ends_with_memory,
+            "the last chunk does not end at the append position: {self:?}"
+        );
     }
 
     /// Number of bytes that are not yet flushed to the segment file.
@@ -132,8 +144,8 @@ impl Part {
     /// everything if `all` is set. Bytes that are not journaled yet are excluded, because they may
     /// be about to be written directly.
     pub(crate) fn writable(&self, all: bool) -> u32 {
-        if self.placed < self.data_end {
-            round_down(self.placed)
+        if self.journaled < self.data_end {
+            round_down(self.journaled)
         } else if all || self.sealed {
             self.append_at
         } else {
@@ -154,10 +166,10 @@ impl Part {
         world: &World,
         bytes: &[u8],
         chunk_bytes: usize,
-        made: impl FnMut(u32, usize),
+        on_new_chunk: impl FnMut(u32, usize),
     ) {
-        self.fill(world, bytes, chunk_bytes, made);
-        self.check();
+        self.fill(world, bytes, chunk_bytes, on_new_chunk);
+        self.check_invariants();
     }
 
     fn fill(
@@ -165,27 +177,28 @@ impl Part {
         world: &World,
         mut bytes: &[u8],
         chunk_bytes: usize,
-        mut made: impl FnMut(u32, usize),
+        mut on_new_chunk: impl FnMut(u32, usize),
     ) {
         while !bytes.is_empty() {
-            let room = match self.held.back() {
-                Some(held) if held.end() == self.append_at => {
-                    let closed = held.start < self.closed_at;
+            let available = match self.chunks.back() {
+                Some(entry) if entry.end() == self.append_at => {
+                    let closed = entry.start < self.closed_at;
                     let until = if closed { self.closed_at } else { u32::MAX };
-                    held.chunk.room().min(until.saturating_sub(held.end()) as usize)
+                    entry.chunk.remaining().min(until.saturating_sub(entry.end()) as usize)
                 }
                 _ => 0,
             };
-            if room == 0 {
+            if available == 0 {
                 debug_assert!(self.append_at.is_multiple_of(BLOCK_BYTES as u32));
                 let chunk = world.lazy_chunk(chunk_bytes);
-                made(self.append_at, chunk.capacity());
-                self.held.push_back(Held { start: self.append_at, chunk });
+                on_new_chunk(self.append_at, chunk.capacity());
+                self.chunks.push_back(TailChunk { start: self.append_at, chunk });
                 continue;
             }
-            let (now, later) = bytes.split_at(room.min(bytes.len()));
-            let held = self.held.back().expect("a chunk with free capacity was just found or added");
-            held.chunk.push(now).expect("the length is limited to the free capacity");
+            let (now, later) = bytes.split_at(available.min(bytes.len()));
+            let entry =
+                self.chunks.back().expect("a chunk with free capacity was just found or added");
+            entry.chunk.push(now).expect("the length is limited to the free capacity");
             self.append_at += now.len() as u32;
             self.data_end = self.append_at;
             bytes = later;
@@ -193,14 +206,14 @@ impl Part {
     }
 
     /// Appends a chunk of whole blocks without copying. The append position must be block-aligned.
-    pub(crate) fn keep(&mut self, chunk: Chunk, made: impl FnOnce(u32, usize)) {
+    pub(crate) fn push_zero_copy(&mut self, chunk: Chunk, on_new_chunk: impl FnOnce(u32, usize)) {
         debug_assert!(self.append_at.is_multiple_of(BLOCK_BYTES as u32));
-        made(self.append_at, chunk.capacity());
+        on_new_chunk(self.append_at, chunk.capacity());
         let start = self.append_at;
         self.append_at += chunk.len() as u32;
         self.data_end = self.append_at;
-        self.held.push_back(Held { start, chunk });
-        self.check();
+        self.chunks.push_back(TailChunk { start, chunk });
+        self.check_invariants();
     }
 
     /// Pads the last block with zeros, so that the next batch starts on a new block. Returns the
@@ -208,8 +221,8 @@ impl Part {
     pub(crate) fn pad(&mut self) -> u32 {
         let padding = round_up(self.append_at) - self.append_at;
         if padding > 0 {
-            let held = self.held.back().expect("a block that is partly filled is in memory");
-            held.chunk.pad_to_block();
+            let entry = self.chunks.back().expect("a block that is partly filled is in memory");
+            entry.chunk.pad_to_block();
             self.append_at += padding;
         }
         padding
@@ -221,13 +234,13 @@ impl Part {
         &mut self,
         world: &World,
         position: u32,
-        mut made: impl FnMut(u32, usize),
+        mut on_new_chunk: impl FnMut(u32, usize),
     ) {
         if position <= round_up(self.append_at)
             && !self.append_at.is_multiple_of(BLOCK_BYTES as u32)
         {
             let zeros = vec![0; (position - self.append_at) as usize];
-            self.push(world, &zeros, BLOCK_BYTES, &mut made);
+            self.push(world, &zeros, BLOCK_BYTES, &mut on_new_chunk);
             return;
         }
         self.pad();
@@ -235,21 +248,21 @@ impl Part {
         self.append_at = start;
         if position > start {
             let zeros = vec![0; (position - start) as usize];
-            self.push(world, &zeros, BLOCK_BYTES, &mut made);
+            self.push(world, &zeros, BLOCK_BYTES, &mut on_new_chunk);
         }
     }
 
     /// During recovery, records that the whole blocks `[from, end)` are in the segment file.
     /// Appends continue at `end`.
-    pub(crate) fn found(
+    pub(crate) fn recover_extent(
         &mut self,
         world: &World,
         from: u32,
         end: u32,
-        made: impl FnMut(u32, usize),
+        on_new_chunk: impl FnMut(u32, usize),
     ) {
         if self.append_at > from {
-            self.cut(world, from, made);
+            self.truncate(world, from, on_new_chunk);
         } else {
             self.pad();
         }
@@ -259,25 +272,30 @@ impl Part {
         }
         self.append_at = end;
         self.durable = end;
-        self.placed = end;
+        self.journaled = end;
         self.data_end = end;
     }
 
     /// Discards the bytes at and after `position`. The part of a chunk that remains is copied,
     /// because readers or writes may share the chunk.
-    pub(crate) fn cut(&mut self, world: &World, position: u32, mut made: impl FnMut(u32, usize)) {
-        while let Some(held) = self.held.back() {
-            if held.start >= position {
-                self.held.pop_back();
+    pub(crate) fn truncate(
+        &mut self,
+        world: &World,
+        position: u32,
+        mut on_new_chunk: impl FnMut(u32, usize),
+    ) {
+        while let Some(entry) = self.chunks.back() {
+            if entry.start >= position {
+                self.chunks.pop_back();
                 continue;
             }
-            if held.end() > position {
-                let bytes = held.chunk.as_bytes();
-                let kept = bytes[..(position - held.start) as usize].to_vec();
-                let start = held.start;
-                self.held.pop_back();
+            if entry.end() > position {
+                let bytes = entry.chunk.as_bytes();
+                let kept = bytes[..(position - entry.start) as usize].to_vec();
+                let start = entry.start;
+                self.chunks.pop_back();
                 self.append_at = start;
-                self.fill(world, &kept, kept.len(), &mut made);
+                self.fill(world, &kept, kept.len(), &mut on_new_chunk);
             }
             break;
         }
@@ -285,13 +303,13 @@ impl Part {
         self.marks.retain(|&(_, from)| from < position);
         self.durable = self.durable.min(position);
         self.data_end = position;
-        self.placed = self.placed.min(position);
+        self.journaled = self.journaled.min(position);
     }
 
     /// Records that bytes `from..to` are in ring generation `generation`. This supersedes any
     /// earlier generation.
-    pub(crate) fn mark(&mut self, generation: u64, from: u32, to: u32) {
-        self.placed = self.placed.max(to);
+    pub(crate) fn mark_journaled(&mut self, generation: u64, from: u32, to: u32) {
+        self.journaled = self.journaled.max(to);
         while self.marks.back().is_some_and(|last| last.1 >= from) {
             self.marks.pop_back();
         }
@@ -312,8 +330,8 @@ impl Part {
     pub(crate) fn repeat(&mut self, cut: u64) -> Option<Range<u32>> {
         let old = self.oldest_generation().is_some_and(|it| it < cut);
         let settled = self.outstanding.is_empty() && self.submitted == self.flushed;
-        let little = self.unflushed() < BLOCK_BYTES as u32;
-        if !old || !settled || !little || self.sealed || self.repeated == self.append_at {
+        let is_small = self.unflushed() < BLOCK_BYTES as u32;
+        if !old || !settled || !is_small || self.sealed || self.repeated == self.append_at {
             return None;
         }
         self.repeated = self.append_at;
@@ -327,36 +345,36 @@ impl Part {
 
     /// Records that the write of `range` is synced, and advances `flushed` up to the first
     /// outstanding write. Returns the number of bytes advanced.
-    pub(crate) fn landed(&mut self, range: &Range<u32>) -> u32 {
+    pub(crate) fn mark_flushed(&mut self, range: &Range<u32>) -> u32 {
         if let Some(at) = self.outstanding.iter().position(|it| it == range) {
             self.outstanding.swap_remove(at);
         }
         let first = self.outstanding.iter().map(|it| it.start).min();
         let flushed = first.unwrap_or(self.submitted);
-        let risen = flushed.saturating_sub(self.flushed);
-        self.flushed += risen;
+        let advanced = flushed.saturating_sub(self.flushed);
+        self.flushed += advanced;
         while self.marks.len() > 1 && self.marks[1].1 <= self.flushed {
             self.marks.pop_front();
         }
         if self.flushed >= self.append_at {
             self.marks.clear();
         }
-        self.check();
-        risen
+        self.check_invariants();
+        advanced
     }
 
     /// Marks the bytes from `submitted` to `end` as submitted, and returns their range and the
     /// pieces to write.
-    pub(crate) fn submit(&mut self, end: u32) -> (Range<u32>, Vec<Piece>) {
+    pub(crate) fn submit(&mut self, end: u32) -> (Range<u32>, Vec<WritePiece>) {
         self.submit_from(self.submitted, end)
     }
 
     /// Like `submit`, but starts at `start` if that is lower.
-    pub(crate) fn submit_from(&mut self, start: u32, end: u32) -> (Range<u32>, Vec<Piece>) {
+    pub(crate) fn submit_from(&mut self, start: u32, end: u32) -> (Range<u32>, Vec<WritePiece>) {
         let range = self.submitted.min(start)..end;
         self.submitted = self.submitted.max(end);
         self.outstanding.push(range.clone());
-        self.check();
+        self.check_invariants();
         (range.clone(), self.pieces(range))
     }
 
@@ -368,29 +386,30 @@ impl Part {
         let later = self.outstanding.iter().any(|it| it.start >= range.end);
         debug_assert!(!later || self.submitted >= range.end);
         self.submitted = self.submitted.min(range.start);
-        self.check();
+        self.check_invariants();
     }
 
     /// The parts of `range` that are in memory.
-    pub(crate) fn pieces(&self, range: Range<u32>) -> Vec<Piece> {
+    pub(crate) fn pieces(&self, range: Range<u32>) -> Vec<WritePiece> {
         let mut pieces = Vec::new();
-        for held in self.held_from(range.start) {
-            if held.start >= range.end {
+        for entry in self.chunks_from(range.start) {
+            if entry.start >= range.end {
                 break;
             }
-            let (start, end) = (held.start.max(range.start), held.end().min(range.end));
-            let within = (start - held.start) as usize..(end - held.start) as usize;
-            pieces.push(Piece { chunk: held.chunk.clone(), range: within, position: start });
+            let (start, end) = (entry.start.max(range.start), entry.end().min(range.end));
+            let within = (start - entry.start) as usize..(end - entry.start) as usize;
+            pieces.push(WritePiece { chunk: entry.chunk.clone(), range: within, position: start });
         }
         pieces
     }
 
     /// The bytes of a range that is wholly in memory, chunk by chunk.
     pub(crate) fn bytes(&self, range: Range<u32>) -> impl Iterator<Item = &[u8]> {
-        self.held_from(range.start).take_while(move |held| held.start < range.end).map(
-            move |held| {
-                let (start, end) = (held.start.max(range.start), held.end().min(range.end));
-                &held.chunk.as_bytes()[(start - held.start) as usize..(end - held.start) as usize]
+        self.chunks_from(range.start).take_while(move |entry| entry.start < range.end).map(
+            move |entry| {
+                let (start, end) = (entry.start.max(range.start), entry.end().min(range.end));
+                &entry.chunk.as_bytes()
+                    [(start - entry.start) as usize..(end - entry.start) as usize]
             },
         )
     }
@@ -400,19 +419,19 @@ impl Part {
         if range.is_empty() { crc } else { self.bytes(range).fold(crc, crc32c_append) }
     }
 
-    fn held_from(&self, position: u32) -> impl Iterator<Item = &Held> {
-        let first = self.held.partition_point(|held| held.end() <= position);
-        self.held.range(first..)
+    fn chunks_from(&self, position: u32) -> impl Iterator<Item = &TailChunk> {
+        let first = self.chunks.partition_point(|entry| entry.end() <= position);
+        self.chunks.range(first..)
     }
 
     /// The end of the contiguous in-memory data from `position`, or `None` if `position` is not in
     /// memory.
-    pub(crate) fn held_until(&self, position: u32) -> Option<u32> {
+    pub(crate) fn cached_until(&self, position: u32) -> Option<u32> {
         let mut end = None;
-        for held in self.held_from(position) {
+        for entry in self.chunks_from(position) {
             match end {
-                None if held.start <= position => end = Some(held.end()),
-                Some(it) if it == held.start => end = Some(held.end()),
+                None if entry.start <= position => end = Some(entry.end()),
+                Some(it) if it == entry.start => end = Some(entry.end()),
                 _ => break,
             }
         }
@@ -420,14 +439,14 @@ impl Part {
     }
 
     /// The first position at or after `position` that is in memory.
-    pub(crate) fn held_after(&self, position: u32) -> Option<u32> {
-        self.held_from(position).next().map(|held| held.start.max(position))
+    pub(crate) fn first_cached_from(&self, position: u32) -> Option<u32> {
+        self.chunks_from(position).next().map(|entry| entry.start.max(position))
     }
 
     /// Copies the bytes at `position` into `out`. Returns `None` unless all of them are in memory.
     pub(crate) fn copy(&self, position: u32, out: &mut [u8]) -> Option<()> {
         let end = position + out.len() as u32;
-        if self.held_until(position)? < end {
+        if self.cached_until(position)? < end {
             return None;
         }
         let mut at = 0;
@@ -446,34 +465,35 @@ impl Part {
     /// Evicts the oldest chunk if it starts at `start` and is flushed, and returns its capacity.
     /// Returns `None` if it is still needed, and `Some(0)` if it was already evicted.
     pub(crate) fn evict(&mut self, start: u32) -> Option<usize> {
-        let Some(first) = self.held.front().filter(|held| held.start == start) else {
+        let Some(first) = self.chunks.front().filter(|entry| entry.start == start) else {
             return Some(0);
         };
-        let last = self.held.len() == 1;
-        let owed = first.end() > self.flushed || self.placed < first.end().min(self.data_end);
-        if owed || last && self.append_at > self.flushed {
+        let last = self.chunks.len() == 1;
+        let is_needed =
+            first.end() > self.flushed || self.journaled < first.end().min(self.data_end);
+        if is_needed || last && self.append_at > self.flushed {
             return None;
         }
         let capacity = first.chunk.capacity();
-        self.held.pop_front();
-        let from = self.held.front().map_or(u32::MAX, |held| held.start);
+        self.chunks.pop_front();
+        let from = self.chunks.front().map_or(u32::MAX, |entry| entry.start);
         // Keep the last entry before the first cached byte; it is needed to find the batches after
         // it.
         while self.index.len() > 1 && self.index[1].position <= from {
             self.index.pop_front();
         }
-        if self.held.is_empty() {
+        if self.chunks.is_empty() {
             self.index.clear();
         }
         Some(capacity)
     }
 
     /// Total capacity of all chunks.
-    pub(crate) fn held_bytes(&self) -> usize {
-        self.held.iter().map(|held| held.chunk.capacity()).sum()
+    pub(crate) fn cached_bytes(&self) -> usize {
+        self.chunks.iter().map(|entry| entry.chunk.capacity()).sum()
     }
 
-    pub(crate) fn holds_nothing(&self) -> bool {
-        self.held.is_empty()
+    pub(crate) fn has_no_chunks(&self) -> bool {
+        self.chunks.is_empty()
     }
 }

@@ -21,7 +21,7 @@ use protocol::ids::ProducerId;
 use protocol::offset::Offset;
 
 use crate::error::{AppendError, ReadError};
-use crate::log::{AppendContext, Appended, Log, Origin, ReadLimit, ReadOutcome, offset};
+use crate::log::{AppendContext, AppendInfo, AppendOrigin, Log, ReadLimit, ReadOutcome, offset};
 
 /// Maximum number of tracked markers that may still be truncated. This is far more than can be
 /// awaiting replication. Only replay sees this many, and the oldest of those were committed long
@@ -41,7 +41,7 @@ pub struct TransactionEnd {
     pub coordinator_epoch: i32,
     /// Whether the producer's epoch is bumped for each transaction (KIP-890). If so, a marker with
     /// the same epoch as the open transaction is a late marker of the previous one.
-    pub raises_epoch: bool,
+    pub bumps_epoch: bool,
 }
 
 /// An aborted transaction, as listed in a Fetch response.
@@ -73,23 +73,23 @@ impl Marker {
 
 /// An open transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Open {
+pub(crate) struct OpenTransaction {
     pub(crate) epoch: i16,
     pub(crate) first: i64,
 }
 
 /// A completed transaction whose marker may still be truncated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ended {
+pub(crate) struct EndedTransaction {
     pub(crate) producer: i64,
-    pub(crate) was: Open,
+    pub(crate) transaction: OpenTransaction,
     /// The marker's offset.
     pub(crate) marker: i64,
 }
 
 /// A transaction that was aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Aborted {
+pub(crate) struct AbortedEntry {
     pub(crate) producer: i64,
     pub(crate) first: i64,
     /// The marker's offset.
@@ -101,15 +101,15 @@ pub(crate) struct Aborted {
 
 /// The first offset of each aborted transaction, keyed by producer id and marker offset.
 #[derive(Debug, Default)]
-pub(crate) struct AllAborted(BTreeMap<(i64, i64), i64>);
+pub(crate) struct AbortedIndex(BTreeMap<(i64, i64), i64>);
 
-impl AllAborted {
+impl AbortedIndex {
     /// Whether the producer's transactional record at offset `at` belongs to an aborted
     /// transaction.
-    pub(crate) fn has(&self, producer: i64, at: i64) -> bool {
+    pub(crate) fn contains(&self, producer: i64, at: i64) -> bool {
         // A producer has one transaction at a time, so its next marker is the one for this record.
         let next = self.0.range((producer, at)..).next();
-        next.is_some_and(|((whose, _), first)| *whose == producer && *first <= at)
+        next.is_some_and(|((id, _), first)| *id == producer && *first <= at)
     }
 }
 
@@ -117,13 +117,13 @@ impl AllAborted {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Transactions {
     /// Open transactions by producer id.
-    open: BTreeMap<i64, Open>,
+    open: BTreeMap<i64, OpenTransaction>,
     /// Open transactions as (first offset, producer id).
     firsts: BTreeSet<(i64, i64)>,
     /// Completed transactions whose marker may still be truncated, in marker order.
-    unsettled: VecDeque<Ended>,
+    unsettled: VecDeque<EndedTransaction>,
     /// Aborted transactions, in marker order.
-    aborted: VecDeque<Aborted>,
+    aborted: VecDeque<AbortedEntry>,
     /// The epoch of the coordinator that wrote a producer's last marker.
     coordinators: BTreeMap<i64, i32>,
 }
@@ -138,7 +138,7 @@ impl Transactions {
     }
 
     /// A producer's open transaction.
-    pub(crate) fn open(&self, producer: i64) -> Option<Open> {
+    pub(crate) fn open(&self, producer: i64) -> Option<OpenTransaction> {
         // Fast path: most logs have no transactions.
         if self.open.is_empty() { None } else { self.open.get(&producer).copied() }
     }
@@ -149,18 +149,18 @@ impl Transactions {
     }
 
     /// Records a transactional batch, which opens a transaction if the producer has none.
-    pub(crate) fn wrote(&mut self, producer: i64, epoch: i16, base: i64) {
+    pub(crate) fn record_batch(&mut self, producer: i64, epoch: i16, base: i64) {
         if !self.open.contains_key(&producer) {
-            self.begin(producer, Open { epoch, first: base });
+            self.begin(producer, OpenTransaction { epoch, first: base });
         }
     }
 
-    fn begin(&mut self, producer: i64, open: Open) {
+    fn begin(&mut self, producer: i64, open: OpenTransaction) {
         self.open.insert(producer, open);
         self.firsts.insert((open.first, producer));
     }
 
-    fn close(&mut self, producer: i64) -> Option<Open> {
+    fn close(&mut self, producer: i64) -> Option<OpenTransaction> {
         let open = self.open.remove(&producer)?;
         self.firsts.remove(&(open.first, producer));
         Some(open)
@@ -176,11 +176,16 @@ impl Transactions {
         let newest = self.coordinators.entry(producer).or_insert(-1);
         *newest = marker.coordinator_epoch.max(*newest);
         // A transaction without records in this log needs no tracking.
-        let Some(was) = self.close(producer) else { return };
-        self.unsettled.push_back(Ended { producer, was, marker: at });
+        let Some(transaction) = self.close(producer) else { return };
+        self.unsettled.push_back(EndedTransaction { producer, transaction, marker: at });
         if !marker.committed {
             let stable = self.firsts.first().map_or(at + 1, |(first, _)| *first);
-            self.aborted.push_back(Aborted { producer, first: was.first, marker: at, stable });
+            self.aborted.push_back(AbortedEntry {
+                producer,
+                first: transaction.first,
+                marker: at,
+                stable,
+            });
         }
     }
 
@@ -188,7 +193,7 @@ impl Transactions {
     /// `settled`.
     pub(crate) fn first_undecided(&self, settled: i64) -> Option<i64> {
         let unsettled = self.unsettled.iter().filter(|it| it.marker >= settled);
-        let ended = unsettled.map(|it| it.was.first).min();
+        let ended = unsettled.map(|it| it.transaction.first).min();
         let open = self.firsts.first().map(|(first, _)| *first);
         [open, ended].into_iter().flatten().min()
     }
@@ -210,9 +215,9 @@ impl Transactions {
     }
 
     /// An index of all aborted transactions, for callers that check every batch of the log.
-    pub(crate) fn all_aborted(&self) -> AllAborted {
+    pub(crate) fn all_aborted(&self) -> AbortedIndex {
         let firsts = self.aborted.iter().map(|it| ((it.producer, it.marker), it.first));
-        AllAborted(firsts.collect())
+        AbortedIndex(firsts.collect())
     }
 
     /// Truncates to `end`. Transactions whose marker is removed become open again.
@@ -223,9 +228,9 @@ impl Transactions {
             self.close(producer);
         }
         while let Some(ended) = self.unsettled.pop_back_if(|it| it.marker >= end) {
-            if ended.was.first < end {
+            if ended.transaction.first < end {
                 self.close(ended.producer);
-                self.begin(ended.producer, ended.was);
+                self.begin(ended.producer, ended.transaction);
             }
         }
         while self.aborted.pop_back_if(|it| it.marker >= end).is_some() {}
@@ -243,8 +248,8 @@ impl Transactions {
     }
 
     /// Removes the coordinator epochs of all producers for which `is_known` is false.
-    pub(crate) fn retain(&mut self, knows: impl Fn(i64) -> bool) {
-        self.coordinators.retain(|producer, _| knows(*producer));
+    pub(crate) fn retain(&mut self, is_known: impl Fn(i64) -> bool) {
+        self.coordinators.retain(|producer, _| is_known(*producer));
     }
 }
 
@@ -258,16 +263,16 @@ impl Log {
         &self,
         end: &TransactionEnd,
         context: AppendContext,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         self.check_end(end)?;
         let marker = if end.committed { ControlMarker::Commit } else { ControlMarker::Abort };
         let producer = (end.producer, end.epoch);
         let mut bytes = Vec::new();
         BatchBuilder::marker(marker, producer, end.coordinator_epoch, context.now_ms)
             .build(&mut bytes)
-            .map_err(|_cannot_be| AppendError::InvalidRecord)?;
-        let batch = RawBatch(&bytes).check().map_err(|_cannot_be| AppendError::InvalidRecord)?;
-        self.append(&batch, AppendContext { origin: Origin::Coordinator, ..context })
+            .map_err(|_unreachable| AppendError::InvalidRecord)?;
+        let batch = RawBatch(&bytes).check().map_err(|_unreachable| AppendError::InvalidRecord)?;
+        self.append(&batch, AppendContext { origin: AppendOrigin::Coordinator, ..context })
     }
 
     fn check_end(&self, end: &TransactionEnd) -> Result<(), AppendError> {
@@ -279,7 +284,7 @@ impl Log {
             }
             let open = state.transactions.open(id);
             let current = state.producers.epoch(id).max(open.map(|open| open.epoch));
-            let is_late = end.raises_epoch && open.is_some_and(|open| open.epoch == epoch);
+            let is_late = end.bumps_epoch && open.is_some_and(|open| open.epoch == epoch);
             match current {
                 Some(current) if epoch < current || is_late => {
                     Err(AppendError::ProducerFenced { current })
@@ -306,7 +311,7 @@ impl Log {
 
     /// Whether the open transactions can be reconstructed after truncating to `end`. That is not
     /// possible below the high watermark, and only an unclean election truncates that far.
-    pub fn knows_transactions_at(&self, end: Offset) -> bool {
+    pub fn can_restore_transactions_at(&self, end: Offset) -> bool {
         end >= self.high_watermark() || self.with_state(|state| state.transactions.is_empty())
     }
 

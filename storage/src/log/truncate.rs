@@ -19,27 +19,27 @@ use crate::limits::{PAGE_BYTES, round_up};
 use crate::log::Log;
 use crate::log::producers::{Producers, codec};
 use crate::log::state::SegmentState;
-use crate::log::tail::Part;
+use crate::log::tail::SegmentTail;
 use crate::segment::index::IndexEntry;
-use crate::segment::walk::Walk;
-use crate::store::round::Depth;
-use crate::store::{Inner, Ticket};
+use crate::segment::walk::BatchIter;
+use crate::store::round::FlushDepth;
+use crate::store::{StoreInner, Ticket};
 
 /// Guard that blocks appends during a truncation.
-struct Cutting<'a>(&'a Log);
+struct TruncationGuard<'a>(&'a Log);
 
-impl Drop for Cutting<'_> {
+impl Drop for TruncationGuard<'_> {
     fn drop(&mut self) {
-        self.0.0.cutting.set(false);
-        self.0.0.is_cut.set(false);
+        self.0.0.truncating.set(false);
+        self.0.0.truncation_pending.set(false);
         if let Some(store) = self.0.0.store.upgrade() {
-            store.memory.landed.notify_all();
+            store.memory.io_progress.notify_all();
         }
     }
 }
 
 /// Where a log is truncated.
-struct Cut {
+struct TruncationPoint {
     /// The new log end offset. It is below the requested offset if that falls inside a batch.
     end: i64,
     /// The segment that is shortened, before and after.
@@ -47,7 +47,7 @@ struct Cut {
 }
 
 /// The remainder of an index region after truncation.
-struct Remains {
+struct TruncatedRegion {
     entry: IndexEntry,
     /// Segment position at which the last retained batch ends.
     length: u32,
@@ -68,7 +68,7 @@ impl Log {
     /// Fails if `to` is below the log start offset, the log was deleted, or the disk fails.
     pub async fn truncate(&self, to: Offset) -> Result<(), StoreError> {
         let store = self.store()?;
-        let _cutting = self.begin_cutting(&store).await?;
+        let _guard = self.begin_truncation(&store).await?;
         loop {
             if to < self.log_start_offset() {
                 return Err(StoreError::OutOfRange);
@@ -76,16 +76,16 @@ impl Log {
             if to >= self.log_end_offset() {
                 return Ok(());
             }
-            self.write_out(&store).await?;
+            self.flush_completely(&store).await?;
             // `None` means that an index is being rebuilt; retry.
-            let Some(cut) = self.find_cut(&store, to.get()).await? else { continue };
-            let held = self.hold_files(&store).await.map_err(|_ended| StoreError::Fenced)?;
-            let as_it_was = cut.inside.as_ref().is_none_or(|(before, _)| {
+            let Some(point) = self.find_truncation_point(&store, to.get()).await? else { continue };
+            let held = self.lock_files(&store).await.map_err(|_ended| StoreError::Fenced)?;
+            let unchanged = point.inside.as_ref().is_none_or(|(before, _)| {
                 self.with_state(|state| state.segment(before.base) == Some(before))
             });
-            if as_it_was && self.owes_nothing(&store) {
-                let kept = cut.inside.map(|(_, after)| after);
-                self.cut(&store, cut.end, kept, None).await?;
+            if unchanged && self.is_fully_flushed(&store) {
+                let kept = point.inside.map(|(_, after)| after);
+                self.apply_truncation(&store, point.end, kept, None).await?;
                 drop(held);
                 return Ok(());
             }
@@ -108,19 +108,19 @@ impl Log {
     /// Fails if the log was deleted or the disk fails.
     pub async fn start_copy(&self, start: Offset, producers: &[u8]) -> Result<(), StoreError> {
         let store = self.store()?;
-        let producers = codec::unseal(producers).unwrap_or_else(|| {
+        let producers = codec::decode_snapshot(producers).unwrap_or_else(|| {
             // A replica without producer state is better than no replica.
             tracing::warn!(partition = %self.partition(), "cannot decode the leader's producer state; continuing without it");
             Producers::default()
         });
         // The producer state must fit into one journal group.
         let producers = producers.before(start.get(), store.config.tuning.group_bytes / 2);
-        let _cutting = self.begin_cutting(&store).await?;
+        let _guard = self.begin_truncation(&store).await?;
         loop {
-            self.write_out(&store).await?;
-            let held = self.hold_files(&store).await.map_err(|_ended| StoreError::Fenced)?;
-            if self.owes_nothing(&store) {
-                self.cut(&store, start.get(), None, Some(producers)).await?;
+            self.flush_completely(&store).await?;
+            let held = self.lock_files(&store).await.map_err(|_ended| StoreError::Fenced)?;
+            if self.is_fully_flushed(&store) {
+                self.apply_truncation(&store, start.get(), None, Some(producers)).await?;
                 drop(held);
                 return Ok(());
             }
@@ -128,35 +128,38 @@ impl Log {
     }
 
     /// Blocks appends, after waiting for any other truncation to finish.
-    async fn begin_cutting(&self, store: &Inner) -> Result<Cutting<'_>, StoreError> {
+    async fn begin_truncation(
+        &self,
+        store: &StoreInner,
+    ) -> Result<TruncationGuard<'_>, StoreError> {
         loop {
-            let landed = store.memory.landed.notified();
-            if !self.0.cutting.replace(true) {
-                return Ok(Cutting(self));
+            let progress = store.memory.io_progress.notified();
+            if !self.0.truncating.replace(true) {
+                return Ok(TruncationGuard(self));
             }
-            if store.ends() {
+            if store.is_stopped() {
                 return Err(StoreError::Fenced);
             }
-            landed.await;
+            progress.await;
         }
     }
 
     /// Flushes the whole log to its segments.
-    async fn write_out(&self, store: &Rc<Inner>) -> Result<(), StoreError> {
+    async fn flush_completely(&self, store: &Rc<StoreInner>) -> Result<(), StoreError> {
         loop {
-            let landed = store.memory.landed.notified();
-            if self.is_going() {
+            let progress = store.memory.io_progress.notified();
+            if self.is_being_deleted() {
                 return Err(StoreError::NotFound);
             }
-            if store.ends() {
+            if store.is_stopped() {
                 return Err(StoreError::Fenced);
             }
-            if self.with_parts(|parts| parts.iter().any(|part| part.preparing)) {
-                landed.await;
+            if self.with_tails(|tails| tails.iter().any(|tail| tail.preparing)) {
+                progress.await;
                 continue;
             }
             store.durable(self.last_ticket().0).await?;
-            match store.flush_logs(std::slice::from_ref(self), Depth::Everything).await {
+            match store.flush_logs(std::slice::from_ref(self), FlushDepth::Everything).await {
                 Ok(()) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                     return Err(StoreError::Io(error.kind()));
@@ -172,97 +175,104 @@ impl Log {
 
     /// Whether all of the log's data is in its segment files and all its journal entries are
     /// durable.
-    fn owes_nothing(&self, store: &Inner) -> bool {
-        let settled =
-            |part: &Part| part.unflushed() == 0 && part.outstanding.is_empty() && !part.preparing;
-        let said = store.durability.durable_sequence.get() >= self.last_ticket().0;
-        said && !self.is_going() && self.with_parts(|parts| parts.iter().all(settled))
+    fn is_fully_flushed(&self, store: &StoreInner) -> bool {
+        let settled = |tail: &SegmentTail| {
+            tail.unflushed() == 0 && tail.outstanding.is_empty() && !tail.preparing
+        };
+        let entries_durable = store.durability.durable_sequence.get() >= self.last_ticket().0;
+        entries_durable
+            && !self.is_being_deleted()
+            && self.with_tails(|tails| tails.iter().all(settled))
     }
 
     /// Performs the truncation. The caller must hold the log's file lock. If `producers` is given,
     /// the log is emptied and gets that producer state.
-    async fn cut(
+    async fn apply_truncation(
         &self,
-        store: &Rc<Inner>,
+        store: &Rc<StoreInner>,
         end: i64,
         kept: Option<SegmentState>,
         producers: Option<Producers>,
     ) -> Result<(), StoreError> {
         let now_ms = store.world.wall_ms();
         let emptied = producers.is_some();
-        let knew = self.with_state(|state| state.producers.len());
+        let producers_before = self.with_state(|state| state.producers.len());
         let mut record = Vec::new();
         if let Some(kept) = &kept {
             crate::checkpoint::encode_segment(&mut record, kept);
         }
         let shorter = kept.clone();
-        let gone = self.with_state_mut(|state| match producers {
+        let removed = self.with_state_mut(|state| match producers {
             Some(producers) => {
-                let gone = state.start_at(end, now_ms);
+                let removed = state.start_at(end, now_ms);
                 state.producers = producers;
-                gone
+                removed
             }
             None => state.truncate(end, kept, now_ms),
         });
         if emptied {
             self.0.unreadable.set(false);
         }
-        store.knows_fewer_producers(knew);
-        let knows = self.with_state(|state| state.producers.len());
-        store.knows_more_producers(knows);
-        for segment in gone.iter().chain(&shorter) {
+        store.subtract_producers(producers_before);
+        let producers_after = self.with_state(|state| state.producers.len());
+        store.add_producers(producers_after);
+        for segment in removed.iter().chain(&shorter) {
             self.forget_segment(store, segment.base);
         }
         let shorter =
             shorter.filter(|it| self.segment_name(it.base) == Some(it.name()) && it.base < end);
         // The new segment may have the name of a file that is about to be deleted, so block its
         // creation until then.
-        let mut fresh = Part::new(end, 0);
+        let mut fresh = SegmentTail::new(end, 0);
         fresh.preparing = true;
-        self.with_parts(|parts| parts.push_back(fresh));
+        self.with_tails(|tails| tails.push_back(fresh));
         store.memory.reads.forget(self.id());
-        self.0.cuts.set(self.0.cuts.get() + 1);
+        self.0.truncations.set(self.0.truncations.get() + 1);
         self.0.durable.set(if emptied { end } else { self.0.durable.get().min(end) });
-        self.check();
-        let told = emptied && knows > 0;
-        if told {
+        self.check_invariants();
+        let has_producer_state = emptied && producers_after > 0;
+        if has_producer_state {
             // Start a new journal group so that both entries are in it: a crash keeps both or
             // neither.
-            store.journal.gathers.borrow_mut().cut();
+            store.journal.pending_groups.borrow_mut().close_group();
         }
         let entry = Entry::Truncate { log: self.id(), to: end, emptied, kept: &record };
-        let Ticket(mut sequence) = store.say(self, &entry);
-        if told {
+        let Ticket(mut sequence) = store.queue_entry(self, &entry);
+        if has_producer_state {
             record.clear();
             self.with_state(|state| crate::checkpoint::encode_record(&mut record, state, 0));
-            Ticket(sequence) = store.say(self, &Entry::Adopt { record: &record });
+            Ticket(sequence) = store.queue_entry(self, &Entry::Adopt { record: &record });
         }
         store.update_dirty(self);
-        self.0.is_cut.set(true);
-        store.memory.landed.notify_all();
+        self.0.truncation_pending.set(true);
+        store.memory.io_progress.notify_all();
         self.wake();
         store.durable(sequence).await?;
-        store.settled().await?;
-        let names: Vec<_> = gone.iter().map(SegmentState::name).collect();
+        store.confirm_durable().await?;
+        let names: Vec<_> = removed.iter().map(SegmentState::name).collect();
         store.remove_segment_files(self, &names).await;
         // Concurrent readers may have opened files that are now deleted, possibly under the new
         // segment's name.
-        self.0.cuts.set(self.0.cuts.get() + 1);
+        self.0.truncations.set(self.0.truncations.get() + 1);
         names.iter().for_each(|name| store.files.forget(self.id(), name.base));
         if let Some(segment) = shorter {
             store.shorten(self, &segment).await;
         }
-        self.with_part(end, |part| part.preparing = false);
+        self.with_tail(end, |tail| tail.preparing = false);
         Ok(())
     }
 
     /// Finds the truncation point for offset `to`. `None` if an index changed in the meantime.
-    async fn find_cut(&self, store: &Rc<Inner>, to: i64) -> Result<Option<Cut>, StoreError> {
+    async fn find_truncation_point(
+        &self,
+        store: &Rc<StoreInner>,
+        to: i64,
+    ) -> Result<Option<TruncationPoint>, StoreError> {
         let segment = self.with_state(|state| {
             state.segments.iter().rev().find(|it| it.base < to && it.length > 0).cloned()
         });
         let Some(before) = segment.filter(|it| it.end > to) else {
-            return Ok(Some(Cut { end: to, inside: None }));
+            return Ok(Some(TruncationPoint { end: to, inside: None }));
         };
         let base = before.base;
         let mut after = before.clone();
@@ -286,7 +296,7 @@ impl Log {
             let entry = entries[last];
             let region_end =
                 entries.get(last + 1).map_or(entries_end, |next| next.position - next.gap);
-            match self.cut_region(store, base, (entry, region_end), to).await? {
+            match self.truncate_region(store, base, (entry, region_end), to).await? {
                 Some(remains) => {
                     after.pending = entries[..last].to_vec();
                     after.pending.push(remains.entry);
@@ -298,19 +308,19 @@ impl Log {
             }
         }
         after.flushed = after.flushed.min(round_up(after.length));
-        let found = self.find_newest(store, &before, &mut after).await?;
-        Ok(found.then_some(Cut { end: to, inside: Some((before, after)) }))
+        let found = self.recompute_max_timestamp(store, &before, &mut after).await?;
+        Ok(found.then_some(TruncationPoint { end: to, inside: Some((before, after)) }))
     }
 
     /// The part of a region that remains below `to`, if any. An unreadable region is removed whole,
     /// since the leader has its records.
-    async fn cut_region(
+    async fn truncate_region(
         &self,
-        store: &Rc<Inner>,
+        store: &Rc<StoreInner>,
         base: i64,
         (entry, region_end): (IndexEntry, u32),
         to: i64,
-    ) -> Result<Option<Remains>, StoreError> {
+    ) -> Result<Option<TruncatedRegion>, StoreError> {
         let block = match self.load(store, base, entry.position..region_end).await {
             Ok(block) if crc32c(&block) == entry.crc => block,
             Ok(_) | Err(ReadError::Io(_)) => {
@@ -322,7 +332,7 @@ impl Log {
         };
         let (mut end, mut max_timestamp) = (to, -1);
         let mut last = None;
-        for placed in Walk::new(&block, entry.position, 0) {
+        for placed in BatchIter::new(&block, entry.position, 0) {
             if placed.next_offset() > to {
                 end = placed.header.base_offset().min(to);
                 break;
@@ -332,15 +342,15 @@ impl Log {
         }
         Ok(last.map(|(length, next)| {
             let crc = crc32c(&block[..(length - entry.position) as usize]);
-            Remains { entry: IndexEntry { crc, max_timestamp, ..entry }, length, next, end }
+            TruncatedRegion { entry: IndexEntry { crc, max_timestamp, ..entry }, length, next, end }
         }))
     }
 
     /// Recomputes the largest timestamp of a shortened segment. Returns false if its index changed
     /// in the meantime.
-    async fn find_newest(
+    async fn recompute_max_timestamp(
         &self,
-        store: &Rc<Inner>,
+        store: &Rc<StoreInner>,
         before: &SegmentState,
         after: &mut SegmentState,
     ) -> Result<bool, StoreError> {
@@ -362,13 +372,14 @@ impl Log {
         if after.max_timestamp < 0 {
             return Ok(true);
         }
-        let has_it = |header: &BatchHeader| header.max_timestamp() == after.max_timestamp;
+        let has_max_timestamp =
+            |header: &BatchHeader| header.max_timestamp() == after.max_timestamp;
         let mut at = after.base;
         while after.max_timestamp_offset < 0 {
             let regions = self.regions_for_time(after.base, at, after.max_timestamp).await;
             let Some(regions) = regions? else { return Ok(false) };
-            let mut batches = Walk::new(&regions.block, regions.start, 0);
-            let newest = batches.find(|it| has_it(it.header));
+            let mut batches = BatchIter::new(&regions.block, regions.start, 0);
+            let newest = batches.find(|it| has_max_timestamp(it.header));
             after.max_timestamp_offset = newest.map_or(-1, |it| it.header.base_offset());
             at = regions.end_offset;
         }
@@ -376,7 +387,7 @@ impl Log {
     }
 }
 
-impl Inner {
+impl StoreInner {
     /// Truncates a segment's files to their logical length. Best effort: bytes beyond that length
     /// are ignored and only waste space.
     pub(crate) async fn shorten(&self, log: &Log, segment: &SegmentState) {

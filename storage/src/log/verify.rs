@@ -35,7 +35,7 @@ impl Log {
     }
 
     /// Whether any offsets are quarantined, or a disk read failed since the store was opened.
-    pub fn has_lost(&self) -> bool {
+    pub fn has_lost_data(&self) -> bool {
         self.0.unreadable.get() || self.with_state(|state| !state.quarantined.is_empty())
     }
 }

@@ -6,7 +6,7 @@ use crate::log::Log;
 
 /// An observer of a log. Its methods are called from within the operation that changes the log, so
 /// they must be fast and must not modify it.
-pub trait Watch {
+pub trait LogObserver {
     /// Called when the log end offset has advanced.
     fn appended(&self);
     /// Called when the durable offset has advanced.
@@ -15,12 +15,12 @@ pub trait Watch {
 
 impl Log {
     /// Replaces the log's observer. `None` removes it.
-    pub fn watch(&self, watch: Option<Rc<dyn Watch>>) {
-        self.0.is_watched.set(watch.is_some());
-        *self.0.watch.borrow_mut() = watch;
+    pub fn set_observer(&self, set_observer: Option<Rc<dyn LogObserver>>) {
+        self.0.is_watched.set(set_observer.is_some());
+        *self.0.watch.borrow_mut() = set_observer;
     }
 
-    pub(crate) fn tell_appended(&self) {
+    pub(crate) fn notify_appended(&self) {
         if self.0.is_watched.get() {
             // Release the borrow first, because the observer may replace itself.
             let watch = self.0.watch.borrow().clone();
@@ -28,7 +28,7 @@ impl Log {
         }
     }
 
-    pub(crate) fn tell_durable(&self) {
+    pub(crate) fn notify_durable(&self) {
         if self.0.is_watched.get() {
             let watch = self.0.watch.borrow().clone();
             watch.iter().for_each(|watch| watch.became_durable());

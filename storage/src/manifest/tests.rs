@@ -4,7 +4,7 @@ use super::*;
 
 fn manifest() -> Manifest {
     let broker = BrokerId::new(3).expect("three is an id");
-    let identity = Identity { cluster: "abc".into(), broker };
+    let identity = DirectoryOwner { cluster: "abc".into(), broker };
     Manifest {
         identity,
         directory: [9; 16],
@@ -16,7 +16,7 @@ fn manifest() -> Manifest {
 }
 
 #[test]
-fn a_manifest_is_read_as_written_and_damage_is_seen() {
+fn manifest_round_trips_and_corruption_is_detected() {
     let page = manifest().encode();
     assert_eq!(page.len(), PAGE_BYTES);
     assert_eq!(Manifest::decode(&page).expect("intact"), manifest());
@@ -29,14 +29,14 @@ fn a_manifest_is_read_as_written_and_damage_is_seen() {
         let mut other = page.clone();
         other[8] = version;
         other[12..16].fill(0);
-        sign(&mut other);
-        let refused = Manifest::decode(&other);
-        assert!(matches!(refused, Err(OpenError::Version(it)) if it == u32::from(version)));
+        write_checksum(&mut other);
+        let result = Manifest::decode(&other);
+        assert!(matches!(result, Err(OpenError::Version(it)) if it == u32::from(version)));
     }
 }
 
 #[test]
-fn a_program_that_knows_no_journal_sets_refuses_a_manifest_that_names_one() {
+fn manifest_with_journal_set_uses_version_3() {
     let changed = Manifest { journal_set: 2, ..manifest() };
     let mut page = changed.encode();
     assert_eq!(Manifest::decode(&page).expect("intact"), changed);
@@ -45,12 +45,12 @@ fn a_program_that_knows_no_journal_sets_refuses_a_manifest_that_names_one() {
     // A version 2 manifest with a journal set is invalid.
     page[8] = 2;
     page[12..16].fill(0);
-    sign(&mut page);
+    write_checksum(&mut page);
     assert!(matches!(Manifest::decode(&page), Err(OpenError::Manifest("damaged"))));
 }
 
 #[test]
-fn a_program_that_knows_no_levels_refuses_a_manifest_that_names_one() {
+fn manifest_with_format_level_uses_version_4() {
     for journal_set in [0, 2] {
         let raised =
             Manifest { formats: formats::NEWEST, registration: 77, journal_set, ..manifest() };
@@ -71,18 +71,18 @@ fn a_program_that_knows_no_levels_refuses_a_manifest_that_names_one() {
         ] {
             page[at] = level;
             page[12..16].fill(0);
-            sign(&mut page);
-            let refused = Manifest::decode(&page).expect_err("must be rejected");
-            assert_eq!(refused.to_string(), expected);
+            write_checksum(&mut page);
+            let result = Manifest::decode(&page).expect_err("must be rejected");
+            assert_eq!(result.to_string(), expected);
         }
     }
 }
 
 #[test]
-fn other_owners_are_refused() {
+fn other_cluster_or_broker_is_rejected() {
     let ours = manifest().identity;
-    let other_cluster = Identity { cluster: "abd".into(), ..ours.clone() };
-    let other_broker = Identity { broker: BrokerId::new(4).expect("four"), ..ours.clone() };
+    let other_cluster = DirectoryOwner { cluster: "abd".into(), ..ours.clone() };
+    let other_broker = DirectoryOwner { broker: BrokerId::new(4).expect("four"), ..ours.clone() };
     assert!(manifest().check(&ours).is_ok());
     for other in [other_cluster, other_broker] {
         assert!(matches!(manifest().check(&other), Err(OpenError::WrongOwner { .. })));

@@ -1,7 +1,7 @@
 //! The sparse segment index: the position, largest timestamp and checksum of each region
 //! (`docs/format.md` 5.2).
 
-use crate::bytes::{Decoder, Encode, Short};
+use crate::bytes::{DecodeError, Decoder, Encode};
 use crate::limits::{INDEX_PAGE_ENTRIES, PAGE_BYTES};
 use protocol::crc::crc32c;
 
@@ -35,7 +35,7 @@ impl IndexEntry {
         out.put_u32(self.gap);
     }
 
-    pub(crate) fn decode(fields: &mut Decoder<'_>) -> Result<Self, Short> {
+    pub(crate) fn decode(fields: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             relative: fields.u32()?,
             position: fields.u32()?,
@@ -48,7 +48,7 @@ impl IndexEntry {
 
 /// Identifies the segment that an index page belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Identity {
+pub(crate) struct SegmentIdentity {
     pub(crate) topic: [u8; 16],
     pub(crate) partition: i32,
     pub(crate) base: i64,
@@ -57,7 +57,7 @@ pub(crate) struct Identity {
 /// One page of an index file: its entries and the end of their last region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct IndexPage {
-    pub(crate) identity: Identity,
+    pub(crate) identity: SegmentIdentity,
     /// The page number within the file.
     pub(crate) number: u32,
     pub(crate) entries: Vec<IndexEntry>,
@@ -69,13 +69,13 @@ pub(crate) struct IndexPage {
 
 /// Why an index page was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BadIndex {
+pub(crate) enum IndexPageError {
     /// The page is missing, torn or corrupt (R7).
     Damaged,
     /// The page is intact but belongs to another partition or segment (R16).
     Foreign,
     /// The page is intact but inconsistent with the log (R8).
-    Wrong,
+    Inconsistent,
 }
 
 impl IndexPage {
@@ -104,29 +104,33 @@ impl IndexPage {
     }
 
     /// Decodes a page and checks that it is page `number` of segment `identity`.
-    pub(crate) fn decode(page: &[u8], identity: &Identity, number: u32) -> Result<Self, BadIndex> {
-        let page = page.get(..PAGE_BYTES).ok_or(BadIndex::Damaged)?;
+    pub(crate) fn decode(
+        page: &[u8],
+        identity: &SegmentIdentity,
+        number: u32,
+    ) -> Result<Self, IndexPageError> {
+        let page = page.get(..PAGE_BYTES).ok_or(IndexPageError::Damaged)?;
         let mut unsigned = page.to_vec();
         unsigned[8..12].fill(0);
-        let found = Self::fields(page).map_err(|_short| BadIndex::Damaged)?;
-        let (found, crc) = found.ok_or(BadIndex::Damaged)?;
+        let found = Self::fields(page).map_err(|_short| IndexPageError::Damaged)?;
+        let (found, crc) = found.ok_or(IndexPageError::Damaged)?;
         if crc != crc32c(&unsigned) {
-            return Err(BadIndex::Damaged);
+            return Err(IndexPageError::Damaged);
         }
         if found.identity != *identity {
-            return Err(BadIndex::Foreign);
+            return Err(IndexPageError::Foreign);
         }
         let ordered = found.entries.is_sorted_by(|a, b| {
             a.position < b.position && a.relative < b.relative && b.position - a.position >= b.gap
         });
         let last = found.entries.last().map_or(0, |entry| entry.position);
         if found.number != number || !ordered || last >= found.end_position {
-            return Err(BadIndex::Wrong);
+            return Err(IndexPageError::Inconsistent);
         }
         Ok(found)
     }
 
-    fn fields(page: &[u8]) -> Result<Option<(Self, u32)>, Short> {
+    fn fields(page: &[u8]) -> Result<Option<(Self, u32)>, DecodeError> {
         let mut fields = Decoder(page);
         if fields.array()? != MAGIC || fields.u16()? != VERSION {
             return Ok(None);
@@ -146,7 +150,7 @@ impl IndexPage {
         for _ in 0..count {
             entries.push(IndexEntry::decode(&mut fields)?);
         }
-        let identity = Identity { topic, partition, base };
+        let identity = SegmentIdentity { topic, partition, base };
         let page = Self { identity, number, entries, end_position, end_offset, max_timestamp };
         Ok(Some((page, crc)))
     }

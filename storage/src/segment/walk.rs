@@ -6,7 +6,7 @@ use crate::limits::{BLOCK_BYTES, round_up};
 
 /// A batch and its position in the segment.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Placed<'a> {
+pub(crate) struct PositionedBatch<'a> {
     /// Bytes from the start of the segment.
     pub(crate) position: u32,
     pub(crate) header: &'a BatchHeader,
@@ -14,7 +14,7 @@ pub(crate) struct Placed<'a> {
     pub(crate) bytes: &'a [u8],
 }
 
-impl Placed<'_> {
+impl PositionedBatch<'_> {
     pub(crate) fn next_offset(&self) -> i64 {
         next_offset(self.header)
     }
@@ -47,14 +47,14 @@ pub(crate) fn header_at(bytes: &[u8], position: u32, next: i64) -> Option<(&Batc
 
 /// An iterator over the batches in `bytes`, which start at `position` in a segment.
 #[derive(Debug, Clone)]
-pub(crate) struct Walk<'a> {
+pub(crate) struct BatchIter<'a> {
     bytes: &'a [u8],
     at: usize,
     position: u32,
     next: i64,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> BatchIter<'a> {
     /// `next` is the first expected offset. A header with a lower base offset is treated as
     /// padding.
     pub(crate) const fn new(bytes: &'a [u8], position: u32, next: i64) -> Self {
@@ -62,10 +62,10 @@ impl<'a> Walk<'a> {
     }
 }
 
-impl<'a> Iterator for Walk<'a> {
-    type Item = Placed<'a>;
+impl<'a> Iterator for BatchIter<'a> {
+    type Item = PositionedBatch<'a>;
 
-    fn next(&mut self) -> Option<Placed<'a>> {
+    fn next(&mut self) -> Option<PositionedBatch<'a>> {
         loop {
             let rest = self.bytes.get(self.at..)?;
             let position = self.position + self.at as u32;
@@ -73,7 +73,7 @@ impl<'a> Iterator for Walk<'a> {
                 let bytes = rest.get(..size)?;
                 self.at += size;
                 self.next = next_offset(header);
-                return Some(Placed { position, header, bytes });
+                return Some(PositionedBatch { position, header, bytes });
             }
             if rest.is_empty() {
                 return None;

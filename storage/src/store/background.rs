@@ -12,27 +12,27 @@ use crate::error::Fenced;
 use crate::journal::entry::Entry;
 use crate::limits::RING_SLOTS_MAX;
 use crate::log::Log;
-use crate::log::retention::Reach;
+use crate::log::retention::RetentionScope;
 use crate::log::state::Lifecycle;
 use crate::segment::SegmentName;
-use crate::store::{Inner, Rule, init};
+use crate::store::{RecoveryRule, StoreInner, init};
 
 /// Replayed data is flushed once the journal has been idle for `IDLE`. That is checked up to
 /// `IDLE_TRIES` times.
 const IDLE: Duration = Duration::from_secs(1);
 const IDLE_TRIES: usize = 10;
 /// Backoff before retrying a failed directory removal.
-const REMOVE_AGAIN: Duration = Duration::from_secs(1);
+const REMOVE_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-impl Inner {
+impl StoreInner {
     /// Once the journal is idle, flushes the data that replay loaded into memory and frees that
     /// memory, which readers have not needed. A store that is never idle does the same gradually
     /// through normal flushing.
-    pub(crate) async fn let_go_of_replayed(self: Rc<Self>) {
+    pub(crate) async fn release_replayed_memory(self: Rc<Self>) {
         for _ in 0..IDLE_TRIES {
             let before = self.durability.durable_sequence.get();
             self.world.sleep(IDLE).await;
-            if self.refuses() {
+            if self.rejects_writes() {
                 return;
             }
             if self.durability.durable_sequence.get() == before {
@@ -48,53 +48,53 @@ impl Inner {
 
     /// Runs one maintenance pass over all logs.
     pub(crate) async fn tick(self: &Rc<Self>, now_ms: i64) -> Result<(), Fenced> {
-        let reach = self.retention_reach().await;
+        let scope = self.retention_scope().await;
         let logs: Vec<Log> = self.logs.borrow().values().cloned().collect();
         for log in logs {
-            if self.refuses() {
+            if self.rejects_writes() {
                 return Err(Fenced);
             }
-            if !log.is_going() && !log.is_offline() {
-                self.forget_silent_producers(&log, now_ms);
-                let gone = log.retain(self, now_ms, reach);
-                if !gone.is_empty() {
+            if !log.is_being_deleted() && !log.is_offline() {
+                self.expire_producers(&log, now_ms);
+                let expired = log.apply_retention(self, now_ms, scope);
+                if !expired.is_empty() {
                     self.durable(log.last_ticket().0).await?;
-                    self.settled().await?;
-                    self.remove_segments(&log, &gone).await;
+                    self.confirm_durable().await?;
+                    self.remove_segments(&log, &expired).await;
                 }
             }
-            self.world.turn_if_needed().await;
+            self.world.yield_if_needed().await;
         }
         self.evict(usize::MAX);
         Ok(())
     }
 
     /// Whether time and size retention are due.
-    async fn retention_reach(&self) -> Reach {
+    async fn retention_scope(&self) -> RetentionScope {
         let free = if self.health.disk_full.get() {
             Some(0)
-        } else if self.retention.wants_to_look(self.world.now()) {
+        } else if self.retention.needs_sample(self.world.now()) {
             self.disk.free_bytes(&self.paths.shard).await.ok()
         } else {
             None
         };
         let interval = self.config.retention_interval;
         let due = self.retention.is_due(self.world.now(), interval, free);
-        if due { Reach::Limits } else { Reach::LogStart }
+        if due { RetentionScope::Limits } else { RetentionScope::LogStart }
     }
 
     async fn remove_segments(self: &Rc<Self>, log: &Log, names: &[SegmentName]) {
         // Skip the log while it is being flushed; the next tick retries.
         let Some(_busy) = log.begin_flush() else { return };
         // Compaction may have replaced some of these segments in the meantime.
-        let names: Vec<_> = names.iter().copied().filter(|name| log.knows(*name)).collect();
+        let names: Vec<_> = names.iter().copied().filter(|name| log.owns_segment(*name)).collect();
         for name in &names {
             log.drop_segment(self, name.base);
         }
         self.remove_segment_files(log, &names).await;
         self.memory.reads.forget(log.id());
         self.update_dirty(log);
-        self.memory.landed.notify_all();
+        self.memory.io_progress.notify_all();
     }
 
     /// Removes the files of segments that the log no longer has.
@@ -117,53 +117,53 @@ impl Inner {
     /// Deletes the files of a log whose deletion is durable, or moves them to `.stray`.
     pub(crate) async fn remove_files(self: &Rc<Self>, log: Log) {
         // No entry may follow the clean shutdown marker.
-        if self.refuses() || self.settled().await.is_err() {
+        if self.rejects_writes() || self.confirm_durable().await.is_err() {
             return;
         }
         while log.is_flushing() {
-            let landed = self.memory.landed.notified();
+            let progress = self.memory.io_progress.notified();
             self.update_dirty(&log);
-            if self.ends() {
+            if self.is_stopped() {
                 return;
             }
-            landed.await;
+            progress.await;
         }
         self.forget_memory(&log);
-        let stray = log.with_state(|state| state.lifecycle == Lifecycle::Straying);
+        let stray = log.with_state(|state| state.lifecycle == Lifecycle::MovingToStray);
         while let Err(error) =
-            if stray { self.set_aside(&log).await } else { self.remove_dir(&log).await }
+            if stray { self.move_dir_to_stray(&log).await } else { self.remove_dir(&log).await }
         {
             tracing::warn!(%error, partition = %log.partition(), "cannot remove the files of a deleted log; will retry");
-            self.world.sleep(REMOVE_AGAIN).await;
-            if self.ends() {
+            self.world.sleep(REMOVE_RETRY_BACKOFF).await;
+            if self.is_stopped() {
                 return;
             }
         }
         // The journal still lists the log as being deleted, so the next start repeats the removal.
-        if self.refuses() {
+        if self.rejects_writes() {
             return;
         }
         // After this entry, recovery never touches the directory again: it may then belong to
         // another log, possibly on another shard.
         let shard = u32::from(self.config.shard.0);
-        let removed = self.say(&log, &Entry::Disown { log: log.id(), shard });
+        let removed = self.queue_entry(&log, &Entry::Disown { log: log.id(), shard });
         if self.durable(removed.0).await.is_ok() {
             self.by_id.borrow_mut().remove(&log.id());
-            self.going.borrow_mut().remove(&log.partition());
+            self.deleting.borrow_mut().remove(&log.partition());
         }
     }
 
     fn forget_memory(&self, log: &Log) {
-        let bases: Vec<i64> = log.with_parts(|parts| parts.iter().map(|it| it.base).collect());
+        let bases: Vec<i64> = log.with_tails(|tails| tails.iter().map(|it| it.base).collect());
         for base in bases {
             log.drop_segment(self, base);
         }
         let producers = log.with_state(|state| state.producers.len());
-        self.knows_fewer_producers(producers);
+        self.subtract_producers(producers);
         self.files.forget_log(log.id());
         self.memory.reads.forget(log.id());
         self.update_dirty(log);
-        self.memory.landed.notify_all();
+        self.memory.io_progress.notify_all();
     }
 
     async fn remove_dir(&self, log: &Log) -> io::Result<()> {
@@ -175,12 +175,12 @@ impl Inner {
         self.disk.sync_dir(self.paths.topic(log.partition().topic)).await
     }
 
-    async fn set_aside(&self, log: &Log) -> io::Result<()> {
+    async fn move_dir_to_stray(&self, log: &Log) -> io::Result<()> {
         let dir = self.paths.partition(log.partition());
         if !self.disk.exists(&dir).await? {
             return Ok(());
         }
-        self.hit(Rule::R15);
+        self.count_rule(RecoveryRule::R15);
         let name = format!(
             "{}.{}",
             crate::store::files::topic_name(log.partition().topic),
@@ -204,33 +204,34 @@ impl Inner {
                 .strip_suffix(".log")
                 .or_else(|| name.strip_suffix(".index"))
                 .and_then(SegmentName::parse);
-            if segment.is_some_and(|segment| log.knows(segment)) {
+            if segment.is_some_and(|segment| log.owns_segment(segment)) {
                 continue;
             }
-            if segment.is_some_and(|segment| log.has_outlived(segment)) {
+            if segment.is_some_and(|segment| log.is_compaction_leftover(segment)) {
                 self.remove_file(&dir.join(&name)).await;
                 continue;
             }
-            self.hit(Rule::R14);
-            let kept = format!(
+            self.count_rule(RecoveryRule::R14);
+            let new_name = format!(
                 "{}.{}.{name}",
                 crate::store::files::topic_name(log.partition().topic),
                 log.partition().index
             );
             tracing::warn!(partition = %log.partition(), name, "unknown file in a partition directory; moving it to .lost");
-            move_into(&self.disk, &dir.join(&name), &self.paths.lost(), &kept).await?;
+            move_into(&self.disk, &dir.join(&name), &self.paths.lost(), &new_name).await?;
         }
         Ok(())
     }
 
     /// Grows the ring in the background, up to a tenth of the available disk space.
-    pub(crate) fn grow_soon(self: &Rc<Self>) {
+    pub(crate) fn grow_in_background(self: &Rc<Self>) {
         if self.journal.growing.replace(true) {
             return;
         }
         let (inner, world) = (self.clone(), self.world.clone());
         world.spawn(TaskClass::Serve, async move {
-            while !inner.ends() && inner.journal.ring.borrow().wants_growth(inner.busy_logs()) {
+            while !inner.is_stopped() && inner.journal.ring.borrow().wants_growth(inner.busy_logs())
+            {
                 let file_bytes = inner.journal.ring.borrow().file_bytes;
                 let used = file_bytes * inner.journal.ring.borrow().slots() as u64;
                 let free = inner.disk.free_bytes(&inner.paths.shard).await.unwrap_or(0);
@@ -251,7 +252,7 @@ impl Inner {
     /// Adds a file to the ring. Before it is used, it is zeroed, marked as unused, synced with its
     /// directory entry, and counted in the superblock.
     pub(crate) async fn grow(&self) -> io::Result<()> {
-        let turn = self.journal.superblock_turn.acquire(1).await;
+        let lock = self.journal.superblock_lock.acquire(1).await;
         let (slot, file_bytes) = {
             let ring = self.journal.ring.borrow();
             (ring.files.len() as u32, ring.file_bytes)
@@ -267,11 +268,11 @@ impl Inner {
         init::mark_unused(&self.world, &file).await?;
         file.sync().await?;
         self.disk.sync_dir(&self.paths.shard).await?;
-        if let Err(error) = self.rewrite_superblock(&turn, |next| next.ring_files = slot + 1).await
+        if let Err(error) = self.rewrite_superblock(&lock, |next| next.ring_files = slot + 1).await
         {
-            let told = io::Error::new(error.kind(), error.to_string());
+            let returned_error = io::Error::new(error.kind(), error.to_string());
             self.fence("write the superblock", error);
-            return Err(told);
+            return Err(returned_error);
         }
         let mut ring = self.journal.ring.borrow_mut();
         ring.files.push(Some(Rc::new(file)));
@@ -283,7 +284,7 @@ impl Inner {
     }
 
     /// Counts a recovery rule that was applied after startup.
-    pub(crate) fn hit(&self, rule: Rule) {
+    pub(crate) fn count_rule(&self, rule: RecoveryRule) {
         let mut rules = self.health.rules.get();
         rules[rule as usize] += 1;
         self.health.rules.set(rules);

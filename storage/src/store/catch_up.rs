@@ -18,7 +18,7 @@ use runtime::sync::{Semaphore, oneshot};
 use runtime::{File, Nanos, ReadBlock, TaskClass};
 
 use crate::limits::{BLOCK_BYTES, round_down, round_up};
-use crate::store::Inner;
+use crate::store::StoreInner;
 
 /// Bounds for the read window: the number of read bytes in flight.
 const WINDOW_MIN: u32 = 64 << 10;
@@ -26,7 +26,7 @@ const WINDOW_MAX: u32 = 16 << 20;
 /// The window is divided into this many semaphore units, whatever its size.
 const SHARES: u64 = 1 << 16;
 /// Appends count as ongoing for this long after the last journal group.
-const APPENDS_LAST: Duration = Duration::from_millis(100);
+const APPEND_ACTIVITY_WINDOW: Duration = Duration::from_millis(100);
 /// Maximum wait for a journal group, so that a stalled journal does not block readers.
 const WAIT_MAX: Duration = Duration::from_millis(20);
 
@@ -34,58 +34,63 @@ const WAIT_MAX: Duration = Duration::from_millis(20);
 const PROBE_EVERY: u32 = 16;
 
 /// State of the catch-up read scheduler.
-pub(crate) struct CatchUp {
+pub(crate) struct ReadScheduler {
     shares: Semaphore,
     /// Maximum read bytes in flight. A multiple of the block size.
     window: Cell<u32>,
     /// Moving average of the latency of a [`WINDOW_MIN`] read without concurrent reads. Zero until
     /// first measured.
-    small_takes: Cell<Duration>,
+    small_read_latency: Cell<Duration>,
     /// Reads since the last probe.
-    unprobed: Cell<u32>,
+    reads_since_probe: Cell<u32>,
     /// Completion time and size of the last journal group.
-    landed: Cell<Option<Nanos>>,
-    landed_bytes: Cell<usize>,
+    last_group_at: Cell<Option<Nanos>>,
+    last_group_bytes: Cell<usize>,
 }
 
-impl CatchUp {
+impl ReadScheduler {
     pub(crate) fn new() -> Self {
         Self {
             shares: Semaphore::new(SHARES),
             window: Cell::new(WINDOW_MIN),
-            small_takes: Cell::default(),
-            unprobed: Cell::default(),
-            landed: Cell::default(),
-            landed_bytes: Cell::default(),
+            small_read_latency: Cell::default(),
+            reads_since_probe: Cell::default(),
+            last_group_at: Cell::default(),
+            last_group_bytes: Cell::default(),
         }
     }
 
     /// Records that a journal group was written.
-    pub(crate) fn group_landed(&self, now: Nanos, bytes: usize) {
-        self.landed_bytes.set(bytes);
-        self.landed.set(Some(now));
+    pub(crate) fn on_group_written(&self, now: Nanos, bytes: usize) {
+        self.last_group_bytes.set(bytes);
+        self.last_group_at.set(Some(now));
     }
 
     fn is_time_to_probe(&self) -> bool {
-        self.unprobed.replace((self.unprobed.get() + 1) % PROBE_EVERY) == 0
+        self.reads_since_probe.replace((self.reads_since_probe.get() + 1) % PROBE_EVERY) == 0
     }
 
-    fn small_took(&self, took: Duration) {
-        let usual = self.small_takes.get();
+    fn record_small_read(&self, took: Duration) {
+        let usual = self.small_read_latency.get();
         // Limit the effect of a single device stall, even if it hit the first measurement.
         let average = (usual * 3 + took.min(usual * 2)) / 4;
-        self.small_takes.set(if usual.is_zero() || took * 8 < usual { took } else { average });
+        self.small_read_latency.set(if usual.is_zero() || took * 8 < usual {
+            took
+        } else {
+            average
+        });
     }
 
-    fn window_took(&self, took: Duration) {
+    fn record_window_read(&self, took: Duration) {
         let window = self.window.get();
         let step = (window / 8).next_multiple_of(BLOCK_BYTES);
-        let next = if took > self.small_takes.get() * 2 { window - step } else { window + step };
+        let next =
+            if took > self.small_read_latency.get() * 2 { window - step } else { window + step };
         self.window.set(next.clamp(WINDOW_MIN, WINDOW_MAX));
     }
 }
 
-impl Inner {
+impl StoreInner {
     /// Reads a byte range of a segment without delaying journal writes. Returns fewer bytes only at
     /// the end of the file.
     pub(crate) async fn read_between_groups(
@@ -94,8 +99,11 @@ impl Inner {
         range: Range<u32>,
     ) -> io::Result<ReadBlock> {
         let reads = &self.catch_up;
-        let lately = reads.landed.get().is_some_and(|it| self.world.now().since(it) < APPENDS_LAST);
-        if !lately && self.journal.flight.borrow().is_empty() {
+        let appended_recently = reads
+            .last_group_at
+            .get()
+            .is_some_and(|it| self.world.now().since(it) < APPEND_ACTIVITY_WINDOW);
+        if !appended_recently && self.journal.in_flight.borrow().is_empty() {
             return file.read_at(range.start.into(), range.len()).await;
         }
         // Use a separate task. The caller may be a background task or may be blocked on a slow
@@ -111,31 +119,33 @@ impl Inner {
     async fn read_in_pieces(&self, file: &File, range: Range<u32>) -> io::Result<ReadBlock> {
         let reads = &self.catch_up;
         let blocks = round_down(range.start)..round_up(range.end);
-        let shares =
-            blocks.len() as u64 * SHARES / u64::from(reads.window.get().max(self.readers_due()));
-        let mut probes = reads.is_time_to_probe() && (self.readers_due() as usize) < blocks.len();
-        let turn = reads.shares.acquire(if probes { SHARES } else { shares }).await;
+        let shares = blocks.len() as u64 * SHARES
+            / u64::from(reads.window.get().max(self.min_read_window()));
+        let mut probes =
+            reads.is_time_to_probe() && (self.min_read_window() as usize) < blocks.len();
+        let permit = reads.shares.acquire(if probes { SHARES } else { shares }).await;
         let mut chunk = self.world.chunk(blocks.len());
         let mut at = blocks.start;
         while at < blocks.end {
-            let due = self.readers_due();
+            let min_window = self.min_read_window();
             // If the journal groups are large compared to this read, throughput matters more than
             // tail latency, so do not wait.
-            if (due as usize) < blocks.len() {
-                self.let_a_group_land().await;
+            if (min_window as usize) < blocks.len() {
+                self.wait_for_oldest_group().await;
             }
             let (window, began) = (reads.window.get(), self.world.now());
-            let most = if std::mem::take(&mut probes) { WINDOW_MIN } else { window.max(due) };
-            let piece = most.min(blocks.end - at);
-            chunk = file.read_on(chunk, at.into(), piece as usize).await?;
+            let piece_max =
+                if std::mem::take(&mut probes) { WINDOW_MIN } else { window.max(min_window) };
+            let piece = piece_max.min(blocks.end - at);
+            chunk = file.read_into(chunk, at.into(), piece as usize).await?;
             let took = self.world.now().since(began);
-            let is_alone = turn.units() == SHARES;
+            let is_alone = permit.units() == SHARES;
             if is_alone && piece == WINDOW_MIN {
-                reads.small_took(took);
+                reads.record_small_read(took);
             }
             // Adjust the window only when at least half of it is in use.
             if piece >= window || !is_alone && reads.shares.free() <= SHARES / 2 {
-                reads.window_took(took);
+                reads.record_window_read(took);
             }
             at += piece;
             if chunk.len() < (at - blocks.start) as usize {
@@ -147,21 +157,22 @@ impl Inner {
     }
 
     /// The read window that keeps up with the current writes: twice their size, in whole blocks.
-    fn readers_due(&self) -> u32 {
-        let flying: usize = self.journal.flight.borrow().iter().map(|it| it.bytes).sum();
-        let written = flying.max(self.catch_up.landed_bytes.get());
+    fn min_read_window(&self) -> u32 {
+        let in_flight_bytes: usize =
+            self.journal.in_flight.borrow().iter().map(|it| it.bytes).sum();
+        let written = in_flight_bytes.max(self.catch_up.last_group_bytes.get());
         round_down((2 * written).min(WINDOW_MAX as usize) as u32)
     }
 
     /// Waits for the oldest journal group in flight. On most devices a durable write is two
     /// requests, and each would otherwise queue behind a read.
-    async fn let_a_group_land(&self) {
+    async fn wait_for_oldest_group(&self) {
         let oldest =
-            self.journal.flight.borrow().front().map(|it| (it.sequence, it.since + WAIT_MAX));
+            self.journal.in_flight.borrow().front().map(|it| (it.sequence, it.since + WAIT_MAX));
         let now = self.world.now();
         if let Some((sequence, until)) = oldest.filter(|(_, until)| now < *until) {
             // Ignore the result: a fenced store can still be read.
-            let _landed = self.world.timeout(until.since(now), self.durable(sequence)).await;
+            let _result = self.world.timeout(until.since(now), self.durable(sequence)).await;
         }
     }
 }

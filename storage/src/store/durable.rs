@@ -9,14 +9,14 @@ use runtime::{Nanos, TaskClass};
 
 use crate::error::Fenced;
 use crate::log::Log;
-use crate::store::Inner;
+use crate::store::StoreInner;
 use crate::store::stats::add;
 
 /// A healthy disk writes a journal group within this time.
 const GROUP_TIME_USUAL: Duration = Duration::from_millis(10);
 
 /// A journal group whose write is in flight.
-pub(crate) struct Flying {
+pub(crate) struct InFlightGroup {
     pub(crate) sequence: u64,
     pub(crate) since: Nanos,
     /// The group's end position in the journal.
@@ -24,55 +24,56 @@ pub(crate) struct Flying {
     /// Bytes of records and entries, including those written directly to segments.
     pub(crate) bytes: usize,
     pub(crate) done: bool,
-    pub(crate) runs: Vec<FlyingRun>,
+    pub(crate) runs: Vec<InFlightRun>,
 }
 
 /// A run that becomes durable with its group.
-pub(crate) struct FlyingRun {
+pub(crate) struct InFlightRun {
     pub(crate) log: Log,
     pub(crate) segment: i64,
     pub(crate) to: u32,
     pub(crate) next: i64,
 }
 
-impl Inner {
+impl StoreInner {
     /// Whether the disk is overloaded, so that writers are waiting for it.
     pub(crate) fn disk_is_slow(&self) -> bool {
-        let flight = self.journal.flight.borrow();
-        let waits = flight.front().map(|it| self.world.now().since(it.since));
-        waits.is_some_and(|waits| waits.max(self.durability.group_took.get()) > GROUP_TIME_USUAL)
+        let in_flight = self.journal.in_flight.borrow();
+        let age = in_flight.front().map(|it| self.world.now().since(it.since));
+        age.is_some_and(|age| age.max(self.durability.last_group_latency.get()) > GROUP_TIME_USUAL)
     }
 
     /// Records that a group and all its extents are on disk.
     pub(crate) fn group_done(self: &Rc<Self>, sequence: u64) {
         let now = self.world.now();
-        if let Some(flying) =
-            self.journal.flight.borrow_mut().iter_mut().find(|it| it.sequence == sequence)
+        if let Some(group) =
+            self.journal.in_flight.borrow_mut().iter_mut().find(|it| it.sequence == sequence)
         {
-            flying.done = true;
-            let took = now.since(flying.since);
-            self.catch_up.group_landed(now, flying.bytes);
-            self.durability.group_took.set(took);
+            group.done = true;
+            let took = now.since(group.since);
+            self.catch_up.on_group_written(now, group.bytes);
+            self.durability.last_group_latency.set(took);
             add(&self.counters.group_nanos, took.as_nanos() as u64);
         }
-        let mut landed = Vec::new();
-        while let Some(flying) = self.journal.flight.borrow_mut().pop_front_if(|it| it.done) {
-            landed.push(flying);
+        let mut completed = Vec::new();
+        while let Some(group) = self.journal.in_flight.borrow_mut().pop_front_if(|it| it.done) {
+            completed.push(group);
         }
-        let Some(last) = landed.last() else { return };
-        let follows = last.sequence == self.durability.durable_sequence.get() + landed.len() as u64;
+        let Some(last) = completed.last() else { return };
+        let follows =
+            last.sequence == self.durability.durable_sequence.get() + completed.len() as u64;
         debug_assert!(follows, "group {} is durable before one that precedes it", last.sequence);
         self.durability.durable_sequence.set(last.sequence);
         self.durability.durable_position.set(last.end);
-        for run in landed.iter().flat_map(|it| &it.runs) {
+        for run in completed.iter().flat_map(|it| &it.runs) {
             run.log.became_durable(run.segment, run.to, run.next);
         }
         self.wake_waiting(self.durability.durable_sequence.get());
-        self.memory.landed.notify_all();
-        if self.journal.gathers.borrow().front().is_some() {
+        self.memory.io_progress.notify_all();
+        if self.journal.pending_groups.borrow().front().is_some() {
             self.journal.wake_writer.notify_one();
         }
-        self.mark_idle();
+        self.schedule_idle_marker();
     }
 
     fn wake_waiting(&self, upto: u64) {
@@ -92,8 +93,9 @@ impl Inner {
     /// Waits for a journal group that records all currently durable groups as durable. Files may be
     /// deleted only after that (`docs/format.md` 3.4, rule 6). Otherwise replay would treat a
     /// missing extent as a torn write and end the chain at its group.
-    pub(crate) async fn settled(&self) -> Result<(), Fenced> {
-        let sequence = self.journal.gathers.borrow_mut().add_marker(self.config.tuning.group_bytes);
+    pub(crate) async fn confirm_durable(&self) -> Result<(), Fenced> {
+        let sequence =
+            self.journal.pending_groups.borrow_mut().add_marker(self.config.tuning.group_bytes);
         self.journal.wake_writer.notify_one();
         self.durable(sequence).await
     }
@@ -104,7 +106,7 @@ impl Inner {
             if self.durability.durable_sequence.get() >= sequence {
                 return Poll::Ready(Ok(()));
             }
-            if self.ends() {
+            if self.is_stopped() {
                 return Poll::Ready(Err(Fenced));
             }
             let mut waiting = self.durability.waiting.borrow_mut();
@@ -122,11 +124,11 @@ impl Inner {
     /// If the journal is idle and its last group had entries, schedules an empty group. It records
     /// that all earlier groups are durable, so that recovery can distinguish corruption from a torn
     /// tail.
-    fn mark_idle(self: &Rc<Self>) {
-        let idle = self.journal.flight.borrow().is_empty()
-            && self.journal.gathers.borrow().front().is_none();
+    fn schedule_idle_marker(self: &Rc<Self>) {
+        let idle = self.journal.in_flight.borrow().is_empty()
+            && self.journal.pending_groups.borrow().front().is_none();
         if !idle
-            || !self.journal.last_group_said_something.get()
+            || !self.journal.last_group_had_entries.get()
             || self.journal.marker_due.replace(true)
         {
             return;
@@ -137,13 +139,20 @@ impl Inner {
             world.sleep(wait).await;
             let Some(inner) = weak.upgrade() else { return };
             inner.journal.marker_due.set(false);
-            let idle = inner.journal.flight.borrow().is_empty()
-                && inner.journal.gathers.borrow().front().is_none();
-            if inner.refuses() || inner.ends() || !inner.journal.last_group_said_something.get() {
+            let idle = inner.journal.in_flight.borrow().is_empty()
+                && inner.journal.pending_groups.borrow().front().is_none();
+            if inner.rejects_writes()
+                || inner.is_stopped()
+                || !inner.journal.last_group_had_entries.get()
+            {
                 return;
             }
             if idle {
-                inner.journal.gathers.borrow_mut().add_marker(inner.config.tuning.group_bytes);
+                inner
+                    .journal
+                    .pending_groups
+                    .borrow_mut()
+                    .add_marker(inner.config.tuning.group_bytes);
                 inner.journal.wake_writer.notify_one();
             }
         });

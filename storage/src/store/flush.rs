@@ -11,13 +11,13 @@ use protocol::mutation::{self, Bug};
 use runtime::File;
 
 use crate::error::Fenced;
-use crate::journal::entry::{BYTES_FIXED, Carriage, Run, put_bytes_front};
+use crate::journal::entry::{BYTES_FIXED, BytesKind, Run, put_bytes_front};
 use crate::limits::{BLOCK_BYTES, ENTRY_HEADER_BYTES};
 use crate::log::Log;
-use crate::store::Inner;
+use crate::store::StoreInner;
 use crate::store::gather::PendingRun;
 use crate::store::ring::Generation;
-use crate::store::round::{Depth, ROUND_BYTES};
+use crate::store::round::{FlushDepth, ROUND_BYTES};
 use crate::store::stats::add;
 
 /// Maximum number of logs per flush round.
@@ -29,31 +29,31 @@ pub(crate) const EVICT_TRIES: usize = 16;
 const REPEATED_SHARE: u64 = 4;
 
 /// The reason for a flush pass.
-enum Need {
+enum FlushReason {
     /// Release the ring files below this generation.
     Release(Generation),
     /// Reduce the unflushed data in memory.
-    Room,
+    MemoryPressure,
     /// Flush everything and take a checkpoint.
     All,
 }
 
 /// The flusher task. Runs until the store stops.
-pub(crate) async fn run(inner: Rc<Inner>) {
+pub(crate) async fn run(inner: Rc<StoreInner>) {
     loop {
         let woken = inner.memory.wake_flusher.notified();
-        if inner.ends() {
+        if inner.is_stopped() {
             return;
         }
-        let Some(need) = inner.flush_need() else {
+        let Some(reason) = inner.flush_reason() else {
             woken.await;
             continue;
         };
-        match inner.flush_pass(need).await {
+        match inner.flush_pass(reason).await {
             Ok(false) => woken.await,
             Ok(true) => {
                 if inner.health.disk_full.replace(false) {
-                    inner.memory.room.notify_all();
+                    inner.memory.capacity_freed.notify_all();
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
@@ -67,20 +67,20 @@ pub(crate) async fn run(inner: Rc<Inner>) {
     }
 }
 
-impl Inner {
-    fn flush_need(&self) -> Option<Need> {
+impl StoreInner {
+    fn flush_reason(&self) -> Option<FlushReason> {
         if self.memory.release_all.get() {
-            return Some(Need::All);
+            return Some(FlushReason::All);
         }
         let ring = self.journal.ring.borrow();
         if ring.wants_release()
             && !(ring.wants_growth(self.busy_logs()) && ring.free.len() > 1)
-            && let Some(cut) = ring.cut()
+            && let Some(cut) = ring.release_boundary()
         {
-            return Some(Need::Release(cut));
+            return Some(FlushReason::Release(cut));
         }
-        let full = self.memory.unflushed.get() > self.flush_from();
-        (full || self.health.disk_full.get()).then_some(Need::Room)
+        let full = self.memory.unflushed.get() > self.flush_threshold();
+        (full || self.health.disk_full.get()).then_some(FlushReason::MemoryPressure)
     }
 
     /// Number of dirty logs, which share the memory and the ring.
@@ -91,7 +91,7 @@ impl Inner {
     /// Unflushed bytes above which the flusher starts writing. It then keeps pace with appends
     /// instead of writing everything at once. Each log is flushed about once per twice this many
     /// bytes, so the threshold is below half of a ring that cannot grow.
-    pub(crate) fn flush_from(&self) -> u64 {
+    pub(crate) fn flush_threshold(&self) -> u64 {
         let memory = self.config.unflushed_bytes / 4 * 3;
         let ring = self.journal.ring.borrow();
         if ring.may_grow(self.busy_logs()) { memory } else { memory.min(ring.bytes() / 8 * 3) }
@@ -99,24 +99,24 @@ impl Inner {
 
     /// Wakes the flusher if the unflushed data exceeds the threshold.
     pub(crate) fn flush_if_full(&self) {
-        if self.memory.unflushed.get() > self.flush_from() {
+        if self.memory.unflushed.get() > self.flush_threshold() {
             self.memory.wake_flusher.notify_one();
         }
     }
 
     /// Runs one flush pass. Returns whether there was any work.
-    async fn flush_pass(self: &Rc<Self>, need: Need) -> io::Result<bool> {
-        match need {
-            Need::Release(cut) => {
+    async fn flush_pass(self: &Rc<Self>, reason: FlushReason) -> io::Result<bool> {
+        match reason {
+            FlushReason::Release(cut) => {
                 self.set_pace(cut.number);
-                self.flush_dirty(Some(cut.number), Depth::Below(cut.number)).await?;
+                self.flush_dirty(Some(cut.number), FlushDepth::Below(cut.number)).await?;
                 self.checkpoint(cut.first).await?;
                 self.journal.ring.borrow_mut().release(cut.number);
                 self.memory.released.notify_all();
             }
-            Need::Room => {
+            FlushReason::MemoryPressure => {
                 // If memory is full of partial last blocks, flush those too.
-                let depths = [Depth::Blocks, Depth::Everything].into_iter();
+                let depths = [FlushDepth::Blocks, FlushDepth::Everything].into_iter();
                 let mut full = depths.map(|depth| (self.fullest(depth), depth));
                 match full.find(|(logs, _)| !logs.is_empty()) {
                     Some((logs, depth)) => self.flush_logs(&logs, depth).await?,
@@ -124,13 +124,13 @@ impl Inner {
                     None => return Ok(false),
                 }
                 self.health.disk_full.set(false);
-                self.memory.room.notify_all();
+                self.memory.capacity_freed.notify_all();
             }
-            Need::All => {
+            FlushReason::All => {
                 // Take the anchor first: data appended during the flush is in this generation or a
                 // later one.
                 let anchor = self.journal.ring.borrow().live.back().map(|it| (it.number, it.first));
-                self.flush_dirty(None, Depth::Everything).await?;
+                self.flush_dirty(None, FlushDepth::Everything).await?;
                 if let Some((number, first)) = anchor {
                     self.checkpoint(first).await?;
                     self.journal.ring.borrow_mut().release(number);
@@ -146,30 +146,35 @@ impl Inner {
     /// The logs with the most writable bytes, enough for one round. Empty if more than half of the
     /// unflushed data is not writable yet: the journal writer is handling it, and writes part of it
     /// directly to segments.
-    fn fullest(&self, depth: Depth) -> Vec<Log> {
+    fn fullest(&self, depth: FlushDepth) -> Vec<Log> {
         let by_id = self.by_id.borrow();
         let dirty = self.memory.dirty.borrow();
-        let mut owing: Vec<(u32, &Log)> = dirty
+        let mut candidates: Vec<(u32, &Log)> = dirty
             .iter()
             .filter_map(|(_, id)| by_id.get(id))
-            .map(|log| (log.writable(matches!(depth, Depth::Everything)), log))
+            .map(|log| (log.writable(matches!(depth, FlushDepth::Everything)), log))
             .filter(|(bytes, _)| *bytes > 0)
             .collect();
         let unflushed = self.memory.unflushed.get();
-        let all: u64 = owing.iter().map(|(bytes, _)| u64::from(*bytes)).sum();
+        let all: u64 = candidates.iter().map(|(bytes, _)| u64::from(*bytes)).sum();
         if all < unflushed / 2 && !self.health.disk_full.get() {
             return Vec::new();
         }
-        let excess = unflushed.saturating_sub(self.flush_from());
+        let excess = unflushed.saturating_sub(self.flush_threshold());
         let wanted = u64::from(ROUND_BYTES).min(excess + self.config.unflushed_bytes / 16);
-        owing.sort_unstable_by_key(|(bytes, log)| (std::cmp::Reverse(*bytes), log.id()));
+        candidates.sort_unstable_by_key(|(bytes, log)| (std::cmp::Reverse(*bytes), log.id()));
         let mut bytes = 0;
         let enough = |it: &&(u32, &Log)| {
             let more = bytes < wanted;
             bytes += u64::from(it.0);
             more
         };
-        owing.iter().take(ROUND_LOGS).take_while(enough).map(|(_, log)| (*log).clone()).collect()
+        candidates
+            .iter()
+            .take(ROUND_LOGS)
+            .take_while(enough)
+            .map(|(_, log)| (*log).clone())
+            .collect()
     }
 
     /// Requests a full flush and a checkpoint, and waits for them.
@@ -178,7 +183,7 @@ impl Inner {
         self.memory.wake_flusher.notify_one();
         loop {
             let released = self.memory.released.notified();
-            if self.ends() {
+            if self.is_stopped() {
                 return Err(Fenced);
             }
             if !self.memory.release_all.get() {
@@ -189,17 +194,17 @@ impl Inner {
     }
 
     /// Flushes the logs whose oldest byte is in a generation below `cut`, or all dirty ones.
-    async fn flush_dirty(self: &Rc<Self>, cut: Option<u64>, depth: Depth) -> io::Result<()> {
+    async fn flush_dirty(self: &Rc<Self>, cut: Option<u64>, depth: FlushDepth) -> io::Result<()> {
         let end = (cut.unwrap_or(u64::MAX), 0);
         let ids: Vec<u32> = self.memory.dirty.borrow().range(..end).map(|(_, id)| *id).collect();
         let mut logs: Vec<Log> = {
             let by_id = self.by_id.borrow();
             ids.iter().filter_map(|id| by_id.get(id).cloned()).collect()
         };
-        if let Depth::Below(cut) = depth {
+        if let FlushDepth::Below(cut) = depth {
             // Limit how much of the released space is refilled with repeated bytes.
-            let mut room = self.journal.ring.borrow().bytes_below(cut) / REPEATED_SHARE;
-            logs.retain(|log| !self.repeat(log, cut, &mut room));
+            let mut budget = self.journal.ring.borrow().bytes_below(cut) / REPEATED_SHARE;
+            logs.retain(|log| !self.repeat(log, cut, &mut budget));
         }
         self.flush_in_rounds(logs, depth).await
     }
@@ -208,54 +213,55 @@ impl Inner {
     pub(crate) async fn flush_in_rounds(
         self: &Rc<Self>,
         mut logs: Vec<Log>,
-        depth: Depth,
+        depth: FlushDepth,
     ) -> io::Result<()> {
         while !logs.is_empty() {
             let mut bytes = 0;
             let fits = |log: &&Log| {
                 let fits = bytes < ROUND_BYTES;
-                bytes = log.owed().saturating_add(bytes);
+                bytes = log.unsubmitted_bytes().saturating_add(bytes);
                 fits
             };
             let count = logs.iter().take(ROUND_LOGS).take_while(fits).count();
             let round: Vec<Log> = logs.drain(..count).collect();
             self.flush_logs(&round, depth).await?;
-            if self.ends() {
+            if self.is_stopped() {
                 return Err(io::ErrorKind::Interrupted.into());
             }
-            self.world.turn_if_needed().await;
+            self.world.yield_if_needed().await;
         }
         Ok(())
     }
 
     /// Journals a log's last partial block again, if that is its only unflushed data below
     /// generation `cut`. This avoids a padded segment write and a sync. Returns whether it did.
-    fn repeat(&self, log: &Log, cut: u64, room: &mut u64) -> bool {
-        if *room < u64::from(BLOCK_BYTES) || log.is_going() || log.is_flushing() {
+    fn repeat(&self, log: &Log, cut: u64, budget: &mut u64) -> bool {
+        if *budget < u64::from(BLOCK_BYTES) || log.is_being_deleted() || log.is_flushing() {
             return false;
         }
         let Some((segment, from, bytes)) = log.repeat(cut) else { return false };
-        *room -= bytes.len() as u64;
+        *budget -= bytes.len() as u64;
         let end = log.log_end_offset().get();
         let run = Run { log: log.id(), segment, first: end, next: end };
         let mut entry = Vec::with_capacity(ENTRY_HEADER_BYTES + BYTES_FIXED + bytes.len());
-        put_bytes_front(&mut entry, &run, from, Carriage::Repeated, bytes.len());
+        put_bytes_front(&mut entry, &run, from, BytesKind::Repeated, bytes.len());
         entry.extend_from_slice(&bytes);
         add(&self.counters.repeated_bytes, bytes.len() as u64);
         let pending = PendingRun { log: log.clone(), run, from, to: from + bytes.len() as u32 };
         let group_bytes = self.config.tuning.group_bytes;
-        let sequence = self.journal.gathers.borrow_mut().add_repeated(group_bytes, pending, entry);
-        log.said(sequence);
+        let sequence =
+            self.journal.pending_groups.borrow_mut().add_repeated(group_bytes, pending, entry);
+        log.entry_queued(sequence);
         self.journal.wake_writer.notify_one();
         true
     }
 
     /// Records that a segment write is synced.
-    pub(crate) fn piece_landed(&self, log: &Log, base: i64, range: &Range<u32>) {
-        let risen = log.landed(base, range);
-        self.sub_unflushed(risen);
+    pub(crate) fn on_segment_write_synced(&self, log: &Log, base: i64, range: &Range<u32>) {
+        let advanced = log.mark_flushed(base, range);
+        self.sub_unflushed(advanced);
         self.update_dirty(log);
-        self.memory.landed.notify_all();
+        self.memory.io_progress.notify_all();
     }
 
     /// Syncs a file. A failed sync must never be retried.
@@ -284,7 +290,7 @@ impl Inner {
 
     /// Updates a log's entry in the set of logs with unflushed data.
     pub(crate) fn update_dirty(&self, log: &Log) {
-        let oldest = log.oldest_generation().filter(|_| !log.is_going());
+        let oldest = log.oldest_generation().filter(|_| !log.is_being_deleted());
         let before = log.dirty_generation(oldest);
         if before == oldest {
             return;
@@ -299,8 +305,8 @@ impl Inner {
     }
 
     /// Records which ring generation holds a byte range of a log.
-    pub(crate) fn mark(&self, log: &Log, base: i64, generation: u64, from: u32, to: u32) {
-        log.with_part(base, |part| part.mark(generation, from, to));
+    pub(crate) fn mark_journaled(&self, log: &Log, base: i64, generation: u64, from: u32, to: u32) {
+        log.with_tail(base, |tail| tail.mark_journaled(generation, from, to));
         self.update_dirty(log);
     }
 
@@ -319,10 +325,10 @@ impl Inner {
             let (id, base, start) = item;
             let log = self.by_id.borrow().get(&id).cloned();
             let Some(log) = log else { continue };
-            match log.with_part(base, |part| part.evict(start)) {
+            match log.with_tail(base, |tail| tail.evict(start)) {
                 Some(Some(bytes)) => {
                     self.memory.cached.set(self.memory.cached.get().saturating_sub(bytes as u64));
-                    log.drop_finished_parts(self);
+                    log.drop_finished_tails(self);
                 }
                 Some(None) => self.memory.cache_order.borrow_mut().push_back(item),
                 None => {}

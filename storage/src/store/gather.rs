@@ -10,9 +10,9 @@ use crate::log::Log;
 const ITEMS_AT_FIRST: usize = 4;
 
 /// A journal group that is not yet submitted. Its sequence number is the ticket for all its items.
-pub(crate) struct Gather {
+pub(crate) struct PendingGroup {
     pub(crate) sequence: u64,
-    pub(crate) items: Vec<Item>,
+    pub(crate) items: Vec<GroupItem>,
     /// Upper bound on the payload size, assuming that nothing is written directly to a segment.
     pub(crate) bytes: usize,
     /// The group accepts no more items.
@@ -21,7 +21,7 @@ pub(crate) struct Gather {
     pub(crate) marker: bool,
 }
 
-pub(crate) enum Item {
+pub(crate) enum GroupItem {
     /// Consecutive bytes of one log.
     Run(PendingRun),
     /// An encoded entry.
@@ -49,22 +49,22 @@ const RUN_OVERHEAD: usize = ENTRY_HEADER_BYTES + 56 + TABLE_ROW_BYTES;
 
 /// The queue of journal groups that the writer has not taken yet.
 #[derive(Default)]
-pub(crate) struct Gathers {
-    waiting: VecDeque<Gather>,
+pub(crate) struct PendingGroups {
+    waiting: VecDeque<PendingGroup>,
     /// The sequence of the next group to be opened.
     pub(crate) next_sequence: u64,
     /// Total bytes in all pending groups.
     pub(crate) bytes: usize,
 }
 
-impl Gathers {
+impl PendingGroups {
     /// The group that accepts new items. Opens a new one if the last is closed or full.
-    pub(crate) fn open(&mut self, group_bytes: usize) -> &mut Gather {
+    pub(crate) fn open(&mut self, group_bytes: usize) -> &mut PendingGroup {
         let fits = self.waiting.back().is_some_and(|it| !it.closed && it.bytes < group_bytes);
         if !fits {
             let sequence = self.next_sequence;
             self.next_sequence += 1;
-            self.waiting.push_back(Gather {
+            self.waiting.push_back(PendingGroup {
                 sequence,
                 items: Vec::with_capacity(ITEMS_AT_FIRST),
                 bytes: 0,
@@ -84,11 +84,11 @@ impl Gathers {
         pending: PendingRun,
     ) -> u64 {
         let count = pending.bytes() as usize;
-        let gather = self.open(group_bytes);
-        let sequence = gather.sequence;
-        let last = if open_run.0 == sequence { gather.items.get_mut(open_run.1) } else { None };
+        let group = self.open(group_bytes);
+        let sequence = group.sequence;
+        let last = if open_run.0 == sequence { group.items.get_mut(open_run.1) } else { None };
         let added = match last {
-            Some(Item::Run(last))
+            Some(GroupItem::Run(last))
                 if last.to == pending.from && last.run.segment == pending.run.segment =>
             {
                 last.to = pending.to;
@@ -96,12 +96,12 @@ impl Gathers {
                 count
             }
             _ => {
-                *open_run = (sequence, gather.items.len());
-                gather.items.push(Item::Run(pending));
+                *open_run = (sequence, group.items.len());
+                group.items.push(GroupItem::Run(pending));
                 count + RUN_OVERHEAD
             }
         };
-        gather.bytes += added;
+        group.bytes += added;
         self.bytes += added;
         sequence
     }
@@ -114,27 +114,27 @@ impl Gathers {
         entry: Vec<u8>,
     ) -> u64 {
         let count = entry.len() + TABLE_ROW_BYTES;
-        let gather = self.open(group_bytes);
-        gather.bytes += count;
-        gather.items.push(Item::Repeated(pending, entry));
-        let sequence = gather.sequence;
+        let group = self.open(group_bytes);
+        group.bytes += count;
+        group.items.push(GroupItem::Repeated(pending, entry));
+        let sequence = group.sequence;
         self.bytes += count;
         sequence
     }
 
     /// Adds an encoded entry.
     pub(crate) fn add_entry(&mut self, group_bytes: usize, entry: Vec<u8>) -> u64 {
-        let gather = self.open(group_bytes);
-        let (sequence, count) = (gather.sequence, entry.len());
-        gather.bytes += count;
-        gather.items.push(Item::Entry(entry));
+        let group = self.open(group_bytes);
+        let (sequence, count) = (group.sequence, entry.len());
+        group.bytes += count;
+        group.items.push(GroupItem::Entry(entry));
         self.bytes += count;
         sequence
     }
 
     /// Closes the open group unless it is empty. Returns the sequence number of the group that will
     /// take the next item.
-    pub(crate) fn cut(&mut self) -> u64 {
+    pub(crate) fn close_group(&mut self) -> u64 {
         if let Some(last) = self.waiting.back_mut() {
             if last.items.is_empty() && !last.marker && !last.closed {
                 return last.sequence;
@@ -146,20 +146,20 @@ impl Gathers {
 
     /// Requests a group even if there are no entries. Returns its sequence number.
     pub(crate) fn add_marker(&mut self, group_bytes: usize) -> u64 {
-        let gather = self.open(group_bytes);
-        gather.marker = true;
-        gather.sequence
+        let group = self.open(group_bytes);
+        group.marker = true;
+        group.sequence
     }
 
     /// The next group to write, if it has items or is a marker.
-    pub(crate) fn front(&self) -> Option<&Gather> {
+    pub(crate) fn front(&self) -> Option<&PendingGroup> {
         self.waiting.front().filter(|it| !it.items.is_empty() || it.marker)
     }
 
-    pub(crate) fn take(&mut self) -> Option<Gather> {
+    pub(crate) fn take(&mut self) -> Option<PendingGroup> {
         self.front()?;
-        let gather = self.waiting.pop_front()?;
-        self.bytes -= gather.bytes;
-        Some(gather)
+        let group = self.waiting.pop_front()?;
+        self.bytes -= group.bytes;
+        Some(group)
     }
 }

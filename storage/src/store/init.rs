@@ -7,7 +7,7 @@ use runtime::{Disk, File, OpenOptions, World};
 
 use crate::config::StoreConfig;
 use crate::error::OpenError;
-use crate::journal::superblock::{Anchor, RingState, Superblock};
+use crate::journal::superblock::{ChainLink, RingState, Superblock};
 use crate::limits::{BLOCK_BYTES, RING_FILE_BYTES_MAX, RING_FILE_BYTES_MIN, SUPERBLOCK_COPIES};
 use crate::store::files::Paths;
 
@@ -20,20 +20,24 @@ pub(crate) fn check(config: &StoreConfig) -> Result<(), OpenError> {
     let tuning = &config.tuning;
     let size = tuning.ring_file_bytes;
     if !size.is_power_of_two() || !(RING_FILE_BYTES_MIN..=RING_FILE_BYTES_MAX).contains(&size) {
-        return Err(OpenError::Config("the ring file size must be a power of two from 16 KiB to 1 GiB"));
+        return Err(OpenError::Config(
+            "the ring file size must be a power of two from 16 KiB to 1 GiB",
+        ));
     }
     let group = 2 * tuning.group_bytes as u64 + u64::from(tuning.direct_bytes) + 4096;
     if group > size {
         return Err(OpenError::Config("a ring file must be large enough for two journal groups"));
     }
     if tuning.groups_in_flight == 0 || tuning.chunk_bytes < runtime::BLOCK_BYTES {
-        return Err(OpenError::Config("groups_in_flight must be at least 1, and chunk_bytes at least one block"));
+        return Err(OpenError::Config(
+            "groups_in_flight must be at least 1, and chunk_bytes at least one block",
+        ));
     }
     Ok(())
 }
 
 /// Creates a new journal: first the ring files, then the superblock, which makes it valid.
-pub(crate) async fn make(
+pub(crate) async fn create_journal(
     world: &World,
     config: &StoreConfig,
     paths: &Paths,
@@ -128,7 +132,7 @@ pub(crate) fn first_superblock(
         parent_crc: 0,
         file_bytes: config.tuning.ring_file_bytes,
         checkpoint: 0,
-        replay: Anchor { position: 0, sequence: 1, prev_hash: 0 },
+        replay: ChainLink { position: 0, sequence: 1, prev_hash: 0 },
         durable: 0,
         incarnation: 0,
         directory,

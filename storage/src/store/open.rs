@@ -13,24 +13,26 @@ use runtime::{File, OpenOptions, TaskClass, World};
 use crate::checkpoint::{self, Checkpoint};
 use crate::config::StoreConfig;
 use crate::error::OpenError;
-use crate::journal::chain::{Cause, Chain, Ending, Start, decide};
+use crate::journal::chain::{Chain, ChainEnding, ChainStart, GapCause, build_chain};
 use crate::journal::entry::Entry;
 use crate::journal::scan::RingScan;
-use crate::journal::superblock::{Anchor, BadPage, RingState, Superblock};
+use crate::journal::superblock::{ChainLink, PageError, RingState, Superblock};
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES, RING_SLOTS_MAX, SUPERBLOCK_COPIES};
 use crate::log::disk::ReadCache;
 use crate::manifest::Manifest;
-use crate::store::catch_up::CatchUp;
+use crate::store::catch_up::ReadScheduler;
 use crate::store::files::{OpenFiles, Paths};
-use crate::store::gather::Gathers;
-use crate::store::pace::Pace;
-use crate::store::replay::{Outcome, Replay};
-use crate::store::report::{RecoveryReport, Rule};
+use crate::store::gather::PendingGroups;
+use crate::store::pace::FlushPacer;
+use crate::store::replay::{Replay, ReplayOutcome};
+use crate::store::report::{RecoveryReport, RecoveryRule};
 use crate::store::ring::{Generation, Ring};
 use crate::store::scan::scan_ring;
-use crate::store::schedule::Schedule;
+use crate::store::schedule::RetentionSchedule;
 use crate::store::stats::Counters;
-use crate::store::{Durability, Health, Inner, JournalState, Memory, Store, flush, init, writer};
+use crate::store::{
+    Durability, Health, JournalState, Memory, Store, StoreInner, flush, init, writer,
+};
 
 /// Replayed data stays cached if it is less than 1/`REPLAYED_SHARE` of the cache size.
 const REPLAYED_SHARE: u64 = 16;
@@ -43,11 +45,11 @@ fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenEr
 }
 
 /// A journal that was replayed, before any new group is written or any task is started.
-pub(crate) struct Recovered {
-    pub(crate) inner: Rc<Inner>,
+pub(crate) struct RecoveredStore {
+    pub(crate) inner: Rc<StoreInner>,
     chain: Chain,
     /// The results of replay, including the files to delete or shorten.
-    pub(crate) found: Outcome,
+    pub(crate) replayed: ReplayOutcome,
     /// Whether durable data was lost.
     damaged: bool,
 }
@@ -62,23 +64,23 @@ pub(crate) async fn open(
     let mut report = RecoveryReport::default();
     let manifest = Manifest::read(&world, &config.dir).await?;
     let recovered = recover(&world, config, &manifest, &mut report).await?;
-    let Recovered { inner, chain, found, damaged } = recovered;
-    begin(&inner, &chain, &report).await?;
+    let RecoveredStore { inner, chain, replayed, damaged } = recovered;
+    start_incarnation(&inner, &chain, &report).await?;
     if damaged {
         // Take a checkpoint past the damage, so that it is reported only once.
         let fenced = inner.flush_all().await;
         if fenced.is_err() {
             return Err(fence_error(&inner));
         }
-        let settled = settle_ring(&inner, &[], false).await;
+        let settled = repair_ring_markers(&inner, &[], false).await;
         settled.map_err(io_error("write to", &inner.paths.shard))?;
     }
-    inner.finish_removals(found).await;
+    inner.finish_removals(replayed).await;
     inner.resume_deletions();
     // Free the memory that was used to read the ring.
     world.release_memory();
     if inner.memory.cached.get() > inner.config.cache_bytes / REPLAYED_SHARE {
-        world.spawn(TaskClass::Background, inner.clone().let_go_of_replayed());
+        world.spawn(TaskClass::Background, inner.clone().release_replayed_memory());
     }
     report.took_ms = world.now().since(started).as_millis() as u64;
     tracing::info!(shard = inner.config.shard.0, "{report}");
@@ -91,51 +93,51 @@ pub(crate) async fn recover(
     config: StoreConfig,
     manifest: &Manifest,
     report: &mut RecoveryReport,
-) -> Result<Recovered, OpenError> {
+) -> Result<RecoveredStore, OpenError> {
     let paths = Paths::new(&config.dir, manifest.journal_set, u32::from(config.shard.0));
     let (superblock, checkpoint) = load_start(world, &config, &paths, manifest, report).await?;
     let files = open_ring(world, &paths, &superblock).await?;
-    let (scan, kept) = scan_ring(&files, &superblock, config.cache_bytes, report).await?;
-    let start = Start {
+    let (scan, cached_files) = scan_ring(&files, &superblock, config.cache_bytes, report).await?;
+    let start = ChainStart {
         anchor: superblock.replay,
         durable: superblock.durable,
         file_bytes: superblock.file_bytes,
         incarnation: superblock.incarnation,
     };
-    let chain = decide(&start, &scan, &BTreeSet::new());
+    let chain = build_chain(&start, &scan, &BTreeSet::new());
     let end_at = (chain.end.position % superblock.file_bytes) as u32;
     let end_slot = chain.groups.last().map(|found| found.slot);
-    let blind = scan
+    let end_is_unreadable = scan
         .unreadable_blocks
         .iter()
         .any(|&(slot, at)| at == end_at && end_slot.is_none_or(|end_slot| end_slot == slot));
-    if blind {
+    if end_is_unreadable {
         // The unreadable block may hold a durable group, so the end of the journal is unknown.
         return Err(OpenError::Journal("the block at the end of the journal is unreadable"));
     }
     let inner = make_inner(world.clone(), config, paths, superblock, files);
-    let mut replay = Replay::new(inner.clone(), chain, kept);
+    let mut replay = Replay::new(inner.clone(), chain, cached_files);
     replay.take_checkpoint(checkpoint);
-    let (chain, found) = replay.run(report).await?;
-    note_ending(&chain, &scan, report);
-    let is_wiped = note_wiped(&inner, &scan, report);
-    let damaged = !chain.gaps.is_empty() || found.damaged || is_wiped;
-    place_ring(&inner, &chain, &scan, damaged);
-    for &slot in &found.unsynced {
+    let (chain, replayed) = replay.run(report).await?;
+    report_ending(&chain, &scan, report);
+    let is_wiped = report_wiped_files(&inner, &scan, report);
+    let damaged = !chain.gaps.is_empty() || replayed.damaged || is_wiped;
+    restore_ring(&inner, &chain, &scan, damaged);
+    for &slot in &replayed.unsynced {
         let file = inner.journal.ring.borrow().files.get(slot as usize).cloned().flatten();
         if let Some(file) = file {
             file.sync().await.map_err(io_error("sync", &inner.paths.ring(slot)))?;
         }
     }
-    let settled = settle_ring(&inner, &scan.blank, is_wiped).await;
+    let settled = repair_ring_markers(&inner, &scan.blank, is_wiped).await;
     settled.map_err(io_error("write to", &inner.paths.shard))?;
     report.incarnation = chain.incarnation + 1;
     report.logs = inner.logs.borrow().len() as u64;
     inner.health.rules.set(report.rules);
-    Ok(Recovered { inner, chain, found, damaged })
+    Ok(RecoveredStore { inner, chain, replayed, damaged })
 }
 
-fn fence_error(inner: &Inner) -> OpenError {
+fn fence_error(inner: &StoreInner) -> OpenError {
     match inner.health.fence.borrow().clone() {
         Some(reason) => OpenError::Fenced(reason),
         None => OpenError::Journal("the store stopped while it was being opened"),
@@ -160,7 +162,7 @@ async fn load_start(
             return Err(OpenError::Journal("the superblock is missing"));
         }
         report.fresh = true;
-        return Ok((init::make(world, config, paths, manifest.directory).await?, None));
+        return Ok((init::create_journal(world, config, paths, manifest.directory).await?, None));
     }
     // A killed process may have left unsynced directory entries.
     for dir in [&paths.shard, paths.journals(), &paths.root] {
@@ -177,15 +179,15 @@ async fn load_start(
         _ => OpenError::Io { what: "read", path: path.clone(), error },
     })?;
     let (superblock, damaged) = Superblock::choose(&bytes).map_err(|bad| match bad {
-        BadPage::Damaged => OpenError::Journal("no copy of the superblock is intact"),
-        BadPage::Version(version) => OpenError::Version(version),
+        PageError::Damaged => OpenError::Journal("no copy of the superblock is intact"),
+        PageError::Version(version) => OpenError::Version(version),
     })?;
     let shard = u32::from(config.shard.0);
     if superblock.directory != manifest.directory || superblock.shard != shard {
         return Err(OpenError::Mixed(shard));
     }
     if damaged > 0 {
-        report.hit(Rule::R6);
+        report.count_rule(RecoveryRule::R6);
     }
     if superblock.checkpoint == 0 {
         return Ok((superblock, None));
@@ -198,7 +200,7 @@ async fn load_start(
         });
         match found {
             Some(found) => return Ok((superblock, Some(found))),
-            None => report.hit(Rule::R10),
+            None => report.count_rule(RecoveryRule::R10),
         }
     }
     Err(OpenError::Journal("no copy of the checkpoint is intact"))
@@ -287,7 +289,7 @@ async fn open_ring(
 
 /// Reports ring files that were zeroed, and returns whether there are any. It is unknown which
 /// groups they held.
-fn note_wiped(inner: &Inner, scan: &RingScan, report: &mut RecoveryReport) -> bool {
+fn report_wiped_files(inner: &StoreInner, scan: &RingScan, report: &mut RecoveryReport) -> bool {
     let superblock = inner.journal.superblock.borrow();
     let wiped = match superblock.ring_state {
         RingState::Unknown => return false,
@@ -295,7 +297,7 @@ fn note_wiped(inner: &Inner, scan: &RingScan, report: &mut RecoveryReport) -> bo
         RingState::Wiped => true,
     };
     if wiped && report.lost_groups.is_none() {
-        report.hit(Rule::R4);
+        report.count_rule(RecoveryRule::R4);
         report.lost_groups = Some(1);
     }
     if wiped {
@@ -308,7 +310,7 @@ fn note_wiped(inner: &Inner, scan: &RingScan, report: &mut RecoveryReport) -> bo
 /// Writes the unused marker to the ring files in `blank`, and updates the superblock's ring state
 /// and file count, including files that growth created but did not count. Must run before any group
 /// is written.
-async fn settle_ring(inner: &Inner, blank: &[u32], is_wiped: bool) -> io::Result<()> {
+async fn repair_ring_markers(inner: &StoreInner, blank: &[u32], is_wiped: bool) -> io::Result<()> {
     let (counted, state) = {
         let superblock = inner.journal.superblock.borrow();
         (superblock.ring_files as usize, superblock.ring_state)
@@ -320,11 +322,11 @@ async fn settle_ring(inner: &Inner, blank: &[u32], is_wiped: bool) -> io::Result
     {
         return Ok(());
     }
-    let turn = inner.journal.superblock_turn.acquire(1).await;
+    let lock = inner.journal.superblock_lock.acquire(1).await;
     if is_wiped && state != wanted {
         // Record the damage first: if this start is interrupted, the markers would hide it from the
         // next one.
-        inner.rewrite_superblock(&turn, |next| next.ring_state = wanted).await?;
+        inner.rewrite_superblock(&lock, |next| next.ring_state = wanted).await?;
     }
     for (slot, file) in files.iter().enumerate() {
         let Some(file) = file else { continue };
@@ -342,7 +344,7 @@ async fn settle_ring(inner: &Inner, blank: &[u32], is_wiped: bool) -> io::Result
         next.ring_files = next.ring_files.max(files.len() as u32);
         next.ring_state = wanted;
     };
-    inner.rewrite_superblock(&turn, change).await
+    inner.rewrite_superblock(&lock, change).await
 }
 
 fn make_inner(
@@ -351,7 +353,7 @@ fn make_inner(
     paths: Paths,
     superblock: Superblock,
     files: Vec<Option<Rc<File>>>,
-) -> Rc<Inner> {
+) -> Rc<StoreInner> {
     let file_bytes = superblock.file_bytes;
     let ring = Ring {
         file_bytes,
@@ -364,28 +366,28 @@ fn make_inner(
         slots_wanted: (config.journal_bytes / file_bytes).min(u64::from(RING_SLOTS_MAX)) as usize,
     };
     let started = world.now();
-    Rc::new(Inner {
+    Rc::new(StoreInner {
         disk: world.disk(),
         world,
         paths,
         journal: JournalState {
-            gathers: RefCell::new(Gathers::default()),
-            flight: RefCell::default(),
+            pending_groups: RefCell::new(PendingGroups::default()),
+            in_flight: RefCell::default(),
             ring: RefCell::new(ring),
-            pace: Pace::new(started),
+            pace: FlushPacer::new(started),
             superblock: RefCell::new(superblock),
-            superblock_turn: Semaphore::new(1),
+            superblock_lock: Semaphore::new(1),
             incarnation: Cell::new(superblock.incarnation),
             reserved_below: Cell::new(0),
             growing: Cell::new(false),
             marker_due: Cell::new(false),
-            last_group_said_something: Cell::new(false),
+            last_group_had_entries: Cell::new(false),
             wake_writer: Notify::new(),
         },
         durability: Durability {
             durable_sequence: Cell::new(0),
             durable_position: Cell::new(0),
-            group_took: Cell::default(),
+            last_group_latency: Cell::default(),
             waiting: RefCell::default(),
         },
         memory: Memory {
@@ -396,8 +398,8 @@ fn make_inner(
             reads: ReadCache::default(),
             release_all: Cell::new(false),
             wake_flusher: Notify::new(),
-            room: Notify::new(),
-            landed: Notify::new(),
+            capacity_freed: Notify::new(),
+            io_progress: Notify::new(),
             released: Notify::new(),
         },
         health: Health {
@@ -406,46 +408,46 @@ fn make_inner(
             disk_full: Cell::new(false),
             closing: Cell::new(false),
             stopped: Cell::new(false),
-            rules: Cell::new([0; Rule::ALL.len()]),
+            rules: Cell::new([0; RecoveryRule::ALL.len()]),
         },
         logs: RefCell::default(),
         by_id: RefCell::default(),
-        going: RefCell::default(),
+        deleting: RefCell::default(),
         next_log: Cell::new(1),
-        catch_up: CatchUp::new(),
+        catch_up: ReadScheduler::new(),
         files: OpenFiles::new(config.open_files_max),
         topic_dirs: RefCell::default(),
         producers: Cell::new(0),
-        producer_silence_max_ms: Cell::new(config.producer_expiration_ms),
-        compaction: crate::compact::Progress::new(config.compaction_bytes),
-        retention: Schedule::new(started),
+        producer_expiration_ms: Cell::new(config.producer_expiration_ms),
+        compaction: crate::compact::CompactionState::new(config.compaction_bytes),
+        retention: RetentionSchedule::new(started),
         counters: Counters::default(),
         config,
     })
 }
 
 /// Records the rules for the chain's ending and gaps in the recovery report.
-fn note_ending(chain: &Chain, scan: &RingScan, report: &mut RecoveryReport) {
-    report.void_groups = chain.void;
+fn report_ending(chain: &Chain, scan: &RingScan, report: &mut RecoveryReport) {
+    report.discarded_groups = chain.discarded;
     report.damaged_blocks = scan.damaged.len() as u32;
-    if chain.ending == Ending::Torn {
-        report.hit(Rule::R3);
+    if chain.ending == ChainEnding::Torn {
+        report.count_rule(RecoveryRule::R3);
     }
     if report.clean {
-        report.hit(Rule::R1);
+        report.count_rule(RecoveryRule::R1);
     } else if !report.fresh {
-        report.hit(Rule::R2);
+        report.count_rule(RecoveryRule::R2);
     }
-    if chain.ending == Ending::Clean && chain.gaps.is_empty() && !scan.damaged.is_empty() {
-        report.hit(Rule::R24);
+    if chain.ending == ChainEnding::Clean && chain.gaps.is_empty() && !scan.damaged.is_empty() {
+        report.count_rule(RecoveryRule::R24);
     }
     for gap in &chain.gaps {
         let rule = match gap.cause {
-            Cause::Damaged => Rule::R4,
-            Cause::Discontinuous => Rule::R5,
-            Cause::Unreadable => Rule::R6,
+            GapCause::Damaged => RecoveryRule::R4,
+            GapCause::Discontinuous => RecoveryRule::R5,
+            GapCause::Unreadable => RecoveryRule::R6,
         };
-        report.hit(rule);
+        report.count_rule(rule);
         let groups = gap.groups.unwrap_or(1);
         report.lost_groups = Some(report.lost_groups.unwrap_or(0) + groups);
         tracing::error!(from = gap.from, to = gap.to, ?rule, "durable journal groups are lost");
@@ -453,12 +455,12 @@ fn note_ending(chain: &Chain, scan: &RingScan, report: &mut RecoveryReport) {
 }
 
 /// Restores the ring's live generations and free slots, and sets the next write position.
-fn place_ring(inner: &Inner, chain: &Chain, scan: &RingScan, damaged: bool) {
+fn restore_ring(inner: &StoreInner, chain: &Chain, scan: &RingScan, damaged: bool) {
     let ring = &mut *inner.journal.ring.borrow_mut();
     for found in &chain.groups {
         let number = found.header.position / ring.file_bytes;
         if ring.live.back().is_none_or(|last| last.number < number) {
-            let first = Anchor {
+            let first = ChainLink {
                 position: found.header.position,
                 sequence: found.header.sequence,
                 prev_hash: found.header.prev_hash,
@@ -481,12 +483,16 @@ fn place_ring(inner: &Inner, chain: &Chain, scan: &RingScan, damaged: bool) {
 }
 
 /// Starts the writer and the flusher, and writes the `Opened` entry of the new incarnation.
-async fn begin(inner: &Rc<Inner>, chain: &Chain, report: &RecoveryReport) -> Result<(), OpenError> {
+async fn start_incarnation(
+    inner: &Rc<StoreInner>,
+    chain: &Chain,
+    report: &RecoveryReport,
+) -> Result<(), OpenError> {
     let next = inner.journal.ring.borrow().next;
     inner.journal.incarnation.set(chain.incarnation + 1);
     inner.durability.durable_sequence.set(next.sequence - 1);
     inner.durability.durable_position.set(next.position.max(chain.durable).min(next.position));
-    inner.journal.gathers.borrow_mut().next_sequence = next.sequence;
+    inner.journal.pending_groups.borrow_mut().next_sequence = next.sequence;
     inner.world.spawn(TaskClass::Serve, writer::run(inner.clone()));
     inner.world.spawn(TaskClass::Serve, flush::run(inner.clone()));
     let mut entry = Vec::new();
@@ -498,9 +504,9 @@ async fn begin(inner: &Rc<Inner>, chain: &Chain, report: &RecoveryReport) -> Res
     }
     .encode(&mut entry);
     let group_bytes = inner.config.tuning.group_bytes;
-    let sequence = inner.journal.gathers.borrow_mut().add_entry(group_bytes, entry);
+    let sequence = inner.journal.pending_groups.borrow_mut().add_entry(group_bytes, entry);
     // The `Opened` entry must be durable before any other entry, so it gets its own group.
-    inner.journal.gathers.borrow_mut().cut();
+    inner.journal.pending_groups.borrow_mut().close_group();
     inner.journal.wake_writer.notify_one();
     inner.durable(sequence).await.map_err(|_fenced| fence_error(inner))
 }

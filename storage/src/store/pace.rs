@@ -14,21 +14,21 @@ use std::time::Duration;
 use runtime::sync::Semaphore;
 use runtime::{Chunk, File, Nanos};
 
-use crate::store::Inner;
-use crate::store::writer::unless_short;
+use crate::store::StoreInner;
+use crate::store::writer::check_write_outcome;
 
 /// Size of one paced write. Larger ones would delay journal writes.
 const PIECE_BYTES: usize = 128 << 10;
 /// Pacing is disabled if a ring file fills faster than this.
-const FILE_TAKES_MIN: Duration = Duration::from_millis(200);
+const FILE_FILL_TIME_MIN: Duration = Duration::from_millis(200);
 /// Maximum pause. It ensures progress when the ring fills slowly, and bounds the delay for a task
 /// that starts waiting for the flusher.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// The flusher's pacing state.
-pub(crate) struct Pace {
+pub(crate) struct FlushPacer {
     /// Allows one paced write at a time.
-    turn: Semaphore,
+    lock: Semaphore,
     /// The pause after each full piece. `None` disables pacing.
     pause: Cell<Option<Duration>>,
     /// When the last pass started, and the newest ring generation at that time.
@@ -39,10 +39,10 @@ pub(crate) struct Pace {
     releases: Cell<u64>,
 }
 
-impl Pace {
+impl FlushPacer {
     pub(crate) fn new(now: Nanos) -> Self {
         Self {
-            turn: Semaphore::new(1),
+            lock: Semaphore::new(1),
             pause: Cell::new(None),
             began: Cell::new(now),
             newest: Cell::new(0),
@@ -55,14 +55,14 @@ impl Pace {
         self.releases.set(files);
         let filled = newest.saturating_sub(self.newest.replace(newest)).max(1);
         let took = now.since(self.began.replace(now));
-        let file_took = took / u32::try_from(filled).unwrap_or(u32::MAX);
+        let time_per_file = took / u32::try_from(filled).unwrap_or(u32::MAX);
         let pieces = u32::try_from(file_bytes / PIECE_BYTES as u64).unwrap_or(u32::MAX).max(1);
-        let pause = (file_took / 2 / pieces).min(PAUSE_MAX);
-        self.pause.set((file_took >= FILE_TAKES_MIN).then_some(pause));
+        let pause = (time_per_file / 2 / pieces).min(PAUSE_MAX);
+        self.pause.set((time_per_file >= FILE_FILL_TIME_MIN).then_some(pause));
     }
 }
 
-impl Inner {
+impl StoreInner {
     /// Sets the pace of a pass that releases the generations below `cut`.
     pub(crate) fn set_pace(&self, cut: u64) {
         let ring = self.journal.ring.borrow();
@@ -77,10 +77,11 @@ impl Inner {
         let newest = self.journal.ring.borrow().live.back().map_or(0, |it| it.number);
         let is_late = newest >= self.journal.pace.newest.get() + self.journal.pace.releases.get();
         let is_full = self.memory.unflushed.get() > self.config.unflushed_bytes / 8 * 7;
-        let waiting = [&self.memory.landed, &self.memory.released, &self.memory.room]
-            .iter()
-            .any(|it| it.waiting() > 0);
-        if is_late || is_full || waiting || self.refuses() || self.memory.release_all.get() {
+        let waiting =
+            [&self.memory.io_progress, &self.memory.released, &self.memory.capacity_freed]
+                .iter()
+                .any(|it| it.waiting() > 0);
+        if is_late || is_full || waiting || self.rejects_writes() || self.memory.release_all.get() {
             self.journal.pace.pause.set(None);
             return None;
         }
@@ -88,7 +89,7 @@ impl Inner {
     }
 
     /// Writes part of a chunk to a segment, in paced pieces if pacing is enabled.
-    pub(crate) async fn write_spread(
+    pub(crate) async fn write_paced(
         &self,
         file: &File,
         chunk: &Chunk,
@@ -97,21 +98,23 @@ impl Inner {
     ) -> io::Result<()> {
         let mut at = range.start;
         while at < range.end {
-            let place = position + (at - range.start) as u64;
+            let write_position = position + (at - range.start) as u64;
             if self.pause().is_none() {
-                return unless_short(file.write_chunk(chunk, at..range.end, place).await);
+                return check_write_outcome(
+                    file.write_chunk(chunk, at..range.end, write_position).await,
+                );
             }
             let end = range.end.min(at + PIECE_BYTES);
-            let turn = self.journal.pace.turn.acquire(1).await;
+            let lock = self.journal.pace.lock.acquire(1).await;
             if self.pause().is_none() {
                 // Pacing was disabled while this task waited for the lock.
                 continue;
             }
-            unless_short(file.write_chunk(chunk, at..end, place).await)?;
+            check_write_outcome(file.write_chunk(chunk, at..end, write_position).await)?;
             if let Some(pause) = self.pause() {
                 self.world.sleep(pause.mul_f64((end - at) as f64 / PIECE_BYTES as f64)).await;
             }
-            drop(turn);
+            drop(lock);
             at = end;
         }
         Ok(())
@@ -129,22 +132,22 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_written_in_half_the_time_in_which_one_fills() {
-        let pace = Pace::new(at(0));
-        let a_file_takes = |pace: &Pace| {
+    fn ring_file_is_flushed_in_half_its_fill_time() {
+        let pace = FlushPacer::new(at(0));
+        let time_per_file = |pace: &FlushPacer| {
             let pause = pace.pause.get().expect("pacing is enabled");
             pause * (FILE / PIECE_BYTES as u64) as u32
         };
         pace.begin(at(1_000), 1, (1, FILE));
-        assert_eq!(a_file_takes(&pace), Duration::from_millis(500));
+        assert_eq!(time_per_file(&pace), Duration::from_millis(500));
         // Two files in 0.8 s.
         pace.begin(at(1_800), 3, (2, FILE));
-        assert_eq!(a_file_takes(&pace), Duration::from_millis(200));
+        assert_eq!(time_per_file(&pace), Duration::from_millis(200));
     }
 
     #[test]
-    fn a_full_load_gets_no_pauses_and_no_load_gets_short_ones() {
-        let pace = Pace::new(at(0));
+    fn pacing_is_disabled_under_full_load_and_capped_when_idle() {
+        let pace = FlushPacer::new(at(0));
         pace.begin(at(100), 1, (1, FILE));
         assert_eq!(pace.pause.get(), None);
         pace.begin(at(3_600_000), 2, (1, FILE));

@@ -9,19 +9,19 @@ use runtime::{File, OpenOptions, TaskClass};
 
 use crate::limits::BLOCK_BYTES;
 use crate::log::Log;
-use crate::store::Inner;
+use crate::store::StoreInner;
 use crate::store::files::FileKey;
 
 /// A segment file with preallocated space. The reservation takes effect once its directory entry is
 /// durable.
-pub(crate) struct Opened {
+pub(crate) struct SegmentReservation {
     pub(crate) file: Rc<File>,
     pub(crate) allocated: u64,
     /// Directories that must be synced to make the file's entry durable.
-    pub(crate) names: Vec<PathBuf>,
+    pub(crate) dirs_to_sync: Vec<PathBuf>,
 }
 
-impl Inner {
+impl StoreInner {
     /// Opens an existing segment file through the file cache.
     pub(crate) async fn segment_file(&self, log: &Log, base: i64) -> io::Result<Rc<File>> {
         let key = FileKey { log: log.id(), base, index: false };
@@ -42,9 +42,9 @@ impl Inner {
         base: i64,
         upto: u32,
     ) -> io::Result<()> {
-        let Some(opened) = self.reserve_segment(log, base, upto).await? else { return Ok(()) };
-        let synced = self.sync_all(&[], opened.names.clone()).await;
-        self.reserved(log, base, synced.is_ok().then_some(&opened));
+        let Some(reservation) = self.reserve_segment(log, base, upto).await? else { return Ok(()) };
+        let synced = self.sync_all(&[], reservation.dirs_to_sync.clone()).await;
+        self.finish_reservation(log, base, synced.is_ok().then_some(&reservation));
         synced
     }
 
@@ -56,61 +56,72 @@ impl Inner {
         log: &Log,
         base: i64,
         upto: u32,
-    ) -> io::Result<Option<Opened>> {
+    ) -> io::Result<Option<SegmentReservation>> {
         loop {
-            let landed = self.memory.landed.notified();
-            let state = log.with_part(base, |part| {
-                if part.allocated >= u64::from(upto) {
+            let progress = self.memory.io_progress.notified();
+            let state = log.with_tail(base, |tail| {
+                if tail.allocated >= u64::from(upto) {
                     return None;
                 }
-                Some(std::mem::replace(&mut part.preparing, true))
+                Some(std::mem::replace(&mut tail.preparing, true))
             });
             match state.flatten() {
                 None => return Ok(None),
                 Some(false) => break,
-                Some(true) => landed.await,
+                Some(true) => progress.await,
             }
-            if self.ends() {
+            if self.is_stopped() {
                 return Err(io::ErrorKind::Interrupted.into());
             }
         }
-        let opened = self.open_reserved(log, base, upto).await;
-        if opened.is_err() {
-            self.reserved(log, base, None);
+        let reservation = self.open_reserved(log, base, upto).await;
+        if reservation.is_err() {
+            self.finish_reservation(log, base, None);
         }
-        opened.map(Some)
+        reservation.map(Some)
     }
 
     /// Completes a reservation. `None` means that it failed.
-    pub(crate) fn reserved(&self, log: &Log, base: i64, opened: Option<&Opened>) {
-        log.with_part(base, |part| {
-            part.preparing = false;
-            if let Some(opened) = opened {
-                part.named = true;
-                part.allocated = opened.allocated;
+    pub(crate) fn finish_reservation(
+        &self,
+        log: &Log,
+        base: i64,
+        reservation: Option<&SegmentReservation>,
+    ) {
+        log.with_tail(base, |tail| {
+            tail.preparing = false;
+            if let Some(reservation) = reservation {
+                tail.name_is_durable = true;
+                tail.allocated = reservation.allocated;
             }
         });
-        if opened.is_some_and(|opened| !opened.names.is_empty()) {
+        if reservation.is_some_and(|reservation| !reservation.dirs_to_sync.is_empty()) {
             self.topic_dirs.borrow_mut().insert(log.partition().topic.get());
         }
-        self.memory.landed.notify_all();
+        self.memory.io_progress.notify_all();
     }
 
-    async fn open_reserved(&self, log: &Log, base: i64, upto: u32) -> io::Result<Opened> {
-        let (named, sealed) =
-            log.with_part(base, |part| (part.named, part.sealed)).unwrap_or((true, false));
+    async fn open_reserved(
+        &self,
+        log: &Log,
+        base: i64,
+        upto: u32,
+    ) -> io::Result<SegmentReservation> {
+        let (name_is_durable, sealed) = log
+            .with_tail(base, |tail| (tail.name_is_durable, tail.sealed))
+            .unwrap_or((true, false));
         let key = FileKey { log: log.id(), base, index: false };
-        let mut names = Vec::new();
-        if !named {
-            names = self.make_partition_dir(log).await?;
+        let mut dirs_to_sync = Vec::new();
+        if !name_is_durable {
+            dirs_to_sync = self.make_partition_dir(log).await?;
         }
         let file = match self.files.get(key) {
             Some(file) => file,
             None => {
                 let path = self.paths.segment(log.partition(), base);
-                let (file, made) = self.open_or_make(log, path, !named).await?;
-                if made && named {
-                    names = vec![self.paths.partition(log.partition())];
+                let (file, created) = self.open_or_create(log, path, !name_is_durable).await?;
+                if created && name_is_durable {
+                    dirs_to_sync = vec![self.paths.partition(log.partition())];
                 }
                 self.files.put(key, file)
             }
@@ -127,7 +138,7 @@ impl Inner {
             file.allocate(wanted).await?;
             wanted
         };
-        Ok(Opened { file, allocated, names })
+        Ok(SegmentReservation { file, allocated, dirs_to_sync })
     }
 
     /// Creates a partition's directory if needed. Returns the directories to sync so that it and
@@ -137,21 +148,21 @@ impl Inner {
         let dir = self.paths.partition(log.partition());
         if !log.has_dir() {
             self.disk.create_dir_all(&dir).await?;
-            log.dir_is_made();
+            log.set_dir_exists();
         }
         if mutation::on(Bug::DirectoryNotSynced) {
             return Ok(Vec::new());
         }
-        let mut names = vec![dir, self.paths.topic(topic)];
+        let mut dirs_to_sync = vec![dir, self.paths.topic(topic)];
         if !self.topic_dirs.borrow().contains(&topic.get()) {
-            names.push(self.paths.topics.clone());
+            dirs_to_sync.push(self.paths.topics.clone());
         }
-        Ok(names)
+        Ok(dirs_to_sync)
     }
 
     /// Prepares a segment for direct writes, in a separate task.
-    pub(crate) fn prepare_soon(self: &Rc<Self>, log: &Log, base: i64, upto: u32) {
-        let busy = log.with_part(base, |part| part.preparing || part.sealed) != Some(false);
+    pub(crate) fn prepare_in_background(self: &Rc<Self>, log: &Log, base: i64, upto: u32) {
+        let busy = log.with_tail(base, |tail| tail.preparing || tail.sealed) != Some(false);
         if busy || self.health.disk_full.get() {
             return;
         }
@@ -163,7 +174,7 @@ impl Inner {
                     inner.health.disk_full.set(true);
                     inner.memory.wake_flusher.notify_one();
                 }
-                Err(error) if !inner.ends() && !log.is_going() => {
+                Err(error) if !inner.is_stopped() && !log.is_being_deleted() => {
                     inner.fence("prepare a segment", error);
                 }
                 Ok(()) | Err(_) => {}
@@ -184,14 +195,14 @@ impl Inner {
             return Ok((file, create));
         }
         let path = self.paths.index(log.partition(), base);
-        let (file, made) = self.open_or_make(log, path, create).await?;
-        Ok((self.files.put(key, file), made))
+        let (file, created) = self.open_or_create(log, path, create).await?;
+        Ok((self.files.put(key, file), created))
     }
 
     /// Opens a log's file for writing, and returns whether it may have been created. A file that is
     /// unexpectedly missing is recreated: reads report its data as lost, but the shard's other logs
     /// keep working.
-    async fn open_or_make(
+    async fn open_or_create(
         &self,
         log: &Log,
         path: PathBuf,
@@ -199,13 +210,17 @@ impl Inner {
     ) -> io::Result<(File, bool)> {
         let options = OpenOptions { create, write: true, synchronous: false };
         match self.disk.open(&path, options).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !create && !log.is_going() => {
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound
+                    && !create
+                    && !log.is_being_deleted() =>
+            {
                 tracing::error!(path = %path.display(), "a segment or index file is missing; recreating it empty");
                 self.disk.create_dir_all(self.paths.partition(log.partition())).await?;
                 let options = OpenOptions { create: true, ..options };
                 Ok((self.disk.open(&path, options).await?, true))
             }
-            opened => Ok((opened?, create)),
+            reservation => Ok((reservation?, create)),
         }
     }
 }

@@ -19,38 +19,38 @@ use crate::bytes::Decoder;
 use crate::checkpoint::Checkpoint;
 use crate::config::LogConfig;
 use crate::error::OpenError;
-use crate::journal::chain::{Chain, Ending};
+use crate::journal::chain::{Chain, ChainEnding};
 use crate::journal::entry::{Entries, Entry, EntryError};
 use crate::journal::group::TableRow;
-use crate::journal::scan::Found;
-use crate::journal::superblock::Anchor;
+use crate::journal::scan::ScannedGroup;
+use crate::journal::superblock::ChainLink;
 use crate::limits::GROUP_HEADER_BYTES;
 use crate::log::Log;
 use crate::log::state::{Lifecycle, LogState, SegmentState};
 use crate::segment::SegmentName;
-use crate::store::Inner;
+use crate::store::StoreInner;
 use crate::store::open::AsOf;
 use crate::store::report::{DamagedRange, RecoveryReport};
-use crate::store::scan::KeptFiles;
+use crate::store::scan::CachedRingFiles;
 
 pub(crate) struct Replay {
-    inner: Rc<Inner>,
+    inner: Rc<StoreInner>,
     chain: Chain,
     as_of: AsOf,
     /// The slot and contents of the ring file that is being replayed.
     loaded: Option<(u32, ReadBlock)>,
     /// Ring files that the scan left in memory.
-    kept: KeptFiles,
-    outcome: Outcome,
+    cached_files: CachedRingFiles,
+    outcome: ReplayOutcome,
     holes: Holes,
     /// Each segment's flushed position as the checkpoint recorded it, before older groups raised
     /// it.
-    recorded: BTreeMap<(u32, i64), u32>,
+    checkpoint_flushed: BTreeMap<(u32, i64), u32>,
 }
 
 /// Results of replay other than the log state.
 #[derive(Default)]
-pub(crate) struct Outcome {
+pub(crate) struct ReplayOutcome {
     /// Whether durable data was lost.
     pub(crate) damaged: bool,
     /// Ring files with groups that may not be synced yet.
@@ -63,17 +63,17 @@ pub(crate) struct Outcome {
 
 /// The journal group that an entry belongs to.
 #[derive(Clone, Copy)]
-struct At {
+struct GroupContext {
     sequence: u64,
     generation: u64,
     wall_ms: i64,
 }
 
 impl Replay {
-    pub(crate) fn new(inner: Rc<Inner>, chain: Chain, kept: KeptFiles) -> Self {
-        let (as_of, outcome) = (AsOf::new(), Outcome::default());
-        let (holes, recorded) = (Holes::default(), BTreeMap::new());
-        Self { inner, chain, as_of, loaded: None, kept, outcome, holes, recorded }
+    pub(crate) fn new(inner: Rc<StoreInner>, chain: Chain, cached_files: CachedRingFiles) -> Self {
+        let (as_of, outcome) = (AsOf::new(), ReplayOutcome::default());
+        let (holes, checkpoint_flushed) = (Holes::default(), BTreeMap::new());
+        Self { inner, chain, as_of, loaded: None, cached_files, outcome, holes, checkpoint_flushed }
     }
 
     /// Loads the logs of a checkpoint.
@@ -93,7 +93,7 @@ impl Replay {
         if live {
             self.inner.logs.borrow_mut().insert(partition, log);
         } else {
-            self.inner.going.borrow_mut().insert(partition);
+            self.inner.deleting.borrow_mut().insert(partition);
         }
         self.inner.next_log.set(self.inner.next_log.get().max(id + 1));
     }
@@ -107,91 +107,95 @@ impl Replay {
     pub(crate) async fn run(
         mut self,
         report: &mut RecoveryReport,
-    ) -> Result<(Chain, Outcome), OpenError> {
+    ) -> Result<(Chain, ReplayOutcome), OpenError> {
         let groups = self.chain.groups.clone();
         let mut clean = false;
-        for (at, found) in groups.iter().enumerate() {
-            let payload = self.payload(found).await?;
-            if found.header.end() > self.chain.durable {
-                if !self.outcome.unsynced.contains(&found.slot) {
-                    self.outcome.unsynced.push(found.slot);
+        for (at, group) in groups.iter().enumerate() {
+            let payload = self.payload(group).await?;
+            if group.header.end() > self.chain.durable {
+                if !self.outcome.unsynced.contains(&group.slot) {
+                    self.outcome.unsynced.push(group.slot);
                 }
-                if !self.extents_hold(found, &payload).await? {
-                    self.cut(at, found);
+                if !self.verify_extents(group, &payload).await? {
+                    self.truncate_chain(at, group);
                     break;
                 }
             }
             if self.chain.gaps.iter().any(|gap| gap.after == at) {
-                self.name_lost(found, &payload, report);
+                self.quarantine_lost_runs(group, &payload, report);
             }
-            clean = self.apply_group(found, &payload, report)?;
+            clean = self.apply_group(group, &payload, report)?;
             report.groups += 1;
             if clean && mutation::on(Bug::StaleCleanShutdownTrusted) && at + 1 < groups.len() {
-                self.cut(at + 1, &groups[at + 1]);
+                self.truncate_chain(at + 1, &groups[at + 1]);
                 break;
             }
-            self.inner.world.turn_if_needed().await;
+            self.inner.world.yield_if_needed().await;
         }
-        report.clean = clean && self.chain.ending == Ending::Clean;
+        report.clean = clean && self.chain.ending == ChainEnding::Clean;
         self.finish(report);
         Ok((self.chain, self.outcome))
     }
 
     /// Ends the chain before group `at`, whose extents are not on disk and which was therefore
     /// never durable.
-    fn cut(&mut self, at: usize, found: &Found) {
-        self.chain.void += (self.chain.groups.len() - at) as u32;
+    fn truncate_chain(&mut self, at: usize, group: &ScannedGroup) {
+        self.chain.discarded += (self.chain.groups.len() - at) as u32;
         self.chain.groups.truncate(at);
-        self.chain.end = Anchor {
-            position: self.chain.groups.last().map_or(found.header.position, |it| it.header.end()),
-            sequence: found.header.sequence,
-            prev_hash: found.header.prev_hash,
+        self.chain.end = ChainLink {
+            position: self.chain.groups.last().map_or(group.header.position, |it| it.header.end()),
+            sequence: group.header.sequence,
+            prev_hash: group.header.prev_hash,
         };
-        self.chain.ending = Ending::Torn;
+        self.chain.ending = ChainEnding::Torn;
         let remaining = self.chain.groups.len();
         self.chain.gaps.retain(|gap| gap.after < remaining);
     }
 
     /// Reads a group's payload. Apart from the cached files, only one ring file is in memory at a
     /// time.
-    async fn payload(&mut self, found: &Found) -> Result<ReadBlock, OpenError> {
-        let payload_bytes = found.header.payload_bytes as usize;
-        if self.loaded.as_ref().is_none_or(|(slot, _)| *slot != found.slot) {
+    async fn payload(&mut self, group: &ScannedGroup) -> Result<ReadBlock, OpenError> {
+        let payload_bytes = group.header.payload_bytes as usize;
+        if self.loaded.as_ref().is_none_or(|(slot, _)| *slot != group.slot) {
             let (file, file_bytes) = {
                 let ring = self.inner.journal.ring.borrow();
-                (ring.files.get(found.slot as usize).cloned().flatten(), ring.file_bytes)
+                (ring.files.get(group.slot as usize).cloned().flatten(), ring.file_bytes)
             };
             let file = file.ok_or(OpenError::Journal("a ring file is missing"))?;
-            let bytes = match self.kept.remove(&found.slot) {
-                Some(kept) => Ok(kept),
+            let bytes = match self.cached_files.remove(&group.slot) {
+                Some(bytes) => Ok(bytes),
                 None => file.read_at(0, file_bytes as usize).await,
             };
             let Ok(bytes) = bytes else {
                 // Part of the file is unreadable, so read only this group.
-                let path = self.inner.paths.ring(found.slot);
+                let path = self.inner.paths.ring(group.slot);
                 let size = GROUP_HEADER_BYTES + payload_bytes;
-                let group = file.read_at(u64::from(found.at), size).await;
-                let group = group.map_err(|error| OpenError::Io { what: "read", path, error })?;
-                return within(&group, GROUP_HEADER_BYTES, payload_bytes);
+                let bytes = file.read_at(u64::from(group.at), size).await;
+                let bytes = bytes.map_err(|error| OpenError::Io { what: "read", path, error })?;
+                return within(&bytes, GROUP_HEADER_BYTES, payload_bytes);
             };
-            self.loaded = Some((found.slot, bytes));
+            self.loaded = Some((group.slot, bytes));
         }
         match &self.loaded {
             Some((_, bytes)) => {
-                within(bytes, found.at as usize + GROUP_HEADER_BYTES, payload_bytes)
+                within(bytes, group.at as usize + GROUP_HEADER_BYTES, payload_bytes)
             }
             None => Err(OpenError::Journal("a ring file is missing")),
         }
     }
 
     /// Whether the segment files contain the group's extents with matching checksums.
-    async fn extents_hold(&self, found: &Found, payload: &[u8]) -> Result<bool, OpenError> {
-        let front = found.header.previous_count as usize * crate::limits::TABLE_ROW_BYTES;
+    async fn verify_extents(
+        &self,
+        group: &ScannedGroup,
+        payload: &[u8],
+    ) -> Result<bool, OpenError> {
+        let front = group.header.previous_count as usize * crate::limits::TABLE_ROW_BYTES;
         for entry in Entries::new(payload.get(front..).unwrap_or(&[])) {
             let Ok(Entry::Extent { run, write_start, end, crc, .. }) = entry else { continue };
             // A log may be created and written to in the same group.
-            let made = || created_in(payload.get(front..).unwrap_or(&[]), run.log);
-            let partition = self.log(run.log).map(|log| log.partition()).or_else(made);
+            let created = || created_in(payload.get(front..).unwrap_or(&[]), run.log);
+            let partition = self.log(run.log).map(|log| log.partition()).or_else(created);
             let Some(partition) = partition else { continue };
             let path = self.inner.paths.segment(partition, run.segment);
             let options = OpenOptions { create: false, write: true, synchronous: false };
@@ -201,11 +205,11 @@ impl Replay {
                 Err(error) => return Err(OpenError::Io { what: "open", path, error }),
             };
             let count = (end.saturating_sub(write_start)) as usize;
-            let holds = match file.read_at(u64::from(write_start), count).await {
+            let is_valid = match file.read_at(u64::from(write_start), count).await {
                 Ok(bytes) => bytes.len() == count && crc32c(&bytes) == crc,
                 Err(_) => false,
             };
-            if holds {
+            if is_valid {
                 // The data may have come from a volatile cache, so sync it.
                 let synced = file.sync().await;
                 synced.map_err(|error| OpenError::Io {
@@ -215,7 +219,7 @@ impl Replay {
                 })?;
             }
             file.close().await.map_err(|error| OpenError::Io { what: "close", path, error })?;
-            if !holds {
+            if !is_valid {
                 return Ok(false);
             }
         }
@@ -224,24 +228,29 @@ impl Replay {
 
     /// After a gap, quarantines the offsets of the last lost group, which the next group's table
     /// lists.
-    fn name_lost(&mut self, found: &Found, payload: &[u8], report: &mut RecoveryReport) {
+    fn quarantine_lost_runs(
+        &mut self,
+        group: &ScannedGroup,
+        payload: &[u8],
+        report: &mut RecoveryReport,
+    ) {
         self.outcome.damaged = true;
         let mut table = Decoder(payload);
-        for _ in 0..found.header.previous_count {
+        for _ in 0..group.header.previous_count {
             let Ok(row) = TableRow::decode(&mut table) else { return };
             let Some(log) = self.log(row.log) else { continue };
-            if self.as_of.get(&row.log).is_some_and(|as_of| *as_of >= found.header.sequence) {
+            if self.as_of.get(&row.log).is_some_and(|as_of| *as_of >= group.header.sequence) {
                 continue;
             }
             let end = log.with_state(|state| state.end);
             if row.next > end {
-                self.lose(&log, end, row.next, report);
+                self.mark_lost(&log, end, row.next, report);
                 log.with_state_mut(|state| state.end = row.next);
             }
         }
     }
 
-    fn lose(&mut self, log: &Log, first: i64, next: i64, report: &mut RecoveryReport) {
+    fn mark_lost(&mut self, log: &Log, first: i64, next: i64, report: &mut RecoveryReport) {
         self.outcome.damaged = true;
         log.with_state_mut(|state| state.quarantine(first..next));
         report.lost.push(DamagedRange { partition: log.partition(), first, next });
@@ -250,22 +259,22 @@ impl Replay {
     /// Applies a group's entries. Returns whether it contains a clean shutdown marker.
     fn apply_group(
         &mut self,
-        found: &Found,
+        group: &ScannedGroup,
         payload: &[u8],
         report: &mut RecoveryReport,
     ) -> Result<bool, OpenError> {
-        let front = found.header.previous_count as usize * crate::limits::TABLE_ROW_BYTES;
-        let at = At {
-            sequence: found.header.sequence,
-            generation: found.header.position / self.inner.journal.ring.borrow().file_bytes,
-            wall_ms: found.header.wall_ms,
+        let front = group.header.previous_count as usize * crate::limits::TABLE_ROW_BYTES;
+        let at = GroupContext {
+            sequence: group.header.sequence,
+            generation: group.header.position / self.inner.journal.ring.borrow().file_bytes,
+            wall_ms: group.header.wall_ms,
         };
         let mut clean = false;
         let mut rows = Vec::new();
         for entry in Entries::new(payload.get(front..).unwrap_or(&[])) {
             let entry = entry.map_err(|error| match error {
                 EntryError::UnknownKind(_) => OpenError::Journal("an entry has a newer format"),
-                EntryError::Short => OpenError::Journal("a group's entries are truncated"),
+                EntryError::Truncated => OpenError::Journal("a group's entries are truncated"),
             })?;
             if let Entry::Bytes { run, .. } | Entry::Extent { run, .. } = &entry {
                 let row = TableRow { log: run.log, first: run.first, next: run.next };
@@ -282,9 +291,9 @@ impl Replay {
 }
 
 fn within(bytes: &ReadBlock, start: usize, count: usize) -> Result<ReadBlock, OpenError> {
-    let holds = bytes.len().checked_sub(start).is_some_and(|left| left >= count);
+    let is_valid = bytes.len().checked_sub(start).is_some_and(|left| left >= count);
     let beyond = OpenError::Journal("a group extends past the end of its ring file");
-    if holds { Ok(bytes.slice(start..start + count)) } else { Err(beyond) }
+    if is_valid { Ok(bytes.slice(start..start + count)) } else { Err(beyond) }
 }
 
 /// The partition of log `id`, if its `Create` entry is among `entries`.

@@ -7,7 +7,7 @@ use protocol::ids::TopicPartition;
 /// The recovery rules of `docs/format.md` 7.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "the rules are described in docs/format.md 7")]
-pub enum Rule {
+pub enum RecoveryRule {
     R1,
     R2,
     R3,
@@ -28,7 +28,7 @@ pub enum Rule {
     R24,
 }
 
-impl Rule {
+impl RecoveryRule {
     /// All rules, in order.
     pub const ALL: [Self; 18] = [
         Self::R1,
@@ -78,15 +78,15 @@ pub struct RecoveryReport {
     pub logs: u64,
     /// Number of intact groups beyond the end of the journal. They were discarded because an
     /// earlier group was never durable.
-    pub void_groups: u32,
+    pub discarded_groups: u32,
     /// Number of ring blocks with a group header that failed validation.
     pub damaged_blocks: u32,
     /// Offset ranges that were durable but are lost.
     pub lost: Vec<DamagedRange>,
     /// Number of durable groups that were lost, if any. The affected logs may be unknown.
     pub lost_groups: Option<u64>,
-    /// How often each rule was applied, in the order of [`Rule::ALL`].
-    pub rules: [u32; Rule::ALL.len()],
+    /// How often each rule was applied, in the order of [`RecoveryRule::ALL`].
+    pub rules: [u32; RecoveryRule::ALL.len()],
     /// Bytes of ring files scanned.
     pub scanned_bytes: u64,
     /// Duration of the recovery in milliseconds.
@@ -94,12 +94,12 @@ pub struct RecoveryReport {
 }
 
 impl RecoveryReport {
-    pub(crate) fn hit(&mut self, rule: Rule) {
+    pub(crate) fn count_rule(&mut self, rule: RecoveryRule) {
         self.rules[rule as usize] += 1;
     }
 
     /// How often a rule was applied.
-    pub const fn count(&self, rule: Rule) -> u32 {
+    pub const fn count(&self, rule: RecoveryRule) -> u32 {
         self.rules[rule as usize]
     }
 
@@ -123,7 +123,7 @@ impl fmt::Display for RecoveryReport {
             self.incarnation,
             self.logs,
             self.groups,
-            self.void_groups,
+            self.discarded_groups,
             self.lost.len(),
             self.took_ms
         )

@@ -18,19 +18,19 @@ use crate::limits::RING_SLOTS_MAX;
 use crate::log::Log;
 use crate::manifest::{DataDir, Manifest};
 use crate::store::files::set_name;
-use crate::store::open::{Recovered, recover};
+use crate::store::open::{RecoveredStore, recover};
 use crate::store::report::RecoveryReport;
-use crate::store::round::Depth;
-use crate::store::writer::all;
-use crate::store::{Inner, init};
+use crate::store::round::FlushDepth;
+use crate::store::writer::join_all;
+use crate::store::{StoreInner, init};
 
 /// The result of [`DataDir::set_shards`].
 #[derive(Debug)]
-pub struct Resharded {
+pub struct ReshardReport {
     /// The recovery report of each old journal, by shard.
     pub reports: Vec<RecoveryReport>,
     /// Partitions whose old journal lost groups. Any of them may be missing records.
-    pub doubtful: Vec<TopicPartition>,
+    pub possibly_incomplete: Vec<TopicPartition>,
     /// Number of live logs.
     pub logs: usize,
     /// Duration of the change in milliseconds.
@@ -38,8 +38,8 @@ pub struct Resharded {
 }
 
 /// The recovered old journals, and a log with the index of its old journal.
-type Before = [Rc<Inner>];
-type Owned = (usize, Log);
+type OldJournals = [Rc<StoreInner>];
+type SourcedLog = (usize, Log);
 
 impl DataDir {
     /// Changes the directory to `shards` journals and assigns each log to the shard that
@@ -58,28 +58,28 @@ impl DataDir {
         world: &World,
         config: &StoreConfig,
         shards: u32,
-        mut place: impl FnMut(TopicPartition) -> u32,
-    ) -> Result<Resharded, OpenError> {
+        mut shard_for: impl FnMut(TopicPartition) -> u32,
+    ) -> Result<ReshardReport, OpenError> {
         init::check(config)?;
         let started = world.now();
-        let (mut before, mut reports) = (Vec::new(), Vec::new());
+        let (mut old_journals, mut reports) = (Vec::new(), Vec::new());
         for shard in ids(self.manifest.shards)? {
             let config = StoreConfig { dir: self.dir.clone(), shard, ..config.clone() };
-            let (inner, report) = take_stock(world, config, &self.manifest).await?;
-            before.push(inner);
+            let (inner, report) = recover_old_journal(world, config, &self.manifest).await?;
+            old_journals.push(inner);
             reports.push(report);
         }
-        let mut shares: Vec<Vec<Owned>> = vec![Vec::new(); shards as usize];
-        let (mut doubtful, mut logs) = (Vec::new(), 0);
-        for (partition, (home, log)) in logs_of(&before) {
-            if reports[home].lost_groups.is_some() {
-                doubtful.push(partition);
+        let mut assignments: Vec<Vec<SourcedLog>> = vec![Vec::new(); shards as usize];
+        let (mut possibly_incomplete, mut logs) = (Vec::new(), 0);
+        for (partition, (source, log)) in logs_of(&old_journals) {
+            if reports[source].lost_groups.is_some() {
+                possibly_incomplete.push(partition);
             }
-            logs += usize::from(!log.is_going());
-            let share = shares.get_mut(place(partition) as usize);
-            share.ok_or(OpenError::Config("there is no such shard"))?.push((home, log));
+            logs += usize::from(!log.is_being_deleted());
+            let assigned = assignments.get_mut(shard_for(partition) as usize);
+            assigned.ok_or(OpenError::Config("there is no such shard"))?.push((source, log));
         }
-        let flushed = flush_large(&before, &shares, config).await;
+        let flushed = flush_large(&old_journals, &assignments, config).await;
         flushed.map_err(|error| {
             let path = self.dir.clone();
             OpenError::Io { what: "write segments in", path, error }
@@ -96,26 +96,26 @@ impl DataDir {
             shard,
             ..config.clone()
         });
-        let journals = configs.zip(&shares).map(|(config, share)| {
-            let logs = share.iter().map(|(_, log)| log.clone()).collect();
-            journal::make(world, config, &next, logs, rules)
+        let journals = configs.zip(&assignments).map(|(config, assigned)| {
+            let logs = assigned.iter().map(|(_, log)| log.clone()).collect();
+            journal::create_journal(world, config, &next, logs, rules)
         });
-        let made = make_set(world, &new, journals).await;
+        let made = create_journal_set(world, &new, journals).await;
         made.map_err(|error| OpenError::Io { what: "create journals in", path: new, error })?;
         next.write(&world.disk(), &self.dir).await?;
         self.manifest = next;
         let took_ms = world.now().since(started).as_millis() as u64;
-        Ok(Resharded { reports, doubtful, logs, took_ms })
+        Ok(ReshardReport { reports, possibly_incomplete, logs, took_ms })
     }
 }
 
 /// Creates all journals of a set concurrently, and makes them durable.
-async fn make_set(
+async fn create_journal_set(
     world: &World,
     set: &Path,
     journals: impl Iterator<Item = impl Future<Output = io::Result<()>>>,
 ) -> io::Result<()> {
-    all(journals).await?;
+    join_all(journals).await?;
     let disk = world.disk();
     disk.sync_dir(set).await?;
     // The set's directory entry must be durable before the manifest refers to it.
@@ -130,42 +130,46 @@ fn ids(shards: u32) -> Result<impl Iterator<Item = ShardId>, OpenError> {
 
 /// Recovers an old journal without adding groups to it, so that an interrupted change can be
 /// repeated.
-async fn take_stock(
+async fn recover_old_journal(
     world: &World,
     config: StoreConfig,
     manifest: &Manifest,
-) -> Result<(Rc<Inner>, RecoveryReport), OpenError> {
+) -> Result<(Rc<StoreInner>, RecoveryReport), OpenError> {
     let (started, shard) = (world.now(), config.shard);
     let mut report = RecoveryReport::default();
     let recovered = recover(world, config, manifest, &mut report).await?;
-    let Recovered { inner, found, .. } = recovered;
+    let RecoveredStore { inner, replayed, .. } = recovered;
     inner.journal.ring.borrow_mut().files.clear();
-    inner.finish_removals(found).await;
+    inner.finish_removals(replayed).await;
     report.took_ms = world.now().since(started).as_millis() as u64;
     if !report.lost.is_empty() || report.lost_groups.is_some() {
-        tracing::error!(shard = shard.0, "a journal from the previous shard count has lost data: {report}");
+        tracing::error!(
+            shard = shard.0,
+            "a journal from the previous shard count has lost data: {report}"
+        );
     }
     Ok((inner, report))
 }
 
 /// The logs to move, one per partition.
-fn logs_of(before: &Before) -> BTreeMap<TopicPartition, Owned> {
+fn logs_of(old_journals: &OldJournals) -> BTreeMap<TopicPartition, SourcedLog> {
     let mut logs = BTreeMap::new();
-    for (home, inner) in before.iter().enumerate() {
+    for (source, inner) in old_journals.iter().enumerate() {
         for log in inner.by_id.borrow().values() {
             match logs.entry(log.partition()) {
                 Entry::Vacant(free) => {
-                    free.insert((home, log.clone()));
+                    free.insert((source, log.clone()));
                 }
                 Entry::Occupied(mut taken) => {
                     let (_, other) = taken.get();
-                    if !log.is_going() && !other.is_going() {
+                    if !log.is_being_deleted() && !other.is_being_deleted() {
                         tracing::error!(partition = %log.partition(), "two journals have a live log for this partition; keeping the one with the newer epoch");
                     }
                     // The files belong to the live log, or else to the one with the newest epoch.
-                    let rank = |log: &Log| (!log.is_going(), log.with_state(|state| state.epoch));
+                    let rank =
+                        |log: &Log| (!log.is_being_deleted(), log.with_state(|state| state.epoch));
                     if rank(log) >= rank(other) {
-                        taken.insert((home, log.clone()));
+                        taken.insert((source, log.clone()));
                     }
                 }
             }
@@ -177,26 +181,26 @@ fn logs_of(before: &Before) -> BTreeMap<TopicPartition, Owned> {
 /// Flushes the logs whose unflushed data is too large for the new journal's first groups, or is not
 /// contiguous in memory because part of it is already in the segment.
 async fn flush_large(
-    before: &Before,
-    shares: &[Vec<Owned>],
+    old_journals: &OldJournals,
+    assignments: &[Vec<SourcedLog>],
     config: &StoreConfig,
 ) -> io::Result<()> {
-    let mut large: Vec<Vec<Log>> = vec![Vec::new(); before.len()];
-    for share in shares {
+    let mut large: Vec<Vec<Log>> = vec![Vec::new(); old_journals.len()];
+    for assigned in assignments {
         // Use at most a quarter of the largest possible ring.
         let ring_bytes = config.tuning.ring_file_bytes * u64::from(RING_SLOTS_MAX);
-        let mut room = config.journal_bytes.min(ring_bytes / 4);
-        for (home, log) in share {
-            let bytes = journal::owed_bytes(log).unwrap_or(u64::MAX);
-            if bytes > room.min(config.tuning.group_bytes as u64) {
-                large[*home].push(log.clone());
+        let mut budget = config.journal_bytes.min(ring_bytes / 4);
+        for (source, log) in assigned {
+            let bytes = journal::unflushed_bytes(log).unwrap_or(u64::MAX);
+            if bytes > budget.min(config.tuning.group_bytes as u64) {
+                large[*source].push(log.clone());
             } else {
-                room -= bytes;
+                budget -= bytes;
             }
         }
     }
-    for (inner, logs) in before.iter().zip(large) {
-        inner.flush_in_rounds(logs, Depth::Everything).await?;
+    for (inner, logs) in old_journals.iter().zip(large) {
+        inner.flush_in_rounds(logs, FlushDepth::Everything).await?;
     }
     Ok(())
 }

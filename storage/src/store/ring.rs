@@ -7,7 +7,7 @@ use std::rc::Rc;
 use runtime::File;
 
 use crate::journal::group::TableRow;
-use crate::journal::superblock::Anchor;
+use crate::journal::superblock::ChainLink;
 use crate::limits::BLOCK_BYTES;
 
 /// The ring always grows to this many files, if its size limit allows.
@@ -21,12 +21,12 @@ pub(crate) struct Generation {
     pub(crate) number: u64,
     pub(crate) slot: u32,
     /// The generation's first group.
-    pub(crate) first: Anchor,
+    pub(crate) first: ChainLink,
 }
 
 /// The location assigned to a journal group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Spot {
+pub(crate) struct GroupLocation {
     pub(crate) slot: u32,
     pub(crate) position: u64,
     pub(crate) generation: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Ring {
     /// Live generations, oldest first. The last one is being written.
     pub(crate) live: VecDeque<Generation>,
     /// Position, sequence and previous hash for the next group.
-    pub(crate) next: Anchor,
+    pub(crate) next: ChainLink,
     /// The table rows for the most recent group's runs.
     pub(crate) rows: Vec<TableRow>,
     pub(crate) slots_wanted: usize,
@@ -57,7 +57,7 @@ impl Ring {
 
     /// Assigns a location to a group of `blocks` blocks. Returns `None` if a file must be released
     /// first. Only groups that a checkpoint is waiting for (`reserve`) may use the last free file.
-    pub(crate) fn place(&mut self, blocks: u32, reserve: bool) -> Option<Spot> {
+    pub(crate) fn place(&mut self, blocks: u32, reserve: bool) -> Option<GroupLocation> {
         let group_bytes = u64::from(blocks) * u64::from(BLOCK_BYTES);
         let at = self.next.position % self.file_bytes;
         let generation = self.next.position / self.file_bytes;
@@ -65,7 +65,11 @@ impl Ring {
         if let Some(current) = current
             && at + group_bytes <= self.file_bytes
         {
-            return Some(Spot { slot: current.slot, position: self.next.position, generation });
+            return Some(GroupLocation {
+                slot: current.slot,
+                position: self.next.position,
+                generation,
+            });
         }
         let number = if at == 0 { generation } else { generation + 1 };
         if self.free.len() < 2 && !reserve {
@@ -77,15 +81,19 @@ impl Ring {
         debug_assert!(self.live.iter().all(|it| it.slot != slot), "ring file {slot} is still live");
         self.next.position = position;
         self.live.push_back(Generation { number, slot, first: self.next });
-        Some(Spot { slot, position, generation: number })
+        Some(GroupLocation { slot, position, generation: number })
     }
 
     /// Advances past the group that was just placed, recording its hash and table rows.
     pub(crate) fn advance(&mut self, end: u64, hash: u64, rows: Vec<TableRow>) {
         debug_assert!(end > self.next.position, "a group without blocks");
         let generation = self.live.back().map(|it| it.number);
-        debug_assert_eq!(Some((end - 1) / self.file_bytes), generation, "a group crosses a file boundary");
-        self.next = Anchor { position: end, sequence: self.next.sequence + 1, prev_hash: hash };
+        debug_assert_eq!(
+            Some((end - 1) / self.file_bytes),
+            generation,
+            "a group crosses a file boundary"
+        );
+        self.next = ChainLink { position: end, sequence: self.next.sequence + 1, prev_hash: hash };
         self.rows = rows;
     }
 
@@ -109,7 +117,7 @@ impl Ring {
 
     /// The oldest generation to keep in a release. Half of the ring stays live (a quarter if it is
     /// small), and always the newest generation.
-    pub(crate) fn cut(&self) -> Option<Generation> {
+    pub(crate) fn release_boundary(&self) -> Option<Generation> {
         let slots = self.slots();
         let keep = if slots > SMALL_SLOTS { slots / 2 } else { (slots / 4).max(1) };
         let at = self.live.len().checked_sub(keep)?;

@@ -15,12 +15,12 @@ use crate::limits::{
     round_up,
 };
 use crate::log::Log;
-use crate::log::tail::{Part, Piece};
-use crate::segment::index::{Identity, IndexPage};
-use crate::store::Inner;
-use crate::store::prepare::Opened;
+use crate::log::tail::{SegmentTail, WritePiece};
+use crate::segment::index::{IndexPage, SegmentIdentity};
+use crate::store::StoreInner;
+use crate::store::prepare::SegmentReservation;
 use crate::store::stats::add;
-use crate::store::writer::{all, unless_short};
+use crate::store::writer::{check_write_outcome, join_all};
 
 /// Number of segments written concurrently.
 const WRITE_WIDTH: usize = 32;
@@ -33,7 +33,7 @@ const GATHER_BYTES: usize = 512 << 10;
 
 /// How much of a log a flush must write.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Depth {
+pub(crate) enum FlushDepth {
     /// Only whole blocks that are already journaled.
     Blocks,
     /// Also the padded last block, if its first byte is in a ring generation below this one.
@@ -42,19 +42,19 @@ pub(crate) enum Depth {
     Everything,
 }
 
-impl Part {
+impl SegmentTail {
     /// The position up to which the segment must be written. Releasing ring files requires only the
     /// journaled bytes; the journal writer is already handling the rest.
-    fn carried(&self, depth: Depth) -> u32 {
+    fn flush_target(&self, depth: FlushDepth) -> u32 {
         match depth {
-            Depth::Below(_) => self.append_at.min(round_up(self.placed)),
-            Depth::Blocks | Depth::Everything => self.append_at,
+            FlushDepth::Below(_) => self.append_at.min(round_up(self.journaled)),
+            FlushDepth::Blocks | FlushDepth::Everything => self.append_at,
         }
     }
 }
 
 /// A segment write of the current round that is not synced yet.
-struct Written {
+struct SegmentWrite {
     log: Log,
     base: i64,
     /// All bytes below this position are flushed when the round ends.
@@ -62,57 +62,61 @@ struct Written {
     range: Option<Range<u32>>,
     /// The page number and entry count of each index page written.
     pages: Vec<(u32, usize)>,
-    opened: Option<Opened>,
+    reservation: Option<SegmentReservation>,
 }
 
 /// The accumulated state of a flush round.
 #[derive(Default)]
 struct Round {
-    written: Vec<Written>,
+    written: Vec<SegmentWrite>,
     files: Vec<Rc<File>>,
     /// Directories with new entries, which must be synced.
     dirs: BTreeSet<PathBuf>,
     failure: Option<io::Error>,
 }
 
-impl Inner {
+impl StoreInner {
     /// Writes the logs' unflushed data to their segments as `depth` specifies, and syncs it.
     ///
     /// # Errors
     /// Returns the first error. Segments that were written and synced still count as flushed.
-    pub(crate) async fn flush_logs(self: &Rc<Self>, logs: &[Log], depth: Depth) -> io::Result<()> {
-        let mut held = Vec::with_capacity(logs.len());
-        let mut shares = Vec::new();
+    pub(crate) async fn flush_logs(
+        self: &Rc<Self>,
+        logs: &[Log],
+        depth: FlushDepth,
+    ) -> io::Result<()> {
+        let mut guards = Vec::with_capacity(logs.len());
+        let mut segments = Vec::new();
         for log in logs {
-            let Some(hold) = log.hold_to_flush(self).await? else { continue };
-            held.push(hold);
-            shares.extend(log.unflushed_parts().into_iter().rev().map(|base| (log, base)));
+            let Some(guard) = log.lock_files_for_flush(self).await? else { continue };
+            guards.push(guard);
+            segments.extend(log.unflushed_segments().into_iter().rev().map(|base| (log, base)));
         }
         self.make_dirs(logs).await?;
-        let shares = RefCell::new(shares);
+        let segments = RefCell::new(segments);
         let round = RefCell::new(Round::default());
-        let writers = (0..WRITE_WIDTH.min(shares.borrow().len())).map(|_| async {
+        let writers = (0..WRITE_WIDTH.min(segments.borrow().len())).map(|_| async {
             loop {
-                let share = shares.borrow_mut().pop();
-                let Some((log, base)) = share else { return Ok(()) };
-                if let Err(error) = self.write_share(log, base, depth, &round).await {
+                let segment = segments.borrow_mut().pop();
+                let Some((log, base)) = segment else { return Ok(()) };
+                if let Err(error) = self.write_segment(log, base, depth, &round).await {
                     round.borrow_mut().failure.get_or_insert(error);
                 }
             }
         });
-        all(writers).await?;
+        join_all(writers).await?;
         let round = round.into_inner();
         let synced = self.sync_all(&round.files, round.dirs.into_iter().collect()).await;
         for written in &round.written {
-            self.share_landed(written, synced.is_ok());
+            self.finish_segment_write(written, synced.is_ok());
         }
         synced?;
         for written in &round.written {
-            self.await_older(written).await?;
+            self.wait_for_older_writes(written).await?;
         }
         for log in logs {
             self.update_dirty(log);
-            log.drop_finished_parts(self);
+            log.drop_finished_tails(self);
         }
         round.failure.map_or(Ok(()), Err)
     }
@@ -120,60 +124,60 @@ impl Inner {
     /// Creates all missing partition directories with one blocking call.
     async fn make_dirs(&self, logs: &[Log]) -> io::Result<()> {
         let fresh: Vec<&Log> =
-            logs.iter().filter(|log| !log.is_going() && log.wants_dir()).collect();
+            logs.iter().filter(|log| !log.is_being_deleted() && log.needs_dir()).collect();
         if fresh.is_empty() {
             return Ok(());
         }
         let dirs = fresh.iter().map(|log| self.paths.partition(log.partition())).collect();
         self.disk.create_dirs_all(dirs).await?;
         for log in fresh {
-            log.dir_is_made();
+            log.set_dir_exists();
         }
         Ok(())
     }
 
     /// Writes a segment's unflushed data and index pages. They are synced at the end of the round.
-    async fn write_share(
+    async fn write_segment(
         self: &Rc<Self>,
         log: &Log,
         base: i64,
-        depth: Depth,
+        depth: FlushDepth,
         round: &RefCell<Round>,
     ) -> io::Result<()> {
-        if log.is_going() {
+        if log.is_being_deleted() {
             return Ok(());
         }
-        let target = log.with_part(base, |part| {
-            let last_block = round_down(part.append_at);
+        let target = log.with_tail(base, |tail| {
+            let last_block = round_down(tail.append_at);
             let old = match depth {
-                Depth::Blocks if part.sealed => return part.writable(false),
-                Depth::Blocks => {
-                    return part.writable(false).min(part.submitted.saturating_add(ROUND_BYTES));
+                FlushDepth::Blocks if tail.sealed => return tail.writable(false),
+                FlushDepth::Blocks => {
+                    return tail.writable(false).min(tail.submitted.saturating_add(ROUND_BYTES));
                 }
-                Depth::Below(cut) => part.generation_of(last_block).is_some_and(|it| it < cut),
-                Depth::Everything => true,
+                FlushDepth::Below(cut) => tail.generation_of(last_block).is_some_and(|it| it < cut),
+                FlushDepth::Everything => true,
             };
-            if part.sealed {
-                return part.carried(depth);
+            if tail.sealed {
+                return tail.flush_target(depth);
             }
-            if old && last_block < part.append_at && last_block >= part.flushed {
-                let padding = part.pad();
+            if old && last_block < tail.append_at && last_block >= tail.flushed {
+                let padding = tail.pad();
                 self.memory.unflushed.set(self.memory.unflushed.get() + u64::from(padding));
-                return part.append_at;
+                return tail.append_at;
             }
-            last_block.min(part.carried(depth))
+            last_block.min(tail.flush_target(depth))
         });
         let Some(target) = target else { return Ok(()) };
-        let mut written = Written {
+        let mut written = SegmentWrite {
             log: log.clone(),
             base,
             target,
             range: None,
             pages: Vec::new(),
-            opened: None,
+            reservation: None,
         };
-        let owes = log.with_part(base, |part| part.submitted < target) == Some(true);
-        let outcome = match owes {
+        let has_unsubmitted = log.with_tail(base, |tail| tail.submitted < target) == Some(true);
+        let outcome = match has_unsubmitted {
             true => self.write_bytes(&mut written, depth, round).await,
             false => Ok(()),
         };
@@ -183,30 +187,30 @@ impl Inner {
         };
         match outcome {
             Ok(()) => round.borrow_mut().written.push(written),
-            Err(_) => self.share_landed(&written, false),
+            Err(_) => self.finish_segment_write(&written, false),
         }
         outcome
     }
 
     async fn write_bytes(
         self: &Rc<Self>,
-        written: &mut Written,
-        depth: Depth,
+        written: &mut SegmentWrite,
+        depth: FlushDepth,
         round: &RefCell<Round>,
     ) -> io::Result<()> {
-        let Written { log, base, target, .. } = &*written;
+        let SegmentWrite { log, base, target, .. } = &*written;
         let (log, base, target) = (log.clone(), *base, *target);
-        let opened = self.reserve_segment(&log, base, target).await?;
-        let file = match &opened {
-            Some(opened) => opened.file.clone(),
+        let reservation = self.reserve_segment(&log, base, target).await?;
+        let file = match &reservation {
+            Some(reservation) => reservation.file.clone(),
             None => self.segment_file(&log, base).await?,
         };
-        if let Some(opened) = &opened {
-            round.borrow_mut().dirs.extend(opened.names.iter().cloned());
+        if let Some(reservation) = &reservation {
+            round.borrow_mut().dirs.extend(reservation.dirs_to_sync.iter().cloned());
         }
-        written.opened = opened;
+        written.reservation = reservation;
         let submitted =
-            log.with_part(base, |part| (part.submitted < target).then(|| part.submit(target)));
+            log.with_tail(base, |tail| (tail.submitted < target).then(|| tail.submit(target)));
         let Some(Some((range, pieces))) = submitted else { return Ok(()) };
         written.range = Some(range);
         round.borrow_mut().files.push(file.clone());
@@ -214,8 +218,12 @@ impl Inner {
     }
 
     /// Writes index pages for regions whose bytes are, or will be after this round, in the segment.
-    async fn write_pages(&self, written: &mut Written, round: &RefCell<Round>) -> io::Result<()> {
-        let Written { log, base, target, .. } = &*written;
+    async fn write_pages(
+        &self,
+        written: &mut SegmentWrite,
+        round: &RefCell<Round>,
+    ) -> io::Result<()> {
+        let SegmentWrite { log, base, target, .. } = &*written;
         let mut pages = Vec::new();
         let (mut first, mut skip) = (0, 0);
         while let Some((page, count)) = next_page(log, *base, *target, pages.len(), skip) {
@@ -235,12 +243,12 @@ impl Inner {
                 .push(&page.encode())
                 .map_err(|_full| io::Error::other("index pages exceed their buffer"))?;
         }
-        let (file, made) = self.index_file(log, *base, first == 0).await?;
-        if made {
+        let (file, created) = self.index_file(log, *base, first == 0).await?;
+        if created {
             round.borrow_mut().dirs.insert(self.paths.partition(log.partition()));
         }
         let position = u64::from(first) * PAGE_BYTES as u64;
-        unless_short(file.write_chunk(&chunk, 0..bytes, position).await)?;
+        check_write_outcome(file.write_chunk(&chunk, 0..bytes, position).await)?;
         add(&self.counters.index_bytes, bytes as u64);
         round.borrow_mut().files.push(file);
         written.pages = pages.iter().map(|(page, count)| (page.number, *count)).collect();
@@ -249,15 +257,15 @@ impl Inner {
 
     /// Completes a segment's write. If it is not durable, its bytes become unsubmitted again: a
     /// full disk is retried, and any other error fences the store.
-    fn share_landed(&self, written: &Written, durable: bool) {
-        let Written { log, base, range, opened, .. } = written;
-        if let Some(opened) = opened {
-            self.reserved(log, *base, durable.then_some(opened));
+    fn finish_segment_write(&self, written: &SegmentWrite, durable: bool) {
+        let SegmentWrite { log, base, range, reservation, .. } = written;
+        if let Some(reservation) = reservation {
+            self.finish_reservation(log, *base, durable.then_some(reservation));
         }
         match range {
-            Some(range) if durable => self.piece_landed(log, *base, range),
+            Some(range) if durable => self.on_segment_write_synced(log, *base, range),
             Some(range) => {
-                log.with_part(*base, |part| part.withdraw(range));
+                log.with_tail(*base, |tail| tail.withdraw(range));
             }
             None => {}
         }
@@ -265,18 +273,18 @@ impl Inner {
 
     /// Waits for direct writes of earlier bytes that may still be in flight, and then marks the
     /// index pages that cover them as written.
-    async fn await_older(&self, written: &Written) -> io::Result<()> {
-        let Written { log, base, target, pages, .. } = written;
+    async fn wait_for_older_writes(&self, written: &SegmentWrite) -> io::Result<()> {
+        let SegmentWrite { log, base, target, pages, .. } = written;
         loop {
-            let landed = self.memory.landed.notified();
-            let flushed = log.with_part(*base, |part| part.flushed >= *target);
-            if flushed != Some(false) || log.is_going() {
+            let progress = self.memory.io_progress.notified();
+            let flushed = log.with_tail(*base, |tail| tail.flushed >= *target);
+            if flushed != Some(false) || log.is_being_deleted() {
                 break;
             }
-            if self.ends() {
+            if self.is_stopped() {
                 return Err(io::ErrorKind::Interrupted.into());
             }
-            landed.await;
+            progress.await;
         }
         for (number, count) in pages {
             log.page_written(*base, *number, *count);
@@ -285,55 +293,67 @@ impl Inner {
     }
 
     /// Writes pieces to a segment concurrently, coalescing them if they are small.
-    async fn write_pieces(&self, file: &File, pieces: &[Piece], depth: Depth) -> io::Result<()> {
+    async fn write_pieces(
+        &self,
+        file: &File,
+        pieces: &[WritePiece],
+        depth: FlushDepth,
+    ) -> io::Result<()> {
         let bytes: usize = pieces.iter().map(|piece| piece.range.len()).sum();
         add(&self.counters.segment_bytes, bytes as u64);
         if pieces.len() > 1 && bytes / pieces.len() < PIECE_BYTES_SMALL {
-            return self.write_gathered(file, pieces, depth).await;
+            return self.write_coalesced(file, pieces, depth).await;
         }
         let writes = pieces.iter().map(|piece| async move {
             let position = u64::from(piece.position);
-            self.write_part(file, &piece.chunk, piece.range.clone(), position, depth).await
+            self.write_range(file, &piece.chunk, piece.range.clone(), position, depth).await
         });
-        all(writes).await
+        join_all(writes).await
     }
 
     /// Writes one range. A flush that releases ring files is paced; all others have waiters and run
     /// at full speed.
-    async fn write_part(
+    async fn write_range(
         &self,
         file: &File,
         chunk: &Chunk,
         range: Range<usize>,
         position: u64,
-        depth: Depth,
+        depth: FlushDepth,
     ) -> io::Result<()> {
-        if matches!(depth, Depth::Below(_)) {
-            return self.write_spread(file, chunk, range, position).await;
+        if matches!(depth, FlushDepth::Below(_)) {
+            return self.write_paced(file, chunk, range, position).await;
         }
-        unless_short(file.write_chunk(chunk, range, position).await)
+        check_write_outcome(file.write_chunk(chunk, range, position).await)
     }
 
-    async fn write_gathered(&self, file: &File, pieces: &[Piece], depth: Depth) -> io::Result<()> {
+    async fn write_coalesced(
+        &self,
+        file: &File,
+        pieces: &[WritePiece],
+        depth: FlushDepth,
+    ) -> io::Result<()> {
         let mut writes: Vec<(Chunk, u64)> = Vec::new();
         let mut left: usize = pieces.iter().map(|piece| piece.range.len()).sum();
         for piece in pieces {
             let bytes = &piece.chunk.as_bytes()[piece.range.clone()];
-            let goes_on = writes.last().filter(|(chunk, start)| {
-                chunk.room() >= bytes.len() && start + chunk.len() as u64 == piece.position.into()
+            let contiguous = writes.last().filter(|(chunk, start)| {
+                chunk.remaining() >= bytes.len()
+                    && start + chunk.len() as u64 == piece.position.into()
             });
-            if goes_on.is_none() {
-                let room = left.min(GATHER_BYTES).max(bytes.len());
-                writes.push((self.world.chunk(room), piece.position.into()));
+            if contiguous.is_none() {
+                let capacity = left.min(GATHER_BYTES).max(bytes.len());
+                writes.push((self.world.chunk(capacity), piece.position.into()));
             }
             let last = writes.last().map(|(chunk, _)| chunk.push(bytes));
-            last.and_then(Result::ok).ok_or_else(|| io::Error::other("a piece exceeds its write buffer"))?;
+            last.and_then(Result::ok)
+                .ok_or_else(|| io::Error::other("a piece exceeds its write buffer"))?;
             left -= bytes.len();
         }
         let writes = writes.iter().map(|(chunk, position)| async move {
-            self.write_part(file, chunk, 0..chunk.len(), *position, depth).await
+            self.write_range(file, chunk, 0..chunk.len(), *position, depth).await
         });
-        all(writes).await
+        join_all(writes).await
     }
 }
 
@@ -347,7 +367,7 @@ fn next_page(
     pages_before: usize,
     skip: usize,
 ) -> Option<(IndexPage, usize)> {
-    let sealed = log.with_part(base, |part| part.sealed)?;
+    let sealed = log.with_tail(base, |tail| tail.sealed)?;
     log.with_state(|state| {
         let partition = state.partition;
         let segment = state.segment(base)?;
@@ -364,8 +384,11 @@ fn next_page(
         }
         let end_offset =
             pending.get(count).map_or(segment.end, |next| segment.base + i64::from(next.relative));
-        let identity =
-            Identity { topic: partition.topic.get(), partition: partition.index.get(), base };
+        let identity = SegmentIdentity {
+            topic: partition.topic.get(),
+            partition: partition.index.get(),
+            base,
+        };
         let entries = pending[..count].to_vec();
         let number = segment.pages + pages_before as u32;
         let largest = segment.pending[..skip + count].iter().map(|it| it.max_timestamp).max();

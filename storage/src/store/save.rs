@@ -6,33 +6,33 @@ use std::rc::Rc;
 use runtime::sync::Permit;
 use runtime::{OpenOptions, World};
 
-use crate::checkpoint::Writer;
-use crate::journal::superblock::{Anchor, Superblock};
+use crate::checkpoint::CheckpointWriter;
+use crate::journal::superblock::{ChainLink, Superblock};
 use crate::limits::{PAGE_BYTES, SUPERBLOCK_COPIES};
 use crate::log::Log;
-use crate::store::Inner;
+use crate::store::StoreInner;
 use crate::store::files::Paths;
 use crate::store::stats::add;
 
 /// Number of logs to encode between yields.
-const RECORDS_PER_TURN: usize = 128;
+const RECORDS_PER_YIELD: usize = 128;
 
-impl Inner {
+impl StoreInner {
     /// Writes a checkpoint of all logs and moves the replay start to `anchor`. All journal data
     /// before `anchor` must already be synced to segments.
-    pub(crate) async fn checkpoint(self: &Rc<Self>, anchor: Anchor) -> io::Result<()> {
-        let mut writer = Writer::default();
+    pub(crate) async fn checkpoint(self: &Rc<Self>, anchor: ChainLink) -> io::Result<()> {
+        let mut writer = CheckpointWriter::default();
         // Logs with this id or a later one are only in the journal.
         let next_log = self.next_log.get();
         let logs: Vec<Log> = self.by_id.borrow().values().cloned().collect();
-        let mut as_of = self.journal.gathers.borrow_mut().cut();
-        for some in logs.chunks(RECORDS_PER_TURN) {
+        let mut as_of = self.journal.pending_groups.borrow_mut().close_group();
+        for batch in logs.chunks(RECORDS_PER_YIELD) {
             // Close the open group, so that the record reflects exactly the groups below `as_of`.
-            as_of = self.journal.gathers.borrow_mut().cut();
-            for log in some {
+            as_of = self.journal.pending_groups.borrow_mut().close_group();
+            for log in batch {
                 log.with_state(|state| writer.add(state, as_of));
             }
-            self.world.turn_if_needed().await;
+            self.world.yield_if_needed().await;
         }
         let (number, journal) = {
             let superblock = self.journal.superblock.borrow();
@@ -61,22 +61,22 @@ impl Inner {
         if durable.is_err() {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        let turn = self.journal.superblock_turn.acquire(1).await;
-        self.rewrite_superblock(&turn, |next| {
+        let lock = self.journal.superblock_lock.acquire(1).await;
+        self.rewrite_superblock(&lock, |next| {
             next.checkpoint = number;
             next.replay = anchor;
         })
         .await?;
-        drop(turn);
+        drop(lock);
         Ok(())
     }
 }
 
-impl Inner {
+impl StoreInner {
     /// Applies `change` to the superblock and writes it. The caller must hold the superblock lock.
     pub(crate) async fn rewrite_superblock(
         &self,
-        _turn: &Permit,
+        _lock: &Permit,
         change: impl FnOnce(&mut Superblock),
     ) -> io::Result<()> {
         let mut next = *self.journal.superblock.borrow();
@@ -85,7 +85,10 @@ impl Inner {
         next.durable = next.durable.max(self.durability.durable_position.get());
         next.incarnation = self.journal.incarnation.get();
         change(&mut next);
-        debug_assert!(next.replay.position <= next.durable, "replay starts beyond the durable position");
+        debug_assert!(
+            next.replay.position <= next.durable,
+            "replay starts beyond the durable position"
+        );
         debug_assert!(
             next.checkpoint >= self.journal.superblock.borrow().checkpoint,
             "checkpoint number decreased"
@@ -109,7 +112,9 @@ pub(crate) async fn write_superblock(
     let half = SUPERBLOCK_COPIES / 2;
     let chunk = world.chunk(half * PAGE_BYTES);
     for _ in 0..half {
-        chunk.push(&page).map_err(|_full| io::Error::other("the superblock buffer is too small"))?;
+        chunk
+            .push(&page)
+            .map_err(|_full| io::Error::other("the superblock buffer is too small"))?;
     }
     let bytes = half * PAGE_BYTES;
     file.write_chunk(&chunk, 0..bytes, 0).await?;

@@ -9,29 +9,29 @@ use runtime::{File, ReadBlock};
 
 use crate::error::OpenError;
 use crate::journal::group::JournalId;
-use crate::journal::scan::{Found, RingScan};
+use crate::journal::scan::{RingScan, ScannedGroup};
 use crate::journal::superblock::Superblock;
 use crate::limits::{BLOCK_BYTES, READ_ERRORS_MAX};
 use crate::store::report::RecoveryReport;
-use crate::store::writer::all;
+use crate::store::writer::join_all;
 
 /// Number of ring files read concurrently, to keep the device's queue full.
 const SCAN_WIDTH: usize = 4;
 
 /// Contents of ring files, by slot.
-pub(crate) type KeptFiles = BTreeMap<u32, ReadBlock>;
+pub(crate) type CachedRingFiles = BTreeMap<u32, ReadBlock>;
 
 /// Scans every block of the ring. Also returns the contents of the files that replay may need, up
 /// to `cached_bytes_max`.
 pub(crate) async fn scan_ring(
     files: &[Option<Rc<File>>],
     superblock: &Superblock,
-    kept_bytes_max: u64,
+    cached_bytes_max: u64,
     report: &mut RecoveryReport,
-) -> Result<(RingScan, KeptFiles), OpenError> {
+) -> Result<(RingScan, CachedRingFiles), OpenError> {
     let file_bytes = superblock.file_bytes;
-    let kept_max = (kept_bytes_max / file_bytes) as usize;
-    let (scan, kept) = (RefCell::new(RingScan::default()), RefCell::new(KeptFiles::new()));
+    let cached_max = (cached_bytes_max / file_bytes) as usize;
+    let (scan, cached) = (RefCell::new(RingScan::default()), RefCell::new(CachedRingFiles::new()));
     let next = Cell::new(0);
     let readers = (0..SCAN_WIDTH.min(files.len())).map(|_| async {
         while let Some(file) = files.get(next.get()) {
@@ -44,19 +44,20 @@ pub(crate) async fn scan_ring(
             let scan = &mut *scan.borrow_mut();
             let before = scan.groups.len();
             scan.add(&superblock.journal, slot, &bytes);
-            let replayed = |found: &Found| found.header.position >= superblock.replay.position;
-            if scan.groups[before..].iter().any(replayed) && kept.borrow().len() < kept_max {
-                kept.borrow_mut().insert(slot, bytes);
+            let replayed =
+                |group: &ScannedGroup| group.header.position >= superblock.replay.position;
+            if scan.groups[before..].iter().any(replayed) && cached.borrow().len() < cached_max {
+                cached.borrow_mut().insert(slot, bytes);
             }
         }
         Ok(())
     });
-    let Ok(()) = all(readers).await else {
+    let Ok(()) = join_all(readers).await else {
         unreachable!("read errors are recorded in the scan")
     };
     let mut scan = scan.into_inner();
     // Files complete in any order, so sort the groups.
-    scan.groups.sort_unstable_by_key(|found| (found.slot, found.at));
+    scan.groups.sort_unstable_by_key(|group| (group.slot, group.at));
     report.scanned_bytes += file_bytes * files.iter().flatten().count() as u64;
     if scan.newer {
         return Err(OpenError::Journal("a group has a newer format"));
@@ -64,7 +65,7 @@ pub(crate) async fn scan_ring(
     if scan.unreadable > READ_ERRORS_MAX {
         return Err(OpenError::Journal("too many read errors in the ring"));
     }
-    Ok((scan, kept.into_inner()))
+    Ok((scan, cached.into_inner()))
 }
 
 /// Scans a partly unreadable file block by block. Unreadable blocks count as damaged and are not

@@ -7,22 +7,22 @@ use std::time::Duration;
 use runtime::Nanos;
 
 /// Minimum interval between free space samples. Shorter intervals give an unreliable fill rate.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time of the last retention check, and the last free space sample.
 #[derive(Debug)]
-pub(crate) struct Schedule {
-    checked: Cell<Nanos>,
-    looked: Cell<Option<Look>>,
+pub(crate) struct RetentionSchedule {
+    last_check: Cell<Nanos>,
+    last_sample: Cell<Option<FreeSpaceSample>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Look {
+struct FreeSpaceSample {
     at: Nanos,
     free_bytes: u64,
 }
 
-impl Look {
+impl FreeSpaceSample {
     /// Whether the disk would be full within `time` if it kept filling at the rate between this
     /// sample and `next`.
     fn runs_out(self, next: Self, time: Duration) -> bool {
@@ -32,31 +32,31 @@ impl Look {
     }
 }
 
-impl Schedule {
+impl RetentionSchedule {
     /// The first check is due after a full interval, so that a restart does not make retention run
     /// early.
     pub(crate) fn new(now: Nanos) -> Self {
-        Self { checked: Cell::new(now), looked: Cell::new(None) }
+        Self { last_check: Cell::new(now), last_sample: Cell::new(None) }
     }
 
     /// Whether the free space should be sampled now.
-    pub(crate) fn wants_to_look(&self, now: Nanos) -> bool {
-        self.looked.get().is_none_or(|look| now.since(look.at) >= LOOK_EVERY)
+    pub(crate) fn needs_sample(&self, now: Nanos) -> bool {
+        self.last_sample.get().is_none_or(|sample| now.since(sample.at) >= SAMPLE_INTERVAL)
     }
 
     /// Whether a retention check is due. `free_bytes` is the free disk space, if it was sampled. A
     /// full disk always makes the check due.
     pub(crate) fn is_due(&self, now: Nanos, interval: Duration, free_bytes: Option<u64>) -> bool {
-        let left = interval.saturating_sub(now.since(self.checked.get()));
-        let look = free_bytes.map(|free_bytes| Look { at: now, free_bytes });
-        let before = self.looked.get();
-        self.looked.set(look.or(before));
-        let runs_out = look.is_some_and(|look| {
-            look.free_bytes == 0 || before.is_some_and(|before| before.runs_out(look, left))
+        let left = interval.saturating_sub(now.since(self.last_check.get()));
+        let sample = free_bytes.map(|free_bytes| FreeSpaceSample { at: now, free_bytes });
+        let before = self.last_sample.get();
+        self.last_sample.set(sample.or(before));
+        let runs_out = sample.is_some_and(|sample| {
+            sample.free_bytes == 0 || before.is_some_and(|before| before.runs_out(sample, left))
         });
         let due = left.is_zero() || runs_out;
         if due {
-            self.checked.set(now);
+            self.last_check.set(now);
         }
         due
     }
@@ -74,8 +74,8 @@ mod tests {
     }
 
     #[test]
-    fn checks_are_an_interval_apart_while_the_disk_has_room() {
-        let schedule = Schedule::new(at(10));
+    fn checks_follow_interval_while_disk_has_space() {
+        let schedule = RetentionSchedule::new(at(10));
         let due = |seconds| schedule.is_due(at(seconds), INTERVAL, Some(100 * GIB));
         assert!((15..310).step_by(5).all(|seconds| !due(seconds)));
         assert!(due(310));
@@ -84,8 +84,8 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_would_be_full_before_the_next_check_is_not_left_to_it() {
-        let schedule = Schedule::new(at(0));
+    fn check_runs_early_if_disk_would_fill_up() {
+        let schedule = RetentionSchedule::new(at(0));
         assert!(!schedule.is_due(at(5), INTERVAL, Some(100 * GIB)));
         // 1 GiB in 5 s is 58 GiB until the next check, and 99 GiB are free.
         assert!(!schedule.is_due(at(10), INTERVAL, Some(99 * GIB)));
@@ -98,8 +98,8 @@ mod tests {
     }
 
     #[test]
-    fn no_interval_is_every_time() {
-        let schedule = Schedule::new(at(0));
+    fn zero_interval_is_always_due() {
+        let schedule = RetentionSchedule::new(at(0));
         assert!(schedule.is_due(at(0), Duration::ZERO, None));
         assert!(schedule.is_due(at(0), Duration::ZERO, None));
     }

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use crate::store::Inner;
+use crate::store::StoreInner;
 
 /// Statistics of a store. Counters are cumulative since it was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub struct StoreStats {
     pub producers: u64,
     /// Number of batches accepted from an unknown producer with a non-zero sequence number. Such a
     /// batch may be an undetected duplicate.
-    pub trusted_producers: u64,
+    pub unknown_producer_batches: u64,
 }
 
 /// The mutable counters behind [`StoreStats`].
@@ -79,7 +79,7 @@ pub(crate) struct Counters {
     pub(crate) compact_out_bytes: Cell<u64>,
     pub(crate) group_nanos: Cell<u64>,
     pub(crate) ring_stalls: Cell<u64>,
-    pub(crate) trusted_producers: Cell<u64>,
+    pub(crate) unknown_producer_batches: Cell<u64>,
 }
 
 /// Adds `value` to a counter.
@@ -87,7 +87,7 @@ pub(crate) fn add(cell: &Cell<u64>, value: u64) {
     cell.set(cell.get().wrapping_add(value));
 }
 
-impl Inner {
+impl StoreInner {
     pub(crate) fn stats(&self) -> StoreStats {
         let it = &self.counters;
         StoreStats {
@@ -114,7 +114,7 @@ impl Inner {
             group_nanos: it.group_nanos.get(),
             ring_stalls: it.ring_stalls.get(),
             producers: self.producers.get() as u64,
-            trusted_producers: it.trusted_producers.get(),
+            unknown_producer_batches: it.unknown_producer_batches.get(),
         }
     }
 }

@@ -11,18 +11,18 @@ use runtime::sim::{DiskFaults, DiskOp, Latency, NodeId, Sim, SimDisk};
 use runtime::{ShardId, World};
 
 use crate::{
-    AppendContext, DataDir, Identity, Log, LogConfig, OpenError, Origin, ReadError, ReadLimit,
-    RecoveryReport, Rule, Store, StoreConfig, Ticket,
+    AppendContext, AppendOrigin, DataDir, DirectoryOwner, Log, LogConfig, OpenError, ReadError,
+    ReadLimit, RecoveryReport, RecoveryRule, Store, StoreConfig, Ticket,
 };
 
-mod again;
-mod ahead;
 mod catch_up;
 mod flusher;
 mod index;
 mod journal;
 mod order;
 mod producers;
+mod read_ahead;
+mod recreate;
 mod reshard;
 mod transactions;
 
@@ -45,7 +45,7 @@ fn partition(index: i32) -> TopicPartition {
 }
 
 async fn try_open(world: &World) -> Result<(Store, RecoveryReport), OpenError> {
-    let identity = Identity { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
+    let identity = DirectoryOwner { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
     drop(DataDir::open(world, Path::new("/data"), &identity, 1).await?);
     Store::open(world.clone(), config()).await
 }
@@ -55,7 +55,7 @@ async fn open(world: &World) -> (Store, RecoveryReport) {
 }
 
 /// Appends a batch with one record of `bytes` bytes and returns its ticket, without waiting.
-fn append_soon(log: &Log, bytes: usize) -> Ticket {
+fn append_without_waiting(log: &Log, bytes: usize) -> Ticket {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.append(None, Some(&vec![9; bytes]), &[], 1_700_000_000_000).unwrap();
     let mut batch = Vec::new();
@@ -63,14 +63,14 @@ fn append_soon(log: &Log, bytes: usize) -> Ticket {
     let context = AppendContext {
         epoch: LeaderEpoch::ZERO,
         now_ms: 1_700_000_000_000,
-        origin: Origin::Client,
+        origin: AppendOrigin::Client,
         max_timestamp: None,
     };
     log.append(&RawBatch(&batch).check().unwrap(), context).unwrap().ticket
 }
 
 async fn append(store: &Store, log: &Log, bytes: usize) {
-    store.durable(append_soon(log, bytes)).await.unwrap();
+    store.durable(append_without_waiting(log, bytes)).await.unwrap();
 }
 
 async fn create(store: &Store, index: i32) -> Log {
@@ -100,7 +100,7 @@ async fn read_all(log: &Log) -> (usize, Vec<(i64, i64)>) {
 }
 
 /// Runs `before`, kills the process, applies `damage` to the disk, and then runs `after`.
-fn scene<T>(
+fn crash_scenario<T>(
     before: impl AsyncFnOnce(World),
     damage: impl FnOnce(&SimDisk),
     after: impl AsyncFnOnce(World) -> T,
@@ -153,22 +153,22 @@ async fn with_indexes(world: World) {
 }
 
 #[test]
-fn a_flipped_bit_in_a_segment_is_never_served() {
+fn flipped_bit_in_segment_is_never_served() {
     let segment = index_file(0).with_extension("log");
-    scene(
+    crash_scenario(
         with_indexes,
         |disk| disk.flip(&segment, 20_000, 1).unwrap(),
         async |world| {
             let (store, _) = open(&world).await;
             let (batches, lost) = read_all(&store.log(partition(0)).unwrap()).await;
             assert_eq!((batches, lost), (BATCHES - 1, vec![(3, 4)]));
-            assert_eq!(store.rules()[Rule::R4 as usize], 1);
+            assert_eq!(store.rules()[RecoveryRule::R4 as usize], 1);
         },
     );
 }
 
 #[test]
-fn a_log_of_one_record_is_verified_although_more_may_come() {
+fn verify_checks_active_segment_with_single_record() {
     let segment = index_file(0).with_extension("log");
     let one_batch = async |world| {
         let (store, _) = open(&world).await;
@@ -181,18 +181,18 @@ fn a_log_of_one_record_is_verified_although_more_may_come() {
                 disk.flip(&segment, 100, 1).unwrap();
             }
         };
-        scene(one_batch, damage, async |world| {
+        crash_scenario(one_batch, damage, async |world| {
             let (store, _) = open(&world).await;
             let log = store.log(partition(0)).unwrap();
             assert_eq!(log.verify(Offset::ZERO, 1).await.unwrap(), Offset::new(1));
             assert_eq!(log.verify(Offset::new(1).unwrap(), 1).await.unwrap(), None);
-            assert_eq!(log.has_lost(), is_damaged);
+            assert_eq!(log.has_lost_data(), is_damaged);
         });
     }
 }
 
 #[test]
-fn a_log_that_begins_anew_while_it_is_read_is_there_after_a_crash() {
+fn log_restarted_during_read_survives_crash() {
     let seeds = if std::env::var_os("CORELOG_QUICK").is_some() { 50 } else { 200 };
     for seed in 0..seeds {
         let sim = Sim::new(seed);
@@ -228,7 +228,7 @@ fn a_log_that_begins_anew_while_it_is_read_is_there_after_a_crash() {
 }
 
 #[test]
-fn r10_one_copy_of_the_checkpoint_is_enough() {
+fn r10_one_intact_checkpoint_copy_is_enough() {
     let damage = |disk: &SimDisk| {
         let newest =
             disk.files().into_iter().filter(|path| path.extension().is_some_and(|it| it == "a"));
@@ -239,22 +239,25 @@ fn r10_one_copy_of_the_checkpoint_is_enough() {
         });
         disk.flip(newest.unwrap(), 70, 1).unwrap();
     };
-    scene(with_indexes, damage, async |world| {
+    crash_scenario(with_indexes, damage, async |world| {
         let (store, report) = open(&world).await;
-        assert_eq!(report.count(Rule::R10), 1);
+        assert_eq!(report.count(RecoveryRule::R10), 1);
         assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (BATCHES, vec![]));
     });
 }
 
 /// Checkpoints a log state modified by `corrupt`, checks that recovery applies `rule`, and returns
 /// whether the log is offline.
-fn spoiled(rule: Rule, spoil: fn(&mut crate::log::state::LogState)) -> bool {
-    scene(
+fn recover_corrupt_state(
+    rule: RecoveryRule,
+    corrupt: fn(&mut crate::log::state::LogState),
+) -> bool {
+    crash_scenario(
         async |world| {
             let (store, _) = open(&world).await;
             let log = create(&store, 0).await;
             append(&store, &log, 100).await;
-            log.with_state_mut(spoil);
+            log.with_state_mut(corrupt);
             store.flush().await.unwrap();
         },
         |_| {},
@@ -267,18 +270,18 @@ fn spoiled(rule: Rule, spoil: fn(&mut crate::log::state::LogState)) -> bool {
 }
 
 #[test]
-fn r9_r11_r12_state_that_does_not_fit_the_log() {
-    assert!(!spoiled(Rule::R9, |state| {
-        state.epochs = crate::log::epochs::Epochs::from_pairs(vec![(3, 900), (1, 2)]);
+fn r9_r11_r12_inconsistent_log_state_is_detected() {
+    assert!(!recover_corrupt_state(RecoveryRule::R9, |state| {
+        state.epochs = crate::log::epochs::LeaderEpochCache::from_pairs(vec![(3, 900), (1, 2)]);
     }));
-    assert!(!spoiled(Rule::R11, |state| state.high_watermark = 77));
-    assert!(spoiled(Rule::R12, |state| state.log_start = 50));
+    assert!(!recover_corrupt_state(RecoveryRule::R11, |state| state.high_watermark = 77));
+    assert!(recover_corrupt_state(RecoveryRule::R12, |state| state.log_start = 50));
 }
 
 #[test]
-fn r13_a_missing_segment_leaves_a_hole() {
+fn r13_short_segment_file_is_quarantined() {
     let segment = index_file(0).with_extension("log");
-    scene(
+    crash_scenario(
         with_indexes,
         |disk| disk.plant(&segment, &[0; 8192]).unwrap(),
         async |world| {
@@ -286,7 +289,7 @@ fn r13_a_missing_segment_leaves_a_hole() {
             let log = store.log(partition(0)).unwrap();
             let (_, lost) = read_all(&log).await;
             assert_eq!(lost.last().map(|it| it.1), Some(BATCHES as i64), "{lost:?}");
-            assert_eq!(store.rules()[Rule::R13 as usize], 1);
+            assert_eq!(store.rules()[RecoveryRule::R13 as usize], 1);
             assert_eq!(log.log_end_offset().get(), BATCHES as i64, "nothing is renumbered");
             assert_eq!(read_all(&store.log(partition(1)).unwrap()).await, (BATCHES, vec![]));
         },
@@ -294,22 +297,22 @@ fn r13_a_missing_segment_leaves_a_hole() {
 }
 
 #[test]
-fn r14_r15_strangers_are_set_aside_never_deleted() {
+fn r14_r15_unknown_files_are_moved_not_deleted() {
     let damage = |disk: &SimDisk| {
         disk.plant(index_file(0).with_file_name("what.is.this"), b"?").unwrap();
         disk.plant(index_file(9).with_extension("log"), b"whose?").unwrap();
         disk.plant("/data/topics/not-a-topic/x", b"!").unwrap();
     };
-    scene(with_indexes, damage, async |world| {
+    crash_scenario(with_indexes, damage, async |world| {
         let (store, _) = open(&world).await;
         read_all(&store.log(partition(0)).unwrap()).await;
-        assert_eq!(store.rules()[Rule::R14 as usize], 1);
+        assert_eq!(store.rules()[RecoveryRule::R14 as usize], 1);
         let known = store.logs().into_iter().map(|log| log.partition()).collect();
         let swept = DataDir::sweep(&world, Path::new("/data"), &known).await.unwrap();
-        assert_eq!(swept, crate::Swept { strays: 1, lost: 1 });
-        store.stray(partition(1)).await.unwrap();
+        assert_eq!(swept, crate::SweepReport { strays: 1, lost: 1 });
+        store.move_to_stray(partition(1)).await.unwrap();
         world.sleep(std::time::Duration::from_millis(10)).await;
-        assert_eq!(store.rules()[Rule::R15 as usize], 1);
+        assert_eq!(store.rules()[RecoveryRule::R15 as usize], 1);
         let stray = world.disk().list("/data/.stray").await.unwrap();
         assert_eq!(stray.len(), 2, "{stray:?}");
         assert_eq!(world.disk().list("/data/.lost").await.unwrap().len(), 2);
@@ -317,13 +320,13 @@ fn r14_r15_strangers_are_set_aside_never_deleted() {
 }
 
 #[test]
-fn r15_a_log_that_is_set_aside_takes_along_what_only_the_journal_had() {
+fn r15_stray_log_keeps_its_unflushed_data() {
     let sim = Sim::new(1);
     sim.run(async |world| {
         let (store, _) = open(&world).await;
         let log = create(&store, 3).await;
         append(&store, &log, 100).await;
-        store.stray(partition(3)).await.unwrap();
+        store.move_to_stray(partition(3)).await.unwrap();
         world.sleep(std::time::Duration::from_millis(10)).await;
         let stray = world.disk().list("/data/.stray").await.unwrap();
         let kept = Path::new("/data/.stray").join(&stray[0]);
@@ -336,7 +339,7 @@ fn r15_a_log_that_is_set_aside_takes_along_what_only_the_journal_had() {
 }
 
 #[test]
-fn r17_an_epoch_ahead_of_the_clusters_takes_the_log_offline() {
+fn r17_epoch_ahead_of_cluster_takes_log_offline() {
     let sim = Sim::new(1);
     sim.run(async |world| {
         let (store, _) = open(&world).await;
@@ -350,7 +353,7 @@ fn r17_an_epoch_ahead_of_the_clusters_takes_the_log_offline() {
 }
 
 #[test]
-fn a_failed_sync_or_write_fences_for_good() {
+fn failed_sync_or_write_fences_store_permanently() {
     for op in [DiskOp::Sync, DiskOp::Write] {
         let sim = Sim::new(1);
         let disk = sim.disk(NodeId(0));
@@ -374,7 +377,7 @@ fn a_failed_sync_or_write_fences_for_good() {
 }
 
 #[test]
-fn a_full_disk_refuses_appends_serves_reads_and_heals() {
+fn full_disk_rejects_appends_serves_reads_and_recovers() {
     let sim = Sim::new(1);
     let disk = sim.disk(NodeId(0));
     disk.set_faults(DiskFaults { capacity_bytes: Some(3 << 20), ..DiskFaults::instant() });
@@ -388,7 +391,7 @@ fn a_full_disk_refuses_appends_serves_reads_and_heals() {
         let context = AppendContext {
             epoch: LeaderEpoch::ZERO,
             now_ms: 1_700_000_000_000,
-            origin: Origin::Client,
+            origin: AppendOrigin::Client,
             max_timestamp: None,
         };
         let mut taken = 0;
@@ -405,7 +408,7 @@ fn a_full_disk_refuses_appends_serves_reads_and_heals() {
         let limit = ReadLimit { max_bytes: 1, end: log.durable_offset(), at_least_one: true };
         assert!(log.read(Offset::ZERO, limit).await.unwrap().bytes > 10_000);
         disk.set_faults(DiskFaults::instant());
-        store.room().await.unwrap();
+        store.wait_for_capacity().await.unwrap();
         append(&store, &log, 100).await;
         assert_eq!(read_all(&log).await, (taken + 1, vec![]));
     })

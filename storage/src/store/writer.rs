@@ -9,35 +9,35 @@ use std::time::Duration;
 
 use protocol::batch::{BatchHeader, HEADER_BYTES};
 use protocol::mutation::{self, Bug};
-use runtime::sync::{OneReceiver, oneshot};
+use runtime::sync::{OneshotReceiver, oneshot};
 use runtime::{Chunk, File, Nanos, TaskClass};
 
 use crate::bytes::Encode;
-use crate::checksum::{JOIN_FROM_BYTES, without_end};
+use crate::checksum::{COMBINE_MIN_BYTES, remove_suffix};
 use crate::config::Tuning;
-use crate::journal::entry::{Carriage, EXTENT_FIXED, Run, put_bytes_front, put_header};
+use crate::journal::entry::{BytesKind, EXTENT_FIXED, Run, put_bytes_front, put_header};
 use crate::journal::group::{GroupHeader, TableRow, group_blocks};
 use crate::limits::{BLOCK_BYTES, GROUP_HEADER_BYTES, round_down};
 use crate::log::Log;
 use crate::log::state::crc_from_header;
-use crate::log::tail::Piece;
+use crate::log::tail::WritePiece;
 use crate::segment::walk::batch_bytes;
-use crate::store::Inner;
-use crate::store::durable::{Flying, FlyingRun};
-use crate::store::gather::{Gather, Item, PendingRun};
-use crate::store::ring::Spot;
+use crate::store::StoreInner;
+use crate::store::durable::{InFlightGroup, InFlightRun};
+use crate::store::gather::{GroupItem, PendingGroup, PendingRun};
+use crate::store::ring::GroupLocation;
 use crate::store::stats::add;
 
 /// A direct write of whole blocks to a segment, described by an extent in its journal group.
-struct Direct {
+struct DirectWrite {
     log: Log,
     base: i64,
     range: Range<u32>,
-    pieces: Vec<Piece>,
+    pieces: Vec<WritePiece>,
 }
 
 /// An encoded journal group that has no position in the ring yet.
-struct Built {
+struct EncodedGroup {
     chunk: Chunk,
     payload_bytes: usize,
     /// Total bytes, including those written directly to segments.
@@ -45,17 +45,17 @@ struct Built {
     previous_count: u32,
     entry_count: u32,
     rows: Vec<TableRow>,
-    runs: Vec<FlyingRun>,
+    runs: Vec<InFlightRun>,
     marks: Vec<(Log, i64, u32, u32)>,
-    directs: Vec<Direct>,
+    directs: Vec<DirectWrite>,
     /// Completion of the direct writes, once they are started.
-    landing: Option<OneReceiver<io::Result<()>>>,
+    directs_done: Option<OneshotReceiver<io::Result<()>>>,
 }
 
-impl Built {
+impl EncodedGroup {
     /// Starts the direct writes immediately, because the flusher may have to wait for them before
     /// it can free ring space for this group.
-    fn start_directs(&mut self, inner: &Rc<Inner>) {
+    fn start_direct_writes(&mut self, inner: &Rc<StoreInner>) {
         if self.directs.is_empty() {
             return;
         }
@@ -65,9 +65,9 @@ impl Built {
         world.spawn(TaskClass::Serve, async move {
             let writes = directs.into_iter().map(|direct| write_direct(&inner, direct));
             // The receiver is gone if the store has stopped.
-            drop(sender.send(all(writes).await));
+            drop(sender.send(join_all(writes).await));
         });
-        self.landing = Some(receiver);
+        self.directs_done = Some(receiver);
     }
 }
 
@@ -76,52 +76,56 @@ impl Built {
 const SMALL_PART: usize = 8;
 
 /// The writer task. Runs until the store stops.
-pub(crate) async fn run(inner: Rc<Inner>) {
+pub(crate) async fn run(inner: Rc<StoreInner>) {
     let Tuning { group_interval, group_bytes, .. } = inner.config.tuning;
     let mut due = Nanos::ZERO;
     loop {
         let woken = inner.journal.wake_writer.notified();
-        if inner.ends() {
+        if inner.is_stopped() {
             return;
         }
-        let busy = inner.journal.flight.borrow().len() >= inner.config.tuning.groups_in_flight;
-        if busy || inner.journal.gathers.borrow().front().is_none() {
+        let busy = inner.journal.in_flight.borrow().len() >= inner.config.tuning.groups_in_flight;
+        if busy || inner.journal.pending_groups.borrow().front().is_none() {
             woken.await;
             continue;
         }
         if !group_interval.is_zero() {
             let now = inner.world.now();
-            let may_grow = |it: &Gather| !it.closed && it.bytes < group_bytes / SMALL_PART;
-            if now < due && inner.journal.gathers.borrow().front().is_some_and(may_grow) {
+            let may_grow = |it: &PendingGroup| !it.closed && it.bytes < group_bytes / SMALL_PART;
+            if now < due && inner.journal.pending_groups.borrow().front().is_some_and(may_grow) {
                 let _either_way = inner.world.timeout(due.since(now), woken).await;
                 continue;
             }
             due = now + group_interval;
         }
         prepare_large(&inner).await;
-        let Some(gather) = inner.journal.gathers.borrow_mut().take() else { continue };
-        let sequence = gather.sequence;
-        let mut built = build(&inner, gather);
-        built.start_directs(&inner);
-        let blocks = group_blocks(built.payload_bytes);
-        let Some((spot, file)) = place(&inner, blocks, sequence).await else { return };
-        submit(&inner, built, spot, file, sequence);
+        let Some(pending_group) = inner.journal.pending_groups.borrow_mut().take() else {
+            continue;
+        };
+        let sequence = pending_group.sequence;
+        let mut encoded = build(&inner, pending_group);
+        encoded.start_direct_writes(&inner);
+        let blocks = group_blocks(encoded.payload_bytes);
+        let Some((location, file)) = allocate_location(&inner, blocks, sequence).await else {
+            return;
+        };
+        submit(&inner, encoded, location, file, sequence);
     }
 }
 
 /// A group that is too large for a ring file needs direct writes, so wait until its segments are
 /// preallocated.
-async fn prepare_large(inner: &Rc<Inner>) {
+async fn prepare_large(inner: &Rc<StoreInner>) {
     loop {
         let large: Vec<_> = {
-            let gathers = inner.journal.gathers.borrow();
-            let Some(gather) = gathers.front() else { return };
-            if (gather.bytes as u64) <= inner.journal.ring.borrow().file_bytes / 2 {
+            let pending_groups = inner.journal.pending_groups.borrow();
+            let Some(pending_group) = pending_groups.front() else { return };
+            if (pending_group.bytes as u64) <= inner.journal.ring.borrow().file_bytes / 2 {
                 return;
             }
-            let runs = gather.items.iter().filter_map(|item| match item {
-                Item::Run(pending) => Some(pending),
-                Item::Entry(_) | Item::Repeated(..) => None,
+            let runs = pending_group.items.iter().filter_map(|item| match item {
+                GroupItem::Run(pending) => Some(pending),
+                GroupItem::Entry(_) | GroupItem::Repeated(..) => None,
             });
             runs.filter(|it| it.bytes() >= inner.config.tuning.direct_bytes && !it.is_ready())
                 .map(|it| (it.log.clone(), it.run.segment, it.to))
@@ -139,7 +143,7 @@ async fn prepare_large(inner: &Rc<Inner>) {
                 }
             }
         }
-        if inner.ends() {
+        if inner.is_stopped() {
             return;
         }
     }
@@ -148,124 +152,124 @@ async fn prepare_large(inner: &Rc<Inner>) {
 impl PendingRun {
     /// Whether the segment file exists and has enough space allocated for the run.
     fn is_ready(&self) -> bool {
-        self.log.with_part(self.run.segment, |part| part.allocated >= u64::from(self.to))
+        self.log.with_tail(self.run.segment, |tail| tail.allocated >= u64::from(self.to))
             == Some(true)
     }
 }
 
 /// Encodes a pending group into one chunk and prepares its direct writes.
-fn build(inner: &Rc<Inner>, gather: Gather) -> Built {
+fn build(inner: &Rc<StoreInner>, pending_group: PendingGroup) -> EncodedGroup {
     let rows_before = std::mem::take(&mut inner.journal.ring.borrow_mut().rows);
     let mut front = Vec::with_capacity(rows_before.len() * 24);
     for row in &rows_before {
         row.encode(&mut front);
     }
-    let items = gather.items.len();
-    let mut built = Built {
-        chunk: inner.world.chunk(GROUP_HEADER_BYTES + front.len() + gather.bytes + 512),
+    let items = pending_group.items.len();
+    let mut encoded = EncodedGroup {
+        chunk: inner.world.chunk(GROUP_HEADER_BYTES + front.len() + pending_group.bytes + 512),
         payload_bytes: 0,
-        all_bytes: gather.bytes,
+        all_bytes: pending_group.bytes,
         previous_count: rows_before.len() as u32,
         entry_count: 0,
         rows: Vec::with_capacity(items),
         runs: Vec::with_capacity(items),
         marks: Vec::with_capacity(items),
         directs: Vec::new(),
-        landing: None,
+        directs_done: None,
     };
-    built.chunk.push_with(GROUP_HEADER_BYTES, |bytes| bytes.fill(0)).expect("a fresh chunk");
-    push(&built.chunk, &front);
-    for item in gather.items {
+    encoded.chunk.push_with(GROUP_HEADER_BYTES, |bytes| bytes.fill(0)).expect("a fresh chunk");
+    push(&encoded.chunk, &front);
+    for item in pending_group.items {
         match item {
-            Item::Entry(bytes) => {
-                push(&built.chunk, &bytes);
-                built.entry_count += 1;
+            GroupItem::Entry(bytes) => {
+                push(&encoded.chunk, &bytes);
+                encoded.entry_count += 1;
             }
-            Item::Run(pending) => add_run(inner, &mut built, pending),
-            Item::Repeated(PendingRun { log, run, from, to }, bytes) => {
-                push(&built.chunk, &bytes);
-                built.entry_count += 1;
-                built.rows.push(TableRow { log: run.log, first: run.first, next: run.next });
-                built.marks.push((log, run.segment, from, to));
+            GroupItem::Run(pending) => add_run(inner, &mut encoded, pending),
+            GroupItem::Repeated(PendingRun { log, run, from, to }, bytes) => {
+                push(&encoded.chunk, &bytes);
+                encoded.entry_count += 1;
+                encoded.rows.push(TableRow { log: run.log, first: run.first, next: run.next });
+                encoded.marks.push((log, run.segment, from, to));
             }
         }
     }
-    built.payload_bytes = built.chunk.len() - GROUP_HEADER_BYTES;
-    built.chunk.pad_to_block();
-    built
+    encoded.payload_bytes = encoded.chunk.len() - GROUP_HEADER_BYTES;
+    encoded.chunk.pad_to_block();
+    encoded
 }
 
 fn push(chunk: &Chunk, bytes: &[u8]) {
     chunk.push(bytes).expect("the chunk was sized for the pending group");
 }
 
-fn add_run(inner: &Rc<Inner>, built: &mut Built, pending: PendingRun) {
+fn add_run(inner: &Rc<StoreInner>, encoded: &mut EncodedGroup, pending: PendingRun) {
     let PendingRun { log, run, from, to } = pending;
     let direct_bytes = inner.config.tuning.direct_bytes;
     let mut fragment = (from, false);
     if to - from >= direct_bytes {
         if let Some((direct, entry)) = start_direct(&log, &run, from, to) {
-            push(&built.chunk, &entry);
-            built.entry_count += 1;
+            push(&encoded.chunk, &entry);
+            encoded.entry_count += 1;
             fragment = (direct.range.end, true);
-            built.directs.push(direct);
+            encoded.directs.push(direct);
         }
         // Preallocate enough for two more runs of this size.
-        let room = to.saturating_add(2 * (to - from));
-        if log.with_part(run.segment, |part| part.allocated < room.into()) == Some(true) {
-            inner.prepare_soon(&log, run.segment, room);
+        let reserve_upto = to.saturating_add(2 * (to - from));
+        if log.with_tail(run.segment, |tail| tail.allocated < reserve_upto.into()) == Some(true) {
+            inner.prepare_in_background(&log, run.segment, reserve_upto);
         }
     }
     let (start, continues) = fragment;
     if start < to || !continues {
         let mut front = Vec::with_capacity(64);
-        let kind = if continues { Carriage::Continues } else { Carriage::Whole };
+        let kind = if continues { BytesKind::Continues } else { BytesKind::Whole };
         put_bytes_front(&mut front, &run, start, kind, (to - start) as usize);
-        push(&built.chunk, &front);
-        log.with_part(run.segment, |part| {
-            for bytes in part.bytes(start..to) {
-                push(&built.chunk, bytes);
+        push(&encoded.chunk, &front);
+        log.with_tail(run.segment, |tail| {
+            for bytes in tail.bytes(start..to) {
+                push(&encoded.chunk, bytes);
             }
         });
-        built.entry_count += 1;
+        encoded.entry_count += 1;
     }
-    built.rows.push(TableRow { log: run.log, first: run.first, next: run.next });
-    built.marks.push((log.clone(), run.segment, start, to));
-    built.runs.push(FlyingRun { log, segment: run.segment, to, next: run.next });
+    encoded.rows.push(TableRow { log: run.log, first: run.first, next: run.next });
+    encoded.marks.push((log.clone(), run.segment, start, to));
+    encoded.runs.push(InFlightRun { log, segment: run.segment, to, next: run.next });
 }
 
 /// Prepares a direct write for a run and encodes its extent entry. `None` if the segment has too
 /// little space allocated.
-fn start_direct(log: &Log, run: &Run, from: u32, to: u32) -> Option<(Direct, Vec<u8>)> {
-    log.with_part(run.segment, |part| {
+fn start_direct(log: &Log, run: &Run, from: u32, to: u32) -> Option<(DirectWrite, Vec<u8>)> {
+    log.with_tail(run.segment, |tail| {
         let end = round_down(to);
-        if part.allocated < u64::from(to) {
+        if tail.allocated < u64::from(to) {
             return None;
         }
-        let start = part.submitted.min(round_down(from));
+        let start = tail.submitted.min(round_down(from));
         let mut headers = Vec::new();
-        let mut crc = part.crc(0, start..from);
+        let mut crc = tail.crc(0, start..from);
         let mut at = from;
         while at < to {
             let mut header = [0; HEADER_BYTES];
-            part.copy(at, &mut header)?;
+            tail.copy(at, &mut header)?;
             headers.extend_from_slice(&header);
             let batch = BatchHeader::peek(&header)?;
             let next = at + batch_bytes(batch)? as u32;
-            crc = if ((next - at) as usize) < JOIN_FROM_BYTES || at >= end {
-                part.crc(crc, at.min(end)..next.min(end))
+            crc = if ((next - at) as usize) < COMBINE_MIN_BYTES || at >= end {
+                tail.crc(crc, at.min(end)..next.min(end))
             } else {
                 let whole = crc_from_header(crc, &header, next - at, batch.crc());
                 let beyond = end.min(next)..next;
                 let bytes = beyond.end - beyond.start;
-                without_end(whole, part.crc(0, beyond), bytes)
+                remove_suffix(whole, tail.crc(0, beyond), bytes)
             };
             at = next;
         }
         // Include older unwritten bytes. Bytes that the flusher already wrote are written again,
         // because they may not be synced.
-        let (range, pieces) = part.submit_from(start, end);
-        debug_assert_eq!(crc, part.crc(0, range.clone()));
+        let (range, pieces) = tail.submit_from(start, end);
+        debug_assert_eq!(crc, tail.crc(0, range.clone()));
         let mut entry = Vec::with_capacity(EXTENT_FIXED + 8 + headers.len());
         put_header(&mut entry, 2, 0, EXTENT_FIXED + headers.len());
         for field in [run.log, range.start, from, end, crc] {
@@ -276,33 +280,37 @@ fn start_direct(log: &Log, run: &Run, from: u32, to: u32) -> Option<(Direct, Vec
         entry.put_i64(run.first);
         entry.put_i64(run.next);
         entry.put(&headers);
-        Some((Direct { log: log.clone(), base: run.segment, range, pieces }, entry))
+        Some((DirectWrite { log: log.clone(), base: run.segment, range, pieces }, entry))
     })?
 }
 
 /// Waits for space in the ring. Returns `None` if the store stops.
-async fn place(inner: &Rc<Inner>, blocks: u32, sequence: u64) -> Option<(Spot, Rc<File>)> {
+async fn allocate_location(
+    inner: &Rc<StoreInner>,
+    blocks: u32,
+    sequence: u64,
+) -> Option<(GroupLocation, Rc<File>)> {
     let mut stalled = false;
     loop {
         let released = inner.memory.released.notified();
-        if inner.ends() {
+        if inner.is_stopped() {
             return None;
         }
         let reserve = sequence < inner.journal.reserved_below.get();
-        let spot = inner.journal.ring.borrow_mut().place(blocks, reserve);
-        if let Some(spot) = spot {
+        let location = inner.journal.ring.borrow_mut().place(blocks, reserve);
+        if let Some(location) = location {
             let (file, release, grow) = {
                 let ring = inner.journal.ring.borrow();
                 let grow = ring.wants_growth(inner.busy_logs());
-                (ring.files[spot.slot as usize].clone(), ring.wants_release(), grow)
+                (ring.files[location.slot as usize].clone(), ring.wants_release(), grow)
             };
             if release {
                 inner.memory.wake_flusher.notify_one();
             }
             if grow {
-                inner.grow_soon();
+                inner.grow_in_background();
             }
-            return Some((spot, file.expect("only slots with files are free")));
+            return Some((location, file.expect("only slots with files are free")));
         }
         if !stalled {
             stalled = true;
@@ -322,52 +330,58 @@ async fn place(inner: &Rc<Inner>, blocks: u32, sequence: u64) -> Option<(Spot, R
 }
 
 /// Writes the group's header for its location and submits the write.
-fn submit(inner: &Rc<Inner>, mut built: Built, spot: Spot, file: Rc<File>, sequence: u64) {
+fn submit(
+    inner: &Rc<StoreInner>,
+    mut encoded: EncodedGroup,
+    location: GroupLocation,
+    file: Rc<File>,
+    sequence: u64,
+) {
     let mut header = {
         let ring = inner.journal.ring.borrow();
         debug_assert_eq!(ring.next.sequence, sequence);
         GroupHeader {
-            position: spot.position,
+            position: location.position,
             sequence,
             incarnation: inner.journal.incarnation.get(),
-            slot: spot.slot,
-            payload_bytes: built.payload_bytes as u32,
+            slot: location.slot,
+            payload_bytes: encoded.payload_bytes as u32,
             prev_hash: ring.next.prev_hash,
             durable_upto: inner.durability.durable_position.get(),
-            previous_count: built.previous_count,
-            entry_count: built.entry_count,
+            previous_count: encoded.previous_count,
+            entry_count: encoded.entry_count,
             wall_ms: inner.world.wall_ms(),
             hash: 0,
         }
     };
-    let group = built.chunk.unique().expect("the group's chunk is not shared yet");
+    let group = encoded.chunk.unique().expect("the group's chunk is not shared yet");
     let hash = header.seal(&inner.journal.superblock.borrow().journal, group);
-    inner.journal.ring.borrow_mut().advance(header.end(), hash, built.rows);
-    for (log, segment, from, to) in &built.marks {
-        inner.mark(log, *segment, spot.generation, *from, *to);
+    inner.journal.ring.borrow_mut().advance(header.end(), hash, encoded.rows);
+    for (log, segment, from, to) in &encoded.marks {
+        inner.mark_journaled(log, *segment, location.generation, *from, *to);
     }
     inner.flush_if_full();
-    inner.journal.last_group_said_something.set(built.entry_count > 0);
-    inner.journal.flight.borrow_mut().push_back(Flying {
+    inner.journal.last_group_had_entries.set(encoded.entry_count > 0);
+    inner.journal.in_flight.borrow_mut().push_back(InFlightGroup {
         sequence,
         since: inner.world.now(),
         end: header.end(),
-        bytes: built.all_bytes,
+        bytes: encoded.all_bytes,
         done: false,
-        runs: built.runs,
+        runs: encoded.runs,
     });
-    let group_bytes = built.chunk.len() as u64;
+    let group_bytes = encoded.chunk.len() as u64;
     assert!(group_bytes <= inner.journal.ring.borrow().file_bytes, "a group fits a ring file");
     add(&inner.counters.groups, 1);
     add(&inner.counters.journal_bytes, group_bytes);
-    let at = spot.position % inner.journal.ring.borrow().file_bytes;
+    let at = location.position % inner.journal.ring.borrow().file_bytes;
     if mutation::on(Bug::AckBeforeWrite) {
         inner.group_done(sequence);
     }
     let inner = inner.clone();
     let world = inner.world.clone();
     world.spawn(TaskClass::Serve, async move {
-        let written = write(&file, &built.chunk, at, built.landing).await;
+        let written = write(&file, &encoded.chunk, at, encoded.directs_done).await;
         match written {
             Ok(()) => inner.group_done(sequence),
             Err(error) => inner.fence("write the journal", error),
@@ -380,19 +394,19 @@ async fn write(
     file: &File,
     chunk: &Chunk,
     at: u64,
-    landing: Option<OneReceiver<io::Result<()>>>,
+    directs_done: Option<OneshotReceiver<io::Result<()>>>,
 ) -> io::Result<()> {
     let group = file.write_chunk(chunk, 0..chunk.len(), at).await;
-    let directs = match landing {
-        Some(landing) => landing.await.unwrap_or(Err(io::ErrorKind::Interrupted.into())),
+    let directs = match directs_done {
+        Some(directs_done) => directs_done.await.unwrap_or(Err(io::ErrorKind::Interrupted.into())),
         None => Ok(()),
     };
-    unless_short(group)?;
+    check_write_outcome(group)?;
     directs
 }
 
 /// Returns `outcome` unchanged, except that seeded bug 16 treats a short write as a success.
-pub(crate) fn unless_short(outcome: io::Result<()>) -> io::Result<()> {
+pub(crate) fn check_write_outcome(outcome: io::Result<()>) -> io::Result<()> {
     match outcome {
         Err(error)
             if mutation::on(Bug::ShortWriteAccepted)
@@ -405,24 +419,25 @@ pub(crate) fn unless_short(outcome: io::Result<()>) -> io::Result<()> {
 }
 
 /// Performs a direct segment write and makes it durable, usually with one operation.
-async fn write_direct(inner: &Rc<Inner>, direct: Direct) -> io::Result<()> {
-    let Direct { log, base, range, pieces } = direct;
+async fn write_direct(inner: &Rc<StoreInner>, direct: DirectWrite) -> io::Result<()> {
+    let DirectWrite { log, base, range, pieces } = direct;
     let file = inner.segment_file(&log, base).await?;
     add(&inner.counters.segment_bytes, u64::from(range.end - range.start));
-    let goes_on = |a: &Piece, b: &Piece| a.position + a.range.len() as u32 == b.position;
-    let writes = pieces.chunk_by(goes_on).map(|pieces| {
+    let is_contiguous =
+        |a: &WritePiece, b: &WritePiece| a.position + a.range.len() as u32 == b.position;
+    let writes = pieces.chunk_by(is_contiguous).map(|pieces| {
         let parts = pieces.iter().map(|piece| (piece.chunk.clone(), piece.range.clone()));
         let write = file.write_durable(parts.collect(), pieces[0].position.into());
-        async { unless_short(write.await) }
+        async { check_write_outcome(write.await) }
     });
-    all(writes).await?;
+    join_all(writes).await?;
     add(&inner.counters.direct_bytes, u64::from(range.end - range.start));
-    inner.piece_landed(&log, base, &range);
+    inner.on_segment_write_synced(&log, base, &range);
     Ok(())
 }
 
 /// Runs futures concurrently until all complete, and returns the first error.
-pub(crate) async fn all<F>(futures: impl IntoIterator<Item = F>) -> io::Result<()>
+pub(crate) async fn join_all<F>(futures: impl IntoIterator<Item = F>) -> io::Result<()>
 where
     F: Future<Output = io::Result<()>>,
 {

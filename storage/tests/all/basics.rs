@@ -24,7 +24,7 @@ async fn create(store: &Store, number: u8) -> storage::Log {
 }
 
 #[test]
-fn what_is_appended_is_read() {
+fn appended_batches_are_read_back() {
     run(1, async |world, config| {
         let (store, report) = open(&world, &config).await.unwrap();
         assert!(report.fresh);
@@ -46,7 +46,7 @@ fn what_is_appended_is_read() {
 }
 
 #[test]
-fn a_clean_stop_is_recognised_once() {
+fn clean_shutdown_is_detected_only_on_next_open() {
     run(2, async |world, config| {
         let (store, _) = open(&world, &config).await.unwrap();
         let log = create(&store, 0).await;
@@ -65,7 +65,7 @@ fn a_clean_stop_is_recognised_once() {
 }
 
 #[test]
-fn many_laps_of_the_ring_and_many_segments() {
+fn data_survives_many_ring_laps_and_segments() {
     run(3, async |world, config| {
         let (store, _) = open(&world, &config).await.unwrap();
         let settings = LogConfig { segment_bytes: 50_000, ..LogConfig::default() };
@@ -77,7 +77,7 @@ fn many_laps_of_the_ring_and_many_segments() {
             let appended = loop {
                 match append(&log, &bytes) {
                     Ok(appended) => break appended,
-                    Err(storage::AppendError::Full) => store.room().await.unwrap(),
+                    Err(storage::AppendError::Full) => store.wait_for_capacity().await.unwrap(),
                     Err(error) => panic!("{error}"),
                 }
             };
@@ -110,13 +110,13 @@ fn many_laps_of_the_ring_and_many_segments() {
 }
 
 #[test]
-fn a_directory_belongs_to_one_broker() {
+fn directory_rejects_other_owner_and_second_open() {
     run(4, async |world, config| {
         let (store, _) = open(&world, &config).await.unwrap();
         store.close().await.unwrap();
-        let other = storage::Identity { cluster: "other".into(), ..identity() };
-        let refused = storage::DataDir::open(&world, &config.dir, &other, 1).await;
-        assert!(matches!(refused, Err(storage::OpenError::WrongOwner { what: "cluster", .. })));
+        let other = storage::DirectoryOwner { cluster: "other".into(), ..identity() };
+        let result = storage::DataDir::open(&world, &config.dir, &other, 1).await;
+        assert!(matches!(result, Err(storage::OpenError::WrongOwner { what: "cluster", .. })));
         let _held = storage::DataDir::open(&world, &config.dir, &identity(), 1).await.unwrap();
         let twice = storage::DataDir::open(&world, &config.dir, &identity(), 1).await;
         assert!(matches!(twice, Err(storage::OpenError::Locked(_))));

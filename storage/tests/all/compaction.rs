@@ -17,7 +17,9 @@ use protocol::ids::ProducerId;
 use protocol::offset::Offset;
 use runtime::World;
 use runtime::sim::{DiskFaults, NodeId, Sim, SimDisk};
-use storage::{CompactionConfig, Log, LogConfig, ReadLimit, Rule, Store, StoreConfig, Ticket};
+use storage::{
+    CompactionConfig, Log, LogConfig, ReadLimit, RecoveryRule, Store, StoreConfig, Ticket,
+};
 
 use crate::model::{Random, append_at, open, partition, tiny};
 
@@ -27,7 +29,7 @@ const PRODUCERS: u64 = 3;
 
 /// A record as it was appended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Kept {
+struct ModelRecord {
     key: Vec<u8>,
     value: Option<Vec<u8>>,
     timestamp: i64,
@@ -35,7 +37,7 @@ struct Kept {
 
 /// A batch as it was appended.
 #[derive(Debug, Clone)]
-struct Sent {
+struct ModelBatch {
     base: i64,
     next: i64,
     ticket: Ticket,
@@ -47,8 +49,8 @@ struct Sent {
 /// Everything that was appended to a compacted log.
 #[derive(Debug, Clone, Default)]
 struct Model {
-    records: BTreeMap<i64, Kept>,
-    batches: Vec<Sent>,
+    records: BTreeMap<i64, ModelRecord>,
+    batches: Vec<ModelBatch>,
     sequences: BTreeMap<i64, i32>,
     next_mark: u64,
     acked: u64,
@@ -62,7 +64,7 @@ struct Model {
     image: BTreeSet<PathBuf>,
     /// Files that recovery may move to `.lost`: segments that were created but never recorded in
     /// the journal.
-    unheard: BTreeSet<String>,
+    unrecorded: BTreeSet<String>,
 }
 
 /// Counts of crash images that contain both an old segment and its replacement.
@@ -82,11 +84,9 @@ impl Swaps {
         self.new += other.new;
     }
 
-    fn say(self) {
+    fn print(self) {
         let Self { images, old, new } = self;
-        println!(
-            "{images} images in a swap: {old} kept the old segment, {new} the new one"
-        );
+        println!("{images} images in a swap: {old} kept the old segment, {new} the new one");
     }
 
     /// Whether crashes occurred both before and after the `Swap` entry became durable.
@@ -101,7 +101,7 @@ type Segments = BTreeMap<(PathBuf, String), BTreeSet<u32>>;
 fn segments(files: &[PathBuf]) -> Segments {
     let mut found = Segments::new();
     let logs = files.iter().filter(|it| it.extension().is_some_and(|it| it == "log"));
-    for file in logs.filter(|it| !is_set_aside(it)) {
+    for file in logs.filter(|it| !is_in_lost_dir(it)) {
         let stem = file.file_stem().unwrap().to_str().unwrap();
         let (base, generation) = stem.split_once('.').unwrap_or((stem, "0"));
         let key = (file.parent().unwrap().to_owned(), base.to_owned());
@@ -130,7 +130,7 @@ impl Model {
         self.in_swap = segments(files);
         self.in_swap.retain(|_, generations| generations.len() > 1);
         self.swaps.images += u64::from(!self.in_swap.is_empty());
-        self.image.extend(files.iter().filter(|it| !is_set_aside(it)).cloned());
+        self.image.extend(files.iter().filter(|it| !is_in_lost_dir(it)).cloned());
     }
 
     /// Records which of the image's files recovery may move to `.lost`: those that start at or
@@ -138,21 +138,21 @@ impl Model {
     fn opened(&mut self, end: i64) {
         let image = std::mem::take(&mut self.image);
         let names = image.iter().filter_map(|file| file.file_name()?.to_str());
-        let unheard = names.filter(|name| {
+        let unrecorded = names.filter(|name| {
             let base = name.strip_suffix(".log").or(name.strip_suffix(".index"));
             base.and_then(|it| it.parse::<i64>().ok()).is_some_and(|base| base >= end)
         });
-        self.unheard.extend(unheard.map(str::to_owned));
+        self.unrecorded.extend(unrecorded.map(str::to_owned));
     }
 
     /// Records which generation of each swapped segment survived recovery.
     fn started(&mut self, files: &[PathBuf]) {
-        let there = segments(files);
+        let present = segments(files);
         let (mut old, mut new) = (false, false);
         for (segment, generations) in std::mem::take(&mut self.in_swap) {
-            let Some(stayed) = there.get(&segment) else { continue };
-            old |= stayed.first() == generations.first();
-            new |= stayed.last() == generations.last();
+            let Some(surviving) = present.get(&segment) else { continue };
+            old |= surviving.first() == generations.first();
+            new |= surviving.last() == generations.last();
         }
         self.swaps.old += u64::from(old);
         self.swaps.new += u64::from(new);
@@ -188,7 +188,7 @@ impl Model {
             let value = random.chance(80).then_some(value);
             let timestamp = now_ms - random.below(100).cast_signed();
             builder.append(Some(&key), value.as_deref(), &[], timestamp).unwrap();
-            records.push(Kept { key, value, timestamp });
+            records.push(ModelRecord { key, value, timestamp });
         }
         let mut bytes = Vec::new();
         builder.build(&mut bytes).unwrap();
@@ -201,7 +201,7 @@ impl Model {
         }
         self.records.extend((base..).zip(records));
         let (ticket, bytes) = (appended.ticket, Rc::new(bytes));
-        self.batches.push(Sent { base, next, ticket, acked: false, bytes, producer });
+        self.batches.push(ModelBatch { base, next, ticket, acked: false, bytes, producer });
         true
     }
 
@@ -210,7 +210,7 @@ impl Model {
         let end = log.log_end_offset().get();
         let acked = self.batches.iter().rev().find(|it| it.acked).map_or(0, |it| it.next);
         assert!(end >= acked, "acknowledged up to {acked}, recovered up to {end}");
-        assert!(log.lost().is_empty(), "lost {:?}", log.lost());
+        assert!(log.lost_ranges().is_empty(), "lost {:?}", log.lost_ranges());
         self.batches.retain(|it| it.next <= end);
         assert_eq!(self.end(), end);
         self.records.retain(|offset, _| *offset < end);
@@ -222,7 +222,7 @@ impl Model {
         self.check_producers(log, now_ms);
     }
 
-    fn compare(&mut self, found: &BTreeMap<i64, Kept>, now_ms: i64) {
+    fn compare(&mut self, found: &BTreeMap<i64, ModelRecord>, now_ms: i64) {
         for (offset, record) in found {
             assert_eq!(self.records.get(offset), Some(record), "offset {offset}");
         }
@@ -280,7 +280,7 @@ impl Model {
 
 /// Reads all records by offset, and returns them with the offset reached. Checks that each
 /// producer's last batch still exists.
-async fn read_all(log: &Log, end: i64) -> (BTreeMap<i64, Kept>, i64) {
+async fn read_all(log: &Log, end: i64) -> (BTreeMap<i64, ModelRecord>, i64) {
     let mut found = BTreeMap::new();
     let mut lasts = BTreeSet::new();
     let mut from = log.log_start_offset().get();
@@ -300,13 +300,13 @@ async fn read_all(log: &Log, end: i64) -> (BTreeMap<i64, Kept>, i64) {
             let section = decompress(batch.compression(), batch.record_bytes(), 1 << 20).unwrap();
             for record in Records::new(batch.header(), &section) {
                 let record = record.unwrap();
-                let kept = Kept {
+                let model_record = ModelRecord {
                     key: record.key.unwrap().to_vec(),
                     value: record.value.map(<[u8]>::to_vec),
                     timestamp: record.timestamp,
                 };
                 assert!(found.last_key_value().is_none_or(|(last, _)| *last < record.offset));
-                found.insert(record.offset, kept);
+                found.insert(record.offset, model_record);
             }
         }
         if next == from {
@@ -330,7 +330,7 @@ async fn read(log: &Log, from: i64, max_bytes: usize, end: i64) -> Vec<u8> {
 }
 
 /// Checks that a read at a random offset starts with the batch that contains it, or the next batch.
-async fn read_somewhere(log: &Log, model: &Model, random: &mut Random) {
+async fn read_random_offset(log: &Log, model: &Model, random: &mut Random) {
     let end = log.log_end_offset().get();
     if end == 0 {
         return;
@@ -349,24 +349,27 @@ async fn read_somewhere(log: &Log, model: &Model, random: &mut Random) {
 fn check_files(files: &[PathBuf]) {
     let mut bases = BTreeSet::new();
     let logs = files.iter().filter(|it| it.extension().is_some_and(|it| it == "log"));
-    for file in logs.filter(|it| !is_set_aside(it)) {
+    for file in logs.filter(|it| !is_in_lost_dir(it)) {
         let name = file.file_name().unwrap().to_str().unwrap();
         let base = (file.parent(), name.split('.').next().unwrap().to_owned());
         assert!(bases.insert(base), "{} is left over in {files:?}", file.display());
     }
 }
 
-fn is_set_aside(file: &Path) -> bool {
+fn is_in_lost_dir(file: &Path) -> bool {
     file.components().any(|it| it.as_os_str() == ".lost")
 }
 
 /// Checks that `.lost` contains only unrecorded segments, and no files from compaction.
-fn check_lost(files: &[PathBuf], unheard: &BTreeSet<String>) {
-    for file in files.iter().filter(|it| is_set_aside(it)) {
+fn check_lost(files: &[PathBuf], unrecorded: &BTreeSet<String>) {
+    for file in files.iter().filter(|it| is_in_lost_dir(it)) {
         let name = file.file_name().unwrap().to_str().unwrap();
         // The name consists of topic, partition and original file name.
-        let had = name.splitn(3, '.').nth(2);
-        assert!(had.is_some_and(|it| unheard.contains(it)), "{name}, not in {unheard:?}");
+        let original_name = name.splitn(3, '.').nth(2);
+        assert!(
+            original_name.is_some_and(|it| unrecorded.contains(it)),
+            "{name}, not in {unrecorded:?}"
+        );
     }
 }
 
@@ -432,7 +435,7 @@ async fn work(
             }
             70..80 => {
                 let known = model.borrow().clone();
-                read_somewhere(log, &known, random).await;
+                read_random_offset(log, &known, random).await;
             }
             80..84 => store.flush().await.expect("no faults are injected"),
             84..86 => store.tick(world.wall_ms()).await.expect("no faults are injected"),
@@ -497,7 +500,7 @@ fn run_seed(seed: u64) -> (Model, u64) {
                 model.check(&log, world.wall_ms()).await;
             }
             check_files(&disk.files());
-            check_lost(&disk.files(), &model.unheard);
+            check_lost(&disk.files(), &model.unrecorded);
             store.close().await.expect("no faults are injected");
             *last_model.borrow_mut() = model;
             store.stats().compactions
@@ -508,7 +511,7 @@ fn run_seed(seed: u64) -> (Model, u64) {
 }
 
 #[test]
-fn the_newest_record_of_each_key_survives_every_crash() {
+fn latest_record_of_each_key_survives_every_crash() {
     let seeds = match std::env::var("CORELOG_SEED") {
         Ok(text) => {
             let seed = text.parse().expect("CORELOG_SEED is a number");
@@ -533,7 +536,7 @@ fn the_newest_record_of_each_key_survives_every_crash() {
     }
     println!("{count} seeds, {acked} acknowledged batches, {removed} records removed");
     if count > 1 {
-        swaps.say();
+        swaps.print();
         assert!(removed > 50 * count && compactions > count / 2);
         assert!(swaps.images > count / 4, "too few crashes occurred during a swap");
         assert!(count < 1000 || swaps.both(), "all on one side of the swap");
@@ -541,12 +544,12 @@ fn the_newest_record_of_each_key_survives_every_crash() {
 }
 
 #[test]
-fn the_same_seed_makes_the_same_day() {
-    let day = |seed| {
+fn same_seed_gives_same_run() {
+    let run = |seed| {
         let (model, compactions) = run_seed(seed);
         (model.acked, model.removed, model.cleaned, compactions, model.records)
     };
-    assert_eq!(day(7), day(7));
+    assert_eq!(run(7), run(7));
 }
 
 /// Creates a fully flushed log of a few segments that is ready to be compacted.
@@ -590,7 +593,10 @@ fn crash_at(point: u64, how: u64) -> (bool, Swaps) {
                     faults.halt_after_ops = Some(run_disk.ops() + point);
                     run_disk.set_faults(faults);
                     let compacted = store.compact(world.wall_ms()).await;
-                    assert!(compacted.expect("no faults are injected"), "there is something to compact");
+                    assert!(
+                        compacted.expect("no faults are injected"),
+                        "there is something to compact"
+                    );
                     true
                 },
             )
@@ -615,7 +621,7 @@ fn crash_at(point: u64, how: u64) -> (bool, Swaps) {
         model.check(&log, world.wall_ms()).await;
         check_files(&disk.files());
         assert!(model.removed > 0);
-        check_lost(&disk.files(), &model.unheard);
+        check_lost(&disk.files(), &model.unrecorded);
         store.close().await.expect("no faults are injected");
         model.swaps
     });
@@ -623,7 +629,7 @@ fn crash_at(point: u64, how: u64) -> (bool, Swaps) {
 }
 
 #[test]
-fn a_crash_at_any_point_of_a_pass_leaves_the_old_or_the_new() {
+fn crash_at_any_point_of_compaction_leaves_old_or_new_segment() {
     let ways = if std::env::var_os("CORELOG_QUICK").is_some() { 1..2 } else { 0..4 };
     for how in ways {
         let (mut point, mut swaps) = (0, Swaps::default());
@@ -638,13 +644,13 @@ fn a_crash_at_any_point_of_a_pass_leaves_the_old_or_the_new() {
         }
         println!("crash {how}: {point} points");
         assert!(point > 20, "too few crash points");
-        swaps.say();
+        swaps.print();
         assert!(swaps.both(), "all on one side of the swap");
     }
 }
 
 #[test]
-fn a_fetch_that_runs_while_segments_are_swapped_reads_one_or_the_other() {
+fn read_during_segment_swap_returns_valid_data() {
     let sim = Sim::new(21);
     // Use a disk with latency, so that reads overlap the swap.
     sim.disk(NodeId(0)).set_faults(DiskFaults::default());
@@ -656,7 +662,7 @@ fn a_fetch_that_runs_while_segments_are_swapped_reads_one_or_the_other() {
         let readers = async {
             let random = &mut Random::new(4);
             for _ in 0..400 {
-                read_somewhere(&log, &model, random).await;
+                read_random_offset(&log, &model, random).await;
             }
             let (_, reached) = read_all(&log, end).await;
             assert_eq!(reached, end);
@@ -668,7 +674,14 @@ fn a_fetch_that_runs_while_segments_are_swapped_reads_one_or_the_other() {
         };
         futures_lite::future::zip(readers, compaction).await;
         let rules = store.rules();
-        for rule in [Rule::R4, Rule::R7, Rule::R8, Rule::R13, Rule::R14, Rule::R16] {
+        for rule in [
+            RecoveryRule::R4,
+            RecoveryRule::R7,
+            RecoveryRule::R8,
+            RecoveryRule::R13,
+            RecoveryRule::R14,
+            RecoveryRule::R16,
+        ] {
             assert_eq!(rules[rule as usize], 0, "{rule:?} was applied although nothing is damaged");
         }
         model.check(&log, world.wall_ms()).await;
@@ -677,7 +690,7 @@ fn a_fetch_that_runs_while_segments_are_swapped_reads_one_or_the_other() {
 }
 
 /// A one-record batch that claims to be compressed but is not, as a faulty client could send it.
-fn opaque(key: &[u8], now_ms: i64) -> Vec<u8> {
+fn undecodable_batch(key: &[u8], now_ms: i64) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.append(Some(key), Some(b"old"), &[], now_ms).unwrap();
     let mut bytes = Vec::new();
@@ -689,7 +702,7 @@ fn opaque(key: &[u8], now_ms: i64) -> Vec<u8> {
 }
 
 /// Whether a key's tombstone still exists long after it expired.
-fn tombstone_stays(behind_opaque: bool) -> bool {
+fn tombstone_stays(after_undecodable: bool) -> bool {
     let sim = Sim::new(23);
     sim.disk(NodeId(0)).set_faults(DiskFaults::instant());
     sim.run(async |world| {
@@ -709,8 +722,8 @@ fn tombstone_stays(behind_opaque: bool) -> bool {
             builder.build(&mut bytes).unwrap();
             bytes
         };
-        if behind_opaque {
-            append(&opaque(b"k", world.wall_ms())).await;
+        if after_undecodable {
+            append(&undecodable_batch(b"k", world.wall_ms())).await;
         }
         let tombstone = append(&record(b"k", None)).await;
         let mut passes = 0;
@@ -728,7 +741,7 @@ fn tombstone_stays(behind_opaque: bool) -> bool {
         assert!(passes >= 3, "{passes} passes");
         assert!(log.cleaned_offset().get() > tombstone);
         let offsets = offsets_with_records(&log).await;
-        assert_eq!(offsets.contains(&0), behind_opaque, "{offsets:?}");
+        assert_eq!(offsets.contains(&0), after_undecodable, "{offsets:?}");
         offsets.contains(&tombstone)
     })
     .expect("the simulation completes")
@@ -750,7 +763,7 @@ async fn offsets_with_records(log: &Log) -> Vec<i64> {
 }
 
 #[test]
-fn a_tombstone_behind_a_batch_that_cannot_be_unpacked_stays() {
+fn tombstone_after_undecodable_batch_is_retained() {
     assert!(tombstone_stays(true), "the deleted value would reappear");
     assert!(!tombstone_stays(false), "an expired tombstone is removed");
 }

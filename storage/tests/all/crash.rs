@@ -7,13 +7,13 @@ use futures_lite::future::or;
 use protocol::epoch::LeaderEpoch;
 use runtime::World;
 use runtime::sim::{DiskFaults, NodeId, Sim};
-use storage::{AppendError, Rule, Store, StoreConfig, StoreError};
+use storage::{AppendError, RecoveryRule, Store, StoreConfig, StoreError};
 
+use crate::damage;
 use crate::model::{
-    Model, ModelBatch, Random, append, batch, open, partition, read_somewhere, small_segments,
+    Model, ModelBatch, Random, append, batch, open, partition, read_random_offset, small_segments,
     stamped, tiny,
 };
-use crate::planted;
 
 /// Maximum number of partitions in a run.
 pub const PARTITIONS: u8 = 6;
@@ -22,9 +22,9 @@ pub const PARTITIONS: u8 = 6;
 #[derive(Default)]
 struct Campaign {
     /// How often each rule was applied to unmodified crash images.
-    rules: [u64; Rule::ALL.len()],
+    rules: [u64; RecoveryRule::ALL.len()],
     /// How often each rule was applied to images with injected damage.
-    planted_rules: [u64; Rule::ALL.len()],
+    planted_rules: [u64; RecoveryRule::ALL.len()],
     images: u64,
     /// Number of images with injected damage.
     planted: u64,
@@ -33,11 +33,11 @@ struct Campaign {
 
 impl Campaign {
     /// Prints how often each rule was applied, and asserts that each of R1 to R17 was.
-    fn judge(&self) {
+    fn report_and_check(&self) {
         println!("{} images, {} of them damaged on purpose", self.images, self.planted);
         println!("{} acknowledged batches, none lost by a crash", self.acked);
         println!("rule | crashes | damaged on purpose");
-        for rule in Rule::ALL {
+        for rule in RecoveryRule::ALL {
             let (crashes, planted) = (self.rules[rule as usize], self.planted_rules[rule as usize]);
             println!("{:<4} | {crashes:>7} | {planted:>7}", format!("{rule:?}"));
         }
@@ -47,14 +47,17 @@ impl Campaign {
 
     /// A rule that should have been exercised by now but was not. R5 needs thousands of images and
     /// has its own test.
-    fn unmet(&self) -> Option<Rule> {
-        let is_due = |rule: &Rule| *rule != Rule::R24 && (*rule != Rule::R5 || images() >= 5_000);
-        let count = |rule: Rule| self.rules[rule as usize] + self.planted_rules[rule as usize];
-        Rule::ALL.into_iter().filter(is_due).find(|rule| count(*rule) == 0)
+    fn unmet(&self) -> Option<RecoveryRule> {
+        let is_due = |rule: &RecoveryRule| {
+            *rule != RecoveryRule::R24 && (*rule != RecoveryRule::R5 || images() >= 5_000)
+        };
+        let count =
+            |rule: RecoveryRule| self.rules[rule as usize] + self.planted_rules[rule as usize];
+        RecoveryRule::ALL.into_iter().filter(is_due).find(|rule| count(*rule) == 0)
     }
 }
 
-fn add(sums: &mut [u64], counts: [u32; Rule::ALL.len()]) {
+fn add(sums: &mut [u64], counts: [u32; RecoveryRule::ALL.len()]) {
     for (sum, count) in sums.iter_mut().zip(counts) {
         *sum += u64::from(count);
     }
@@ -98,7 +101,7 @@ fn acknowledged_records_survive_every_crash() {
             std::panic::resume_unwind(panic);
         }
     }
-    campaign.judge();
+    campaign.report_and_check();
 }
 
 /// Runs several crashes on one disk.
@@ -141,7 +144,7 @@ fn run_seed(seed: u64, campaign: &mut Campaign) {
     // Use a separate generator, so that injecting damage does not change the seed's crashes.
     let mut planting = Random::new(seed ^ 0x0070_6c61_6e74);
     for _ in 0..2 {
-        if let Some(rules) = planted::recover(&disk, &model.borrow(), &config, &mut planting) {
+        if let Some(rules) = damage::recover(&disk, &model.borrow(), &config, &mut planting) {
             add(&mut campaign.planted_rules, rules);
             campaign.images += 1;
             campaign.planted += 1;
@@ -175,7 +178,7 @@ async fn session(
     config: &StoreConfig,
     model: &Rc<RefCell<Model>>,
     random: &mut Random,
-) -> [u32; Rule::ALL.len()] {
+) -> [u32; RecoveryRule::ALL.len()] {
     let (store, report) = open(world, config).await.expect("the store opens");
     trace(|| format!("opened {report:?}"));
     {
@@ -221,7 +224,7 @@ pub async fn step_with(
             let Some(log) = store.log(id) else { return };
             let known = model.borrow().logs.get(&id).cloned();
             if let Some(known) = known {
-                read_somewhere(&log, &known, random).await;
+                read_random_offset(&log, &known, random).await;
             }
         }
         88..92 => {
@@ -231,7 +234,7 @@ pub async fn step_with(
             let trimmed = {
                 let mut model = model.borrow_mut();
                 let known = model.logs.get_mut(&id).expect("every log has a model");
-                known.trim_asked = known.trim_asked.max(to);
+                known.trim_requested = known.trim_requested.max(to);
                 log.trim(protocol::offset::Offset::new(to).unwrap()).expect("inside the log")
             };
             if random.chance(50) {
@@ -258,7 +261,7 @@ async fn delete(store: &Store, model: &Rc<RefCell<Model>>, number: u8) {
     if store.log(id).is_none() {
         return;
     }
-    model.borrow_mut().logs.get_mut(&id).expect("every log has a model").delete_asked = true;
+    model.borrow_mut().logs.get_mut(&id).expect("every log has a model").delete_requested = true;
     trace(|| format!("delete {id}"));
     store.delete(id).await.expect("the log exists");
     trace(|| format!("deleted {id}"));
@@ -275,7 +278,7 @@ fn append_some(store: &Store, model: &Rc<RefCell<Model>>, random: &mut Random, n
         Some(log) => log,
         None => {
             let settings = small_segments(random);
-            match store.create_soon(id, settings, LeaderEpoch::ZERO) {
+            match store.begin_create(id, settings, LeaderEpoch::ZERO) {
                 Ok(log) => {
                     let known = model.logs.entry(id).or_default();
                     known.created = Some(log.last_ticket());

@@ -12,9 +12,9 @@
 mod basics;
 mod compaction;
 mod crash;
+mod damage;
+mod maintenance;
 mod model;
-mod planted;
 mod real;
 mod replica;
 mod reshard;
-mod upkeep;

@@ -13,8 +13,8 @@ use protocol::ids::{BrokerId, PartitionIndex, ProducerId, TopicId, TopicPartitio
 use protocol::offset::Offset;
 use runtime::{BLOCK_BYTES, ShardId, World};
 use storage::{
-    AppendContext, AppendError, Appended, DataDir, Identity, Log, LogConfig, OpenError, Origin,
-    ReadError, ReadLimit, RecoveryReport, Store, StoreConfig, Ticket, Tuning,
+    AppendContext, AppendError, AppendInfo, AppendOrigin, DataDir, DirectoryOwner, Log, LogConfig,
+    OpenError, ReadError, ReadLimit, RecoveryReport, Store, StoreConfig, Ticket, Tuning,
 };
 
 /// A small random generator of our own, so that library updates do not change the tests.
@@ -50,7 +50,7 @@ pub fn tiny(random: &mut Random) -> StoreConfig {
         group_interval: Duration::from_millis((groups_in_flight == 3).into()),
         groups_in_flight,
         direct_bytes: 8 << 10,
-        keep_bytes: 12 << 10,
+        zero_copy_min_bytes: 12 << 10,
         chunk_bytes: 4096 << random.below(3),
         allocate_bytes: 64 << 10,
         marker_ms: 40,
@@ -66,8 +66,8 @@ pub fn tiny(random: &mut Random) -> StoreConfig {
     config
 }
 
-pub fn identity() -> Identity {
-    Identity { cluster: "test".into(), broker: BrokerId::new(1).unwrap() }
+pub fn identity() -> DirectoryOwner {
+    DirectoryOwner { cluster: "test".into(), broker: BrokerId::new(1).unwrap() }
 }
 
 pub async fn open(
@@ -120,13 +120,14 @@ pub fn batch_at(
     out
 }
 
-pub fn append(log: &Log, bytes: &[u8]) -> Result<Appended, AppendError> {
+pub fn append(log: &Log, bytes: &[u8]) -> Result<AppendInfo, AppendError> {
     append_at(log, bytes, 1_700_000_000_000)
 }
 
-pub fn append_at(log: &Log, bytes: &[u8], now_ms: i64) -> Result<Appended, AppendError> {
+pub fn append_at(log: &Log, bytes: &[u8], now_ms: i64) -> Result<AppendInfo, AppendError> {
     let epoch = LeaderEpoch::new(0).unwrap();
-    let context = AppendContext { epoch, now_ms, origin: Origin::Client, max_timestamp: None };
+    let context =
+        AppendContext { epoch, now_ms, origin: AppendOrigin::Client, max_timestamp: None };
     Received::new(0, [bytes]).append(0, log, context)
 }
 
@@ -158,13 +159,13 @@ impl Received {
         index: usize,
         log: &Log,
         context: AppendContext,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         let batch = RawBatch(&self.memory[self.bounds[index]..self.bounds[index + 1]]);
         log.append_received(&batch.check().unwrap(), context, Some(&self.memory))
     }
 
     /// Whether `slice` points into this buffer.
-    pub fn has(&self, slice: &[u8]) -> bool {
+    pub fn contains(&self, slice: &[u8]) -> bool {
         self.memory.as_ptr_range().contains(&slice.as_ptr())
     }
 }
@@ -192,11 +193,11 @@ pub struct ModelBatch {
 pub struct ModelLog {
     pub created: Option<Ticket>,
     pub create_acked: bool,
-    pub delete_asked: bool,
+    pub delete_requested: bool,
     pub delete_acked: bool,
     pub batches: Vec<ModelBatch>,
     /// The highest requested log start offset, and the highest acknowledged one.
-    pub trim_asked: i64,
+    pub trim_requested: i64,
     pub trim_acked: i64,
     pub sequence: i32,
 }
@@ -241,14 +242,14 @@ impl Model {
         for (partition, model) in &mut self.logs {
             let Some(log) = store.log(*partition) else {
                 assert!(
-                    !model.create_acked || model.delete_asked,
+                    !model.create_acked || model.delete_requested,
                     "{partition} was created and is not there"
                 );
                 gone.push(*partition);
                 continue;
             };
             assert!(!model.delete_acked, "{partition} was deleted and is back");
-            model.delete_asked = false;
+            model.delete_requested = false;
             model.create_acked = true;
             model.created = None;
             let end = log.log_end_offset().get();
@@ -265,13 +266,13 @@ impl Model {
             }
             let start = log.log_start_offset().get();
             assert!(
-                (model.trim_acked..=model.trim_asked.max(model.trim_acked)).contains(&start),
+                (model.trim_acked..=model.trim_requested.max(model.trim_acked)).contains(&start),
                 "{partition} starts at {start}, acknowledged {}, requested {}",
                 model.trim_acked,
-                model.trim_asked
+                model.trim_requested
             );
             model.trim_acked = start;
-            model.trim_asked = start;
+            model.trim_requested = start;
             assert_eq!(log.durable_offset().get(), end);
             read_all(&log, model).await;
             assert!(store.fenced().is_none(), "{:?}", store.fenced());
@@ -281,7 +282,11 @@ impl Model {
             self.logs.remove(&partition);
         }
         for log in store.logs() {
-            assert!(self.logs.contains_key(&log.partition()), "{} was never created", log.partition());
+            assert!(
+                self.logs.contains_key(&log.partition()),
+                "{} was never created",
+                log.partition()
+            );
         }
     }
 }
@@ -334,7 +339,7 @@ pub fn check_producer(log: &Log, model: &mut ModelLog) {
 }
 
 /// Reads at a random offset and compares the result with the model.
-pub async fn read_somewhere(log: &Log, model: &ModelLog, random: &mut Random) {
+pub async fn read_random_offset(log: &Log, model: &ModelLog, random: &mut Random) {
     let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
     if end <= start {
         return;

@@ -13,8 +13,8 @@ use protocol::offset::Offset;
 use runtime::World;
 use runtime::sim::{DiskFaults, NodeId, Sim};
 use storage::{
-    AppendContext, AppendError, Log, LogConfig, Origin, ReadError, ReadLimit, Store, StoreConfig,
-    StoreError, Ticket,
+    AppendContext, AppendError, AppendOrigin, Log, LogConfig, ReadError, ReadLimit, Store,
+    StoreConfig, StoreError, Ticket,
 };
 
 use crate::model::{Random, Received, batch_at, open, partition, tiny};
@@ -22,11 +22,11 @@ use crate::model::{Random, Received, batch_at, open, partition, tiny};
 const LOGS: u8 = 3;
 const PRODUCERS: u64 = 3;
 /// Maximum batches in flight per producer, and therefore the most that are ever truncated.
-const UNDER_WAY: usize = 5;
+const IN_FLIGHT_MAX: usize = 5;
 const NOW_MS: i64 = 1_700_000_000_000;
 
 #[derive(Clone)]
-struct Copied {
+struct ReplicatedBatch {
     base: i64,
     next: i64,
     epoch: i32,
@@ -38,7 +38,7 @@ struct Copied {
 
 /// A truncation that is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Cut {
+enum Truncation {
     To {
         end: i64,
     },
@@ -55,27 +55,27 @@ struct Model {
     start: i64,
     /// The offset of the last truncation or restart.
     floor: i64,
-    batches: Vec<Copied>,
+    batches: Vec<ReplicatedBatch>,
     epoch: i32,
     /// Each producer's next sequence, and how many of its batches may still be truncated.
     producers: BTreeMap<i64, (i32, usize)>,
-    cut: Option<Cut>,
+    truncation: Option<Truncation>,
     /// A requested log start offset that may not be durable yet.
     trim: Option<i64>,
 }
 
 /// How often each situation occurred.
 #[derive(Clone, Copy, Default, Debug)]
-struct Seen {
+struct Coverage {
     images: u64,
-    cuts: u64,
+    truncations: u64,
     /// Crashes during a truncation that left the log unchanged.
     undone: u64,
     /// Crashes during a truncation that left it applied.
     done: u64,
-    begun_anew: u64,
+    restarts: u64,
     /// Crashes during a restart that left it applied, including the transferred producer state.
-    handed_over: u64,
+    restarts_with_producers: u64,
     gaps: u64,
     /// Records with an older epoch than one that this replica started without writing.
     older: u64,
@@ -85,7 +85,7 @@ struct Seen {
 #[derive(Clone, Default)]
 struct Models {
     logs: BTreeMap<u8, Model>,
-    seen: Seen,
+    coverage: Coverage,
     mark: u64,
 }
 
@@ -99,14 +99,14 @@ impl Model {
     }
 
     /// The log end after truncating to `to`. A batch is removed as a whole.
-    fn end_of_cut(&self, to: i64) -> i64 {
+    fn end_after_truncation(&self, to: i64) -> i64 {
         let first = self.batches.iter().find(|it| it.next > to);
         first.map_or(to, |it| it.base.min(to))
     }
 
-    fn apply(&mut self, cut: Cut) {
-        match cut {
-            Cut::To { end } => {
+    fn apply(&mut self, truncation: Truncation) {
+        match truncation {
+            Truncation::To { end } => {
                 while let Some(last) = self.batches.pop_if(|it| it.next > end) {
                     let Some(id) = last.producer else { continue };
                     let header = BatchHeader::peek(&last.bytes).unwrap();
@@ -115,7 +115,7 @@ impl Model {
                 }
                 self.floor = end;
             }
-            Cut::All { start, producers } => {
+            Truncation::All { start, producers } => {
                 let mut known = std::mem::take(&mut self.producers);
                 known.retain(|_, _| producers > 0);
                 // The producers' earlier batches can no longer be truncated.
@@ -128,26 +128,29 @@ impl Model {
 
     /// Checks a recovered log, and updates the model with the outcome of the operations that were
     /// in progress.
-    async fn recover(&mut self, log: &Log, seen: &mut Seen) {
+    async fn recover(&mut self, log: &Log, coverage: &mut Coverage) {
         let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
         trace(|| format!("{}: recovered {start}..{end}", log.partition()));
         let acked = self.batches.iter().rev().find(|it| it.acked).map_or(0, |it| it.next);
         let acked = acked.max(self.floor);
-        if let Some(cut) = self.cut.take() {
-            let done = match cut {
-                Cut::To { end: wanted } => end == wanted,
-                Cut::All { start: wanted, .. } => (start, end) == (wanted, wanted),
+        if let Some(truncation) = self.truncation.take() {
+            let done = match truncation {
+                Truncation::To { end: wanted } => end == wanted,
+                Truncation::All { start: wanted, .. } => (start, end) == (wanted, wanted),
             };
             if done {
-                if let Cut::All { producers, .. } = cut {
+                if let Truncation::All { producers, .. } = truncation {
                     assert_eq!(log.producers().len(), producers);
-                    seen.handed_over += u64::from(producers > 0);
+                    coverage.restarts_with_producers += u64::from(producers > 0);
                 }
-                seen.done += 1;
-                self.apply(cut);
+                coverage.done += 1;
+                self.apply(truncation);
             } else {
-                seen.undone += 1;
-                assert!(end >= acked, "{cut:?}: acknowledged up to {acked}, recovered up to {end}");
+                coverage.undone += 1;
+                assert!(
+                    end >= acked,
+                    "{truncation:?}: acknowledged up to {acked}, recovered up to {end}"
+                );
             }
         } else {
             assert!(end >= acked, "acknowledged up to {acked}, recovered up to {end}");
@@ -160,10 +163,10 @@ impl Model {
             }
         }
         assert_eq!(self.end(), end, "the log ends inside a batch or beyond what was appended");
-        if let Some(asked) = self.trim.take()
-            && start == asked
+        if let Some(requested) = self.trim.take()
+            && start == requested
         {
-            self.start = asked;
+            self.start = requested;
         }
         assert_eq!(self.start, start);
         for batch in &mut self.batches {
@@ -174,8 +177,9 @@ impl Model {
 
     /// Compares the log's data, timestamps, epochs and producers with the model.
     async fn compare(&self, log: &Log) {
-        assert!(log.lost().is_empty(), "{:?}", log.lost());
-        let kept: Vec<&Copied> = self.batches.iter().filter(|it| it.next > self.start).collect();
+        assert!(log.lost_ranges().is_empty(), "{:?}", log.lost_ranges());
+        let kept: Vec<&ReplicatedBatch> =
+            self.batches.iter().filter(|it| it.next > self.start).collect();
         let (mut from, mut at) = (log.log_start_offset(), 0);
         while from < log.log_end_offset() {
             let limit =
@@ -204,9 +208,12 @@ impl Model {
         // Only whole segments are deleted, so batches below the log start may still contribute.
         assert!(timestamp >= newest, "{timestamp:?} {newest:?}");
         if timestamp == newest && newest.is_some() {
-            let mut have_it =
+            let mut with_max_timestamp =
                 self.batches.iter().filter(|it| Some(header(it).max_timestamp()) == newest);
-            assert!(have_it.any(|it| Some(it.base) == offset.map(Offset::get)), "{offset:?}");
+            assert!(
+                with_max_timestamp.any(|it| Some(it.base) == offset.map(Offset::get)),
+                "{offset:?}"
+            );
         }
         self.compare_epochs(log);
         for producer in log.producers() {
@@ -240,7 +247,7 @@ fn trace(text: impl FnOnce() -> String) {
     }
 }
 
-fn header(batch: &Copied) -> &BatchHeader {
+fn header(batch: &ReplicatedBatch) -> &BatchHeader {
     BatchHeader::peek(&batch.bytes).unwrap()
 }
 
@@ -263,32 +270,43 @@ fn images() -> u64 {
 }
 
 #[test]
-fn copies_are_cut_back_and_survive_every_crash() {
-    let mut seen = Seen::default();
+fn replica_truncation_survives_every_crash() {
+    let mut coverage = Coverage::default();
     if let Ok(seed) = std::env::var("CORELOG_SEED") {
-        run_seed(seed.parse().expect("CORELOG_SEED is a number"), &mut seen);
+        run_seed(seed.parse().expect("CORELOG_SEED is a number"), &mut coverage);
         return;
     }
     let mut seed = 0;
-    while seen.images < images() {
+    while coverage.images < images() {
         seed += 1;
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            run_seed(seed, &mut seen);
+            run_seed(seed, &mut coverage);
         }));
         if let Err(panic) = outcome {
-            let images = seen.images;
+            let images = coverage.images;
             eprintln!("failed in schedule {images}, each a crash; again: CORELOG_SEED={seed}");
             std::panic::resume_unwind(panic);
         }
     }
-    println!("{seen:?}");
-    let Seen { cuts, undone, done, begun_anew, handed_over, gaps, older, inside, .. } = seen;
-    for count in [cuts, undone, done, begun_anew, handed_over, gaps, older, inside] {
+    println!("{coverage:?}");
+    let Coverage {
+        truncations,
+        undone,
+        done,
+        restarts,
+        restarts_with_producers,
+        gaps,
+        older,
+        inside,
+        ..
+    } = coverage;
+    for count in [truncations, undone, done, restarts, restarts_with_producers, gaps, older, inside]
+    {
         assert!(count > 0, "a situation was never exercised");
     }
 }
 
-fn run_seed(seed: u64, seen: &mut Seen) {
+fn run_seed(seed: u64, coverage: &mut Coverage) {
     let mut random = Random::new(seed);
     let config = tiny(&mut random);
     let sim = Sim::new(seed);
@@ -309,7 +327,7 @@ fn run_seed(seed: u64, seen: &mut Seen) {
         sim.kill(NodeId(0));
         let next = if random.chance(70) { disk.crash(random.next()) } else { disk.kill() };
         sim.set_disk(NodeId(0), next);
-        seen.images += 1;
+        coverage.images += 1;
     }
     sim.disk(NodeId(0)).set_faults(DiskFaults::instant());
     let last = models.clone();
@@ -318,15 +336,15 @@ fn run_seed(seed: u64, seen: &mut Seen) {
         store.close().await.expect("no faults are injected");
     };
     sim.run(end).expect("the simulation completes");
-    let found = models.borrow().seen;
-    seen.cuts += found.cuts;
-    seen.undone += found.undone;
-    seen.done += found.done;
-    seen.begun_anew += found.begun_anew;
-    seen.handed_over += found.handed_over;
-    seen.gaps += found.gaps;
-    seen.older += found.older;
-    seen.inside += found.inside;
+    let found = models.borrow().coverage;
+    coverage.truncations += found.truncations;
+    coverage.undone += found.undone;
+    coverage.done += found.done;
+    coverage.restarts += found.restarts;
+    coverage.restarts_with_producers += found.restarts_with_producers;
+    coverage.gaps += found.gaps;
+    coverage.older += found.older;
+    coverage.inside += found.inside;
 }
 
 /// Opens the store and compares it with the models.
@@ -336,7 +354,7 @@ async fn recover(world: &World, config: &StoreConfig, models: &RefCell<Models>) 
     let mut checked = models.borrow().clone();
     for number in 0..LOGS {
         match (store.log(partition(number)), checked.logs.get_mut(&number)) {
-            (Some(log), Some(model)) => model.recover(&log, &mut checked.seen).await,
+            (Some(log), Some(model)) => model.recover(&log, &mut checked.coverage).await,
             (None, None) => {}
             (None, Some(model)) => {
                 assert!(model.batches.iter().all(|it| !it.acked), "{number} is gone");
@@ -382,8 +400,8 @@ async fn step(store: &Store, world: &World, models: &Rc<RefCell<Models>>, random
             store.durable(ticket).await.expect("no faults are injected");
             models.borrow_mut().logs.values_mut().for_each(|it| it.ack(ticket));
         }
-        72..82 => cut(store, &log, models, random, number).await,
-        82..84 => begin_anew(&log, models, random, number).await,
+        72..82 => truncate_tail(store, &log, models, random, number).await,
+        82..84 => restart_log(&log, models, random, number).await,
         84..90 => {
             let known = models.borrow().logs[&number].clone();
             known.compare(&log).await;
@@ -423,7 +441,7 @@ fn append_some(log: &Log, models: &RefCell<Models>, random: &mut Random, number:
     let received = Received::new(start, run.iter().map(|it| &it.sent[..]));
     let epoch = LeaderEpoch::new(model.epoch).unwrap();
     let context =
-        AppendContext { epoch, now_ms: NOW_MS, origin: Origin::Replica, max_timestamp: None };
+        AppendContext { epoch, now_ms: NOW_MS, origin: AppendOrigin::Replica, max_timestamp: None };
     for (index, Draft { base, records, producer, sent }) in run.into_iter().enumerate() {
         let appended = match received.append(index, log, context) {
             Ok(appended) => appended,
@@ -432,13 +450,13 @@ fn append_some(log: &Log, models: &RefCell<Models>, random: &mut Random, number:
         };
         assert_eq!(appended.base_offset.get(), base);
         trace(|| format!("{number}: {base} from {producer:?}, {:?}", appended.ticket));
-        models.seen.gaps += u64::from(base > model.end());
-        models.seen.older += u64::from(log.leader_epoch() > Some(epoch));
+        models.coverage.gaps += u64::from(base > model.end());
+        models.coverage.older += u64::from(log.leader_epoch() > Some(epoch));
         if let Some((id, sequence)) = producer {
             let producer = model.producers.entry(id).or_default();
-            *producer = (sequence + records as i32, (producer.1 + 1).min(UNDER_WAY));
+            *producer = (sequence + records as i32, (producer.1 + 1).min(IN_FLIGHT_MAX));
         }
-        model.batches.push(Copied {
+        model.batches.push(ReplicatedBatch {
             base,
             next: appended.next_offset.get(),
             epoch: model.epoch,
@@ -492,15 +510,21 @@ fn draft_run(model: &Model, mark: &mut u64, random: &mut Random) -> Vec<Draft> {
 }
 
 /// Truncates the log's tail, removing no more of any producer's batches than it can have in flight.
-async fn cut(store: &Store, log: &Log, models: &RefCell<Models>, random: &mut Random, number: u8) {
+async fn truncate_tail(
+    store: &Store,
+    log: &Log,
+    models: &RefCell<Models>,
+    random: &mut Random,
+    number: u8,
+) {
     let (to, end) = {
         let models = &mut *models.borrow_mut();
         let model = models.logs.get_mut(&number).unwrap();
-        let mut room: BTreeMap<i64, usize> =
+        let mut truncatable: BTreeMap<i64, usize> =
             model.producers.iter().map(|(id, producer)| (*id, producer.1)).collect();
         let most = random.below(12) as usize;
         let tail = model.batches.iter().rev().take(most).take_while(|it| {
-            let left = it.producer.map(|id| room.get_mut(&id).unwrap());
+            let left = it.producer.map(|id| truncatable.get_mut(&id).unwrap());
             let fits = left.as_ref().is_none_or(|left| **left > 0) && it.base >= model.start;
             if let Some(left) = left.filter(|_| fits) {
                 *left -= 1;
@@ -509,10 +533,10 @@ async fn cut(store: &Store, log: &Log, models: &RefCell<Models>, random: &mut Ra
         });
         let Some(first) = tail.last() else { return };
         let inside = first.next - first.base > 1 && random.chance(20);
-        models.seen.inside += u64::from(inside);
+        models.coverage.inside += u64::from(inside);
         let to = if inside { first.base + 1 } else { first.base };
-        let end = model.end_of_cut(to);
-        model.cut = Some(Cut::To { end });
+        let end = model.end_after_truncation(to);
+        model.truncation = Some(Truncation::To { end });
         (to, end)
     };
     trace(|| format!("{number}: truncate at {to}, ends at {end}"));
@@ -522,9 +546,9 @@ async fn cut(store: &Store, log: &Log, models: &RefCell<Models>, random: &mut Ra
     }
     let models = &mut *models.borrow_mut();
     let model = models.logs.get_mut(&number).unwrap();
-    model.apply(Cut::To { end });
-    model.cut = None;
-    models.seen.cuts += 1;
+    model.apply(Truncation::To { end });
+    model.truncation = None;
+    models.coverage.truncations += 1;
     assert_eq!((log.log_end_offset().get(), log.durable_offset().get()), (end, end));
     let beyond = log.try_read(
         Offset::new(end + 1).unwrap(),
@@ -534,8 +558,8 @@ async fn cut(store: &Store, log: &Log, models: &RefCell<Models>, random: &mut Ra
     model.batches.iter_mut().for_each(|it| it.acked = true);
 }
 
-async fn begin_anew(log: &Log, models: &RefCell<Models>, random: &mut Random, number: u8) {
-    let (start, told) = {
+async fn restart_log(log: &Log, models: &RefCell<Models>, random: &mut Random, number: u8) {
+    let (start, producer_state) = {
         let mut models = models.borrow_mut();
         let model = models.logs.get_mut(&number).unwrap();
         let up = model.end() + 1 + random.below(1000) as i64;
@@ -545,19 +569,28 @@ async fn begin_anew(log: &Log, models: &RefCell<Models>, random: &mut Random, nu
             return;
         }
         // The leader has the same log, but has deleted its beginning.
-        let told = goes_up && random.chance(70);
-        (start, if told { log.producers_before(Offset::new(start).unwrap()) } else { Vec::new() })
+        let has_producer_state = goes_up && random.chance(70);
+        (
+            start,
+            if has_producer_state {
+                log.producers_before(Offset::new(start).unwrap())
+            } else {
+                Vec::new()
+            },
+        )
     };
-    let producers = if told.is_empty() { 0 } else { log.producers().len() };
-    let cut = Cut::All { start, producers };
-    models.borrow_mut().logs.get_mut(&number).unwrap().cut = Some(cut);
+    let producers = if producer_state.is_empty() { 0 } else { log.producers().len() };
+    let truncation = Truncation::All { start, producers };
+    models.borrow_mut().logs.get_mut(&number).unwrap().truncation = Some(truncation);
     trace(|| format!("{number}: restarts at {start} with {producers} producers"));
-    log.start_copy(Offset::new(start).unwrap(), &told).await.expect("no faults are injected");
+    log.start_copy(Offset::new(start).unwrap(), &producer_state)
+        .await
+        .expect("no faults are injected");
     assert_eq!(log.producers().len(), producers);
     let models = &mut *models.borrow_mut();
     let model = models.logs.get_mut(&number).unwrap();
-    model.apply(cut);
-    models.seen.begun_anew += 1;
+    model.apply(truncation);
+    models.coverage.restarts += 1;
     assert_eq!(log.log_start_offset().get(), start);
     assert_eq!(log.log_end_offset().get(), start);
 }
@@ -570,24 +603,24 @@ async fn one_log(world: &World) -> (Store, Log) {
 }
 
 #[test]
-fn replicas_read_what_is_not_durable_yet() {
+fn replicas_can_read_records_before_they_are_durable() {
     let sim = Sim::new(1);
     let read = sim.run(async |world| {
         let (store, log) = one_log(&world).await;
         let (waiting, woken) = (log.clone(), Rc::new(std::cell::Cell::new(false)));
-        let told = Rc::clone(&woken);
+        let woken_flag = Rc::clone(&woken);
         world.spawn(runtime::TaskClass::Serve, async move {
             waiting.on_append(Offset::ZERO).await;
-            told.set(true);
+            woken_flag.set(true);
         });
-        world.turn().await;
+        world.yield_now().await;
         assert!(!woken.get());
         let appended = crate::model::append(&log, &batch_at(1, 2, 100, None, NOW_MS)).unwrap();
         assert!(!store.is_durable(appended.ticket));
         let limit = ReadLimit { max_bytes: 1000, end: log.log_end_offset(), at_least_one: true };
         let outcome = log.read(Offset::ZERO, limit).await.unwrap();
         assert_eq!((outcome.next, log.durable_offset()), (appended.next_offset, Offset::ZERO));
-        world.turn().await;
+        world.yield_now().await;
         assert!(woken.get());
         outcome.bytes
     });
@@ -595,7 +628,7 @@ fn replicas_read_what_is_not_durable_yet() {
 }
 
 #[test]
-fn what_does_not_continue_the_log_is_refused() {
+fn replicated_batch_that_does_not_continue_log_is_rejected() {
     let sim = Sim::new(1);
     let outcome = sim.run(async |world| {
         let (store, log) = one_log(&world).await;
@@ -603,7 +636,7 @@ fn what_does_not_continue_the_log_is_refused() {
             let mut batch = batch_at(1, 2, 100, None, NOW_MS);
             let epoch = LeaderEpoch::new(epoch).unwrap();
             protocol::batch::stamp(Offset::new(base).unwrap(), epoch, &mut batch);
-            let (now_ms, origin) = (NOW_MS, Origin::Replica);
+            let (now_ms, origin) = (NOW_MS, AppendOrigin::Replica);
             let context = AppendContext { epoch, now_ms, origin, max_timestamp: None };
             log.append(&RawBatch(&batch).check().unwrap(), context).map(|it| it.next_offset.get())
         };
@@ -621,7 +654,7 @@ fn what_does_not_continue_the_log_is_refused() {
 }
 
 #[test]
-fn a_run_of_large_batches_stays_in_the_memory_it_came_in() {
+fn large_batches_stay_in_their_receive_buffer() {
     let sim = Sim::new(1);
     let outcome = sim.run(async |world| {
         let (_store, log) = one_log(&world).await;
@@ -632,7 +665,7 @@ fn a_run_of_large_batches_stays_in_the_memory_it_came_in() {
             batch
         });
         let received = Received::new(0, run.iter().map(|it| &it[..]));
-        let (now_ms, origin) = (NOW_MS, Origin::Replica);
+        let (now_ms, origin) = (NOW_MS, AppendOrigin::Replica);
         let context = AppendContext { epoch, now_ms, origin, max_timestamp: None };
         for index in 0..run.len() {
             received.append(index, &log, context).unwrap();
@@ -640,7 +673,7 @@ fn a_run_of_large_batches_stays_in_the_memory_it_came_in() {
         let limit = ReadLimit { max_bytes: 1 << 20, end: log.log_end_offset(), at_least_one: true };
         let found = log.read(Offset::ZERO, limit).await.unwrap();
         let copied: usize =
-            found.slices.iter().filter(|it| !received.has(it)).map(|it| it.len()).sum();
+            found.slices.iter().filter(|it| !received.contains(it)).map(|it| it.len()).sum();
         // Only two blocks per batch are copied: the first has the stamped header, and the last may
         // be shared with the next batch.
         assert!(copied <= run.len() * 2 * runtime::BLOCK_BYTES, "{copied} bytes were copied");

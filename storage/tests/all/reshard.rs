@@ -9,7 +9,7 @@ use protocol::epoch::LeaderEpoch;
 use protocol::ids::TopicPartition;
 use runtime::sim::{DiskFaults, NodeId, Sim};
 use runtime::{ShardId, World};
-use storage::{DataDir, OpenError, RecoveryReport, Resharded, Store, StoreConfig};
+use storage::{DataDir, OpenError, RecoveryReport, ReshardReport, Store, StoreConfig};
 
 use crate::crash::{PARTITIONS, step_with};
 use crate::model::{Model, Random, append, batch, identity, partition, small_segments, tiny};
@@ -17,10 +17,10 @@ use crate::model::{Model, Random, append, batch, identity, partition, small_segm
 const SHARDS_MAX: u64 = 4;
 
 /// Number of seeds. Each runs one directory through several crashes.
-const LIVES: u64 = 250;
+const SEEDS: u64 = 250;
 
 /// The shard that owns a partition when there are `shards` shards.
-fn home(id: TopicPartition, shards: u32) -> u32 {
+fn shard_of(id: TopicPartition, shards: u32) -> u32 {
     (u32::from(id.topic.get()[0]) + id.index.get().unsigned_abs()) % shards
 }
 
@@ -29,11 +29,11 @@ async fn open_all(
     world: &World,
     config: &StoreConfig,
     shards: u32,
-) -> Result<(Vec<(Store, RecoveryReport)>, Option<Resharded>), OpenError> {
+) -> Result<(Vec<(Store, RecoveryReport)>, Option<ReshardReport>), OpenError> {
     let mut dir = DataDir::open(world, &config.dir, &identity(), shards).await?;
     let mut changed = None;
     if dir.manifest.shards != shards {
-        changed = Some(dir.set_shards(world, config, shards, |id| home(id, shards)).await?);
+        changed = Some(dir.set_shards(world, config, shards, |id| shard_of(id, shards)).await?);
         DataDir::remove_old_journals(world, &config.dir).await?;
     }
     let mut stores = Vec::new();
@@ -58,7 +58,7 @@ async fn check(stores: &[(Store, RecoveryReport)], models: &Models) -> Models {
     }
     let mut checked = Models::new();
     for (at, (store, report)) in stores.iter().enumerate() {
-        let here = |id: &TopicPartition| home(*id, stores.len() as u32) as usize == at;
+        let here = |id: &TopicPartition| shard_of(*id, stores.len() as u32) as usize == at;
         let logs = all.logs.extract_if(.., |id, _| here(id)).collect();
         let acked = if at == 0 { all.acked } else { 0 };
         let mut model = Model { logs, acked, next_mark: all.next_mark };
@@ -70,33 +70,33 @@ async fn check(stores: &[(Store, RecoveryReport)], models: &Models) -> Models {
 }
 
 #[test]
-fn acknowledged_records_survive_every_crash_while_the_number_of_shards_changes() {
-    let lives = match std::env::var("CORELOG_SEED") {
+fn acknowledged_records_survive_crashes_during_resharding() {
+    let seeds = match std::env::var("CORELOG_SEED") {
         Ok(seed) => {
             let seed = seed.parse().expect("CORELOG_SEED is a number");
             seed..=seed
         }
-        Err(_) if std::env::var_os("CORELOG_QUICK").is_some() => 1..=LIVES / 5,
-        Err(_) => 1..=LIVES,
+        Err(_) if std::env::var_os("CORELOG_QUICK").is_some() => 1..=SEEDS / 5,
+        Err(_) => 1..=SEEDS,
     };
-    let (mut acked, mut changes, mut cut_short) = (0, 0, 0);
-    for seed in lives {
-        let outcome = std::panic::catch_unwind(|| live(seed));
-        let (acked_here, changes_here, cut_here) = outcome.unwrap_or_else(|panic| {
+    let (mut acked, mut changes, mut interrupted) = (0, 0, 0);
+    for seed in seeds {
+        let outcome = std::panic::catch_unwind(|| run_seed(seed));
+        let (acked_here, changes_here, interrupted_here) = outcome.unwrap_or_else(|panic| {
             eprintln!("again: CORELOG_SEED={seed}");
             std::panic::resume_unwind(panic);
         });
         acked += acked_here;
         changes += changes_here;
-        cut_short += cut_here;
+        interrupted += interrupted_here;
     }
-    println!("{acked} acknowledged batches, {changes} changes, {cut_short} interrupted starts");
-    assert!(acked > 0 && (changes > 0 || cut_short > 0));
+    println!("{acked} acknowledged batches, {changes} changes, {interrupted} interrupted starts");
+    assert!(acked > 0 && (changes > 0 || interrupted > 0));
 }
 
 /// Runs one seed. Returns the number of acknowledged batches, of shard count changes, and of starts
 /// that a crash interrupted.
-fn live(seed: u64) -> (u64, u32, u32) {
+fn run_seed(seed: u64) -> (u64, u32, u32) {
     let mut random = Random::new(seed ^ 0x0073_6861_7264);
     let config = tiny(&mut random);
     let sim = Sim::new(seed);
@@ -153,7 +153,7 @@ async fn work(
 ) {
     for _ in 0..random.below(300) {
         let number = random.below(PARTITIONS.into()) as u8;
-        let at = home(partition(number), stores.len() as u32) as usize;
+        let at = shard_of(partition(number), stores.len() as u32) as usize;
         step_with(number, &stores[at].0, world, &models[at], random).await;
     }
 }
@@ -169,11 +169,11 @@ async fn close_some(stores: &[(Store, RecoveryReport)], models: &Models, random:
 }
 
 #[test]
-fn a_power_cut_at_any_point_of_a_change_leaves_one_set_of_journals() {
+fn power_loss_at_any_point_of_resharding_leaves_one_journal_set() {
     let (sim, config) = (Sim::new(3), tiny(&mut Random::new(3)));
     let models: Rc<RefCell<Models>> = Rc::default();
     sim.disk(NodeId(0)).set_faults(DiskFaults::instant());
-    let life = sim.run(async |world| {
+    let result = sim.run(async |world| {
         let (stores, _) = open_all(&world, &config, 2).await.unwrap();
         *models.borrow_mut() = check(&stores, &Models::new()).await;
         let models = models.borrow().clone();
@@ -181,7 +181,7 @@ fn a_power_cut_at_any_point_of_a_change_leaves_one_set_of_journals() {
             work(&world, &stores, &models, &mut Random::new(seed)).await;
         }
     });
-    life.unwrap();
+    result.unwrap();
     let image = sim.disk(NodeId(0));
     let models = models.borrow().clone();
     for point in 0.. {
@@ -217,7 +217,7 @@ fn a_power_cut_at_any_point_of_a_change_leaves_one_set_of_journals() {
 }
 
 #[test]
-fn a_log_that_lives_wins_over_one_that_is_being_deleted_in_another_journal() {
+fn resharding_prefers_live_log_to_deleted_one() {
     let (sim, id) = (Sim::new(5), partition(0));
     let config = tiny(&mut Random::new(5));
     let bytes = batch(1, 3, 100, None);

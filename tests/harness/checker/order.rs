@@ -16,7 +16,7 @@ pub(super) fn polls(view: &View<'_>, report: &mut Report) {
             for (offset, _) in poll.records {
                 let here = index[offset];
                 if let Some(before) = last.insert(poll.reader, here) {
-                    judge_step(name, poll.reader, (before, here), *offset, report);
+                    check_step(name, poll.reader, (before, here), *offset, report);
                 }
             }
         }
@@ -24,8 +24,8 @@ pub(super) fn polls(view: &View<'_>, report: &mut Report) {
         for (offset, _) in &partition.drain {
             let here = index[offset];
             match before {
-                Some(before) => judge_step(name, "the drain", (before, here), *offset, report),
-                None if here != 0 => report.found(Class::PollSkip, || {
+                Some(before) => check_step(name, "the drain", (before, here), *offset, report),
+                None if here != 0 => report.add_anomaly(Class::PollSkip, || {
                     format!("{name}: the drain began at offset {offset}, not the first")
                 }),
                 None => {}
@@ -35,14 +35,14 @@ pub(super) fn polls(view: &View<'_>, report: &mut Report) {
     }
 }
 
-fn judge_step(name: &str, reader: &str, step: (usize, usize), offset: u64, report: &mut Report) {
+fn check_step(name: &str, reader: &str, step: (usize, usize), offset: u64, report: &mut Report) {
     let (before, here) = step;
     if here <= before {
-        report.found(Class::NonmonotonicPoll, || {
+        report.add_anomaly(Class::NonmonotonicPoll, || {
             format!("{name}: {reader} came back to offset {offset}")
         });
     } else if here > before + 1 {
-        report.found(Class::PollSkip, || {
+        report.add_anomaly(Class::PollSkip, || {
             format!("{name}: {reader} skipped {} records before {offset}", here - before - 1)
         });
     }
@@ -51,7 +51,7 @@ fn judge_step(name: &str, reader: &str, step: (usize, usize), offset: u64, repor
 /// Maps each observed offset to its rank among the observed offsets, since gaps between offsets are
 /// legal.
 fn dense(partition: &Partition<'_>) -> BTreeMap<u64, usize> {
-    partition.offsets.keys().enumerate().map(|(place, offset)| (*offset, place)).collect()
+    partition.offsets.keys().enumerate().map(|(rank, offset)| (*offset, rank)).collect()
 }
 
 /// Checks that each producer's later sends are acknowledged at higher offsets.
@@ -67,7 +67,7 @@ pub(super) fn sends(view: &View<'_>, report: &mut Report) {
             acknowledged.sort_unstable();
             for pair in acknowledged.windows(2) {
                 if pair[1].1 <= pair[0].1 {
-                    report.found(Class::NonmonotonicSend, || {
+                    report.add_anomaly(Class::NonmonotonicSend, || {
                         format!(
                             "{name}: {writer}: {:?}, then {:?} (value, offset)",
                             pair[0], pair[1]
@@ -92,7 +92,7 @@ pub(super) fn log(view: &View<'_>, report: &mut Report) {
             let before = highest.entry(send.writer).or_insert(*value);
             if *value < *before {
                 let before = *before;
-                report.found(Class::Reordered, || {
+                report.add_anomaly(Class::Reordered, || {
                     format!("{name} offset {offset}: {}'s {value} after {before}", send.writer)
                 });
             }
@@ -108,7 +108,7 @@ pub(super) fn real_time(view: &View<'_>, report: &mut Report) {
             .sends
             .iter()
             .filter(|send| send.outcome == Outcome::Ok)
-            .filter_map(|send| send.offset.map(|offset| (send.began, send.ended, offset)))
+            .filter_map(|send| send.offset.map(|offset| (send.started_at, send.ended, offset)))
             .collect();
         let mut by_beginning = acknowledged.clone();
         by_beginning.sort_unstable();
@@ -116,12 +116,13 @@ pub(super) fn real_time(view: &View<'_>, report: &mut Report) {
         by_end.sort_unstable_by_key(|(_, ended, _)| *ended);
         let mut finished = by_end.iter().peekable();
         let mut highest = None;
-        for (began, _, offset) in by_beginning {
-            while let Some((_, _, earlier)) = finished.next_if(|(_, ended, _)| *ended < began) {
+        for (started_at, _, offset) in by_beginning {
+            while let Some((_, _, earlier)) = finished.next_if(|(_, ended, _)| *ended < started_at)
+            {
                 highest = highest.max(Some(*earlier));
             }
             if let Some(earlier) = highest.filter(|earlier| *earlier >= offset) {
-                report.found(Class::RealtimeRegression, || {
+                report.add_anomaly(Class::RealtimeRegression, || {
                     format!("{name}: offset {offset} after {earlier} had been acknowledged")
                 });
             }

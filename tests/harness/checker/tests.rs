@@ -3,7 +3,7 @@
 use super::{Class, Report, Rules, check};
 use crate::history::{DAMAGED, Entry, Outcome};
 
-const PLACE: &str = "t/0";
+const PARTITION: &str = "t/0";
 
 fn writer(name: &str, idempotent: bool) -> Entry {
     Entry::Writer { w: name.into(), idempotent }
@@ -17,7 +17,7 @@ fn sent(v: u64, offset: u64) -> Entry {
 fn send_at(v: u64, offset: Option<u64>, outcome: Outcome, times: (u64, u64)) -> Entry {
     Entry::Send {
         w: "writer".into(),
-        p: PLACE.into(),
+        p: PARTITION.into(),
         v,
         t0: times.0,
         t1: times.1,
@@ -28,11 +28,17 @@ fn send_at(v: u64, offset: Option<u64>, outcome: Outcome, times: (u64, u64)) -> 
 }
 
 fn polled(records: &[(u64, u64)]) -> Entry {
-    Entry::Poll { w: "reader".into(), p: PLACE.into(), t0: 1_000, t1: 1_100, r: records.to_vec() }
+    Entry::Poll {
+        w: "reader".into(),
+        p: PARTITION.into(),
+        t0: 1_000,
+        t1: 1_100,
+        r: records.to_vec(),
+    }
 }
 
 fn drained(records: &[(u64, u64)]) -> Entry {
-    Entry::Drain { p: PLACE.into(), r: records.to_vec() }
+    Entry::Drain { p: PARTITION.into(), r: records.to_vec() }
 }
 
 /// Ten values at ten offsets, read once by a live consumer and once by the drain.
@@ -46,7 +52,7 @@ fn healthy() -> Vec<Entry> {
     history
 }
 
-fn judge(history: &[Entry]) -> Report {
+fn check_history(history: &[Entry]) -> Report {
     check(history, Rules { acknowledged_min: 1 })
 }
 
@@ -54,7 +60,7 @@ fn judge(history: &[Entry]) -> Report {
 fn with(position: usize, entry: Entry) -> Report {
     let mut history = healthy();
     history[position] = entry;
-    judge(&history)
+    check_history(&history)
 }
 
 /// Indices of the entries in [`healthy`].
@@ -70,8 +76,8 @@ fn log_with(change: impl FnOnce(&mut Vec<(u64, u64)>)) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn a_healthy_history_passes() {
-    let report = judge(&healthy());
+fn healthy_history_passes() {
+    let report = check_history(&healthy());
     assert_eq!(report.classes(), Vec::new());
     assert!(report.passed());
     assert_eq!((report.ok, report.polled, report.drained), (10, 10, 10));
@@ -87,11 +93,11 @@ fn gaps_in_offsets_are_legal() {
         polled(&[(0, 0), (7, 1), (9, 2)]),
         drained(&[(0, 0), (7, 1), (9, 2)]),
     ];
-    assert_eq!(judge(&history).classes(), Vec::new());
+    assert_eq!(check_history(&history).classes(), Vec::new());
 }
 
 #[test]
-fn an_unknown_send_may_be_there_or_not() {
+fn send_with_unknown_outcome_may_be_present_or_absent() {
     let unknown = send_at(9, None, Outcome::Info, (90, 95));
     assert_eq!(with(SENDS + 9, unknown.clone()).classes(), Vec::new());
     let mut history = healthy();
@@ -104,96 +110,96 @@ fn an_unknown_send_may_be_there_or_not() {
     history[DRAIN] = drained(&log_with(|log| {
         log.pop();
     }));
-    assert_eq!(judge(&history).classes(), Vec::new());
+    assert_eq!(check_history(&history).classes(), Vec::new());
 }
 
 #[test]
-fn two_values_at_one_offset() {
+fn detects_two_values_at_one_offset() {
     let report = with(DRAIN, drained(&log_with(|log| log[9] = (9, 8))));
     assert_eq!(report.count(Class::InconsistentOffset), 1);
     assert!(!report.passed());
 }
 
 #[test]
-fn a_duplicate_of_an_idempotent_writer() {
+fn detects_duplicate_from_idempotent_producer() {
     let report = with(DRAIN, drained(&log_with(|log| log.push((10, 9)))));
     assert_eq!(report.classes(), vec![Class::Duplicate]);
 }
 
 #[test]
-fn a_duplicate_of_a_writer_that_retries() {
+fn allows_duplicate_from_non_idempotent_producer() {
     let mut history = healthy();
     history[0] = writer("writer", false);
     history[DRAIN] = drained(&log_with(|log| log.push((10, 9))));
-    let report = judge(&history);
+    let report = check_history(&history);
     assert_eq!(report.count(Class::RetriedDuplicate), 1);
     assert!(report.passed());
 }
 
 #[test]
-fn a_failed_send_that_was_read() {
+fn detects_read_of_failed_send() {
     let report = with(SENDS + 3, send_at(3, None, Outcome::Fail, (30, 35)));
     assert_eq!(report.classes(), vec![Class::AbortedRead]);
 }
 
 #[test]
-fn a_value_that_nobody_sent() {
+fn detects_value_that_was_never_sent() {
     let report = with(DRAIN, drained(&log_with(|log| log.push((10, DAMAGED)))));
     assert_eq!(report.classes(), vec![Class::Phantom]);
 }
 
 #[test]
-fn a_value_read_before_it_was_sent() {
+fn detects_value_read_before_it_was_sent() {
     let report = with(SENDS + 9, send_at(9, Some(9), Outcome::Ok, (5_000, 5_005)));
     assert_eq!(report.classes(), vec![Class::PrematureRead]);
 }
 
 #[test]
-fn an_acknowledged_value_that_was_passed_over() {
+fn detects_lost_acknowledged_value() {
     let mut history = healthy();
     history[FIRST_POLL] = polled(&[(0, 0), (1, 1), (3, 3), (4, 4)]);
     history[DRAIN] = drained(&log_with(|log| {
         log.remove(2);
     }));
-    let report = judge(&history);
+    let report = check_history(&history);
     assert_eq!(report.count(Class::LostWrite), 1);
     assert_eq!(report.count(Class::Unseen), 1);
 }
 
 #[test]
-fn acknowledged_values_missing_at_the_end_of_the_log() {
+fn detects_acknowledged_values_missing_from_log_end() {
     let mut history = healthy();
     history[SECOND_POLL] = polled(&[(5, 5), (6, 6), (7, 7)]);
     history[DRAIN] = drained(&log_with(|log| log.truncate(8)));
-    let report = judge(&history);
+    let report = check_history(&history);
     assert_eq!(report.classes(), vec![Class::Unseen]);
     assert_eq!(report.count(Class::Unseen), 2);
 }
 
 #[test]
-fn a_value_that_was_read_and_is_gone() {
+fn detects_consumed_value_missing_from_final_log() {
     let mut history = healthy();
     history[SENDS + 9] = send_at(9, None, Outcome::Info, (90, 95));
     history[DRAIN] = drained(&log_with(|log| {
         log.pop();
     }));
-    assert_eq!(judge(&history).classes(), vec![Class::Vanished]);
+    assert_eq!(check_history(&history).classes(), vec![Class::Vanished]);
 }
 
 #[test]
-fn a_consumer_that_goes_backwards() {
+fn detects_consumer_moving_backwards() {
     let report = with(SECOND_POLL, polled(&log_with(|_| {})[4..]));
     assert_eq!(report.classes(), vec![Class::NonmonotonicPoll]);
 }
 
 #[test]
-fn a_consumer_that_skips() {
+fn detects_consumer_skipping_records() {
     let report = with(SECOND_POLL, polled(&log_with(|_| {})[6..]));
     assert_eq!(report.classes(), vec![Class::PollSkip]);
 }
 
 #[test]
-fn a_drain_that_begins_late() {
+fn detects_drain_that_skips_first_record() {
     let report = with(
         DRAIN,
         drained(&log_with(|log| {
@@ -204,7 +210,7 @@ fn a_drain_that_begins_late() {
 }
 
 #[test]
-fn acknowledged_offsets_that_go_down() {
+fn detects_decreasing_acknowledged_offsets() {
     let mut history = healthy();
     // The sends overlap in time, so real-time order does not constrain them.
     history[SENDS + 4] = send_at(4, Some(5), Outcome::Ok, (40, 60));
@@ -216,12 +222,12 @@ fn acknowledged_offsets_that_go_down() {
     history[FIRST_POLL] = polled(&swapped[..5]);
     history[SECOND_POLL] = polled(&swapped[5..]);
     history[DRAIN] = drained(&swapped);
-    let report = judge(&history);
+    let report = check_history(&history);
     assert_eq!(report.classes(), vec![Class::NonmonotonicSend, Class::Reordered]);
 }
 
 #[test]
-fn unknown_sends_lying_in_another_order() {
+fn detects_reordered_sends_with_unknown_outcome() {
     let mut history = healthy();
     history[SENDS + 4] = send_at(4, None, Outcome::Info, (40, 60));
     history[SENDS + 5] = send_at(5, None, Outcome::Info, (40, 60));
@@ -232,11 +238,11 @@ fn unknown_sends_lying_in_another_order() {
     history[FIRST_POLL] = polled(&swapped[..5]);
     history[SECOND_POLL] = polled(&swapped[5..]);
     history[DRAIN] = drained(&swapped);
-    assert_eq!(judge(&history).classes(), vec![Class::Reordered]);
+    assert_eq!(check_history(&history).classes(), vec![Class::Reordered]);
 }
 
 #[test]
-fn a_later_send_at_a_lower_offset() {
+fn detects_later_send_at_lower_offset() {
     let mut other = sent(4, 5);
     let mut another = sent(5, 4);
     for (entry, name) in [(&mut other, "a"), (&mut another, "b")] {
@@ -254,20 +260,20 @@ fn a_later_send_at_a_lower_offset() {
     history[FIRST_POLL] = polled(&swapped[..5]);
     history[SECOND_POLL] = polled(&swapped[5..]);
     history[DRAIN] = drained(&swapped);
-    assert_eq!(judge(&history).classes(), vec![Class::RealtimeRegression]);
+    assert_eq!(check_history(&history).classes(), vec![Class::RealtimeRegression]);
 }
 
 #[test]
-fn a_run_without_a_drain_proves_nothing() {
+fn run_without_drain_fails() {
     let mut history = healthy();
     history.truncate(DRAIN);
-    let report = judge(&history);
+    let report = check_history(&history);
     assert_eq!(report.count(Class::Undrained), 1);
     assert!(!report.passed());
 }
 
 #[test]
-fn a_run_with_hardly_any_acknowledgement_proves_nothing() {
+fn run_with_too_few_acknowledgements_fails() {
     let report = check(&healthy(), Rules { acknowledged_min: 11 });
     assert_eq!(report.classes(), vec![Class::TooFew]);
     assert!(!report.passed());

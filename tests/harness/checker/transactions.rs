@@ -98,7 +98,7 @@ impl Report {
         self.classes().is_empty()
     }
 
-    fn found(&mut self, class: Class, example: impl FnOnce() -> String) {
+    fn add_anomaly(&mut self, class: Class, example: impl FnOnce() -> String) {
         self.findings.add(class, example);
     }
 }
@@ -118,9 +118,9 @@ impl fmt::Display for Report {
 pub fn check(history: &[Entry], rules: Rules) -> Report {
     let mut report = Report::default();
     let view = View::of(history, &mut report);
-    view::places(&view, &mut report);
+    view::unique_offsets(&view, &mut report);
     view::ends(&view, &mut report);
-    view::decided(&view, &mut report);
+    view::atomic(&view, &mut report);
     view::isolated(&view, &mut report);
     view::sent_before_read(&view, &mut report);
     view::ordered(&view, &mut report);
@@ -134,7 +134,7 @@ pub fn check(history: &[Entry], rules: Rules) -> Report {
     }
     let too_few = committed.iter().filter(|(_, count)| **count < rules.committed_min);
     for (writer, count) in too_few {
-        report.found(Class::TooFew, || {
+        report.add_anomaly(Class::TooFew, || {
             format!(
                 "{writer} committed {count} transactions, at least {} wanted",
                 rules.committed_min
@@ -142,7 +142,7 @@ pub fn check(history: &[Entry], rules: Rules) -> Report {
         });
     }
     if committed.is_empty() {
-        report.found(Class::TooFew, || "there is no transaction".into());
+        report.add_anomaly(Class::TooFew, || "there is no transaction".into());
     }
     report
 }

@@ -10,7 +10,7 @@ use crate::history::{Entry, Instant, Outcome};
 pub(super) struct Send<'a> {
     pub(super) writer: &'a str,
     pub(super) value: u64,
-    pub(super) began: Instant,
+    pub(super) started_at: Instant,
     pub(super) ended: Instant,
     pub(super) outcome: Outcome,
     pub(super) offset: Option<u64>,
@@ -50,7 +50,7 @@ impl<'a> View<'a> {
         }
         for (name, partition) in &view.partitions {
             if !partition.drained {
-                report.found(Class::Undrained, || format!("{name} was not drained"));
+                report.add_anomaly(Class::Undrained, || format!("{name} was not drained"));
             }
         }
         view
@@ -70,7 +70,7 @@ impl<'a> View<'a> {
                 let send = Send {
                     writer: w,
                     value: *v,
-                    began: *t0,
+                    started_at: *t0,
                     ended: *t1,
                     outcome: *outcome,
                     offset: *offset,
@@ -131,7 +131,7 @@ pub(super) fn inconsistent_offsets(view: &View<'_>, report: &mut Report) {
     for (name, partition) in &view.partitions {
         for (offset, values) in &partition.offsets {
             if values.len() > 1 {
-                report.found(Class::InconsistentOffset, || {
+                report.add_anomaly(Class::InconsistentOffset, || {
                     format!("{name} offset {offset}: values {values:?}")
                 });
             }
@@ -141,38 +141,38 @@ pub(super) fn inconsistent_offsets(view: &View<'_>, report: &mut Report) {
 
 pub(super) fn duplicates(view: &View<'_>, report: &mut Report) {
     for (name, partition) in &view.partitions {
-        let mut places: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
+        let mut offsets_by_value: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
         for (offset, values) in &partition.offsets {
             for value in values {
-                places.entry(*value).or_default().insert(*offset);
+                offsets_by_value.entry(*value).or_default().insert(*offset);
             }
         }
-        for (value, offsets) in places.iter().filter(|(_, offsets)| offsets.len() > 1) {
+        for (value, offsets) in offsets_by_value.iter().filter(|(_, offsets)| offsets.len() > 1) {
             let idempotent =
                 partition.send_of(*value).is_none_or(|send| view.is_idempotent(send.writer));
             let class = if idempotent { Class::Duplicate } else { Class::RetriedDuplicate };
-            report.found(class, || format!("{name} value {value} at offsets {offsets:?}"));
+            report.add_anomaly(class, || format!("{name} value {value} at offsets {offsets:?}"));
         }
     }
 }
 
 pub(super) fn unwritten_reads(view: &View<'_>, report: &mut Report) {
     for (name, partition) in &view.partitions {
-        let mut told = BTreeSet::new();
+        let mut reported = BTreeSet::new();
         for (offset, value) in partition.reads() {
             let class = match partition.send_of(value).map(|send| send.outcome) {
                 None => Class::Phantom,
                 Some(Outcome::Fail) => Class::AbortedRead,
                 Some(_) => continue,
             };
-            if told.insert((offset, value)) {
-                report.found(class, || format!("{name} offset {offset}: value {value}"));
+            if reported.insert((offset, value)) {
+                report.add_anomaly(class, || format!("{name} offset {offset}: value {value}"));
             }
         }
         for poll in &partition.polls {
             for (offset, value) in poll.records {
-                if partition.send_of(*value).is_some_and(|send| poll.ended < send.began) {
-                    report.found(Class::PrematureRead, || {
+                if partition.send_of(*value).is_some_and(|send| poll.ended < send.started_at) {
+                    report.add_anomaly(Class::PrematureRead, || {
                         format!("{name} offset {offset}: value {value}, read by {}", poll.reader)
                     });
                 }
@@ -194,12 +194,12 @@ pub(super) fn lost(view: &View<'_>, report: &mut Report) {
         for send in partition.sends.iter().filter(|send| send.outcome == Outcome::Ok) {
             let read = drained.contains(&send.value) || first_read.contains_key(&send.value);
             if !read && send.offset.is_some_and(|offset| bound.is_some_and(|end| offset <= end)) {
-                report.found(Class::LostWrite, || {
+                report.add_anomaly(Class::LostWrite, || {
                     format!("{name} value {} acknowledged at {:?}", send.value, send.offset)
                 });
             }
             if !drained.contains(&send.value) {
-                report.found(Class::Unseen, || {
+                report.add_anomaly(Class::Unseen, || {
                     format!("{name} value {} acknowledged at {:?}", send.value, send.offset)
                 });
             }
@@ -208,7 +208,9 @@ pub(super) fn lost(view: &View<'_>, report: &mut Report) {
             }
         }
         for value in first_read.keys().filter(|value| !drained.contains(value)) {
-            report.found(Class::Vanished, || format!("{name} value {value} was read, then gone"));
+            report.add_anomaly(Class::Vanished, || {
+                format!("{name} value {value} was read, then gone")
+            });
         }
     }
 }

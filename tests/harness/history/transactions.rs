@@ -19,14 +19,14 @@ pub enum Outcome {
 
 /// The location of a record; `p` is topic/partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Place {
+pub struct RecordLocation {
     pub p: String,
     pub offset: u64,
 }
 
 /// One record of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sent {
+pub struct SentRecord {
     pub p: String,
     /// The value, which is unique in the history and increases per producer.
     pub v: u64,
@@ -35,7 +35,7 @@ pub struct Sent {
     pub offset: Option<u64>,
     /// The source record, if this record is a copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub from: Option<Place>,
+    pub from: Option<RecordLocation>,
 }
 
 /// One transaction from its beginning to its end.
@@ -51,12 +51,12 @@ pub struct Transaction {
     pub began: Instant,
     /// When the client requested the commit or abort.
     #[serde(rename = "asked")]
-    pub asked: Instant,
+    pub end_requested: Instant,
     pub ended: Instant,
     pub outcome: Outcome,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub error: String,
-    pub r: Vec<Sent>,
+    pub r: Vec<SentRecord>,
 }
 
 /// One line of the history. Consumed records are `(offset, value)` pairs.

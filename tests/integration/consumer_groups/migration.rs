@@ -15,13 +15,13 @@ use protocol::kafka::sync_group::{
 };
 use protocol::{ErrorCode, TopicId};
 
-use super::{Member, beat, find, list, topic_id};
+use super::{Member, find, list, send_heartbeat, topic_id};
 use crate::wire::{Client, Server};
 
 const PARTITIONS: i32 = 6;
 const DISABLED: &str = "[defaults]\n\"group.consumer.migration.policy\" = \"disabled\"\n";
 /// Disables the initial rebalance delay.
-const AT_ONCE: &str = "[defaults]\n\"group.initial.rebalance.delay.ms\" = 0\n";
+const NO_REBALANCE_DELAY: &str = "[defaults]\n\"group.initial.rebalance.delay.ms\" = 0\n";
 
 /// A classic-protocol consumer that revokes all partitions before it rejoins (eager rebalancing).
 struct Classic {
@@ -29,19 +29,19 @@ struct Classic {
     group: &'static str,
     id: String,
     generation: i32,
-    holds: BTreeSet<i32>,
+    assigned: BTreeSet<i32>,
 }
 
 impl Classic {
     fn new(server: &Server, group: &'static str) -> Self {
-        let (id, holds) = (String::new(), BTreeSet::new());
-        Self { client: server.connect(), group, id, generation: -1, holds }
+        let (id, assigned) = (String::new(), BTreeSet::new());
+        Self { client: server.connect(), group, id, generation: -1, assigned }
     }
 
     /// Joins the group and syncs. If this member is the leader, it assigns all partitions to
     /// itself.
     fn join(&mut self) {
-        self.holds.clear();
+        self.assigned.clear();
         let mut metadata = Vec::new();
         ConsumerProtocolSubscription { topics: vec!["t"], ..Default::default() }
             .write(1, &mut metadata)
@@ -56,13 +56,13 @@ impl Classic {
                 protocols: vec![JoinGroupRequestProtocol { name: "range", metadata: &metadata }],
                 ..JoinGroupRequest::default()
             };
-            let answer = self.client.ask(Api::JoinGroup, 9, &request);
-            let told = answer.read::<JoinGroupResponse<'_>>();
-            match told.error_code {
+            let response = self.client.call(Api::JoinGroup, 9, &request);
+            let reply = response.read::<JoinGroupResponse<'_>>();
+            match reply.error_code {
                 ErrorCode::None => {
-                    self.generation = told.generation_id;
-                    assert_eq!(told.protocol_name, Some("range"));
-                    let (id, leads) = (told.member_id.to_owned(), told.leader == told.member_id);
+                    self.generation = reply.generation_id;
+                    assert_eq!(reply.protocol_name, Some("range"));
+                    let (id, leads) = (reply.member_id.to_owned(), reply.leader == reply.member_id);
                     self.id = id;
                     match self.sync(leads) {
                         ErrorCode::None => return,
@@ -70,7 +70,7 @@ impl Classic {
                         code => assert_eq!(code, ErrorCode::None, "it syncs"),
                     }
                 }
-                ErrorCode::MemberIdRequired => self.id = told.member_id.to_owned(),
+                ErrorCode::MemberIdRequired => self.id = reply.member_id.to_owned(),
                 ErrorCode::RebalanceInProgress
                 | ErrorCode::CoordinatorLoadInProgress
                 | ErrorCode::NotCoordinator => {}
@@ -96,14 +96,14 @@ impl Classic {
             assignments: if leads { vec![share] } else { vec![] },
             ..SyncGroupRequest::default()
         };
-        let answer = self.client.ask(Api::SyncGroup, 5, &request);
-        let told = answer.read::<SyncGroupResponse<'_>>();
-        if told.error_code == ErrorCode::None {
-            let share = ConsumerProtocolAssignment::read(told.assignment).expect("a share");
+        let response = self.client.call(Api::SyncGroup, 5, &request);
+        let reply = response.read::<SyncGroupResponse<'_>>();
+        if reply.error_code == ErrorCode::None {
+            let share = ConsumerProtocolAssignment::read(reply.assignment).expect("a share");
             let topics = share.assigned_partitions.iter();
-            self.holds = topics.flat_map(|topic| topic.partitions.iter().copied()).collect();
+            self.assigned = topics.flat_map(|topic| topic.partitions.iter().copied()).collect();
         }
-        told.error_code
+        reply.error_code
     }
 
     fn heartbeat(&mut self) -> ErrorCode {
@@ -114,8 +114,8 @@ impl Classic {
                 member_id: &self.id,
                 ..HeartbeatRequest::default()
             };
-            let answer = self.client.ask(Api::Heartbeat, 4, &request);
-            match answer.read::<HeartbeatResponse>().error_code {
+            let response = self.client.call(Api::Heartbeat, 4, &request);
+            match response.read::<HeartbeatResponse>().error_code {
                 ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator => {
                     std::thread::yield_now();
                 }
@@ -128,9 +128,9 @@ impl Classic {
 /// Heartbeats and rejoins with all members until the group is stable.
 fn settle(classic: &mut [&mut Classic], new: &mut Member) {
     loop {
-        let before = (new.epoch, new.holds.clone());
+        let before = (new.epoch, new.assigned.clone());
         new.settle();
-        let mut quiet = before == (new.epoch, new.holds.clone());
+        let mut quiet = before == (new.epoch, new.assigned.clone());
         for one in &mut *classic {
             if one.heartbeat() == ErrorCode::RebalanceInProgress {
                 one.join();
@@ -143,17 +143,17 @@ fn settle(classic: &mut [&mut Classic], new: &mut Member) {
     }
 }
 
-fn is_shared_out(shares: &[&BTreeSet<i32>]) {
-    let all: Vec<i32> = shares.iter().flat_map(|share| share.iter().copied()).collect();
+fn assert_fully_assigned(assignments: &[&BTreeSet<i32>]) {
+    let all: Vec<i32> = assignments.iter().flat_map(|share| share.iter().copied()).collect();
     let distinct: BTreeSet<i32> = all.iter().copied().collect();
-    assert_eq!(distinct, (0..PARTITIONS).collect(), "a partition is unassigned: {shares:?}");
-    assert_eq!(all.len(), distinct.len(), "a partition is assigned twice: {shares:?}");
+    assert_eq!(distinct, (0..PARTITIONS).collect(), "a partition is unassigned: {assignments:?}");
+    assert_eq!(all.len(), distinct.len(), "a partition is assigned twice: {assignments:?}");
 }
 
 /// Creates a KIP-848 member that has not joined yet.
-fn newcomer(server: &Server, topic: TopicId) -> Member {
-    let (client, holds) = (server.connect(), BTreeSet::new());
-    Member { client, group: "g", id: "new", topic, epoch: 0, holds }
+fn unjoined_member(server: &Server, topic: TopicId) -> Member {
+    let (client, assigned) = (server.connect(), BTreeSet::new());
+    Member { client, group: "g", id: "new", topic, epoch: 0, assigned }
 }
 
 /// Returns the group's state and type.
@@ -166,15 +166,15 @@ fn is(state: &str, kind: &str) -> Option<(String, String)> {
 }
 
 #[test]
-fn a_group_goes_from_one_protocol_to_the_other_and_back_with_its_members() {
-    let mut server = Server::start_with(&["--shards", "2"], AT_ONCE);
+fn group_migrates_to_consumer_protocol_and_back_online() {
+    let mut server = Server::start_with(&["--shards", "2"], NO_REBALANCE_DELAY);
     let mut client = server.connect();
     assert_eq!(client.create("t", PARTITIONS, &[]), ErrorCode::None);
     find(&mut client, "g");
     let topic = topic_id(&mut client, "t");
     let mut old = Classic::new(&server, "g");
     old.join();
-    is_shared_out(&[&old.holds]);
+    assert_fully_assigned(&[&old.assigned]);
     assert_eq!(seen(&mut client, "g"), is("Stable", "classic"));
     // A rejected heartbeat must not convert the group.
     let wrong = ConsumerGroupHeartbeatRequest {
@@ -185,15 +185,15 @@ fn a_group_goes_from_one_protocol_to_the_other_and_back_with_its_members() {
         topic_partitions: Some(vec![]),
         ..ConsumerGroupHeartbeatRequest::default()
     };
-    assert_eq!(beat(&mut client, 1, &wrong).code, ErrorCode::InvalidRegularExpression);
+    assert_eq!(send_heartbeat(&mut client, 1, &wrong).code, ErrorCode::InvalidRegularExpression);
     assert_eq!(seen(&mut client, "g"), is("Stable", "classic"));
     // The first KIP-848 member gets no partition that the classic member still owns.
     let mut new = Member::join(&server, "g", "new", topic);
-    assert!(new.holds.is_empty());
+    assert!(new.assigned.is_empty());
     assert_eq!(seen(&mut client, "g"), is("Reconciling", "consumer"));
     settle(&mut [&mut old], &mut new);
-    is_shared_out(&[&old.holds, &new.holds]);
-    assert_eq!((old.holds.len(), new.holds.len()), (3, 3));
+    assert_fully_assigned(&[&old.assigned, &new.assigned]);
+    assert_eq!((old.assigned.len(), new.assigned.len()), (3, 3));
     assert_eq!(seen(&mut client, "g"), is("Stable", "consumer"));
     // Each member commits with its current generation or epoch.
     let (id, generation, epoch) = (old.id.clone(), old.generation, new.epoch);
@@ -205,27 +205,27 @@ fn a_group_goes_from_one_protocol_to_the_other_and_back_with_its_members() {
     let mut third = Classic::new(&server, "g");
     third.join();
     settle(&mut [&mut old, &mut third], &mut new);
-    is_shared_out(&[&old.holds, &third.holds, &new.holds]);
-    assert_eq!(third.holds.len(), 2);
+    assert_fully_assigned(&[&old.assigned, &third.assigned, &new.assigned]);
+    assert_eq!(third.assigned.len(), 2);
     // Assignments survive a broker kill.
     server.kill_and_restart();
     (client, new.client) = (server.connect(), server.connect());
     (old.client, third.client) = (server.connect(), server.connect());
-    let held = (old.holds.clone(), third.holds.clone(), new.holds.clone());
+    let held = (old.assigned.clone(), third.assigned.clone(), new.assigned.clone());
     settle(&mut [&mut old, &mut third], &mut new);
-    assert_eq!((old.holds.clone(), third.holds.clone(), new.holds.clone()), held);
+    assert_eq!((old.assigned.clone(), third.assigned.clone(), new.assigned.clone()), held);
     assert_eq!(old.heartbeat(), ErrorCode::None);
     // When the last KIP-848 member leaves, the group is downgraded and the classic members
     // rebalance.
     new.epoch = -1;
-    assert_eq!(new.say(&[]).code, ErrorCode::None);
+    assert_eq!(new.full_heartbeat(&[]).code, ErrorCode::None);
     while seen(&mut client, "g").is_some_and(|(_, kind)| kind == "consumer") {
         std::thread::yield_now();
     }
-    let told = third.heartbeat();
+    let reply = third.heartbeat();
     assert!(
-        [ErrorCode::RebalanceInProgress, ErrorCode::IllegalGeneration].contains(&told),
-        "{told:?}"
+        [ErrorCode::RebalanceInProgress, ErrorCode::IllegalGeneration].contains(&reply),
+        "{reply:?}"
     );
     // The third member leaves before the first rejoins, so the first gets all partitions.
     let leaves = protocol::kafka::leave_group::LeaveGroupRequest {
@@ -236,11 +236,11 @@ fn a_group_goes_from_one_protocol_to_the_other_and_back_with_its_members() {
         }],
         ..Default::default()
     };
-    let answer = client.ask(Api::LeaveGroup, 4, &leaves);
-    let told = answer.read::<protocol::kafka::leave_group::LeaveGroupResponse<'_>>();
-    assert_eq!(told.error_code, ErrorCode::None);
+    let response = client.call(Api::LeaveGroup, 4, &leaves);
+    let reply = response.read::<protocol::kafka::leave_group::LeaveGroupResponse<'_>>();
+    assert_eq!(reply.error_code, ErrorCode::None);
     old.join();
-    is_shared_out(&[&old.holds]);
+    assert_fully_assigned(&[&old.assigned]);
     assert_eq!(seen(&mut client, "g"), is("Stable", "classic"));
     assert_eq!(new.fetch(None, -1), Ok(5));
     server.kill_and_restart();
@@ -250,7 +250,7 @@ fn a_group_goes_from_one_protocol_to_the_other_and_back_with_its_members() {
 }
 
 #[test]
-fn a_group_with_members_stays_what_it_is_if_that_is_asked() {
+fn migration_is_rejected_when_disabled() {
     let server = Server::start_with(&[], DISABLED);
     if server.is_kafka() {
         // The harness does not pass this setting to Apache Kafka.
@@ -262,14 +262,14 @@ fn a_group_with_members_stays_what_it_is_if_that_is_asked() {
     let topic = topic_id(&mut client, "t");
     let mut old = Classic::new(&server, "g");
     old.join();
-    let mut new = newcomer(&server, topic);
-    assert_eq!(new.say(&[]).code, ErrorCode::GroupIdNotFound);
+    let mut new = unjoined_member(&server, topic);
+    assert_eq!(new.full_heartbeat(&[]).code, ErrorCode::GroupIdNotFound);
     assert_eq!(old.heartbeat(), ErrorCode::None);
     assert_eq!(seen(&mut client, "g"), is("Stable", "classic"));
 }
 
 #[test]
-fn groups_that_are_not_of_consumers_do_not_change_over() {
+fn non_consumer_groups_do_not_migrate() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", PARTITIONS, &[]), ErrorCode::None);
@@ -286,11 +286,11 @@ fn groups_that_are_not_of_consumers_do_not_change_over() {
             protocols: vec![JoinGroupRequestProtocol { name: "default", metadata: b"x" }],
             ..JoinGroupRequest::default()
         };
-        let answer = client.ask(Api::JoinGroup, 9, &request);
-        let told = answer.read::<JoinGroupResponse<'_>>();
-        assert_eq!(told.error_code, expected);
-        id = told.member_id.to_owned();
+        let response = client.call(Api::JoinGroup, 9, &request);
+        let reply = response.read::<JoinGroupResponse<'_>>();
+        assert_eq!(reply.error_code, expected);
+        id = reply.member_id.to_owned();
     }
-    let mut new = newcomer(&server, topic);
-    assert_eq!(new.say(&[]).code, ErrorCode::GroupIdNotFound);
+    let mut new = unjoined_member(&server, topic);
+    assert_eq!(new.full_heartbeat(&[]).code, ErrorCode::GroupIdNotFound);
 }

@@ -7,7 +7,7 @@ use protocol::kafka::list_config_resources::{
 };
 
 use super::{Member, find, topic_id};
-use crate::configs::{DELETE, SET, Told, change, describe, one};
+use crate::configs::{DELETE, DescribedConfig, SET, change, describe, describe_one};
 use crate::wire::{Client, Server};
 
 const GROUP: i8 = 32;
@@ -16,21 +16,21 @@ const SESSION: &str = "consumer.session.timeout.ms";
 
 fn listed(client: &mut Client) -> Vec<String> {
     let request = ListConfigResourcesRequest { resource_types: vec![GROUP] };
-    let answer = client.ask(Api::ListConfigResources, 1, &request);
-    let told = answer.read::<ListConfigResourcesResponse<'_>>();
-    assert_eq!(told.error_code, ErrorCode::None);
-    told.config_resources.iter().map(|one| one.resource_name.to_owned()).collect()
+    let response = client.call(Api::ListConfigResources, 1, &request);
+    let decoded = response.read::<ListConfigResourcesResponse<'_>>();
+    assert_eq!(decoded.error_code, ErrorCode::None);
+    decoded.config_resources.iter().map(|one| one.resource_name.to_owned()).collect()
 }
 
 #[test]
-fn a_group_has_settings_of_its_own() {
+fn group_configs_override_broker_defaults() {
     let mut server = Server::start(&["--shards", "2"]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     find(&mut client, "g");
     let below = format!("group.{INTERVAL}=5000:5");
-    let by_default: Told = (Some("5000".to_owned()), 5, vec![below.clone()]);
-    assert_eq!(one(&mut client, GROUP, "g", INTERVAL), by_default);
+    let by_default: DescribedConfig = (Some("5000".to_owned()), 5, vec![below.clone()]);
+    assert_eq!(describe_one(&mut client, GROUP, "g", INTERVAL), by_default);
     assert_eq!(listed(&mut client), [""; 0]);
     let mut set = |kind, key, value| change(&mut client, 1, (GROUP, "g"), &[(kind, key, value)]);
     assert_eq!(set(SET, INTERVAL, Some(" 7000 ")), ErrorCode::None);
@@ -50,19 +50,20 @@ fn a_group_has_settings_of_its_own() {
     server.kill_and_restart();
     client = server.connect();
     find(&mut client, "g");
-    let own: Told = (Some("7000".to_owned()), 8, vec![format!("{INTERVAL}=7000:8"), below]);
-    assert_eq!(one(&mut client, GROUP, "g", INTERVAL), own);
+    let own: DescribedConfig =
+        (Some("7000".to_owned()), 8, vec![format!("{INTERVAL}=7000:8"), below]);
+    assert_eq!(describe_one(&mut client, GROUP, "g", INTERVAL), own);
     assert_eq!(listed(&mut client), ["g"]);
     // The list includes the configs of other group types too.
     assert_eq!(describe(&mut client, 4, GROUP, "g").len(), 21);
     let topic = topic_id(&mut client, "t");
-    let (connection, holds) = (server.connect(), std::collections::BTreeSet::new());
-    let mut member = Member { client: connection, group: "g", id: "m", topic, epoch: 0, holds };
-    assert_eq!(member.say(&[]).interval_ms, 7000);
+    let (connection, assigned) = (server.connect(), std::collections::BTreeSet::new());
+    let mut member = Member { client: connection, group: "g", id: "m", topic, epoch: 0, assigned };
+    assert_eq!(member.full_heartbeat(&[]).interval_ms, 7000);
     assert_eq!(change(&mut client, 1, (GROUP, "g"), &[(DELETE, INTERVAL, None)]), ErrorCode::None);
-    assert_eq!(one(&mut client, GROUP, "g", INTERVAL), by_default);
+    assert_eq!(describe_one(&mut client, GROUP, "g", INTERVAL), by_default);
     // The change applies immediately, also to existing members.
-    assert_eq!(member.say(&[0]).interval_ms, 5000);
+    assert_eq!(member.full_heartbeat(&[0]).interval_ms, 5000);
     assert_eq!(change(&mut client, 1, (GROUP, "g"), &[(DELETE, SESSION, None)]), ErrorCode::None);
     assert_eq!(listed(&mut client), [""; 0]);
 }

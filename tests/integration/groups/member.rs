@@ -22,7 +22,7 @@ use protocol::kafka::sync_group::{
 };
 use protocol::{ErrorCode, TopicId};
 
-use crate::wire::{Asked, Client, Server};
+use crate::wire::{Client, PendingRequest, Server};
 
 /// The newest JoinGroup version.
 pub(super) const NEWEST_JOIN: i16 = 9;
@@ -30,7 +30,7 @@ pub(super) const NEWEST_JOIN: i16 = 9;
 /// Consumer protocol metadata: version 0, subscribed to topic `t`.
 const READS_T: &[u8] = b"\0\0\0\0\0\x01\0\x01t\0\0\0\0";
 
-pub(super) fn wanted<'a>(group: &'a str, id: &'a str) -> JoinGroupRequest<'a> {
+pub(super) fn join_request<'a>(group: &'a str, id: &'a str) -> JoinGroupRequest<'a> {
     JoinGroupRequest {
         group_id: group,
         session_timeout_ms: 10_000,
@@ -44,7 +44,7 @@ pub(super) fn wanted<'a>(group: &'a str, id: &'a str) -> JoinGroupRequest<'a> {
 
 /// The relevant fields of a JoinGroup response.
 #[derive(Debug)]
-pub(super) struct Told {
+pub(super) struct JoinResult {
     pub(super) code: ErrorCode,
     pub(super) id: String,
     pub(super) generation: i32,
@@ -65,31 +65,32 @@ impl Member {
     }
 
     /// Sends JoinGroup, first obtaining a member id if needed.
-    pub(super) fn ask_to_join(&mut self) -> Asked {
+    pub(super) fn send_join(&mut self) -> PendingRequest {
         if self.id.is_empty() {
-            let asked = self.client.send(Api::JoinGroup, NEWEST_JOIN, &wanted(self.group, ""));
-            let told = self.hear(asked);
-            assert_eq!(told.code, ErrorCode::MemberIdRequired);
-            assert!(told.id.starts_with("test-"), "{}", told.id);
-            self.id = told.id;
+            let pending =
+                self.client.send(Api::JoinGroup, NEWEST_JOIN, &join_request(self.group, ""));
+            let reply = self.receive_join(pending);
+            assert_eq!(reply.code, ErrorCode::MemberIdRequired);
+            assert!(reply.id.starts_with("test-"), "{}", reply.id);
+            self.id = reply.id;
         }
-        self.client.send(Api::JoinGroup, NEWEST_JOIN, &wanted(self.group, &self.id))
+        self.client.send(Api::JoinGroup, NEWEST_JOIN, &join_request(self.group, &self.id))
     }
 
-    pub(super) fn hear(&mut self, asked: Asked) -> Told {
-        let answer = self.client.receive(asked);
-        let told = answer.read::<JoinGroupResponse<'_>>();
-        self.generation = told.generation_id;
-        Told {
-            code: told.error_code,
-            id: told.member_id.to_owned(),
-            generation: told.generation_id,
-            members: told.members.iter().map(|member| member.member_id.to_owned()).collect(),
+    pub(super) fn receive_join(&mut self, pending: PendingRequest) -> JoinResult {
+        let response = self.client.receive(pending);
+        let reply = response.read::<JoinGroupResponse<'_>>();
+        self.generation = reply.generation_id;
+        JoinResult {
+            code: reply.error_code,
+            id: reply.member_id.to_owned(),
+            generation: reply.generation_id,
+            members: reply.members.iter().map(|member| member.member_id.to_owned()).collect(),
         }
     }
 
     /// Sends SyncGroup. The leader passes the assignments of all members.
-    pub(super) fn ask_to_sync(&mut self, shares: &[(String, &str)]) -> Asked {
+    pub(super) fn send_sync(&mut self, shares: &[(String, &str)]) -> PendingRequest {
         let assignments = shares.iter().map(|(member_id, share)| SyncGroupRequestAssignment {
             member_id,
             assignment: share.as_bytes(),
@@ -104,11 +105,11 @@ impl Member {
         self.client.send(Api::SyncGroup, 5, &request)
     }
 
-    pub(super) fn share(&mut self, asked: Asked) -> Result<String, ErrorCode> {
-        let answer = self.client.receive(asked);
-        let told = answer.read::<SyncGroupResponse<'_>>();
-        match told.error_code {
-            ErrorCode::None => Ok(String::from_utf8_lossy(told.assignment).into_owned()),
+    pub(super) fn receive_sync(&mut self, pending: PendingRequest) -> Result<String, ErrorCode> {
+        let response = self.client.receive(pending);
+        let reply = response.read::<SyncGroupResponse<'_>>();
+        match reply.error_code {
+            ErrorCode::None => Ok(String::from_utf8_lossy(reply.assignment).into_owned()),
             code => Err(code),
         }
     }
@@ -119,11 +120,11 @@ impl Member {
 
     /// Joins and syncs as the only member.
     pub(super) fn settle_alone(&mut self) {
-        let asked = self.ask_to_join();
-        let told = self.hear(asked);
-        assert_eq!((told.code, told.members.len()), (ErrorCode::None, 1), "{told:?}");
-        let asked = self.ask_to_sync(&[(self.id.clone(), "all")]);
-        assert_eq!(self.share(asked), Ok("all".to_owned()));
+        let pending = self.send_join();
+        let reply = self.receive_join(pending);
+        assert_eq!((reply.code, reply.members.len()), (ErrorCode::None, 1), "{reply:?}");
+        let pending = self.send_sync(&[(self.id.clone(), "all")]);
+        assert_eq!(self.receive_sync(pending), Ok("all".to_owned()));
     }
 }
 
@@ -134,7 +135,7 @@ pub(super) fn heartbeat(client: &mut Client, group: &str, id: &str, generation: 
         member_id: id,
         ..HeartbeatRequest::default()
     };
-    client.ask(Api::Heartbeat, 4, &request).read::<HeartbeatResponse>().error_code
+    client.call(Api::Heartbeat, 4, &request).read::<HeartbeatResponse>().error_code
 }
 
 /// Sends FindCoordinator and returns the error code and port. The first call creates the offsets
@@ -146,11 +147,11 @@ pub(crate) fn find(client: &mut Client, version: i16, group: &str) -> (ErrorCode
         coordinator_keys: if many { vec![group] } else { vec![] },
         ..FindCoordinatorRequest::default()
     };
-    let answer = client.ask(Api::FindCoordinator, version, &request);
-    let told = answer.read::<FindCoordinatorResponse<'_>>();
-    match told.coordinators.first() {
+    let response = client.call(Api::FindCoordinator, version, &request);
+    let reply = response.read::<FindCoordinatorResponse<'_>>();
+    match reply.coordinators.first() {
         Some(one) => (one.error_code, one.port),
-        None => (told.error_code, told.port),
+        None => (reply.error_code, reply.port),
     }
 }
 
@@ -178,8 +179,8 @@ pub(crate) fn commit(
         topics: vec![topic],
         ..OffsetCommitRequest::default()
     };
-    let answer = client.ask(Api::OffsetCommit, version, &request);
-    answer.read::<OffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
+    let response = client.call(Api::OffsetCommit, version, &request);
+    response.read::<OffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
 }
 
 /// Fetches the committed offset and metadata of one partition of topic `t`.
@@ -211,11 +212,11 @@ pub(crate) fn fetch(
         },
         ..OffsetFetchRequest::default()
     };
-    let answer = client.ask(Api::OffsetFetch, version, &request);
-    let told = answer.read::<OffsetFetchResponse<'_>>();
-    let (code, one) = match told.groups.first() {
+    let response = client.call(Api::OffsetFetch, version, &request);
+    let reply = response.read::<OffsetFetchResponse<'_>>();
+    let (code, one) = match reply.groups.first() {
         Some(group) => (group.error_code, &group.topics[0].partitions[0]),
-        None => (told.error_code, &told.topics[0].partitions[0]),
+        None => (reply.error_code, &reply.topics[0].partitions[0]),
     };
     let code = if code.is_error() { code } else { one.error_code };
     (code, one.committed_offset, one.metadata.unwrap_or_default().to_owned())
@@ -225,8 +226,8 @@ pub(crate) fn fetch(
 pub(crate) fn look_up(client: &mut Client, name: &str) -> (TopicId, usize, bool) {
     let topic = MetadataRequestTopic { name: Some(name), ..MetadataRequestTopic::default() };
     let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
-    let answer = client.ask(Api::Metadata, 12, &request);
-    let topic = &answer.read::<MetadataResponse<'_>>().topics[0];
+    let response = client.call(Api::Metadata, 12, &request);
+    let topic = &response.read::<MetadataResponse<'_>>().topics[0];
     (topic.topic_id, topic.partitions.len(), topic.is_internal)
 }
 
@@ -237,8 +238,8 @@ pub(super) fn describe(
     group: &str,
 ) -> (ErrorCode, String, String, usize) {
     let request = DescribeGroupsRequest { groups: vec![group], ..DescribeGroupsRequest::default() };
-    let answer = client.ask(Api::DescribeGroups, version, &request);
-    let one = &answer.read::<DescribeGroupsResponse<'_>>().groups[0];
+    let response = client.call(Api::DescribeGroups, version, &request);
+    let one = &response.read::<DescribeGroupsResponse<'_>>().groups[0];
     let (state, kind) = (one.group_state.to_owned(), one.protocol_type.to_owned());
     (one.error_code, state, kind, one.members.len())
 }
@@ -251,31 +252,31 @@ pub(super) fn list(
 ) -> Vec<(String, String, String)> {
     let request =
         ListGroupsRequest { states_filter: states.to_vec(), types_filter: types.to_vec() };
-    let answer = client.ask(Api::ListGroups, 5, &request);
-    let told = answer.read::<ListGroupsResponse<'_>>();
-    assert_eq!(told.error_code, ErrorCode::None);
+    let response = client.call(Api::ListGroups, 5, &request);
+    let reply = response.read::<ListGroupsResponse<'_>>();
+    assert_eq!(reply.error_code, ErrorCode::None);
     let one = |group: &protocol::kafka::list_groups::ListedGroup<'_>| {
         let texts = [group.group_id, group.group_state, group.group_type];
         let [id, state, kind] = texts.map(str::to_owned);
         (id, state, kind)
     };
-    told.groups.iter().map(one).collect()
+    reply.groups.iter().map(one).collect()
 }
 
 pub(super) fn delete(client: &mut Client, group: &str) -> ErrorCode {
     let request = DeleteGroupsRequest { groups_names: vec![group] };
-    let answer = client.ask(Api::DeleteGroups, 2, &request);
-    answer.read::<DeleteGroupsResponse<'_>>().results[0].error_code
+    let response = client.call(Api::DeleteGroups, 2, &request);
+    response.read::<DeleteGroupsResponse<'_>>().results[0].error_code
 }
 
 /// Retries a request while the group coordinator is still loading after a restart.
-pub(crate) fn settled<T>(mut ask: impl FnMut() -> (ErrorCode, T)) -> T {
+pub(crate) fn retry_while_loading<T>(mut request: impl FnMut() -> (ErrorCode, T)) -> T {
     loop {
-        match ask() {
+        match request() {
             (ErrorCode::CoordinatorLoadInProgress, _) => std::thread::yield_now(),
-            (code, told) => {
+            (code, reply) => {
                 assert_eq!(code, ErrorCode::None);
-                return told;
+                return reply;
             }
         }
     }
@@ -284,6 +285,6 @@ pub(crate) fn settled<T>(mut ask: impl FnMut() -> (ErrorCode, T)) -> T {
 pub(crate) fn delete_topic(client: &mut Client, name: &str) -> ErrorCode {
     let topic = DeleteTopicState { name: Some(name), topic_id: TopicId::ZERO };
     let request = DeleteTopicsRequest { topics: vec![topic], ..DeleteTopicsRequest::default() };
-    let answer = client.ask(Api::DeleteTopics, 6, &request);
-    answer.read::<DeleteTopicsResponse<'_>>().responses[0].error_code
+    let response = client.call(Api::DeleteTopics, 6, &request);
+    response.read::<DeleteTopicsResponse<'_>>().responses[0].error_code
 }

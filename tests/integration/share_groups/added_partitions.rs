@@ -7,7 +7,7 @@ use protocol::kafka::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ShareOffsetsGroup,
 };
 
-use super::offsets::{forget, go_on_from, leave};
+use super::offsets::{alter_start_offset, delete_offsets, leave};
 use super::*;
 
 /// A group without members that has read partition 0 from `latest`, and 3 records in an added one.
@@ -19,7 +19,7 @@ fn with_added_partition() -> (Server, Client) {
     leave(&mut first);
     let topics = vec![CreatePartitionsTopic { name: "t", count: 2, assignments: None }];
     let request = CreatePartitionsRequest { topics, timeout_ms: 10_000, validate_only: false };
-    let response = client.ask(Api::CreatePartitions, 3, &request);
+    let response = client.call(Api::CreatePartitions, 3, &request);
     let code = response.read::<CreatePartitionsResponse<'_>>().results[0].error_code;
     assert_eq!(code, ErrorCode::None);
     write_to(&mut client, 1, &batch(&[now_ms(); 3]));
@@ -32,13 +32,13 @@ fn reader_of_added_partition(server: &Server) -> Member {
 
 #[test]
 fn records_of_an_added_partition_count_as_lag_and_are_delivered_after_a_restart() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     let (mut server, mut client) = with_added_partition();
     let groups = vec![ShareOffsetsGroup { group_id: "g", topics: None }];
     let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
-    let response = client.ask(Api::DescribeShareGroupOffsets, 1, &request);
+    let response = client.call(Api::DescribeShareGroupOffsets, 1, &request);
     let body = response.read::<DescribeShareGroupOffsetsResponse<'_>>();
     let lags: Vec<i64> = body.groups[0].topics[0].partitions.iter().map(|it| it.lag).collect();
     assert_eq!(lags, [0, 3]);
@@ -49,14 +49,14 @@ fn records_of_an_added_partition_count_as_lag_and_are_delivered_after_a_restart(
 #[test]
 fn resetting_another_partition_does_not_skip_an_added_one() {
     let (server, mut client) = with_added_partition();
-    assert_eq!(go_on_from(&mut client, 0), ErrorCode::None);
+    assert_eq!(alter_start_offset(&mut client, 0), ErrorCode::None);
     assert_eq!(reader_of_added_partition(&server).wait_for_some(10), [(0, 2, 1)]);
 }
 
 #[test]
 fn the_reset_policy_applies_again_after_the_offsets_of_a_topic_are_deleted() {
     let (server, mut client) = with_added_partition();
-    assert_eq!(forget(&mut client), ErrorCode::None);
+    assert_eq!(delete_offsets(&mut client), ErrorCode::None);
     let mut reader = reader_of_added_partition(&server);
     assert_eq!(reader.fetch(10), []);
     write_to(&mut client, 1, &batch(&[now_ms()]));

@@ -4,20 +4,20 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
 
-use tests::place;
+use tests::paths;
 
-use super::extras::letters;
+use super::extras::await_records;
 use super::*;
 use crate::consume_group::interrupt;
 
 fn corelog(server: &Server, arguments: &[&str]) -> Command {
-    let mut command = Command::new(place::corelog().expect("it can be built"));
+    let mut command = Command::new(paths::corelog().expect("it can be built"));
     command.args(arguments).args(["--bootstrap", &server.plan.bootstrap()]);
     command
 }
 
 /// Runs a command to completion, asserts success and returns its stdout.
-fn said(server: &Server, arguments: &[&str]) -> String {
+fn stdout_of(server: &Server, arguments: &[&str]) -> String {
     let output = corelog(server, arguments).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && errors.is_empty(), "{arguments:?}: {errors}");
@@ -27,17 +27,17 @@ fn said(server: &Server, arguments: &[&str]) -> String {
 /// Runs `corelog consume --share` and returns the offsets it printed.
 fn taken(server: &Server, more: &[&str]) -> Vec<i64> {
     let shape = ["consume", "t", "--share", "g", "--quiet", "--format", "%o\\n"];
-    let lines = said(server, &[&shape[..], more].concat());
+    let lines = stdout_of(server, &[&shape[..], more].concat());
     lines.lines().map(|line| line.parse().unwrap()).collect()
 }
 
 fn described(server: &Server) -> serde_json::Value {
-    serde_json::from_str(&said(server, &["group", "describe", "g", "--json"])).unwrap()
+    serde_json::from_str(&stdout_of(server, &["group", "describe", "g", "--json"])).unwrap()
 }
 
 #[test]
-fn a_queue_is_worked_off_described_and_reset_by_commands() {
-    if is_foreign() {
+fn share_group_is_consumed_described_and_reset_by_commands() {
+    if is_apache_kafka() {
         return;
     }
     let (server, mut client) = begin(&[("errors.deadletterqueue.topic.name", "dlq.t")]);
@@ -46,46 +46,50 @@ fn a_queue_is_worked_off_described_and_reset_by_commands() {
     produce(&mut client, 10);
     assert_eq!(taken(&server, &["--count", "3"]), [0, 1, 2]);
     assert_eq!(taken(&server, &["--count", "1", "--reject"]), [3]);
-    assert_eq!(letters(&mut client, "dlq.t", 1).len(), 1);
+    assert_eq!(await_records(&mut client, "dlq.t", 1).len(), 1);
 
     // A member that acquires records without acknowledging them.
     let mut one = Member::join(&server, "one");
-    one.exactly = true;
+    one.strict_limit = true;
     assert_eq!(one.fetch(2), [(4, 5, 1)]);
-    let told = described(&server);
-    assert_eq!((&told["state"], &told["protocol_type"]), (&"Stable".into(), &"share".into()));
-    assert_eq!(told["members"].as_array().unwrap().len(), 1);
-    assert_eq!((&told["lag"], &told["in_flight"]), (&6.into(), &2.into()), "{told}");
-    let letters = serde_json::json!({ "topic": "dlq.t", "records": 1 });
-    assert_eq!(told["dead_letters"], letters);
-    let part = &told["partitions"][0];
+    let description = described(&server);
+    assert_eq!(
+        (&description["state"], &description["protocol_type"]),
+        (&"Stable".into(), &"share".into())
+    );
+    assert_eq!(description["members"].as_array().unwrap().len(), 1);
+    assert_eq!(
+        (&description["lag"], &description["in_flight"]),
+        (&6.into(), &2.into()),
+        "{description}"
+    );
+    let dead_letters = serde_json::json!({ "topic": "dlq.t", "records": 1 });
+    assert_eq!(description["dead_letters"], dead_letters);
+    let part = &description["partitions"][0];
     assert_eq!((&part["start"], &part["end"]), (&4.into(), &10.into()), "{part}");
     assert!((0..60).contains(&part["lag_seconds"].as_i64().unwrap()), "{part}");
     assert!((0..30).contains(&part["oldest_lock_seconds"].as_i64().unwrap()), "{part}");
-    let text = said(&server, &["group", "describe", "g"]);
+    let text = stdout_of(&server, &["group", "describe", "g"]);
     assert!(text.starts_with("share group g  Stable  1 members  6 records left"), "{text}");
-    assert!(
-        text.contains("2 in flight") && text.contains("DLQ topic dlq.t: 1 "),
-        "{text}"
-    );
+    assert!(text.contains("2 in flight") && text.contains("DLQ topic dlq.t: 1 "), "{text}");
 
     let reset = ["group", "reset", "g", "--topic", "t", "--to", "8"];
-    let refused = corelog(&server, &reset).output().unwrap();
-    let errors = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && errors.contains("NON_EMPTY_GROUP"), "{errors}");
+    let rejected = corelog(&server, &reset).output().unwrap();
+    let errors = String::from_utf8_lossy(&rejected.stderr).into_owned();
+    assert!(!rejected.status.success() && errors.contains("NON_EMPTY_GROUP"), "{errors}");
     offsets::leave(&mut one);
-    said(&server, &reset);
+    stdout_of(&server, &reset);
     assert_eq!(taken(&server, &["--idle-timeout", "1s"]), [8, 9]);
     assert_eq!(described(&server)["lag"], 0);
-    assert!(said(&server, &["group", "list"]).contains("share"));
-    said(&server, &["group", "delete", "g"]);
+    assert!(stdout_of(&server, &["group", "list"]).contains("share"));
+    stdout_of(&server, &["group", "delete", "g"]);
     let gone = corelog(&server, &["group", "describe", "g"]).output().unwrap();
     assert!(!gone.status.success() && gone.stdout.is_empty());
 }
 
 #[test]
 fn settings_of_a_group_are_changed_and_shown_by_commands() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start(&[]);
@@ -95,24 +99,24 @@ fn settings_of_a_group_are_changed_and_shown_by_commands() {
     let (reset, limit) = ("share.auto.offset.reset", "share.delivery.count.limit");
     let (earliest, twice) = (format!("{reset}=earliest"), format!("{limit}=2"));
     // Configs can be set before the group exists.
-    said(&server, &["group", "alter", "g", "--set", &earliest, "--set", &twice]);
+    stdout_of(&server, &["group", "alter", "g", "--set", &earliest, "--set", &twice]);
     assert_eq!(taken(&server, &["--count", "2"]), [0, 1]);
     assert_eq!(described(&server)["configs"], serde_json::json!({ reset: "earliest", limit: "2" }));
 
     let beyond = ["group", "alter", "g", "--reset", reset, "--set", &format!("{limit}=1000")];
-    let refused = corelog(&server, &beyond).output().unwrap();
-    let errors = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && errors.contains(limit), "{errors}");
-    said(&server, &["group", "alter", "g", "--reset", limit]);
+    let rejected = corelog(&server, &beyond).output().unwrap();
+    let errors = String::from_utf8_lossy(&rejected.stderr).into_owned();
+    assert!(!rejected.status.success() && errors.contains(limit), "{errors}");
+    stdout_of(&server, &["group", "alter", "g", "--reset", limit]);
     assert_eq!(described(&server)["configs"], serde_json::json!({ reset: "earliest" }));
-    let text = said(&server, &["group", "describe", "g", "--all"]);
+    let text = stdout_of(&server, &["group", "describe", "g", "--all"]);
     let has = |row: [&str; 3]| text.lines().any(|line| line.split_whitespace().eq(row));
     assert!(has([reset, "earliest", "group"]) && has([limit, "5", "default"]), "{text}");
 }
 
 #[test]
-fn commands_warn_of_a_queue_that_would_get_no_dead_letters() {
-    if is_foreign() {
+fn commands_warn_about_unusable_dlq_topic() {
+    if is_apache_kafka() {
         return;
     }
     let (server, mut client) = begin(&[]);
@@ -131,7 +135,7 @@ fn commands_warn_of_a_queue_that_would_get_no_dead_letters() {
         for command in
             [&["group", "alter", "g", "--set", &setting][..], &["group", "describe", "g"]]
         {
-            let text = said(&server, command);
+            let text = stdout_of(&server, command);
             let is_right = hint.map_or(!text.contains("warning"), |hint| text.contains(hint));
             assert!(is_right, "{command:?}: {text}");
         }
@@ -139,8 +143,8 @@ fn commands_warn_of_a_queue_that_would_get_no_dead_letters() {
 }
 
 #[test]
-fn what_was_not_written_out_goes_to_others() {
-    if is_foreign() {
+fn unprinted_records_are_redelivered_after_interrupt() {
+    if is_apache_kafka() {
         return;
     }
     let (server, mut client) = begin(&[]);
@@ -175,8 +179,8 @@ fn large() -> Vec<u8> {
 }
 
 #[test]
-fn a_new_group_begins_where_the_command_says() {
-    if is_foreign() {
+fn new_share_group_starts_at_offset_flag() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start(&[]);
@@ -184,7 +188,7 @@ fn a_new_group_begins_where_the_command_says() {
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     produce(&mut client, 5);
     assert_eq!(taken(&server, &["--offset", "earliest", "--count", "5"]), [0, 1, 2, 3, 4]);
-    let refused = corelog(&server, &["consume", "t", "--share", "g", "--offset", "3"]).output();
-    let errors = String::from_utf8_lossy(&refused.unwrap().stderr).into_owned();
+    let rejected = corelog(&server, &["consume", "t", "--share", "g", "--offset", "3"]).output();
+    let errors = String::from_utf8_lossy(&rejected.unwrap().stderr).into_owned();
     assert!(errors.contains("earliest or latest") && errors.lines().count() == 1, "{errors}");
 }

@@ -12,15 +12,15 @@ use protocol::kafka::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchT
 use super::*;
 
 /// A fetched record: key, value, and headers as `name=value`.
-pub(super) type Letter = (Option<String>, Option<String>, Vec<String>);
+pub(super) type FetchedRecord = (Option<String>, Option<String>, Vec<String>);
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
 /// Waits until `topic` has at least `count` records, and returns all of them.
-pub(super) fn letters(client: &mut Client, topic: &str, count: usize) -> Vec<Letter> {
-    let deadline = Instant::now() + PATIENCE;
+pub(super) fn await_records(client: &mut Client, topic: &str, count: usize) -> Vec<FetchedRecord> {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let partition =
             FetchPartition { partition_max_bytes: 1 << 22, ..FetchPartition::default() };
@@ -33,8 +33,8 @@ pub(super) fn letters(client: &mut Client, topic: &str, count: usize) -> Vec<Let
             topics,
             ..FetchRequest::default()
         };
-        let answer = client.ask(Api::Fetch, 11, &request);
-        let body = answer.read::<FetchResponse<'_>>();
+        let response = client.call(Api::Fetch, 11, &request);
+        let body = response.read::<FetchResponse<'_>>();
         // A topic that does not exist yet has no records.
         let mut rest = body.responses[0].partitions[0].records.unwrap_or_default();
         let mut all = Vec::new();
@@ -74,8 +74,8 @@ fn rejected_records_arrive_in_the_dead_letter_queue() {
     write(&mut client, &bytes);
     let mut one = Member::join(&server, "one");
     assert_eq!(one.fetch(500), [(0, 499, 1)]);
-    let said = [(0, 6, ACCEPT), (7, 7, REJECT), (8, 499, ACCEPT)];
-    assert_eq!(one.acknowledge(&said), ErrorCode::None);
+    let acks = [(0, 6, ACCEPT), (7, 7, REJECT), (8, 499, ACCEPT)];
+    assert_eq!(one.acknowledge(&acks), ErrorCode::None);
     let expected = [
         "own=kept",
         "__dlq.errors.topic=t",
@@ -86,32 +86,32 @@ fn rejected_records_arrive_in_the_dead_letter_queue() {
         "__dlq.errors.message=Offset rejected by client.",
     ];
     let expected = expected.map(str::to_owned).to_vec();
-    let letter = (Some("key".to_owned()), Some("value 7".to_owned()), expected);
-    assert_eq!(letters(&mut client, "dlq.t", 1), [letter]);
+    let record = (Some("key".to_owned()), Some("value 7".to_owned()), expected);
+    assert_eq!(await_records(&mut client, "dlq.t", 1), [record]);
 }
 
 /// A consumer that fails on one record releases all records that it fetched with it.
 #[test]
-fn a_poison_record_among_500_is_given_up_alone() {
+fn poison_record_is_dead_lettered_without_its_batch() {
     const POISON: i64 = 123;
     let (server, mut client) = begin(&[("errors.deadletterqueue.topic.name", "dlq.t")]);
     let allowed = [("errors.deadletterqueue.group.enable", "true")];
     assert_eq!(client.create("dlq.t", 1, &allowed), ErrorCode::None);
     produce(&mut client, 500);
     let mut one = Member::join(&server, "one");
-    let (mut accepted, mut falls) = (Vec::new(), 0);
-    while accepted.len() < 499 || falls < 5 {
+    let (mut accepted, mut failures) = (Vec::new(), 0);
+    while accepted.len() < 499 || failures < 5 {
         let got = one.wait_for_some(500);
         let offsets = got.iter().flat_map(|(first, last, _)| *first..=*last);
-        let verdict = if offsets.clone().any(|offset| offset == POISON) {
-            falls += 1;
+        let ack_type = if offsets.clone().any(|offset| offset == POISON) {
+            failures += 1;
             RELEASE
         } else {
             accepted.extend(offsets);
             ACCEPT
         };
-        let said: Vec<_> = got.iter().map(|(first, last, _)| (*first, *last, verdict)).collect();
-        assert_eq!(one.acknowledge(&said), ErrorCode::None);
+        let acks: Vec<_> = got.iter().map(|(first, last, _)| (*first, *last, ack_type)).collect();
+        assert_eq!(one.acknowledge(&acks), ErrorCode::None);
     }
     accepted.sort_unstable();
     assert!(accepted.into_iter().eq((0..500).filter(|offset| *offset != POISON)));
@@ -124,15 +124,16 @@ fn a_poison_record_among_500_is_given_up_alone() {
         "__dlq.errors.message=Offset delivery count exceeded the threshold.",
     ];
     assert_eq!(
-        letters(&mut client, "dlq.t", 1),
+        await_records(&mut client, "dlq.t", 1),
         [(None, None, headers.map(str::to_owned).to_vec())]
     );
 }
 
 #[test]
-fn a_queue_is_made_when_it_is_needed_if_the_broker_may() {
-    const MAY: &str = "errors.deadletterqueue.auto.create.topics.enable";
-    let (here, kafkas) = (format!("[defaults]\n\"{MAY}\" = true\n"), format!("{MAY}=true\n"));
+fn dlq_topic_is_auto_created_if_enabled() {
+    const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+    let (here, kafkas) =
+        (format!("[defaults]\n\"{AUTO_CREATE}\" = true\n"), format!("{AUTO_CREATE}=true\n"));
     let server = Server::start_either(&[], &here, &kafkas);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
@@ -142,9 +143,9 @@ fn a_queue_is_made_when_it_is_needed_if_the_broker_may() {
     let mut one = Member::join(&server, "one");
     assert_eq!(one.wait_for_some(5), [(0, 1, 1)]);
     assert_eq!(one.acknowledge(&[(0, 0, ACCEPT), (1, 1, REJECT)]), ErrorCode::None);
-    let letter = letters(&mut client, "dlq.new", 1).remove(0);
-    assert_eq!((letter.0, letter.1), (None, None), "copying the record is disabled");
-    assert!(letter.2.contains(&"__dlq.errors.offset=1".to_owned()), "{:?}", letter.2);
+    let record = await_records(&mut client, "dlq.new", 1).remove(0);
+    assert_eq!((record.0, record.1), (None, None), "copying the record is disabled");
+    assert!(record.2.contains(&"__dlq.errors.offset=1".to_owned()), "{:?}", record.2);
     let resource = DescribeConfigsResource {
         resource_type: 2,
         resource_name: "dlq.new",
@@ -155,9 +156,9 @@ fn a_queue_is_made_when_it_is_needed_if_the_broker_may() {
     };
     let request =
         DescribeConfigsRequest { resources: vec![resource], ..DescribeConfigsRequest::default() };
-    let answer = client.ask(Api::DescribeConfigs, 4, &request);
-    let told = answer.read::<DescribeConfigsResponse<'_>>();
-    let mut own: Vec<_> = told.results[0].configs.iter().map(|it| (it.name, it.value)).collect();
+    let response = client.call(Api::DescribeConfigs, 4, &request);
+    let decoded = response.read::<DescribeConfigsResponse<'_>>();
+    let mut own: Vec<_> = decoded.results[0].configs.iter().map(|it| (it.name, it.value)).collect();
     own.sort_unstable();
     let expected = [
         ("errors.deadletterqueue.group.enable", Some("true")),
@@ -167,7 +168,7 @@ fn a_queue_is_made_when_it_is_needed_if_the_broker_may() {
 }
 
 #[test]
-fn a_queue_that_is_not_there_holds_nobody_up() {
+fn missing_dlq_topic_does_not_block_the_group() {
     let (server, mut client) = begin(&[("errors.deadletterqueue.topic.name", "dlq.none")]);
     produce(&mut client, 2);
     let mut one = Member::join(&server, "one");
@@ -191,8 +192,8 @@ fn keyed(keys: &[&str], (name, value): (&str, &str)) -> Vec<u8> {
 }
 
 #[test]
-fn room_in_a_full_window_goes_to_the_member_that_waits() {
-    if is_foreign() {
+fn freed_record_locks_go_to_the_waiting_member() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start(&["--shards", "1"]);
@@ -204,7 +205,7 @@ fn room_in_a_full_window_goes_to_the_member_that_waits() {
     let [mut busy, mut idle] = ["busy", "idle"].map(|name| Member::join(&server, name));
     assert_eq!(busy.wait_for_some(500), [(0, 99, 1)]);
     let waits = || server.plan.metric("corelog_fetch_waits_total").unwrap();
-    let (before, deadline) = (waits(), Instant::now() + PATIENCE);
+    let (before, deadline) = (waits(), Instant::now() + TIMEOUT);
     idle.wait_ms = 10_000;
     let waiting = std::thread::spawn(move || (idle.fetch(500), idle));
     while waits() == before {
@@ -215,8 +216,8 @@ fn room_in_a_full_window_goes_to_the_member_that_waits() {
 }
 
 #[test]
-fn a_fetch_that_outlives_its_session_takes_nothing() {
-    if is_foreign() {
+fn waiting_fetch_acquires_nothing_after_its_session_closes() {
+    if is_apache_kafka() {
         return;
     }
     let (server, mut client) = begin(&[]);
@@ -224,7 +225,7 @@ fn a_fetch_that_outlives_its_session_takes_nothing() {
     let mut closing = Member { client: server.connect(), id: gone.id.clone(), ..gone };
     gone.wait_ms = 10_000;
     let waiting = std::thread::spawn(move || (gone.fetch(5), gone));
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while server.plan.metric("corelog_fetch_waits_total").unwrap() == 0.0 {
         assert!(Instant::now() < deadline, "the fetch never started waiting");
     }
@@ -235,8 +236,8 @@ fn a_fetch_that_outlives_its_session_takes_nothing() {
 }
 
 #[test]
-fn a_session_that_is_replaced_gives_its_records_back() {
-    if is_foreign() {
+fn replaced_session_releases_its_records() {
+    if is_apache_kafka() {
         return;
     }
     let (server, mut client) = begin(&[]);
@@ -248,7 +249,7 @@ fn a_session_that_is_replaced_gives_its_records_back() {
 }
 
 #[test]
-fn a_key_has_one_record_in_flight() {
+fn key_ordering_allows_one_record_in_flight_per_key() {
     let (server, mut client) = begin(&[("share.ordering", "key")]);
     write(&mut client, &keyed(&["a", "b", "a", "c", "b"], ("", "")));
     let (mut one, mut two) = (Member::join(&server, "one"), Member::join(&server, "two"));
@@ -262,40 +263,40 @@ fn a_key_has_one_record_in_flight() {
 }
 
 #[test]
-fn records_rest_and_wait_for_their_time() {
+fn redelivery_delay_and_scheduled_delivery_are_honored() {
     let (server, mut client) =
         begin(&[("share.redelivery.delay.ms", "700"), ("share.deliver.at.header", "due")]);
     produce(&mut client, 1);
     let mut one = Member::join(&server, "one");
     assert_eq!(one.fetch(9), [(0, 0, 1)]);
-    let began = Instant::now();
+    let started_at = Instant::now();
     assert_eq!(one.acknowledge(&[(0, 0, RELEASE)]), ErrorCode::None);
     assert_eq!(one.wait_for_some(9), [(0, 0, 2)]);
-    assert!(began.elapsed() >= Duration::from_millis(650), "{:?}", began.elapsed());
+    assert!(started_at.elapsed() >= Duration::from_millis(650), "{:?}", started_at.elapsed());
 
-    let (began, due) = (Instant::now(), (now_ms() + 700).to_string());
+    let (started_at, due) = (Instant::now(), (now_ms() + 700).to_string());
     write(&mut client, &keyed(&["a"], ("due", &due)));
     produce(&mut client, 1);
     // Later records overtake the scheduled one.
     assert_eq!(one.wait_for_some(9), [(2, 2, 1)]);
     assert_eq!(one.wait_for_some(9), [(1, 1, 1)]);
-    assert!(began.elapsed() >= Duration::from_millis(650), "{:?}", began.elapsed());
+    assert!(started_at.elapsed() >= Duration::from_millis(650), "{:?}", started_at.elapsed());
 }
 
 #[test]
-fn a_record_rests_though_its_only_member_is_gone() {
-    if is_foreign() {
+fn redelivery_delay_applies_after_last_member_leaves() {
+    if is_apache_kafka() {
         return;
     }
     let (server, mut client) = begin(&[("share.redelivery.delay.ms", "1500")]);
     produce(&mut client, 1);
     let mut one = Member::join(&server, "one");
     assert_eq!(one.fetch(9), [(0, 0, 1)]);
-    let began = Instant::now();
+    let started_at = Instant::now();
     assert_eq!(one.acknowledge_as(-1, &[(0, 0, RELEASE)]), ErrorCode::None);
     let mut two = Member::join(&server, "two");
     assert_eq!(two.wait_for_some(9), [(0, 0, 2)]);
-    assert!(began.elapsed() >= Duration::from_millis(1_450), "{:?}", began.elapsed());
+    assert!(started_at.elapsed() >= Duration::from_millis(1_450), "{:?}", started_at.elapsed());
     // Once the delay has passed and no member remains, the share-partition is unloaded.
     assert_eq!(two.acknowledge_as(-1, &[(0, 0, RELEASE)]), ErrorCode::None);
     crate::retention::until("the share-partition is unloaded", || {
@@ -304,8 +305,8 @@ fn a_record_rests_though_its_only_member_is_gone() {
 }
 
 #[test]
-fn scattered_rejections_go_to_the_queue_together() {
-    if is_foreign() {
+fn scattered_rejections_are_batched_into_few_dlq_writes() {
+    if is_apache_kafka() {
         return;
     }
     let (server, mut client) = begin(&[("errors.deadletterqueue.topic.name", "dlq.t")]);
@@ -316,16 +317,16 @@ fn scattered_rejections_go_to_the_queue_together() {
     assert_eq!(one.fetch(1_200), [(0, 1_199, 1)]);
     let groups = || server.plan.metric("corelog_journal_groups_total").unwrap();
     let before = groups();
-    let say = |at: i64| (at, at, if at % 2 == 0 { REJECT } else { ACCEPT });
-    assert_eq!(one.acknowledge(&Vec::from_iter((0..1_200).map(say))), ErrorCode::None);
-    let offsets = letters(&mut client, "dlq.t", 600).into_iter().map(|mut it| it.2.remove(2));
+    let ack = |at: i64| (at, at, if at % 2 == 0 { REJECT } else { ACCEPT });
+    assert_eq!(one.acknowledge(&Vec::from_iter((0..1_200).map(ack))), ErrorCode::None);
+    let offsets = await_records(&mut client, "dlq.t", 600).into_iter().map(|mut it| it.2.remove(2));
     assert!(offsets.eq((0..1_200).step_by(2).map(|at| format!("__dlq.errors.offset={at}"))));
     assert!(groups() - before < 60.0, "{} durable writes for 600 dead letters", groups() - before);
 }
 
 #[test]
-fn a_record_that_waits_for_long_stops_no_others() {
-    if is_foreign() {
+fn long_delayed_record_does_not_block_others() {
+    if is_apache_kafka() {
         return;
     }
     let tomorrow = (now_ms() + 86_400_000).to_string();
@@ -357,11 +358,11 @@ fn a_record_that_waits_for_long_stops_no_others() {
 }
 
 #[test]
-fn large_letters_keep_their_values_wherever_that_is_possible() {
-    if is_foreign() {
+fn large_dead_letters_keep_their_values_if_they_fit() {
+    if is_apache_kafka() {
         return;
     }
-    let mut seeded = tests::seeded::Seeded::new(1);
+    let mut seeded = tests::seeded::SeededRng::new(1);
     let mut noise =
         |bytes| (0..bytes).map(|_| char::from(seeded.below(128) as u8)).collect::<String>();
     for (limit, values, omitted) in [
@@ -389,7 +390,7 @@ fn large_letters_keep_their_values_wherever_that_is_possible() {
         assert_eq!(one.acknowledge(&[(0, last, REJECT)]), ErrorCode::None);
         let read = std::process::Command::new("timeout")
             .arg("30")
-            .arg(tests::place::corelog().unwrap())
+            .arg(tests::paths::corelog().unwrap())
             .args(["consume", "dlq.t", "--offset", "earliest", "--format", "%sé", "--quiet"])
             .args(["--count", &values.len().to_string(), "--bootstrap", &server.plan.bootstrap()])
             .output()

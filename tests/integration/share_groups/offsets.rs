@@ -25,8 +25,8 @@ const NOTHING: (i64, i64) = (-1, -1);
 pub(super) fn progress(client: &mut Client) -> Result<(i64, i64), ErrorCode> {
     let groups = vec![ShareOffsetsGroup { group_id: "g", topics: None }];
     let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
-    let answer = client.ask(Api::DescribeShareGroupOffsets, 1, &request);
-    let body = answer.read::<DescribeShareGroupOffsetsResponse<'_>>();
+    let response = client.call(Api::DescribeShareGroupOffsets, 1, &request);
+    let body = response.read::<DescribeShareGroupOffsetsResponse<'_>>();
     let group = &body.groups[0];
     if group.error_code.is_error() {
         return Err(group.error_code);
@@ -37,30 +37,30 @@ pub(super) fn progress(client: &mut Client) -> Result<(i64, i64), ErrorCode> {
     Ok((partition.start_offset, partition.lag))
 }
 
-pub(super) fn go_on_from(client: &mut Client, start_offset: i64) -> ErrorCode {
+pub(super) fn alter_start_offset(client: &mut Client, start_offset: i64) -> ErrorCode {
     let partitions = vec![AlterSharePartition { partition_index: 0, start_offset }];
     let topics = vec![AlterShareTopic { topic_name: "t", partitions }];
     let request = AlterShareGroupOffsetsRequest { group_id: "g", topics };
-    let answer = client.ask(Api::AlterShareGroupOffsets, 0, &request);
-    let body = answer.read::<AlterShareGroupOffsetsResponse<'_>>();
+    let response = client.call(Api::AlterShareGroupOffsets, 0, &request);
+    let body = response.read::<AlterShareGroupOffsetsResponse<'_>>();
     match body.responses.first() {
         Some(topic) => topic.partitions[0].error_code,
         None => body.error_code,
     }
 }
 
-pub(super) fn forget(client: &mut Client) -> ErrorCode {
+pub(super) fn delete_offsets(client: &mut Client) -> ErrorCode {
     let topics = vec![DeleteShareTopic { topic_name: "t" }];
     let request = DeleteShareGroupOffsetsRequest { group_id: "g", topics };
-    let answer = client.ask(Api::DeleteShareGroupOffsets, 0, &request);
-    let body = answer.read::<DeleteShareGroupOffsetsResponse<'_>>();
+    let response = client.call(Api::DeleteShareGroupOffsets, 0, &request);
+    let body = response.read::<DeleteShareGroupOffsetsResponse<'_>>();
     body.responses.first().map_or(body.error_code, |topic| topic.error_code)
 }
 
 pub(super) fn delete(client: &mut Client) -> ErrorCode {
     let request = DeleteGroupsRequest { groups_names: vec!["g"] };
-    let answer = client.ask(Api::DeleteGroups, 2, &request);
-    answer.read::<DeleteGroupsResponse<'_>>().results[0].error_code
+    let response = client.call(Api::DeleteGroups, 2, &request);
+    response.read::<DeleteGroupsResponse<'_>>().results[0].error_code
 }
 
 pub(super) fn leave(member: &mut Member) {
@@ -76,38 +76,38 @@ fn leave_group(member: &mut Member) {
         member_epoch: -1,
         ..ShareGroupHeartbeatRequest::default()
     };
-    let answer = member.client.ask(Api::ShareGroupHeartbeat, 1, &request);
-    assert_eq!(answer.read::<ShareGroupHeartbeatResponse<'_>>().error_code, ErrorCode::None);
+    let response = member.client.call(Api::ShareGroupHeartbeat, 1, &request);
+    assert_eq!(response.read::<ShareGroupHeartbeatResponse<'_>>().error_code, ErrorCode::None);
 }
 
 #[test]
-fn offsets_are_told_and_set_while_nobody_reads() {
+fn offsets_can_be_changed_only_while_group_is_empty() {
     let (server, mut client) = begin(&[]);
     produce(&mut client, 10);
-    find_home(&mut client, "g");
+    find_group_coordinator(&mut client, "g");
     assert_eq!(progress(&mut client), Ok(NOTHING));
     let mut one = Member::join(&server, "one");
     assert_eq!(one.fetch(10), [(0, 9, 1)]);
     assert_eq!(one.acknowledge(&[(0, 3, ACCEPT), (6, 6, ACCEPT)]), ErrorCode::None);
     assert_eq!(progress(&mut client), Ok((4, 5)));
-    assert_eq!(go_on_from(&mut client, 2), ErrorCode::NonEmptyGroup);
-    assert_eq!(forget(&mut client), ErrorCode::NonEmptyGroup);
+    assert_eq!(alter_start_offset(&mut client, 2), ErrorCode::NonEmptyGroup);
+    assert_eq!(delete_offsets(&mut client), ErrorCode::NonEmptyGroup);
     assert_eq!(delete(&mut client), ErrorCode::NonEmptyGroup);
     leave(&mut one);
 
     let request = ListGroupsRequest { types_filter: vec!["share"], ..ListGroupsRequest::default() };
-    let answer = client.ask(Api::ListGroups, 5, &request);
-    let listed = answer.read::<ListGroupsResponse<'_>>();
+    let response = client.call(Api::ListGroups, 5, &request);
+    let listed = response.read::<ListGroupsResponse<'_>>();
     let group = &listed.groups[0];
     assert_eq!((group.group_id, group.group_state, group.group_type), ("g", "Empty", "share"));
 
-    assert_eq!(go_on_from(&mut client, 2), ErrorCode::None);
+    assert_eq!(alter_start_offset(&mut client, 2), ErrorCode::None);
     assert_eq!(progress(&mut client), Ok((2, 8)));
     let mut two = Member::join(&server, "two");
     assert_eq!(two.wait_for_some(10), [(2, 9, 1)]);
     leave(&mut two);
 
-    assert_eq!(forget(&mut client), ErrorCode::None);
+    assert_eq!(delete_offsets(&mut client), ErrorCode::None);
     let mut three = Member::join(&server, "three");
     assert_eq!(three.wait_for_some(10), [(0, 9, 1)], "as a group that has never read");
     leave(&mut three);
@@ -120,24 +120,28 @@ fn offsets_are_told_and_set_while_nobody_reads() {
 }
 
 #[test]
-fn a_group_that_is_not_there_begins_where_it_is_told_to() {
+fn altering_offsets_creates_the_group() {
     let (server, mut client) = begin(&[]);
     // Without an altered offset, the group would start at the log end.
     set(&mut client, &[("share.auto.offset.reset", "latest")]);
     produce(&mut client, 10);
-    find_home(&mut client, "g");
+    find_group_coordinator(&mut client, "g");
     let no_topic = vec![AlterShareTopic {
         topic_name: "nothing",
         partitions: vec![AlterSharePartition { partition_index: 0, start_offset: 0 }],
     }];
     let request = AlterShareGroupOffsetsRequest { group_id: "g", topics: no_topic };
-    let answer = client.ask(Api::AlterShareGroupOffsets, 0, &request);
-    let body = answer.read::<AlterShareGroupOffsetsResponse<'_>>();
+    let response = client.call(Api::AlterShareGroupOffsets, 0, &request);
+    let body = response.read::<AlterShareGroupOffsetsResponse<'_>>();
     let code = body.responses[0].partitions[0].error_code;
     assert_eq!((body.error_code, code), (ErrorCode::None, ErrorCode::UnknownTopicOrPartition));
-    assert_eq!(delete(&mut client), ErrorCode::GroupIdNotFound, "a failed request must not create the group");
+    assert_eq!(
+        delete(&mut client),
+        ErrorCode::GroupIdNotFound,
+        "a failed request must not create the group"
+    );
 
-    assert_eq!(go_on_from(&mut client, 4), ErrorCode::None);
+    assert_eq!(alter_start_offset(&mut client, 4), ErrorCode::None);
     assert_eq!(progress(&mut client), Ok((4, 6)));
     let mut one = Member::join(&server, "one");
     assert_eq!(one.wait_for_some(10), [(4, 9, 1)]);
@@ -148,16 +152,16 @@ pub(super) fn delete_records(client: &mut Client, offset: i64) -> i64 {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: "t", partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 10_000 };
-    let answer = client.ask(Api::DeleteRecords, 2, &request);
-    answer.read::<DeleteRecordsResponse<'_>>().topics[0].partitions[0].low_watermark
+    let response = client.call(Api::DeleteRecords, 2, &request);
+    response.read::<DeleteRecordsResponse<'_>>().topics[0].partitions[0].low_watermark
 }
 
 #[test]
-fn records_that_are_deleted_hold_nobody_up() {
+fn deleted_records_do_not_block_the_group() {
     let (server, mut client) = begin(&[]);
     produce(&mut client, 10);
     let (mut one, mut two) = (Member::join(&server, "one"), Member::join(&server, "two"));
-    one.exactly = true;
+    one.strict_limit = true;
     assert_eq!(one.fetch(3), [(0, 2, 1)]);
     assert_eq!(delete_records(&mut client, 5), 5);
     assert_eq!(two.fetch(10), [(5, 9, 1)]);
@@ -169,8 +173,8 @@ fn records_that_are_deleted_hold_nobody_up() {
 
 /// Such a session is left by a paused member that its group has expired.
 #[test]
-fn offsets_are_set_and_deleted_though_a_session_is_left() {
-    if is_foreign() {
+fn offsets_can_be_changed_despite_leftover_session() {
+    if is_apache_kafka() {
         return;
     }
     let (server, mut client) = begin(&[]);
@@ -183,11 +187,11 @@ fn offsets_are_set_and_deleted_though_a_session_is_left() {
         member
     };
     let _one = read_from("one", 0);
-    assert_eq!(forget(&mut client), ErrorCode::None);
+    assert_eq!(delete_offsets(&mut client), ErrorCode::None);
     let _two = read_from("two", 0);
-    assert_eq!(go_on_from(&mut client, 2), ErrorCode::None);
+    assert_eq!(alter_start_offset(&mut client, 2), ErrorCode::None);
     let _three = read_from("three", 2);
-    assert_eq!(forget(&mut client), ErrorCode::None);
-    assert_eq!(go_on_from(&mut client, 4), ErrorCode::None);
+    assert_eq!(delete_offsets(&mut client), ErrorCode::None);
+    assert_eq!(alter_start_offset(&mut client, 4), ErrorCode::None);
     read_from("four", 4);
 }

@@ -5,14 +5,14 @@ use std::thread;
 use super::*;
 
 #[test]
-fn records_go_to_whoever_is_free_and_come_back() {
+fn records_are_distributed_and_redelivered_after_release() {
     let (server, mut client) = begin(&[]);
     produce(&mut client, 6);
     produce(&mut client, 4);
     let (mut one, mut two) = (Member::join(&server, "one"), Member::join(&server, "two"));
     // Acquisition extends to the end of the batch.
     assert_eq!(one.fetch(3), [(0, 5, 1)]);
-    two.exactly = true;
+    two.strict_limit = true;
     assert_eq!(two.fetch(3), [(6, 8, 1)]);
     assert_eq!(
         one.acknowledge(&[(0, 3, ACCEPT), (4, 4, RELEASE), (5, 5, REJECT)]),
@@ -29,14 +29,14 @@ fn records_go_to_whoever_is_free_and_come_back() {
 }
 
 #[test]
-fn a_waiting_member_hears_of_new_records_and_of_those_given_back() {
+fn waiting_fetch_is_woken_by_new_and_released_records() {
     let (server, mut client) = begin(&[]);
     produce(&mut client, 2);
     let (mut one, mut two) = (Member::join(&server, "one"), Member::join(&server, "two"));
     assert_eq!(one.fetch(5), [(0, 1, 1)]);
     // Far longer than the test may take, so the fetch must be woken.
     two.wait_ms = 60_000;
-    let began = Instant::now();
+    let started_at = Instant::now();
     let two = thread::spawn(move || {
         let got = two.fetch(5);
         (two, got)
@@ -60,17 +60,17 @@ fn a_waiting_member_hears_of_new_records_and_of_those_given_back() {
     two.wait_ms = 0;
     drop(two);
     assert_eq!(one.join().unwrap(), [(1, 1, 3), (2, 2, 2)]);
-    assert!(began.elapsed() < PATIENCE);
+    assert!(started_at.elapsed() < TIMEOUT);
 }
 
 #[test]
-fn a_kill_takes_back_nothing_that_was_accepted() {
+fn accepted_records_are_not_redelivered_after_kill() {
     let (mut server, mut client) = begin(&[]);
     produce(&mut client, 10);
     let mut one = Member::join(&server, "one");
     assert_eq!(one.fetch(10), [(0, 9, 1)]);
-    let said = [(0, 1, ACCEPT), (2, 2, RELEASE), (5, 5, ACCEPT), (7, 7, REJECT)];
-    assert_eq!(one.acknowledge(&said), ErrorCode::None);
+    let acks = [(0, 1, ACCEPT), (2, 2, RELEASE), (5, 5, ACCEPT), (7, 7, REJECT)];
+    assert_eq!(one.acknowledge(&acks), ErrorCode::None);
     server.kill_and_restart();
     let mut two = Member::join(&server, "two");
     // Unacknowledged acquisitions are not persisted, so their delivery count restarts.
@@ -86,7 +86,7 @@ fn a_kill_takes_back_nothing_that_was_accepted() {
 }
 
 #[test]
-fn a_record_is_given_up_after_so_many_deliveries() {
+fn record_is_archived_at_delivery_count_limit() {
     let (server, mut client) = begin(&[("share.delivery.count.limit", "2")]);
     produce(&mut client, 1);
     let mut one = Member::join(&server, "one");
@@ -100,7 +100,7 @@ fn a_record_is_given_up_after_so_many_deliveries() {
 }
 
 #[test]
-fn a_group_begins_at_the_end_unless_told_otherwise() {
+fn group_starts_at_log_end_by_default() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);

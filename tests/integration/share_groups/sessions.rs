@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use super::*;
 
 #[test]
-fn a_backlog_on_one_shard_starves_no_partition_of_another() {
-    if is_foreign() {
+fn backlog_on_one_shard_does_not_starve_another() {
+    if is_apache_kafka() {
         return;
     }
     let server = Server::start(&["--shards", "2"]);
@@ -31,24 +31,25 @@ fn a_backlog_on_one_shard_starves_no_partition_of_another() {
             topics: vec![ShareFetchTopic { topic_id, partitions: partitions.into() }],
             ..ShareFetchRequest::default()
         };
-        let answer = client.ask(Api::ShareFetch, 2, &request);
-        let told = answer.read::<ShareFetchResponse<'_>>();
-        let got = told.responses[0].partitions.iter().filter(|it| !it.acquired_records.is_empty());
+        let response = client.call(Api::ShareFetch, 2, &request);
+        let decoded = response.read::<ShareFetchResponse<'_>>();
+        let got =
+            decoded.responses[0].partitions.iter().filter(|it| !it.acquired_records.is_empty());
         served.extend(got.map(|it| it.partition_index));
     }
     assert_eq!(served, [0, 1].into());
 }
 
 #[test]
-fn acknowledgements_that_are_not_taken_are_told_so_and_leave_nothing() {
-    if is_foreign() {
+fn invalid_acknowledgements_fail_and_leave_no_state() {
+    if is_apache_kafka() {
         return;
     }
     let (server, _client) = begin(&[]);
     let mut one = Member::join(&server, "one");
     let mut request =
         ShareFetchRequest { group_id: Some("g"), member_id: Some("one"), ..Default::default() };
-    one.client.ask(Api::ShareFetch, 2, &request);
+    one.client.call(Api::ShareFetch, 2, &request);
     assert!(one.acknowledge_as(1, &[(5, 5, ACCEPT)]).is_error());
     assert_eq!(server.plan.metric("corelog_share_partitions").unwrap(), 0.0);
 
@@ -60,7 +61,7 @@ fn acknowledgements_that_are_not_taken_are_told_so_and_leave_nothing() {
     }];
     request.topics = vec![ShareFetchTopic { topic_id: one.topic, partitions }];
     request.share_session_epoch = 2;
-    let answer = one.client.ask(Api::ShareFetch, 2, &request);
-    let told = &answer.read::<ShareFetchResponse<'_>>().responses[0].partitions[0];
-    assert_eq!(told.acknowledge_error_code, ErrorCode::UnknownTopicOrPartition);
+    let response = one.client.call(Api::ShareFetch, 2, &request);
+    let decoded = &response.read::<ShareFetchResponse<'_>>().responses[0].partitions[0];
+    assert_eq!(decoded.acknowledge_error_code, ErrorCode::UnknownTopicOrPartition);
 }

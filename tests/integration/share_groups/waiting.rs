@@ -5,37 +5,37 @@ use std::collections::VecDeque;
 
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
-use tests::broker::Plan;
+use tests::broker::LaunchPlan;
 
 use super::offsets::progress;
 use super::*;
 use crate::groups::member::delete_topic;
 use crate::retention::until;
-use crate::transactions::{Dialect, Producer};
+use crate::transactions::{Producer, TxnVersion};
 
 const MEMBERS: usize = 12;
 
 /// Sends a share fetch and returns once the broker has queued it.
-pub(super) fn stand_in_line(
-    plan: &Plan,
+pub(super) fn start_waiting_fetch(
+    plan: &LaunchPlan,
     member: &mut Member,
     records: i32,
     acks: &[(i64, i64, i8)],
-) -> Asked {
+) -> PendingRequest {
     let before = waiting(plan);
     member.wait_ms = 60_000;
-    let asked = member.ask(records, acks);
+    let pending = member.send_fetch(records, acks);
     until("the member waits", || waiting(plan) > before);
-    asked
+    pending
 }
 
-fn waiting(plan: &Plan) -> f64 {
+fn waiting(plan: &LaunchPlan) -> f64 {
     plan.metric("corelog_waiting_fetches").unwrap()
 }
 
 /// Starts a broker with two shards, and members whose first fetch returned nothing.
 fn idle() -> Option<(Server, Client, Vec<Member>)> {
-    if is_foreign() {
+    if is_apache_kafka() {
         return None;
     }
     let server = Server::start(&["--shards", "2"]);
@@ -47,21 +47,26 @@ fn idle() -> Option<(Server, Client, Vec<Member>)> {
     Some((server, client, members))
 }
 
-fn all_in_line(server: &Server, members: &mut [Member]) -> Vec<Asked> {
-    members.iter_mut().map(|member| stand_in_line(&server.plan, member, 1, &[])).collect()
+fn start_waiting_fetches(server: &Server, members: &mut [Member]) -> Vec<PendingRequest> {
+    members.iter_mut().map(|member| start_waiting_fetch(&server.plan, member, 1, &[])).collect()
 }
 
 #[test]
-fn records_go_to_who_has_waited_longest_and_what_was_answered_outlives_a_kill() {
+fn longest_waiting_member_is_served_first_and_acks_survive_kill() {
     let Some((mut server, mut client, mut members)) = idle() else { return };
-    let mut line = VecDeque::from(all_in_line(&server, &mut members));
+    let mut queue = VecDeque::from(start_waiting_fetches(&server, &mut members));
     let records = 3 * MEMBERS as i64;
     for (offset, number) in (0..records).zip((0..MEMBERS).cycle()) {
         produce(&mut client, 1);
         let member = &mut members[number];
-        assert_eq!(member.hear(line.pop_front().unwrap()), Ok(vec![(offset, offset, 1)]));
+        assert_eq!(member.receive_fetch(queue.pop_front().unwrap()), Ok(vec![(offset, offset, 1)]));
         if offset < records - MEMBERS as i64 {
-            line.push_back(stand_in_line(&server.plan, member, 1, &[(offset, offset, ACCEPT)]));
+            queue.push_back(start_waiting_fetch(
+                &server.plan,
+                member,
+                1,
+                &[(offset, offset, ACCEPT)],
+            ));
         }
     }
     server.kill_and_restart();
@@ -70,61 +75,61 @@ fn records_go_to_who_has_waited_longest_and_what_was_answered_outlives_a_kill() 
 }
 
 #[test]
-fn what_the_last_in_line_has_acknowledged_is_written_though_no_record_comes() {
+fn acknowledgement_of_waiting_fetch_is_persisted_without_new_records() {
     let Some((server, mut client, mut members)) = idle() else { return };
-    let mut line = all_in_line(&server, &mut members);
+    let mut queue = start_waiting_fetches(&server, &mut members);
     produce(&mut client, 1);
-    assert_eq!(members[0].hear(line.remove(0)), Ok(vec![(0, 0, 1)]));
-    let _waits = stand_in_line(&server.plan, &mut members[0], 1, &[(0, 0, ACCEPT)]);
+    assert_eq!(members[0].receive_fetch(queue.remove(0)), Ok(vec![(0, 0, 1)]));
+    let _waits = start_waiting_fetch(&server.plan, &mut members[0], 1, &[(0, 0, ACCEPT)]);
     until("the start offset advances", || progress(&mut client) == Ok((1, 0)));
     assert_eq!(waiting(&server.plan), MEMBERS as f64);
 }
 
 #[test]
-fn one_write_of_many_batches_reaches_as_many_members_past_one_that_wants_none() {
+fn one_produce_wakes_all_members_behind_a_zero_record_fetch() {
     let Some((server, mut client, mut members)) = idle() else { return };
     let (modest, others) = members.split_first_mut().unwrap();
-    let _waits = stand_in_line(&server.plan, modest, 0, &[]);
-    others.iter_mut().for_each(|member| member.exactly = true);
-    let line = all_in_line(&server, others);
+    let _waits = start_waiting_fetch(&server.plan, modest, 0, &[]);
+    others.iter_mut().for_each(|member| member.strict_limit = true);
+    let queue = start_waiting_fetches(&server, others);
     produce(&mut client, others.len());
-    let hear = |(member, asked): (&mut Member, _)| member.hear(asked).unwrap();
-    let mut got: Got = others.iter_mut().zip(line).flat_map(hear).collect();
+    let receive = |(member, pending): (&mut Member, _)| member.receive_fetch(pending).unwrap();
+    let mut got: AcquiredRanges = others.iter_mut().zip(queue).flat_map(receive).collect();
     got.sort_unstable();
     assert_eq!(got, Vec::from_iter((0..others.len() as i64).map(|at| (at, at, 1))));
 }
 
 #[test]
-fn members_that_go_leave_the_line_and_their_records_to_the_next() {
+fn disconnected_members_leave_the_queue_and_release_their_records() {
     let Some((server, mut client, mut members)) = idle() else { return };
     produce(&mut client, 1);
     assert_eq!(members[0].fetch(1), [(0, 0, 1)]);
-    let asked = all_in_line(&server, &mut members).pop().unwrap();
+    let pending = start_waiting_fetches(&server, &mut members).pop().unwrap();
     let mut last = members.pop().unwrap();
     members.truncate(1);
     until("the others are gone", || waiting(&server.plan) == 2.0);
     members.clear();
-    assert_eq!(last.hear(asked), Ok(vec![(0, 0, 2)]));
-    let away = || server.plan.metric("corelog_waiting_cross_shard_fetches").unwrap();
-    until("no fetch waits", || waiting(&server.plan) + away() == 0.0);
+    assert_eq!(last.receive_fetch(pending), Ok(vec![(0, 0, 2)]));
+    let cross_shard = || server.plan.metric("corelog_waiting_cross_shard_fetches").unwrap();
+    until("no fetch waits", || waiting(&server.plan) + cross_shard() == 0.0);
 }
 
 #[test]
-fn the_whole_line_hears_that_its_topic_is_gone() {
+fn topic_deletion_completes_all_waiting_fetches() {
     let Some((server, mut client, mut members)) = idle() else { return };
-    let line = all_in_line(&server, &mut members);
+    let queue = start_waiting_fetches(&server, &mut members);
     assert_eq!(delete_topic(&mut client, "t"), ErrorCode::None);
     until("no fetch waits", || waiting(&server.plan) == 0.0);
-    for (member, asked) in members.iter_mut().zip(line) {
+    for (member, pending) in members.iter_mut().zip(queue) {
         // The response is empty or an error, depending on whether the member's shard has seen the
         // deletion. Its next request fails either way.
-        let told = member.hear(asked);
-        assert!(told.as_ref().map_or(true, Vec::is_empty), "{told:?}");
+        let result = member.receive_fetch(pending);
+        assert!(result.as_ref().map_or(true, Vec::is_empty), "{result:?}");
     }
 }
 
 #[test]
-fn the_last_words_of_members_that_hang_up_at_once_count_and_nothing_is_left_of_them() {
+fn acks_sent_just_before_disconnect_are_applied_and_state_is_freed() {
     let Some((server, mut client, mut members)) = idle() else { return };
     let metric = |name| server.plan.metric(name).unwrap();
     for round in 0..10 {
@@ -135,7 +140,7 @@ fn the_last_words_of_members_that_hang_up_at_once_count_and_nothing_is_left_of_t
         }
         for (mut member, offset) in members.drain(..).zip(offsets) {
             member.wait_ms = 60_000;
-            member.ask(1, &[(offset, offset, ACCEPT)]);
+            member.send_fetch(1, &[(offset, offset, ACCEPT)]);
         }
         until("the share-partition is unloaded", || metric("corelog_share_partitions") == 0.0);
         assert_eq!(progress(&mut client), Ok(((round + 1) * MEMBERS as i64, 0)));
@@ -144,7 +149,7 @@ fn the_last_words_of_members_that_hang_up_at_once_count_and_nothing_is_left_of_t
 }
 
 #[test]
-fn a_large_batch_reaches_a_member_that_waits() {
+fn large_batch_reaches_waiting_member() {
     let Some((server, mut client, mut members)) = idle() else { return };
     let (mut builder, mut large) = (BatchBuilder::new(Compression::None), Vec::new());
     builder.append(None, Some(&vec![7; 200_000]), &[], now_ms()).unwrap();
@@ -152,23 +157,23 @@ fn a_large_batch_reaches_a_member_that_waits() {
     for (member, first) in members.iter_mut().zip((0..).step_by(2)) {
         produce(&mut client, 1);
         assert_eq!(member.wait_for_some(1), [(first, first, 1)]);
-        let asked = stand_in_line(&server.plan, member, 1, &[(first, first, ACCEPT)]);
+        let pending = start_waiting_fetch(&server.plan, member, 1, &[(first, first, ACCEPT)]);
         write(&mut client, &large);
-        assert_eq!(member.hear(asked), Ok(vec![(first + 1, first + 1, 1)]));
+        assert_eq!(member.receive_fetch(pending), Ok(vec![(first + 1, first + 1, 1)]));
         assert_eq!(member.acknowledge(&[(first + 1, first + 1, ACCEPT)]), ErrorCode::None);
     }
     assert_eq!(progress(&mut client), Ok((2 * MEMBERS as i64, 0)));
 }
 
 #[test]
-fn who_waits_behind_an_open_transaction_hears_that_the_group_reads_it_now() {
+fn isolation_level_change_wakes_fetch_blocked_by_open_transaction() {
     let Some((server, mut client, mut members)) = idle() else { return };
     set(&mut client, &[("share.isolation.level", "read_committed")]);
-    let asked = stand_in_line(&server.plan, &mut members[0], 1, &[]);
-    let mut producer = Producer::begin(&server, "x", Dialect::EpochEach, 60_000);
+    let pending = start_waiting_fetch(&server.plan, &mut members[0], 1, &[]);
+    let mut producer = Producer::begin(&server, "x", TxnVersion::V2, 60_000);
     assert_eq!(producer.send("open"), ErrorCode::None);
     set(&mut client, &[("share.isolation.level", "read_uncommitted")]);
-    assert_eq!(members[0].hear(asked), Ok(vec![(0, 0, 1)]));
+    assert_eq!(members[0].receive_fetch(pending), Ok(vec![(0, 0, 1)]));
 }
 
 #[test]
@@ -178,14 +183,14 @@ fn a_share_fetch_waits_for_min_bytes_until_its_deadline() {
     for (member, first) in members.iter_mut().zip((0..).step_by(3)).take(4) {
         member.min_bytes = 2 * batch_bytes;
         produce(&mut client, 1);
-        let asked = stand_in_line(&server.plan, member, 10, &[]);
+        let pending = start_waiting_fetch(&server.plan, member, 10, &[]);
         produce(&mut client, 1);
-        assert_eq!(member.hear(asked), Ok(vec![(first, first + 1, 1)]));
+        assert_eq!(member.receive_fetch(pending), Ok(vec![(first, first + 1, 1)]));
 
         produce(&mut client, 1);
         member.wait_ms = 200;
-        let began = Instant::now();
+        let started_at = Instant::now();
         assert_eq!(member.fetch(10), [(first + 2, first + 2, 1)]);
-        assert!(began.elapsed() >= Duration::from_millis(200));
+        assert!(started_at.elapsed() >= Duration::from_millis(200));
     }
 }

@@ -13,7 +13,7 @@ use crate::groups::member::{commit, delete_topic};
 /// The offset of `g` in `t` once no transaction is open.
 fn stable_offset(client: &mut Client) -> i64 {
     let mut offset = 0;
-    let code = patiently_stable(|| {
+    let code = retry_until_stable(|| {
         let code;
         (offset, code) = offset_of(client, true);
         code
@@ -25,9 +25,9 @@ fn stable_offset(client: &mut Client) -> i64 {
 /// Runs `delete` while a transaction holds an offset, which must not appear with the commit.
 fn check_pending_offset_is_deleted(delete: impl Fn(&mut Client)) {
     let mut server = server();
-    let mut producer = Producer::begin(&server, "a", Dialect::EpochEach, 60_000);
+    let mut producer = Producer::begin(&server, "a", TxnVersion::V2, 60_000);
     let mut client = server.connect();
-    find_home(&mut client, "g");
+    find_group_coordinator(&mut client, "g");
     assert_eq!(producer.commit_offset(5), ErrorCode::None);
     delete(&mut client);
     assert_eq!(producer.end(true), ErrorCode::None);
@@ -50,7 +50,7 @@ fn offset_delete_deletes_a_pending_offset() {
         let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
         let topics = vec![OffsetDeleteRequestTopic { name: "t", partitions }];
         let request = OffsetDeleteRequest { group_id: "g", topics };
-        let response = client.ask(Api::OffsetDelete, 0, &request);
+        let response = client.call(Api::OffsetDelete, 0, &request);
         assert_eq!(response.read::<OffsetDeleteResponse<'_>>().error_code, ErrorCode::None);
     });
 }
@@ -63,10 +63,10 @@ fn an_offset_does_not_apply_to_a_topic_that_was_recreated_while_its_coordinator_
     let ports = [0, 1].map(|at| cluster.brokers[at].plan.kafka);
     let mut admin = Client::connect(ports[0]);
     assert_eq!(admin.create("t", 1, &[]), ErrorCode::None);
-    find_home(&mut admin, "g");
-    cluster.prefer(PATIENCE, |it| vec![if it.topic == "t" { 1 } else { 2 }]).unwrap();
+    find_group_coordinator(&mut admin, "g");
+    cluster.prefer(TIMEOUT, |it| vec![if it.topic == "t" { 1 } else { 2 }]).unwrap();
     let mut client = Client::connect(ports[1]);
-    let committed = patiently(|| commit(&mut client, 8, "g", TopicId::ZERO, (0, 5, "")));
+    let committed = with_retries(|| commit(&mut client, 8, "g", TopicId::ZERO, (0, 5, "")));
     assert_eq!(committed, ErrorCode::None);
 
     cluster.brokers[1].kill().unwrap();

@@ -4,12 +4,12 @@ use protocol::ErrorCode;
 use protocol::kafka::Api;
 use protocol::kafka::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
-use super::{Dialect, Producer, patiently, server};
+use super::{Producer, TxnVersion, server, with_retries};
 use crate::wire::Server;
 
 /// The transaction's state when the request arrives.
 #[derive(Debug, Clone, Copy)]
-enum Stand {
+enum TxnState {
     Empty,
     Ongoing,
     CompleteCommit,
@@ -35,15 +35,20 @@ impl Epoch {
     }
 }
 
-fn bring(server: &Server, id: &str, dialect: Dialect, stand: Stand) -> Producer {
-    let mut producer = Producer::begin(server, id, dialect, 60_000);
+fn producer_in_state(
+    server: &Server,
+    id: &str,
+    txn_version: TxnVersion,
+    state: TxnState,
+) -> Producer {
+    let mut producer = Producer::begin(server, id, txn_version, 60_000);
     // Bump the epoch so that a previous epoch exists.
-    assert_eq!(patiently(|| producer.init(60_000)), ErrorCode::None);
-    let is_committed = match stand {
-        Stand::Empty => return producer,
-        Stand::Ongoing => None,
-        Stand::CompleteCommit => Some(true),
-        Stand::CompleteAbort => Some(false),
+    assert_eq!(with_retries(|| producer.init(60_000)), ErrorCode::None);
+    let is_committed = match state {
+        TxnState::Empty => return producer,
+        TxnState::Ongoing => None,
+        TxnState::CompleteCommit => Some(true),
+        TxnState::CompleteAbort => Some(false),
     };
     assert_eq!(producer.send("a record"), ErrorCode::None);
     if let Some(is_committed) = is_committed {
@@ -54,39 +59,39 @@ fn bring(server: &Server, id: &str, dialect: Dialect, stand: Stand) -> Producer 
 
 /// Commits and aborts with each epoch. Returns each error code and how much the response raised the
 /// epoch.
-fn ends(server: &Server, dialect: Dialect, stand: Stand) -> Vec<(ErrorCode, i16)> {
-    let mut told = Vec::new();
+fn ends(server: &Server, txn_version: TxnVersion, state: TxnState) -> Vec<(ErrorCode, i16)> {
+    let mut results = Vec::new();
     for epoch in [Epoch::Current, Epoch::Last, Epoch::Next] {
         for committed in [true, false] {
-            let id = format!("{dialect:?}-{stand:?}-{epoch:?}-{committed}");
-            let mut producer = bring(server, &id, dialect, stand);
+            let id = format!("{txn_version:?}-{state:?}-{epoch:?}-{committed}");
+            let mut producer = producer_in_state(server, &id, txn_version, state);
             let (who, current) = (producer.producer, producer.epoch);
-            let code = patiently(|| producer.end_as(who, epoch.of(current), committed));
-            told.push((code, producer.epoch - current));
+            let code = with_retries(|| producer.end_as(who, epoch.of(current), committed));
+            results.push((code, producer.epoch - current));
         }
     }
-    told
+    results
 }
 
 #[test]
-fn every_end_is_answered_as_by_apache_kafka() {
+fn end_txn_responses_match_apache_kafka() {
     let server = server();
     let (done, raised) = ((ErrorCode::None, 0), (ErrorCode::None, 1));
     let wrong = (ErrorCode::InvalidTxnState, 0);
     let (fenced, old) = ((ErrorCode::ProducerFenced, 0), (ErrorCode::InvalidProducerEpoch, 0));
     // Commit and abort with the current epoch, with the last one, and with the next one.
     let table = [
-        (Dialect::EpochEach, Stand::Empty, [wrong, raised, fenced, fenced, fenced, fenced]),
-        (Dialect::EpochEach, Stand::Ongoing, [raised, raised, fenced, fenced, fenced, fenced]),
-        (Dialect::EpochEach, Stand::CompleteCommit, [wrong, raised, done, wrong, fenced, fenced]),
-        (Dialect::EpochEach, Stand::CompleteAbort, [wrong, raised, wrong, done, fenced, fenced]),
-        (Dialect::Classic, Stand::Empty, [wrong, wrong, old, old, old, old]),
-        (Dialect::Classic, Stand::Ongoing, [done, done, old, old, old, old]),
-        (Dialect::Classic, Stand::CompleteCommit, [done, wrong, old, old, old, old]),
-        (Dialect::Classic, Stand::CompleteAbort, [wrong, done, old, old, old, old]),
+        (TxnVersion::V2, TxnState::Empty, [wrong, raised, fenced, fenced, fenced, fenced]),
+        (TxnVersion::V2, TxnState::Ongoing, [raised, raised, fenced, fenced, fenced, fenced]),
+        (TxnVersion::V2, TxnState::CompleteCommit, [wrong, raised, done, wrong, fenced, fenced]),
+        (TxnVersion::V2, TxnState::CompleteAbort, [wrong, raised, wrong, done, fenced, fenced]),
+        (TxnVersion::V1, TxnState::Empty, [wrong, wrong, old, old, old, old]),
+        (TxnVersion::V1, TxnState::Ongoing, [done, done, old, old, old, old]),
+        (TxnVersion::V1, TxnState::CompleteCommit, [done, wrong, old, old, old, old]),
+        (TxnVersion::V1, TxnState::CompleteAbort, [wrong, done, old, old, old, old]),
     ];
-    for (dialect, stand, expected) in table {
-        assert_eq!(ends(&server, dialect, stand), expected, "{dialect:?} {stand:?}");
+    for (txn_version, state, expected) in table {
+        assert_eq!(ends(&server, txn_version, state), expected, "{txn_version:?} {state:?}");
     }
 }
 
@@ -97,12 +102,12 @@ fn add_offsets(producer: &mut Producer) -> ErrorCode {
         producer_epoch: producer.epoch,
         group_id: "g",
     };
-    let answer = producer.client.ask(Api::AddOffsetsToTxn, 0, &request);
-    answer.read::<AddOffsetsToTxnResponse>().error_code
+    let response = producer.client.call(Api::AddOffsetsToTxn, 0, &request);
+    response.read::<AddOffsetsToTxnResponse>().error_code
 }
 
 #[test]
-fn who_is_not_the_producer_of_an_id_is_told_so_as_by_apache_kafka() {
+fn wrong_producer_identity_errors_match_apache_kafka() {
     let server = server();
     type Change = fn(&mut Producer);
     let rows: [(&str, Change, ErrorCode); 5] = [
@@ -118,14 +123,14 @@ fn who_is_not_the_producer_of_an_id_is_told_so_as_by_apache_kafka() {
     ];
     for (number, (who, change, expected)) in rows.into_iter().enumerate() {
         let mut producer =
-            bring(&server, &format!("id-{number}"), Dialect::Classic, Stand::Ongoing);
+            producer_in_state(&server, &format!("id-{number}"), TxnVersion::V1, TxnState::Ongoing);
         change(&mut producer);
         let (id, epoch) = (producer.producer, producer.epoch);
-        let told = [
-            patiently(|| producer.add()),
-            patiently(|| add_offsets(&mut producer)),
-            patiently(|| producer.end_as(id, epoch, true)),
+        let results = [
+            with_retries(|| producer.add()),
+            with_retries(|| add_offsets(&mut producer)),
+            with_retries(|| producer.end_as(id, epoch, true)),
         ];
-        assert_eq!(told, [expected; 3], "{who}");
+        assert_eq!(results, [expected; 3], "{who}");
     }
 }

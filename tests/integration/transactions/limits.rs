@@ -7,9 +7,9 @@ use std::process::{Command, Stdio};
 use protocol::kafka::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
 use protocol::kafka::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use protocol::kafka::sasl_handshake::SaslHandshakeRequest;
-use tests::place;
+use tests::paths;
 use tests::programs::Program;
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 
 use super::*;
 use crate::fixture::Fixture;
@@ -18,22 +18,22 @@ use crate::fixture::Fixture;
 fn s18_transactional_ids_are_limited() {
     let limits = "[limits]\ntransactional-ids-max = 10\n";
     let server = Server::start_with(&["--shards", "1"], limits);
-    let mut producer = Producer::begin(&server, "0", Dialect::Classic, 60_000);
+    let mut producer = Producer::begin(&server, "0", TxnVersion::V1, 60_000);
     let codes = (1..20).map(|number| {
         producer.id = number.to_string();
-        patiently(|| producer.init(60_000))
+        with_retries(|| producer.init(60_000))
     });
     let codes: Vec<ErrorCode> = codes.collect();
     assert!(codes[..9].iter().all(|code| *code == ErrorCode::None), "{codes:?}");
     assert!(codes[9..].iter().all(|code| *code == ErrorCode::PolicyViolation), "{codes:?}");
     // Existing ids keep working.
     producer.id = "0".to_owned();
-    assert_eq!(patiently(|| producer.init(60_000)), ErrorCode::None);
+    assert_eq!(with_retries(|| producer.init(60_000)), ErrorCode::None);
 }
 
 #[test]
 fn the_id_limit_is_for_the_whole_broker_and_is_reported_once() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     // One partition, so that one shard has all ids.
@@ -44,10 +44,10 @@ fn the_id_limit_is_for_the_whole_broker_and_is_reported_once() {
         let log = fs::read_to_string(&server.plan.log).unwrap();
         log.lines().filter(|line| line.contains(text)).count()
     };
-    let mut producer = Producer::begin(&server, "first", Dialect::Classic, 60_000);
+    let mut producer = Producer::begin(&server, "first", TxnVersion::V1, 60_000);
     let mut init = |id: String, timeout_ms| {
         producer.id = id;
-        patiently(|| producer.init(timeout_ms))
+        with_retries(|| producer.init(timeout_ms))
     };
     for number in 2..=10 {
         assert_eq!(init(number.to_string(), 60_000), ErrorCode::None);
@@ -65,16 +65,16 @@ fn the_id_limit_is_for_the_whole_broker_and_is_reported_once() {
 
 #[test]
 fn a_throttled_id_does_not_count_against_the_limit() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     let config = "[limits]\ntransactional-ids-max = 10\nproducer-ids-per-minute = 1\n";
     let server = Server::start_with(&["--shards", "1"], config);
-    let mut producer = Producer::begin(&server, "first", Dialect::Classic, 60_000);
+    let mut producer = Producer::begin(&server, "first", TxnVersion::V1, 60_000);
     let mut granted = 1;
     for number in 0..30 {
         producer.id = number.to_string();
-        match patiently(|| producer.init(60_000)) {
+        match with_retries(|| producer.init(60_000)) {
             ErrorCode::None => granted += 1,
             code => assert_eq!(code, ErrorCode::ThrottlingQuotaExceeded),
         }
@@ -85,25 +85,25 @@ fn a_throttled_id_does_not_count_against_the_limit() {
     assert_eq!(server.limit("reached_total", "producer-ids-per-minute"), 31 - granted);
 }
 
-fn log_in(port: u16, user: &str) -> Client {
+fn connect_as(port: u16, user: &str) -> Client {
     let mut client = Client::connect(port);
-    client.ask(Api::SaslHandshake, 1, &SaslHandshakeRequest { mechanism: "PLAIN" });
+    client.call(Api::SaslHandshake, 1, &SaslHandshakeRequest { mechanism: "PLAIN" });
     let plain = format!("\0{user}\0secret");
     let request = SaslAuthenticateRequest { auth_bytes: plain.as_bytes() };
-    let answer = client.ask(Api::SaslAuthenticate, 1, &request);
-    assert_eq!(answer.read::<SaslAuthenticateResponse<'_>>().error_code, ErrorCode::None);
+    let response = client.call(Api::SaslAuthenticate, 1, &request);
+    assert_eq!(response.read::<SaslAuthenticateResponse<'_>>().error_code, ErrorCode::None);
     client
 }
 
 #[test]
 fn s23_open_transactions_are_limited_for_each_user_and_for_all() {
     const TOO_MANY: ErrorCode = ErrorCode::ThrottlingQuotaExceeded;
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
-    let mut seeded = Seeded::new(u64::from(std::process::id()) << 8 | 223);
-    for dialect in DIALECTS {
-        let port = place::free_port(&mut seeded).unwrap();
+    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 8 | 223);
+    for txn_version in TXN_VERSIONS {
+        let port = paths::free_port(&mut seeded).unwrap();
         // One partition, so that one shard owns all transactional ids.
         let config = format!(
             "[defaults]\n\"transaction.state.log.num.partitions\" = 1\n\
@@ -116,7 +116,7 @@ fn s23_open_transactions_are_limited_for_each_user_and_for_all() {
         fs::write(fixture.dir.join("password"), "secret").unwrap();
         fixture.launch();
         fixture.topic("t", &[]);
-        let begin = |user, id| Producer::over(log_in(port, user), id, dialect, 60_000);
+        let begin = |user, id| Producer::over(connect_as(port, user), id, txn_version, 60_000);
         let mut alice = ["a0", "a1", "a2"].map(|id| begin("alice", id));
         let mut bob = ["b0", "b1"].map(|id| begin("bob", id));
         let send = |producer: &mut Producer| producer.send("x");
@@ -124,7 +124,7 @@ fn s23_open_transactions_are_limited_for_each_user_and_for_all() {
         assert_eq!(bob.each_mut().map(send), [ErrorCode::None, TOO_MANY]);
         assert_eq!(send(&mut alice[0]), ErrorCode::None, "an open transaction can continue");
         assert_eq!(alice[0].end(true), ErrorCode::None);
-        assert_eq!(send(&mut alice[2]), ErrorCode::None, "{dialect:?}");
+        assert_eq!(send(&mut alice[2]), ErrorCode::None, "{txn_version:?}");
         assert_eq!(fixture.plan.metric("corelog_transactions_open").unwrap(), 3.0);
         // Open transactions recovered at startup count too.
         fixture.kill();
@@ -137,9 +137,9 @@ fn s23_open_transactions_are_limited_for_each_user_and_for_all() {
 /// Returns each transactional id with its state.
 pub(super) fn states(client: &mut Client) -> Vec<String> {
     let mut states = Vec::new();
-    let code = patiently(|| {
-        let answer = client.ask(Api::ListTransactions, 0, &ListTransactionsRequest::default());
-        let body = answer.read::<ListTransactionsResponse<'_>>();
+    let code = with_retries(|| {
+        let response = client.call(Api::ListTransactions, 0, &ListTransactionsRequest::default());
+        let body = response.read::<ListTransactionsResponse<'_>>();
         let all = body.transaction_states.iter();
         states =
             all.map(|it| format!("{} {}", it.transactional_id, it.transaction_state)).collect();
@@ -150,7 +150,7 @@ pub(super) fn states(client: &mut Client) -> Vec<String> {
 }
 
 pub(super) fn await_states(client: &mut Client, wanted: &[&str]) {
-    patiently(|| match states(client) == wanted {
+    with_retries(|| match states(client) == wanted {
         true => ErrorCode::None,
         false => ErrorCode::ConcurrentTransactions,
     });
@@ -159,18 +159,18 @@ pub(super) fn await_states(client: &mut Client, wanted: &[&str]) {
 
 #[test]
 fn ids_expire_unless_their_transaction_is_open() {
-    if is_foreign() {
+    if is_apache_kafka() {
         return;
     }
     let settings = "[defaults]\n\"transactional.id.expiration.ms\" = 5000\n\
                     \"transaction.remove.expired.transaction.cleanup.interval.ms\" = 500\n";
     let mut server = Server::start_with(&[], settings);
     assert_eq!(server.connect().create("t", 1, &[]), ErrorCode::None);
-    let mut open = Producer::begin(&server, "open", Dialect::EpochEach, 60_000);
+    let mut open = Producer::begin(&server, "open", TxnVersion::V2, 60_000);
     assert_eq!(open.send("open"), ErrorCode::None);
-    Producer::begin(&server, "empty", Dialect::EpochEach, 60_000);
+    Producer::begin(&server, "empty", TxnVersion::V2, 60_000);
     for (id, committed) in [("committed", true), ("aborted", false)] {
-        let mut producer = Producer::begin(&server, id, Dialect::EpochEach, 60_000);
+        let mut producer = Producer::begin(&server, id, TxnVersion::V2, 60_000);
         assert_eq!(
             (producer.send(id), producer.end(committed)),
             (ErrorCode::None, ErrorCode::None)
@@ -186,7 +186,7 @@ fn ids_expire_unless_their_transaction_is_open() {
 }
 
 #[test]
-fn s23_a_client_that_stands_still_holds_readers_up_for_its_timeout_only() {
+fn s23_paused_producer_blocks_readers_only_until_its_timeout() {
     const TIMEOUT: Duration = Duration::from_secs(5);
     let program = Program::python("confluent-kafka", "transfer.py");
     if let Some(missing) = program.missing {
@@ -204,13 +204,13 @@ fn s23_a_client_that_stands_still_holds_readers_up_for_its_timeout_only() {
     let signal =
         |name: &str| assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());
     signal("-STOP");
-    let began = Instant::now();
-    let (seen, took) = (settled(&mut server.connect()), began.elapsed());
+    let started_at = Instant::now();
+    let (seen, took) = (settled(&mut server.connect()), started_at.elapsed());
     signal("-CONT");
     // Its stdin is closed, which makes it try to commit.
     assert!(!client.wait().unwrap().success());
-    assert_eq!(seen, Seen { values: vec![], ends: (2, 2) });
+    assert_eq!(seen, ReadResult { values: vec![], ends: (2, 2) });
     assert!(took < TIMEOUT + Duration::from_secs(10), "{took:?}");
-    let told = lines.next().unwrap();
-    assert!(told.contains("_FENCED"), "{told}");
+    let line = lines.next().unwrap();
+    assert!(line.contains("_FENCED"), "{line}");
 }

@@ -9,8 +9,8 @@ use tests::layout::Partition;
 
 use super::limits::{await_states, states};
 use super::*;
+use crate::acls::members::{Peer, error_code_of};
 use crate::fixture::{end_cluster, start_cluster};
-use crate::rights::members::{Peer, refused};
 
 /// One partition and one replica, so that tests can place the transaction coordinator.
 const SETTINGS: &str = "[defaults]\n\
@@ -19,8 +19,8 @@ const SETTINGS: &str = "[defaults]\n\
     \"transaction.state.log.min.isr\" = 1\n";
 
 #[derive(Debug, Clone, Copy)]
-enum Fate {
-    LeaderStandsStill,
+enum Fault {
+    LeaderIsPaused,
     LeaderAndCoordinatorAreKilled,
     PartitionMoves,
     TopicIsDeleted,
@@ -32,44 +32,44 @@ fn connect(cluster: &Cluster, broker: usize) -> Client {
 
 /// Injects `fault` with the transaction coordinator on the first broker and an open transaction's
 /// record on the second.
-fn check(fate: Fate, dialect: Dialect) {
-    let Some(mut cluster) = start_cluster(&format!("{fate:?}"), 2, SETTINGS) else { return };
+fn check(fault: Fault, txn_version: TxnVersion) {
+    let Some(mut cluster) = start_cluster(&format!("{fault:?}"), 2, SETTINGS) else { return };
     let mut client = connect(&cluster, 0);
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     find_coordinator(&mut client, "a");
-    cluster.prefer(PATIENCE, |it| vec![if it.topic == "t" { 2 } else { 1 }]).unwrap();
-    let mut producer = Producer::over(client, "a", dialect, 60_000);
-    if dialect == Dialect::Classic {
-        assert_eq!(patiently(|| producer.add()), ErrorCode::None);
+    cluster.prefer(TIMEOUT, |it| vec![if it.topic == "t" { 2 } else { 1 }]).unwrap();
+    let mut producer = Producer::over(client, "a", txn_version, 60_000);
+    if txn_version == TxnVersion::V1 {
+        assert_eq!(with_retries(|| producer.add()), ErrorCode::None);
     }
     send_to(&cluster, 1, &mut producer, "1");
 
-    let mut commit_in_vain = || {
+    let mut commit_without_marker = || {
         assert_eq!(producer.end(true), ErrorCode::None);
         assert_eq!(states(&mut producer.client), ["a PrepareCommit"]);
     };
-    let leader = match fate {
-        Fate::LeaderStandsStill => {
+    let leader = match fault {
+        Fault::LeaderIsPaused => {
             cluster.brokers[1].pause().unwrap();
-            commit_in_vain();
+            commit_without_marker();
             cluster.brokers[1].resume().unwrap();
             Some(1)
         }
-        Fate::LeaderAndCoordinatorAreKilled => {
+        Fault::LeaderAndCoordinatorAreKilled => {
             cluster.brokers[1].kill().unwrap();
-            commit_in_vain();
+            commit_without_marker();
             cluster.brokers[0].kill().unwrap();
             cluster.brokers.iter_mut().for_each(|broker| broker.start().unwrap());
             Some(1)
         }
-        Fate::PartitionMoves => {
-            cluster.prefer(PATIENCE, |_| vec![1]).unwrap();
+        Fault::PartitionMoves => {
+            cluster.prefer(TIMEOUT, |_| vec![1]).unwrap();
             assert_eq!(producer.end(true), ErrorCode::None);
             Some(0)
         }
-        Fate::TopicIsDeleted => {
+        Fault::TopicIsDeleted => {
             cluster.brokers[1].kill().unwrap();
-            commit_in_vain();
+            commit_without_marker();
             cluster.corelog(&["topic", "delete", "t"]).unwrap();
             None
         }
@@ -83,34 +83,34 @@ fn check(fate: Fate, dialect: Dialect) {
 }
 
 #[test]
-fn a_marker_that_is_answered_late_completes_the_transaction() {
-    DIALECTS.into_iter().for_each(|it| check(Fate::LeaderStandsStill, it));
+fn delayed_marker_response_completes_the_transaction() {
+    TXN_VERSIONS.into_iter().for_each(|it| check(Fault::LeaderIsPaused, it));
 }
 
 #[test]
-fn a_marker_is_written_after_its_leader_and_its_coordinator_were_killed() {
-    DIALECTS.into_iter().for_each(|it| check(Fate::LeaderAndCoordinatorAreKilled, it));
+fn marker_is_written_after_leader_and_coordinator_are_killed() {
+    TXN_VERSIONS.into_iter().for_each(|it| check(Fault::LeaderAndCoordinatorAreKilled, it));
 }
 
 #[test]
-fn a_marker_follows_a_partition_that_has_moved() {
-    DIALECTS.into_iter().for_each(|it| check(Fate::PartitionMoves, it));
+fn marker_follows_a_reassigned_partition() {
+    TXN_VERSIONS.into_iter().for_each(|it| check(Fault::PartitionMoves, it));
 }
 
 #[test]
-fn a_topic_that_is_deleted_needs_no_marker() {
-    DIALECTS.into_iter().for_each(|it| check(Fate::TopicIsDeleted, it));
+fn deleted_topic_needs_no_marker() {
+    TXN_VERSIONS.into_iter().for_each(|it| check(Fault::TopicIsDeleted, it));
 }
 
 /// The sender may have timed out, resent the marker, and let the next transaction start.
 #[test]
-fn a_marker_that_may_have_been_held_up_counts_only_when_it_is_sent_again() {
-    if is_foreign() {
+fn possibly_delayed_marker_is_rejected_until_resent() {
+    if is_apache_kafka() {
         return;
     }
     let server = server();
     let mut coordinator = Peer::connect(server.plan.native);
-    let mut producer = Producer::begin(&server, "a", Dialect::Classic, 60_000);
+    let mut producer = Producer::begin(&server, "a", TxnVersion::V1, 60_000);
     assert_eq!(producer.send("1"), ErrorCode::None);
     let markers = vec![WritableTxnMarker {
         producer_id: producer.producer,
@@ -123,7 +123,7 @@ fn a_marker_that_may_have_been_held_up_counts_only_when_it_is_sent_again() {
     WriteTxnMarkersRequest { markers }.encode(&mut body, api.newest()).unwrap();
     let mut send = || coordinator.call(api.key(), api.newest().number, &body);
     std::thread::sleep(Duration::from_millis(10_100));
-    assert_eq!(refused(&send()), ErrorCode::RequestTimedOut);
+    assert_eq!(error_code_of(&send()), ErrorCode::RequestTimedOut);
     assert_eq!(settled_values(&server), [""; 0]);
     send();
     assert_eq!(settled_values(&server), ["1"]);
@@ -133,7 +133,7 @@ fn a_marker_that_may_have_been_held_up_counts_only_when_it_is_sent_again() {
 /// connection.
 fn send_to(cluster: &Cluster, leader: usize, producer: &mut Producer, value: &str) {
     let coordinator = std::mem::replace(&mut producer.client, connect(cluster, leader));
-    let sent = patiently(|| match producer.produce(value) {
+    let sent = with_retries(|| match producer.produce(value) {
         // The broker may learn that it is the leader slightly later than the others.
         ErrorCode::NotLeaderOrFollower => ErrorCode::NotEnoughReplicas,
         code => code,
@@ -144,7 +144,7 @@ fn send_to(cluster: &Cluster, leader: usize, producer: &mut Producer, value: &st
 
 /// Starts three brokers. The transaction coordinator is on broker 1, partition 0 of `t` on brokers
 /// 2 and 3, and partition 1 on brokers 2 and 1.
-fn three(name: &str) -> Option<Cluster> {
+fn three_brokers(name: &str) -> Option<Cluster> {
     let cluster = start_cluster(name, 3, SETTINGS)?;
     let mut client = connect(&cluster, 0);
     assert_eq!(client.create("t", 2, &[("min.insync.replicas", "1")]), ErrorCode::None);
@@ -154,15 +154,15 @@ fn three(name: &str) -> Option<Cluster> {
         ("t", _) => vec![2, 1],
         _ => vec![1],
     };
-    cluster.prefer(PATIENCE, order).unwrap();
+    cluster.prefer(TIMEOUT, order).unwrap();
     Some(cluster)
 }
 
 #[test]
-fn a_partition_that_cannot_commit_holds_up_no_other_marker() {
-    let Some(mut cluster) = three("markers-side-by-side") else { return };
+fn stalled_partition_does_not_delay_other_markers() {
+    let Some(mut cluster) = three_brokers("markers-side-by-side") else { return };
     let mut producers = [("a", 0), ("b", 1)].map(|(id, partition)| {
-        let producer = Producer::over(connect(&cluster, 0), id, Dialect::EpochEach, 60_000);
+        let producer = Producer::over(connect(&cluster, 0), id, TxnVersion::V2, 60_000);
         let mut producer = Producer { partition, ..producer };
         send_to(&cluster, 1, &mut producer, "1");
         producer
@@ -170,12 +170,15 @@ fn a_partition_that_cannot_commit_holds_up_no_other_marker() {
     // Pause the controller so that the paused follower stays in the ISR.
     cluster.coordinators[0].pause().unwrap();
     cluster.brokers[2].pause().unwrap();
-    let began = Instant::now();
+    let started_at = Instant::now();
     for producer in &mut producers {
         assert_eq!(producer.end(true), ErrorCode::None);
     }
     await_states(&mut connect(&cluster, 0), &["a PrepareCommit", "b CompleteCommit"]);
-    assert!(began.elapsed() < Duration::from_secs(9), "one try for the other marker takes 10 s");
+    assert!(
+        started_at.elapsed() < Duration::from_secs(9),
+        "one try for the other marker takes 10 s"
+    );
     cluster.coordinators[0].resume().unwrap();
     cluster.brokers[2].resume().unwrap();
     await_states(&mut connect(&cluster, 0), &["a CompleteCommit", "b CompleteCommit"]);
@@ -183,9 +186,9 @@ fn a_partition_that_cannot_commit_holds_up_no_other_marker() {
 }
 
 #[test]
-fn a_marker_that_an_unclean_election_takes_leaves_its_transaction_open_on_every_replica() {
-    let Some(mut cluster) = three("markers-unclean") else { return };
-    let mut producer = Producer::over(connect(&cluster, 0), "a", Dialect::EpochEach, 60_000);
+fn marker_lost_in_unclean_election_leaves_transaction_open_on_all_replicas() {
+    let Some(mut cluster) = three_brokers("markers-unclean") else { return };
+    let mut producer = Producer::over(connect(&cluster, 0), "a", TxnVersion::V2, 60_000);
     send_to(&cluster, 1, &mut producer, "aborted");
     cluster.brokers[2].stop().unwrap();
     assert_eq!(producer.end(false), ErrorCode::None);
@@ -194,7 +197,7 @@ fn a_marker_that_an_unclean_election_takes_leaves_its_transaction_open_on_every_
     await_states(&mut connect(&cluster, 0), &["a CompleteCommit"]);
     cluster.brokers[1].stop().unwrap();
     cluster.brokers[2].start().unwrap();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     // The election fails until the old leader is fenced.
     while !cluster
         .corelog(&["cluster", "elect", "--unclean", "t:0"])
@@ -203,12 +206,12 @@ fn a_marker_that_an_unclean_election_takes_leaves_its_transaction_open_on_every_
         assert!(Instant::now() < deadline, "no leader was elected");
     }
     cluster.brokers[1].start().unwrap();
-    cluster.prefer(PATIENCE, |it| vec![if it.topic == "t" { 2 } else { 1 }]).unwrap();
+    cluster.prefer(TIMEOUT, |it| vec![if it.topic == "t" { 2 } else { 1 }]).unwrap();
     let mut reader = connect(&cluster, 1);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while latest(&mut reader, 0) != 1 {
         assert!(Instant::now() < deadline, "the broker did not become leader");
     }
-    assert_eq!(read(&mut reader, true), Seen { values: vec![], ends: (0, 1) });
+    assert_eq!(read(&mut reader, true), ReadResult { values: vec![], ends: (0, 1) });
     end_cluster(cluster);
 }

@@ -21,9 +21,9 @@ fn join_classic(client: &mut Client) -> Joined {
         protocols: vec![JoinGroupRequestProtocol { name: "any", metadata: b"" }],
         ..JoinGroupRequest::default()
     };
-    let answer = client.ask(Api::JoinGroup, 3, &request);
-    let told = answer.read::<JoinGroupResponse<'_>>();
-    (told.error_code, told.member_id.to_owned(), told.generation_id)
+    let response = client.call(Api::JoinGroup, 3, &request);
+    let decoded = response.read::<JoinGroupResponse<'_>>();
+    (decoded.error_code, decoded.member_id.to_owned(), decoded.generation_id)
 }
 
 fn join_consumer(client: &mut Client) -> Joined {
@@ -35,26 +35,26 @@ fn join_consumer(client: &mut Client) -> Joined {
         topic_partitions: Some(Vec::new()),
         ..ConsumerGroupHeartbeatRequest::default()
     };
-    let answer = client.ask(Api::ConsumerGroupHeartbeat, 1, &request);
-    let told = answer.read::<ConsumerGroupHeartbeatResponse<'_>>();
-    (told.error_code, "one".to_owned(), told.member_epoch)
+    let response = client.call(Api::ConsumerGroupHeartbeat, 1, &request);
+    let decoded = response.read::<ConsumerGroupHeartbeatResponse<'_>>();
+    (decoded.error_code, "one".to_owned(), decoded.member_epoch)
 }
 
 #[test]
-fn offsets_of_a_stranger_or_of_another_generation_are_refused() {
+fn txn_offset_commit_from_unknown_member_or_generation_is_rejected() {
     for join in [join_classic, join_consumer] {
         let server = server();
         let mut client = server.connect();
         find(&mut client, "g");
         let mut joined = (ErrorCode::None, String::new(), 0);
-        let code = patiently(|| {
+        let code = with_retries(|| {
             joined = join(&mut client);
             joined.0
         });
         assert_eq!(code, ErrorCode::None);
         let (_, member, epoch) = joined;
-        for dialect in DIALECTS {
-            let mut producer = Producer::begin(&server, "a", dialect, 60_000);
+        for txn_version in TXN_VERSIONS {
+            let mut producer = Producer::begin(&server, "a", txn_version, 60_000);
             assert_eq!(producer.commit_offset_as((&member, epoch), 1), ErrorCode::None);
             assert_eq!(producer.commit_offset_as(("other", epoch), 2), ErrorCode::UnknownMemberId);
             assert_eq!(
@@ -62,7 +62,7 @@ fn offsets_of_a_stranger_or_of_another_generation_are_refused() {
                 ErrorCode::IllegalGeneration
             );
             assert_eq!(producer.end(true), ErrorCode::None);
-            patiently_stable(|| offset_of(&mut client, true).1);
+            retry_until_stable(|| offset_of(&mut client, true).1);
             assert_eq!(offset_of(&mut client, true), (1, ErrorCode::None));
         }
     }

@@ -10,7 +10,7 @@
 use protocol::kafka::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use tests::seeded::Seeded;
+use tests::seeded::SeededRng;
 use tests::wire::Wire;
 
 use super::*;
@@ -27,12 +27,12 @@ enum Message {
     Marker { partition: i32, committed: bool },
 }
 
-struct Story {
+struct Simulation {
     server: Server,
-    seeded: Seeded,
+    seeded: SeededRng,
     producer: Producer,
     /// The same producer on a connection that it has abandoned.
-    ghost: Producer,
+    zombie: Producer,
     /// Messages that may still be delivered, each with its producer epoch.
     network: Vec<(i16, Message)>,
     sequences: [i32; 2],
@@ -40,7 +40,7 @@ struct Story {
     values: [Vec<String>; 2],
     offset: i64,
     stable: [i64; 2],
-    late_refused: usize,
+    late_rejected: usize,
 }
 
 impl Producer {
@@ -64,69 +64,74 @@ impl Producer {
                     transaction_version: 2,
                 }];
                 let request = WriteTxnMarkersRequest { markers };
-                let answer = self.client.ask(Api::WriteTxnMarkers, 2, &request);
-                let body = answer.read::<WriteTxnMarkersResponse<'_>>();
+                let response = self.client.call(Api::WriteTxnMarkers, 2, &request);
+                let body = response.read::<WriteTxnMarkersResponse<'_>>();
                 body.markers[0].topics[0].partitions[0].error_code
             }
         }
     }
 }
 
-impl Story {
-    fn new(seed: u64, dialect: Dialect) -> Self {
+impl Simulation {
+    fn new(seed: u64, txn_version: TxnVersion) -> Self {
         let server = Server::start(&["--shards", "2"]);
         let mut client = server.connect();
         assert_eq!(client.create("t", 2, &[]), ErrorCode::None);
-        find_home(&mut client, "g");
-        let producer = Producer::begin(&server, "a", dialect, 60_000);
+        find_group_coordinator(&mut client, "g");
+        let producer = Producer::begin(&server, "a", txn_version, 60_000);
         Self {
             server,
-            seeded: Seeded::new(seed),
-            ghost: Producer { client, id: producer.id.clone(), ..producer },
+            seeded: SeededRng::new(seed),
+            zombie: Producer { client, id: producer.id.clone(), ..producer },
             producer,
             network: Vec::new(),
             sequences: [0; 2],
             values: Default::default(),
             offset: -1,
             stable: [0; 2],
-            late_refused: 0,
+            late_rejected: 0,
         }
     }
 
     /// Delivers a message successfully and records it for later replay.
     fn send(&mut self, message: Message) {
-        let (epoch, is_classic) = (self.producer.epoch, self.producer.dialect == Dialect::Classic);
+        let (epoch, is_classic) =
+            (self.producer.epoch, self.producer.txn_version == TxnVersion::V1);
         if let (true, Message::Batch { partition, .. }) = (is_classic, &message) {
             self.producer.partition = *partition;
-            assert_eq!(patiently(|| self.producer.add()), ErrorCode::None);
+            assert_eq!(with_retries(|| self.producer.add()), ErrorCode::None);
         }
-        assert_eq!(patiently(|| self.producer.deliver(&message)), ErrorCode::None, "{message:?}");
+        assert_eq!(
+            with_retries(|| self.producer.deliver(&message)),
+            ErrorCode::None,
+            "{message:?}"
+        );
         if !(is_classic && matches!(message, Message::Offset(_))) {
             self.network.push((epoch, message));
         }
     }
 
     /// Replays some old messages, then checks what readers see against the model.
-    fn haunt(&mut self) {
+    fn replay_and_check(&mut self) {
         while self.seeded.chance(60) {
             let back = self.seeded.below(self.network.len().min(RECENT) as u64) as usize;
             let (epoch, message) = &self.network[self.network.len() - 1 - back];
-            self.ghost.epoch = *epoch;
-            let code = self.ghost.deliver(message);
-            self.late_refused += usize::from(code.is_error());
+            self.zombie.epoch = *epoch;
+            let code = self.zombie.deliver(message);
+            self.late_rejected += usize::from(code.is_error());
             if code == ErrorCode::NetworkException {
                 // The broker closed the older connection. Move the open transaction to a newer one.
                 self.reconnect();
-                assert_eq!(patiently(|| self.producer.add()), ErrorCode::None);
+                assert_eq!(with_retries(|| self.producer.add()), ErrorCode::None);
             }
         }
         for (partition, at) in [(0, 0), (1, 1)] {
-            let seen = read_partition(&mut self.ghost.client, partition, true);
+            let seen = read_partition(&mut self.zombie.client, partition, true);
             assert!(self.values[at].starts_with(&seen.values), "{seen:?} of {:?}", self.values);
             assert!(seen.ends.0 >= self.stable[at], "{seen:?} after {:?}", self.stable);
             self.stable[at] = seen.ends.0;
         }
-        let (offset, code) = offset_of(&mut self.ghost.client, true);
+        let (offset, code) = offset_of(&mut self.zombie.client, true);
         assert!(code.retriable() || offset == self.offset, "{offset}, not {}", self.offset);
     }
 
@@ -139,16 +144,16 @@ impl Story {
     }
 
     fn transaction(&mut self, number: i64) {
-        let raises = self.producer.dialect == Dialect::EpochEach;
+        let raises = self.producer.txn_version == TxnVersion::V2;
         let (committed, mut values) = (self.seeded.chance(50), self.values.clone());
         for _ in 0..=self.seeded.below(3) {
             let (at, value, message) = self.batch(number);
             self.send(message);
             values[at].push(value);
-            self.haunt();
+            self.replay_and_check();
         }
         self.send(Message::Offset(number));
-        self.haunt();
+        self.replay_and_check();
         if raises && !committed {
             // The producer aborts because this batch is delayed.
             let (.., message) = self.batch(number);
@@ -167,22 +172,22 @@ impl Story {
             self.server.kill_and_restart();
             self.reconnect();
         }
-        self.haunt();
+        self.replay_and_check();
     }
 
     fn reconnect(&mut self) {
-        self.ghost.client = self.server.connect();
+        self.zombie.client = self.server.connect();
         // Ensure that the broker sees the zombie's connection first.
-        find_coordinator(&mut self.ghost.client, "a");
+        find_coordinator(&mut self.zombie.client, "a");
         self.producer.client = self.server.connect();
     }
 
-    fn judge(mut self) {
+    fn verify(mut self) {
         // InitProducerId waits until the id's last transaction is complete.
-        assert_eq!(patiently(|| self.producer.init(60_000)), ErrorCode::None);
-        patiently(|| offset_of(&mut self.producer.client, true).1);
+        assert_eq!(with_retries(|| self.producer.init(60_000)), ErrorCode::None);
+        with_retries(|| offset_of(&mut self.producer.client, true).1);
         assert_eq!(offset_of(&mut self.producer.client, true), (self.offset, ErrorCode::None));
-        assert!(self.late_refused > 0, "no late message was rejected");
+        assert!(self.late_rejected > 0, "no late message was rejected");
         let mut wire = Wire::connect(self.server.plan.kafka).unwrap();
         for (partition, values) in (0..).zip(&self.values) {
             let seen = read_partition(&mut self.producer.client, partition, true);
@@ -209,8 +214,8 @@ impl Story {
 }
 
 #[test]
-fn late_and_repeated_messages_change_no_verdict() {
-    if is_foreign() {
+fn delayed_and_duplicated_messages_do_not_change_outcomes() {
+    if is_apache_kafka() {
         return;
     }
     let seeds = match std::env::var("CORELOG_SEED").ok().and_then(|it| it.parse().ok()) {
@@ -218,10 +223,12 @@ fn late_and_repeated_messages_change_no_verdict() {
         None if std::env::var_os("CORELOG_LONG").is_some() => 1..=50,
         None => 1..=2,
     };
-    for (seed, dialect) in seeds.flat_map(|seed| DIALECTS.map(|dialect| (seed, dialect))) {
-        println!("seed {seed}, {dialect:?}");
-        let mut story = Story::new(seed, dialect);
-        (0..TRANSACTIONS).for_each(|number| story.transaction(number));
-        story.judge();
+    for (seed, txn_version) in
+        seeds.flat_map(|seed| TXN_VERSIONS.map(|txn_version| (seed, txn_version)))
+    {
+        println!("seed {seed}, {txn_version:?}");
+        let mut simulation = Simulation::new(seed, txn_version);
+        (0..TRANSACTIONS).for_each(|number| simulation.transaction(number));
+        simulation.verify();
     }
 }

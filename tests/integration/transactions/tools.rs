@@ -16,22 +16,22 @@ use protocol::kafka::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-use tests::place;
+use tests::paths;
 
-use super::{Dialect, Producer, server, settled};
+use super::{Producer, TxnVersion, server, settled};
 use crate::wire::Server;
 
 #[test]
 fn transactions_are_listed_described_and_ended_by_an_operator() {
     let server = server();
     let mut admin = server.connect();
-    let mut open = Producer::begin(&server, "open", Dialect::EpochEach, 60_000);
-    let idle = Producer::begin(&server, "idle", Dialect::Classic, 60_000);
+    let mut open = Producer::begin(&server, "open", TxnVersion::V2, 60_000);
+    let idle = Producer::begin(&server, "idle", TxnVersion::V1, 60_000);
     assert_eq!(open.send("no"), ErrorCode::None);
 
     let mut list = |request: &ListTransactionsRequest<'_>| {
-        let answer = admin.ask(Api::ListTransactions, 2, request);
-        let body = answer.read::<ListTransactionsResponse<'_>>();
+        let response = admin.call(Api::ListTransactions, 2, request);
+        let body = response.read::<ListTransactionsResponse<'_>>();
         let unknown: Vec<String> =
             body.unknown_state_filters.iter().map(|&it| it.to_owned()).collect();
         let mut listed: Vec<_> = body
@@ -60,16 +60,16 @@ fn transactions_are_listed_described_and_ended_by_an_operator() {
     assert_eq!(list(&ListTransactionsRequest { duration_filter: 60_000, ..all }).1, vec![]);
 
     let request = DescribeTransactionsRequest { transactional_ids: vec!["open", "unknown"] };
-    let answer = admin.ask(Api::DescribeTransactions, 0, &request);
-    let body = answer.read::<DescribeTransactionsResponse<'_>>();
+    let response = admin.call(Api::DescribeTransactions, 0, &request);
+    let body = response.read::<DescribeTransactionsResponse<'_>>();
     let found = &body.transaction_states[0];
     assert_eq!((found.transaction_state, found.transaction_timeout_ms), ("Ongoing", 60_000));
     assert_eq!((found.topics[0].topic, &found.topics[0].partitions[..]), ("t", &[0][..]));
     assert_eq!(body.transaction_states[1].error_code, ErrorCode::TransactionalIdNotFound);
 
     let topics = vec![TopicRequest { name: "t", partition_indexes: vec![0] }];
-    let answer = admin.ask(Api::DescribeProducers, 0, &DescribeProducersRequest { topics });
-    let body = answer.read::<DescribeProducersResponse<'_>>();
+    let response = admin.call(Api::DescribeProducers, 0, &DescribeProducersRequest { topics });
+    let body = response.read::<DescribeProducersResponse<'_>>();
     let writer = &body.topics[0].partitions[0].active_producers[0];
     assert_eq!((writer.producer_id, writer.current_txn_start_offset), (open.producer, 0));
 
@@ -83,8 +83,8 @@ fn transactions_are_listed_described_and_ended_by_an_operator() {
         transaction_version: 0,
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker] };
-    let answer = admin.ask(Api::WriteTxnMarkers, 1, &request);
-    let body = answer.read::<WriteTxnMarkersResponse<'_>>();
+    let response = admin.call(Api::WriteTxnMarkers, 1, &request);
+    let body = response.read::<WriteTxnMarkersResponse<'_>>();
     let codes: Vec<_> =
         body.markers[0].topics[0].partitions.iter().map(|it| it.error_code).collect();
     assert_eq!(codes, [ErrorCode::None, ErrorCode::UnknownTopicOrPartition]);
@@ -94,7 +94,7 @@ fn transactions_are_listed_described_and_ended_by_an_operator() {
 
 /// What `corelog transaction` prints.
 fn corelog(server: &Server, arguments: &[&str]) -> String {
-    let mut command = Command::new(place::corelog().unwrap());
+    let mut command = Command::new(paths::corelog().unwrap());
     command.arg("transaction").args(arguments);
     let output =
         command.args(["--bootstrap", &format!("127.0.0.1:{}", server.plan.kafka)]).output();
@@ -104,9 +104,9 @@ fn corelog(server: &Server, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn a_transaction_is_ended_by_its_id_and_its_producer_is_fenced() {
+fn abort_command_ends_transaction_and_fences_its_producer() {
     let server = server();
-    let mut open = Producer::begin(&server, "open", Dialect::EpochEach, 60_000);
+    let mut open = Producer::begin(&server, "open", TxnVersion::V2, 60_000);
     assert_eq!(open.send("no"), ErrorCode::None);
 
     let described = corelog(&server, &["describe", "open", "--json"]);

@@ -8,13 +8,13 @@ use super::*;
 
 /// An in-memory sink with a fixed capacity that treats every append as a separate write.
 struct Memory {
-    room: usize,
+    capacity: usize,
     batches: Vec<Vec<u8>>,
 }
 
 impl Sink for Memory {
-    fn has_room(&self, bytes: usize) -> bool {
-        bytes <= self.room
+    fn has_capacity(&self, bytes: usize) -> bool {
+        bytes <= self.capacity
     }
 
     fn append(&mut self, batch: &[u8]) -> std::io::Result<u64> {
@@ -28,7 +28,7 @@ fn topics() -> Topics {
 }
 
 fn memory() -> Memory {
-    Memory { room: 1 << 20, batches: Vec::new() }
+    Memory { capacity: 1 << 20, batches: Vec::new() }
 }
 
 fn batch(records: usize) -> Vec<u8> {
@@ -77,19 +77,19 @@ fn produced(
 }
 
 #[test]
-fn every_version_is_answered_as_declared_and_offsets_rise() {
+fn all_advertised_produce_versions_work_and_offsets_increase() {
     let (mut topics, mut sink) = (topics(), memory());
     for (turn, version) in (3..=8).enumerate() {
         let frame = request(version, 1, 2, &batch(10));
-        let answer = produced(&mut topics, &mut sink, version, &frame);
-        assert_eq!(answer, (ErrorCode::None, 10 * turn as i64), "version {version}");
+        let response = produced(&mut topics, &mut sink, version, &frame);
+        assert_eq!(response, (ErrorCode::None, 10 * turn as i64), "version {version}");
     }
     assert_eq!(sink.batches.len(), 6);
     assert_eq!(sink.batches[0], batch(10));
 }
 
 #[test]
-fn a_damaged_batch_and_a_strange_partition_are_refused() {
+fn corrupt_batch_and_unknown_partition_are_rejected() {
     let (mut topics, mut sink) = (topics(), memory());
     let mut damaged = batch(3);
     *damaged.last_mut().unwrap() ^= 1;
@@ -104,8 +104,8 @@ fn a_damaged_batch_and_a_strange_partition_are_refused() {
 }
 
 #[test]
-fn a_full_disk_takes_nothing_and_answers_nothing() {
-    let (mut topics, mut sink) = (topics(), Memory { room: 10, batches: Vec::new() });
+fn full_sink_appends_nothing_and_sends_no_response() {
+    let (mut topics, mut sink) = (topics(), Memory { capacity: 10, batches: Vec::new() });
     let mut out = Vec::new();
     let reply = topics.handle(&request(7, 1, 0, &batch(1)), &mut sink, &mut out).unwrap();
     assert!(matches!(reply, Reply::Full));
@@ -113,7 +113,7 @@ fn a_full_disk_takes_nothing_and_answers_nothing() {
 }
 
 #[test]
-fn acks_0_has_no_answer() {
+fn acks_0_gets_no_response() {
     let (mut topics, mut sink) = (topics(), memory());
     let mut out = Vec::new();
     let reply = topics.handle(&request(7, 0, 0, &batch(1)), &mut sink, &mut out).unwrap();
@@ -123,7 +123,7 @@ fn acks_0_has_no_answer() {
 }
 
 #[test]
-fn nonsense_is_an_error() {
+fn truncated_request_is_an_error() {
     let (mut topics, mut sink) = (topics(), memory());
     let whole = request(7, 1, 0, &batch(1));
     for cut in 0..whole.len() {

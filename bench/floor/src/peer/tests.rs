@@ -9,25 +9,25 @@ fn peer() -> Peer {
 
 /// Simulates a completed receive.
 fn receive(peer: &mut Peer, bytes: &[u8]) {
-    peer.room()[..bytes.len()].copy_from_slice(bytes);
+    peer.spare_capacity()[..bytes.len()].copy_from_slice(bytes);
     peer.received(bytes.len());
 }
 
 fn frame(peer: &Peer) -> std::ops::Range<usize> {
-    let Front::Frame(frame) = peer.front() else { panic!("no whole frame") };
+    let NextFrame::Frame(frame) = peer.next_frame() else { panic!("no whole frame") };
     frame
 }
 
 #[test]
-fn frames_are_split_wherever_the_bytes_were_cut() {
+fn frames_are_reassembled_across_reads() {
     let bytes = [&[0, 0, 0, 3], &b"abc"[..], &[0, 0, 0, 2], b"de"].concat();
     for cut in 0..bytes.len() {
         let mut peer = peer();
         let mut frames = Vec::new();
         for part in [&bytes[..cut], &bytes[cut..]] {
             receive(&mut peer, part);
-            while let Front::Frame(frame) = peer.front() {
-                frames.push(peer.work(&frame).0.to_vec());
+            while let NextFrame::Frame(frame) = peer.next_frame() {
+                frames.push(peer.buffers(&frame).0.to_vec());
                 peer.handled(&frame, None);
             }
         }
@@ -36,19 +36,19 @@ fn frames_are_split_wherever_the_bytes_were_cut() {
 }
 
 #[test]
-fn a_frame_too_large_is_known_by_its_length() {
+fn oversized_frame_is_detected_from_its_length_prefix() {
     let mut peer = peer();
     receive(&mut peer, &u32::MAX.to_be_bytes());
-    assert!(matches!(peer.front(), Front::TooLarge));
+    assert!(matches!(peer.next_frame(), NextFrame::TooLarge));
 }
 
 #[test]
-fn answers_leave_in_order_and_not_before_their_writes() {
+fn responses_are_sent_in_order_after_their_writes_complete() {
     let mut peer = peer();
     receive(&mut peer, &[&[0, 0, 0, 1, b'x'][..]; 4].concat());
-    for (answer, write) in [(b'1', Some(0)), (b'2', Some(1)), (b'3', None), (b'4', Some(1))] {
+    for (response, write) in [(b'1', Some(0)), (b'2', Some(1)), (b'3', None), (b'4', Some(1))] {
         let frame = frame(&peer);
-        peer.work(&frame).1.push(answer);
+        peer.buffers(&frame).1.push(response);
         peer.handled(&frame, write);
     }
     assert_eq!(peer.start_sending(), None);

@@ -22,7 +22,7 @@ pub(crate) struct BenchJob {
 }
 
 pub(crate) fn run(job: &BenchJob) -> Result<Outcome, PeersError> {
-    let mut command = Command::new(tests::place::corelog()?);
+    let mut command = Command::new(tests::paths::corelog()?);
     command.args(["bench", "produce", "--json", "-", "--warm-up", "1s"]);
     command.args(["--bootstrap", &job.target.bootstrap, "--topic", &job.target.topic]);
     command.args(["--partitions", &job.target.partitions.to_string()]);
@@ -30,8 +30,8 @@ pub(crate) fn run(job: &BenchJob) -> Result<Outcome, PeersError> {
     command.args(["--duration", &format!("{}ms", job.duration.as_millis())]);
     let output = command.stdin(Stdio::null()).output()?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        return Err(PeersError::Client(format!("corelog bench: {said}")));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        return Err(PeersError::Client(format!("corelog bench: {stderr}")));
     }
     let row: Value = serde_json::from_slice(&output.stdout)?;
     let mut outcome = Outcome::default();

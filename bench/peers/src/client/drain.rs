@@ -10,13 +10,13 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use usage::process::Usage;
 
 use super::payload::Payloads;
-use super::produce::{self, Notes};
+use super::produce::{self, ProducerStats};
 use super::{DrainJob, Outcome, Target, consume};
 use crate::PeersError;
 
 pub(crate) fn run(job: &DrainJob) -> Result<Outcome, PeersError> {
     let started = Instant::now();
-    let producer = produce::producer(&job.target, &job.producer, Notes::new(started, true))?;
+    let producer = produce::producer(&job.target, &job.producer, ProducerStats::new(started, true))?;
     let consumer = consume::consumer(&job.target, &job.consumer)?;
     let partitions = || 0..job.target.partitions;
     let mut left = consume::ends(&consumer, &job.target.topic, partitions())?;
@@ -62,7 +62,7 @@ pub(super) fn set_ratio(outcome: &mut Outcome) {
 }
 
 /// Stores the latencies recorded so far in `outcome` and resets the histogram.
-pub(super) fn take_latency(producer: &BaseProducer<Notes>, outcome: &mut Outcome, name: &str) {
+pub(super) fn take_latency(producer: &BaseProducer<ProducerStats>, outcome: &mut Outcome, name: &str) {
     if let Some(latency) = &producer.context().latency
         && let Ok(mut latency) = latency.lock()
     {
@@ -74,7 +74,7 @@ pub(super) fn take_latency(producer: &BaseProducer<Notes>, outcome: &mut Outcome
 /// Sends records of `record_bytes` bytes at `rate` per second until `stop` is set.
 pub(super) fn write(
     (target, record_bytes, rate): (&Target, usize, u64),
-    producer: &BaseProducer<Notes>,
+    producer: &BaseProducer<ProducerStats>,
     stop: &AtomicBool,
 ) -> Result<(), PeersError> {
     let began = Instant::now();

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tools_last_line_is_read() {
+    fn rate_is_parsed_from_the_summary_line() {
         let text = "100 records sent, 20.0 records/sec (0.02 MB/sec), 1.0 ms avg latency.\n\
             5000000 records sent, 123456.7 records/sec (120.56 MB/sec), 3.21 ms avg latency, \
             90.00 ms max latency, 2 ms 50th, 9 ms 95th, 20 ms 99th, 60 ms 99.9th.\n";
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn childrens_ticks_are_behind_ones_own() {
+    fn child_cpu_time_is_parsed_from_proc_stat() {
         let stat = "7 (a b) S 1 1 1 0 -1 4194304 10 0 0 0 123 45 150 50 20 0 1 0 1 1 1";
         assert!((children_seconds(stat) - 2.0).abs() < 1e-9);
     }

@@ -12,14 +12,14 @@ use rdkafka::message::Message;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
 use super::payload::Payloads;
-use super::produce::{self, Notes};
+use super::produce::{self, ProducerStats};
 use super::{LatencyJob, Outcome, consume};
 use crate::PeersError;
 
 /// Time allowed for consuming the last records.
-const TAIL: Duration = Duration::from_secs(30);
+const CONSUME_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for fetching watermarks.
-const SOON: Duration = Duration::from_secs(20);
+const WATERMARK_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) fn run(job: &LatencyJob) -> Result<Outcome, PeersError> {
     // Disable the default 50 us timer slack so that sleeps end on time. Failure is harmless.
@@ -27,7 +27,7 @@ pub(crate) fn run(job: &LatencyJob) -> Result<Outcome, PeersError> {
 
     let reader = job.consume.then(|| reader(job)).transpose()?;
     let started = Instant::now();
-    let notes = Notes::new(started, true);
+    let notes = ProducerStats::new(started, true);
     let producer = produce::producer(&job.target, &job.producer, notes)?;
     let stop = AtomicBool::new(false);
     let (lateness, read) = thread::scope(|scope| {
@@ -79,14 +79,14 @@ fn reader(job: &LatencyJob) -> Result<BaseConsumer, PeersError> {
     // The topic is empty, so its beginning is also its end.
     let partitions = 0..job.target.partitions;
     consume::assign(&consumer, &job.target.topic, partitions, rdkafka::Offset::Beginning)?;
-    consumer.fetch_watermarks(&job.target.topic, 0, SOON)?;
+    consumer.fetch_watermarks(&job.target.topic, 0, WATERMARK_TIMEOUT)?;
     Ok(consumer)
 }
 
 /// Sends each record at its scheduled time. Returns a histogram of scheduling delays.
 fn pace(
     job: &LatencyJob,
-    producer: &BaseProducer<Notes>,
+    producer: &BaseProducer<ProducerStats>,
     started: Instant,
 ) -> Result<Histogram<u64>, PeersError> {
     let mut lateness = super::histogram();
@@ -124,7 +124,7 @@ fn read_all(
     stop: &AtomicBool,
 ) -> Result<Histogram<u64>, PeersError> {
     let mut latency = super::histogram();
-    let deadline = started + job.warm_up + job.duration + TAIL;
+    let deadline = started + job.warm_up + job.duration + CONSUME_TIMEOUT;
     let mut left = total(job);
     while left > 0 && !stop.load(Ordering::Relaxed) {
         let Some(message) = consumer.poll(Duration::from_millis(200)) else {

@@ -23,7 +23,7 @@ const STATISTICS: Duration = Duration::from_millis(500);
 const STATISTICS_RARELY: Duration = Duration::from_secs(3);
 
 /// Statistics collected by the producer's callbacks.
-pub(crate) struct Notes {
+pub(crate) struct ProducerStats {
     started: Instant,
     /// Latency from scheduled send time to acknowledgement, if records are timed.
     pub(crate) latency: Option<Mutex<Histogram<u64>>>,
@@ -34,7 +34,7 @@ pub(crate) struct Notes {
     reports: AtomicU64,
 }
 
-impl Notes {
+impl ProducerStats {
     pub(crate) fn new(started: Instant, timed: bool) -> Self {
         Self {
             started,
@@ -53,7 +53,7 @@ impl Notes {
     }
 }
 
-impl ClientContext for Notes {
+impl ClientContext for ProducerStats {
     fn stats_raw(&self, statistics: &[u8]) {
         let Ok(report) = serde_json::from_slice::<serde_json::Value>(statistics) else { return };
         let brokers = report["brokers"].as_object();
@@ -66,7 +66,7 @@ impl ClientContext for Notes {
     }
 }
 
-impl ProducerContext for Notes {
+impl ProducerContext for ProducerStats {
     /// The record's scheduled send time in nanoseconds since the start, or 0 if it is not measured.
     type DeliveryOpaque = usize;
 
@@ -91,21 +91,21 @@ impl ProducerContext for Notes {
 pub(crate) fn producer(
     target: &Target,
     settings: &Settings,
-    notes: Notes,
-) -> Result<BaseProducer<Notes>, PeersError> {
+    stats: ProducerStats,
+) -> Result<BaseProducer<ProducerStats>, PeersError> {
     let mut config = super::config(target, settings);
     let interval = if target.partitions > 500 { STATISTICS_RARELY } else { STATISTICS };
     config.set("statistics.interval.ms", interval.as_millis().to_string());
-    if notes.latency.is_none() {
+    if stats.latency.is_none() {
         // Latency is not measured, so skip delivery reports for successful records.
         config.set("delivery.report.only.error", "true");
     }
-    Ok(BaseProducer::from_config_and_context(&config, notes)?)
+    Ok(BaseProducer::from_config_and_context(&config, stats)?)
 }
 
 /// Enqueues a record, waiting while librdkafka's queue is full.
 pub(crate) fn send(
-    producer: &BaseProducer<Notes>,
+    producer: &BaseProducer<ProducerStats>,
     record: BaseRecord<'_, [u8], [u8], usize>,
 ) -> Result<(), PeersError> {
     let mut record = record;
@@ -129,7 +129,7 @@ pub(crate) fn pause(producer: &BaseProducer<impl ProducerContext>) {
 }
 
 /// Waits until all records are acknowledged.
-pub(crate) fn finish(producer: &BaseProducer<Notes>) -> Result<(), PeersError> {
+pub(crate) fn finish(producer: &BaseProducer<ProducerStats>) -> Result<(), PeersError> {
     let deadline = Instant::now() + LIMIT;
     while producer.in_flight_count() > 0 {
         pause(producer);
@@ -147,20 +147,20 @@ pub(crate) fn finish(producer: &BaseProducer<Notes>) -> Result<(), PeersError> {
 }
 
 /// Waits for the next statistics report and returns the number of Produce requests and bytes sent.
-pub(crate) fn sent(producer: &BaseProducer<Notes>) -> (u64, u64) {
-    let notes = producer.context();
-    let seen = notes.reports.load(Ordering::Relaxed);
+pub(crate) fn sent(producer: &BaseProducer<ProducerStats>) -> (u64, u64) {
+    let stats = producer.context();
+    let seen = stats.reports.load(Ordering::Relaxed);
     let deadline = Instant::now() + 2 * STATISTICS_RARELY;
-    while notes.reports.load(Ordering::Relaxed) == seen && Instant::now() < deadline {
+    while stats.reports.load(Ordering::Relaxed) == seen && Instant::now() < deadline {
         producer.poll(Duration::from_millis(20));
     }
-    (notes.requests.load(Ordering::Relaxed), notes.sent_bytes.load(Ordering::Relaxed))
+    (stats.requests.load(Ordering::Relaxed), stats.sent_bytes.load(Ordering::Relaxed))
 }
 
 pub(crate) fn run(job: &ProduceJob) -> Result<Outcome, PeersError> {
     let started = Instant::now();
-    let producers: Vec<BaseProducer<Notes>> = (0..job.producers)
-        .map(|_| producer(&job.target, &job.settings, Notes::new(started, job.timed)))
+    let producers: Vec<BaseProducer<ProducerStats>> = (0..job.producers)
+        .map(|_| producer(&job.target, &job.settings, ProducerStats::new(started, job.timed)))
         .collect::<Result<_, _>>()?;
     let stop = AtomicBool::new(false);
     let seconds = thread::scope(|scope| {
@@ -211,7 +211,7 @@ pub(crate) fn run(job: &ProduceJob) -> Result<Outcome, PeersError> {
 /// Serves callbacks promptly so that their timestamps are accurate. Returns up to a second after
 /// `stop` is set: the poll timeout is long because each `poll` spins through its last millisecond
 /// (see [`pause`]) and many threads may be polling.
-pub(crate) fn poll_until(producer: &BaseProducer<Notes>, stop: &AtomicBool) {
+pub(crate) fn poll_until(producer: &BaseProducer<ProducerStats>, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         producer.poll(Duration::from_secs(1));
     }
@@ -219,7 +219,7 @@ pub(crate) fn poll_until(producer: &BaseProducer<Notes>, stop: &AtomicBool) {
 
 fn write(
     job: &ProduceJob,
-    producer: &BaseProducer<Notes>,
+    producer: &BaseProducer<ProducerStats>,
     number: u64,
     started: Instant,
 ) -> Result<(), PeersError> {

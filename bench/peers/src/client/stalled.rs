@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::produce::{self, Notes};
-use super::{Outcome, Settings, Target, drain, logins};
+use super::produce::{self, ProducerStats};
+use super::{Outcome, Settings, Target, drain, authentication};
 use crate::PeersError;
 
 /// The period over which the stalled connections are opened, at a steady rate.
@@ -38,7 +38,7 @@ pub(crate) struct StalledJob {
 
 pub(crate) fn run(job: &StalledJob) -> Result<Outcome, PeersError> {
     let started = Instant::now();
-    let producer = produce::producer(&job.target, &job.settings, Notes::new(started, true))?;
+    let producer = produce::producer(&job.target, &job.settings, ProducerStats::new(started, true))?;
     let stop = AtomicBool::new(false);
     let mut outcome = Outcome::default();
     thread::scope(|scope| {
@@ -78,7 +78,7 @@ pub(crate) fn run(job: &StalledJob) -> Result<Outcome, PeersError> {
 /// Opens the stalled connections. Each sends only the first half of its ClientHello.
 fn connect(job: &StalledJob) -> Result<Vec<TcpStream>, PeersError> {
     let mut hello = Vec::new();
-    logins::connection(&logins::tls(&job.ca)?)?.write_tls(&mut hello)?;
+    authentication::connection(&authentication::tls(&job.ca)?)?.write_tls(&mut hello)?;
     let half = &hello[..hello.len() / 2];
     let began = Instant::now();
     let connect = |number: usize| {

@@ -24,16 +24,16 @@ pub(crate) struct TransactionsJob {
 }
 
 /// A producer context that forwards delivery results to the waiting thread.
-struct Told(Sender<Option<KafkaError>>);
+struct DeliveryReporter(Sender<Option<KafkaError>>);
 
-impl ClientContext for Told {}
+impl ClientContext for DeliveryReporter {}
 
-impl ProducerContext for Told {
+impl ProducerContext for DeliveryReporter {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
         // The receiver is gone if it has timed out.
-        let _heard = self.0.send(result.as_ref().err().map(|(error, _)| error.clone()));
+        let _sent = self.0.send(result.as_ref().err().map(|(error, _)| error.clone()));
     }
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn run(job: &TransactionsJob) -> Result<Outcome, PeersError> {
     let mut config = super::config(&job.target, &Settings::new());
     config.set("transactional.id", &job.target.topic).set("linger.ms", "0");
     let (sender, delivered) = channel();
-    let producer = BaseProducer::from_config_and_context(&config, Told(sender))?;
+    let producer = BaseProducer::from_config_and_context(&config, DeliveryReporter(sender))?;
     let stop = AtomicBool::new(false);
     let mut outcome = Outcome::default();
     thread::scope(|scope| {
@@ -69,9 +69,9 @@ pub(crate) fn run(job: &TransactionsJob) -> Result<Outcome, PeersError> {
                 while producer.in_flight_count() > 0 {
                     thread::yield_now();
                 }
-                let asked = Instant::now();
+                let commit_started = Instant::now();
                 producer.commit_transaction(LIMIT)?;
-                commits.saturating_record(asked.elapsed().as_nanos() as u64);
+                commits.saturating_record(commit_started.elapsed().as_nanos() as u64);
                 count += 1;
             }
             outcome.set("seconds", began.elapsed().as_secs_f64());

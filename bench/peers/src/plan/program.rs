@@ -14,13 +14,13 @@ pub(crate) struct Program {
     /// The load that pre-fills the topic, for programs that only consume.
     pub(crate) backlog: Option<Produce>,
     /// Whether the program measures latency rather than CPU cost.
-    pub(crate) is_about_time: bool,
-    pub(crate) told: Told,
+    pub(crate) measures_latency: bool,
+    pub(crate) params: ProgramParams,
 }
 
 /// Parameters passed to a Java program; each program uses a subset.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-pub(crate) struct Told {
+pub(crate) struct ProgramParams {
     pub(crate) record_bytes: usize,
     /// Records per transaction, or records in the backlog.
     pub(crate) records: u64,
@@ -40,8 +40,8 @@ pub(crate) struct Told {
 
 impl Program {
     /// A program that uses one topic with one partition.
-    pub(super) const fn new(class: &'static str, told: Told) -> Self {
-        Self { class, topics: 1, partitions: 1, backlog: None, is_about_time: false, told }
+    pub(super) const fn new(class: &'static str, params: ProgramParams) -> Self {
+        Self { class, topics: 1, partitions: 1, backlog: None, measures_latency: false, params }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::program::seconds;
 use super::{
-    BULK, CPU_PER_MILLION, Figure, Load, Produce, Program, RECORDS, Told, Workload, absolute,
+    BULK, CPU_PER_MILLION, Figure, Load, Produce, Program, RECORDS, ProgramParams, Workload, absolute,
     beside, faster, kafka,
 };
 
@@ -12,26 +12,26 @@ const NUMBER: u8 = 17;
 const RECORD_BYTES: usize = 100;
 
 /// A load in which the group members consume a single-partition backlog.
-fn queue(told: Told, keys: u64) -> Load {
-    let told = Told { record_bytes: RECORD_BYTES, ..told };
+fn queue(params: ProgramParams, keys: u64) -> Load {
+    let params = ProgramParams { record_bytes: RECORD_BYTES, ..params };
     // Kafka delivers whole batches, regardless of how many records a member requests.
-    let batch_bytes = if told.synced { 4_096 } else { 16_384 };
+    let batch_bytes = if params.synced { 4_096 } else { 16_384 };
     let backlog = Produce { partitions: 1, record_bytes: RECORD_BYTES, keys, batch_bytes, ..BULK };
-    Load::Program(Program { backlog: Some(backlog), ..Program::new("Queue", told) })
+    Load::Program(Program { backlog: Some(backlog), ..Program::new("Queue", params) })
 }
 
 pub(super) fn workloads() -> Vec<Workload> {
     let implicit = |name, text, members| {
-        let told = Told { members, records: 7_000_000, ..Told::default() };
+        let params = ProgramParams { members, records: 7_000_000, ..ProgramParams::default() };
         let plain =
             absolute(("rate_per_consumer", "own records/s, this / one plain consumer"), 0.0);
         let figures = vec![faster(RECORDS, 2.0), Figure { limit: None, ..plain }];
-        seconds(NUMBER, name, text, queue(told, 0), figures)
+        seconds(NUMBER, name, text, queue(params, 0), figures)
     };
     let synced = |name, text, members| {
-        let told = Told { members, records: 500_000, synced: true, ..Told::default() };
+        let params = ProgramParams { members, records: 500_000, synced: true, ..ProgramParams::default() };
         let figures = vec![faster(RECORDS, 3.0), kafka(CPU_PER_MILLION, 0.35)];
-        seconds(NUMBER, name, text, queue(told, 0), figures)
+        seconds(NUMBER, name, text, queue(params, 0), figures)
     };
     vec![
         implicit("queue-1", "a share group on one partition, 1 member", 1),
@@ -44,10 +44,10 @@ pub(super) fn workloads() -> Vec<Workload> {
             "queue-latency",
             "2,000 records/s for 4 members that wait",
             Load::Program(Program {
-                is_about_time: true,
+                measures_latency: true,
                 ..Program::new(
                     "Deliveries",
-                    Told { record_bytes: 1_024, rate: 2_000, members: 4, ..Told::default() },
+                    ProgramParams { record_bytes: 1_024, rate: 2_000, members: 4, ..ProgramParams::default() },
                 )
             }),
             vec![
@@ -60,7 +60,7 @@ pub(super) fn workloads() -> Vec<Workload> {
             "queue-ordered",
             "16 members, 10,000 keys in order (Kafka: without order)",
             queue(
-                Told { members: 16, records: 7_000_000, ordered: true, ..Told::default() },
+                ProgramParams { members: 16, records: 7_000_000, ordered: true, ..ProgramParams::default() },
                 10_000,
             ),
             vec![

@@ -18,7 +18,7 @@ pub(crate) enum Secured {
     Consume,
     /// Repeatedly connects, completes the TLS handshake, authenticates and disconnects, with
     /// `clients` threads.
-    Logins {
+    Authentication {
         clients: usize,
     },
     /// Produces at a fixed rate while `others` connections stall in the TLS handshake.
@@ -50,7 +50,7 @@ pub(super) fn workloads() -> Vec<Workload> {
     let seconds = |name, text, load, figures| {
         program::seconds(NUMBER, name, text, Load::Secured(load), figures)
     };
-    let per_login: Vec<Figure> = vec![
+    let per_authentication: Vec<Figure> = vec![
         faster(("requests_per_cpu_s", "logins per CPU s"), 3.0),
         beside(("requests_per_s", "logins/s")),
     ];
@@ -75,8 +75,8 @@ pub(super) fn workloads() -> Vec<Workload> {
         seconds(
             "tls-logins",
             "new connections with TLS and SCRAM-SHA-512",
-            Secured::Logins { clients: 8 },
-            per_login,
+            Secured::Authentication { clients: 8 },
+            per_authentication,
         ),
         seconds(
             "tls-stalled",

@@ -1,14 +1,14 @@
 use super::*;
 
 #[test]
-fn names_are_told_apart_and_numbers_mean_all_of_a_row() {
+fn names_are_unique_and_a_number_selects_all_its_workloads() {
     let all = workloads();
     for (index, workload) in all.iter().enumerate() {
         assert!(all[..index].iter().all(|other| other.name != workload.name));
     }
-    let names = |asked: &[&str]| -> Vec<&str> {
-        let asked: Vec<String> = asked.iter().map(ToString::to_string).collect();
-        chosen(&asked, false).unwrap().iter().map(|workload| workload.name).collect()
+    let names = |requested: &[&str]| -> Vec<&str> {
+        let requested: Vec<String> = requested.iter().map(ToString::to_string).collect();
+        chosen(&requested, false).unwrap().iter().map(|workload| workload.name).collect()
     };
     assert_eq!(names(&["12"]), ["latency-5k", "latency-20k", "latency-5k-synced"]);
     assert_eq!(names(&["bulk-1k", "6"]), ["bulk-1k", "durable-16k"]);
@@ -17,7 +17,7 @@ fn names_are_told_apart_and_numbers_mean_all_of_a_row() {
 }
 
 #[test]
-fn the_short_mode_has_the_pairs_it_promises() {
+fn short_mode_has_enough_pairs() {
     let second_opinion = |workload: &Workload| matches!(workload.load, Load::Java(_));
     for workload in chosen(&[], false).unwrap() {
         if second_opinion(&workload) {

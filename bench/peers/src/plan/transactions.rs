@@ -1,7 +1,7 @@
 //! Transaction workloads.
 
 use super::program::seconds;
-use super::{Figure, Load, Program, Told, Workload, beside, faster, kafka};
+use super::{Figure, Load, Program, ProgramParams, Workload, beside, faster, kafka};
 
 const NUMBER: u8 = 16;
 
@@ -12,10 +12,10 @@ pub(super) fn workloads() -> Vec<Workload> {
             kafka(("cpu_us_per_request", "broker CPU us/transaction"), 0.35),
         ]
     };
-    let told = Told { record_bytes: 1_024, records: 1, ..Told::default() };
+    let params = ProgramParams { record_bytes: 1_024, records: 1, ..ProgramParams::default() };
     let thousand = |name, text, record_bytes| {
-        let program = Program::new("Transactions", Told { records: 1_000, record_bytes, ..told });
-        let load = Load::Program(Program { partitions: 10, is_about_time: true, ..program });
+        let program = Program::new("Transactions", ProgramParams { records: 1_000, record_bytes, ..params });
+        let load = Load::Program(Program { partitions: 10, measures_latency: true, ..program });
         let figures = vec![
             kafka(("commit_p99_us", "p99 us of a commit"), 0.5),
             beside(("transaction_p99_us", "p99 us from begin to committed")),
@@ -34,7 +34,7 @@ pub(super) fn workloads() -> Vec<Workload> {
             NUMBER,
             "txn-1-java",
             "the same by the Java client",
-            Load::Program(Program::new("Transactions", told)),
+            Load::Program(Program::new("Transactions", params)),
             rate(),
         ),
         thousand(
@@ -50,8 +50,8 @@ pub(super) fn workloads() -> Vec<Workload> {
             Load::Program(Program {
                 topics: 2,
                 partitions: 6,
-                is_about_time: true,
-                ..Program::new("Pipeline", Told { rate: 1_000, commit_ms: 100, ..told })
+                measures_latency: true,
+                ..Program::new("Pipeline", ProgramParams { rate: 1_000, commit_ms: 100, ..params })
             }),
             vec![
                 kafka(("e2e_p99_us", "p99 us until a reader of committed records has it"), 0.5),

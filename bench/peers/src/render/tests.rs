@@ -41,7 +41,7 @@ fn close(left: f64, right: f64) -> bool {
 }
 
 #[test]
-fn drift_that_both_sides_share_is_not_in_the_ratio() {
+fn common_drift_cancels_out_in_the_ratio() {
     let results = results(&bulk(), &eight_pairs(), false);
     assert_eq!(results.len(), 2);
     let [kafka, floor] = &results[..] else { unreachable!() };
@@ -54,7 +54,7 @@ fn drift_that_both_sides_share_is_not_in_the_ratio() {
 }
 
 #[test]
-fn the_control_is_of_the_same_system_next_to_itself() {
+fn control_compares_consecutive_runs_of_the_same_system() {
     let results = results(&bulk(), &eight_pairs(), false);
     let control = results[0].control.unwrap();
     // Corelog runs twice in a row between pairs 0 and 1, the floor server between pairs 1 and 2,
@@ -64,7 +64,7 @@ fn the_control_is_of_the_same_system_next_to_itself() {
 }
 
 #[test]
-fn a_workload_without_another_side_has_a_result() {
+fn workload_without_baseline_has_a_result() {
     let workload = plan::chosen(&["steady-100m".to_owned()], false).unwrap().remove(0);
     let runs: Vec<RunRow> =
         (0..8).map(|at| run(at, at, System::Corelog, &[("cost_per_full_speed", 1.5)])).collect();
@@ -73,7 +73,7 @@ fn a_workload_without_another_side_has_a_result() {
 }
 
 #[test]
-fn pairs_on_a_busy_machine_are_left_out() {
+fn pairs_on_a_busy_machine_are_discarded() {
     let mut runs = eight_pairs();
     for run in &mut runs {
         if run.pair == 3 && run.system == System::Kafka {
@@ -90,7 +90,7 @@ fn pairs_on_a_busy_machine_are_left_out() {
 }
 
 #[test]
-fn nothing_but_noise_is_told_and_marked() {
+fn all_noisy_pairs_are_reported_and_marked() {
     let mut runs = eight_pairs();
     for run in &mut runs {
         run.figures.insert("pressure".into(), 99.0);
@@ -102,14 +102,14 @@ fn nothing_but_noise_is_told_and_marked() {
 }
 
 #[test]
-fn half_a_pair_is_none() {
+fn incomplete_pair_is_ignored() {
     let mut runs = eight_pairs();
     runs.retain(|run| run.pair != 2 || run.system != System::Corelog);
     assert_eq!(kept_pairs(&runs), [0, 1, 3, 4, 5, 6, 7]);
 }
 
 #[test]
-fn rows_survive_their_file_and_the_table_has_its_columns() {
+fn rows_round_trip_and_table_has_all_columns() {
     let results = results(&bulk(), &eight_pairs(), false);
     let mut rows: Vec<Row> = eight_pairs().into_iter().map(Row::Run).collect();
     rows.extend(results.into_iter().map(Row::Result));
@@ -125,7 +125,7 @@ fn rows_survive_their_file_and_the_table_has_its_columns() {
 }
 
 #[test]
-fn what_was_added_later_stands_where_it_belongs() {
+fn results_are_sorted_and_revisions_are_merged() {
     let setting = |revision: &str, scale| {
         Row::Setting(Setting {
             mode: "full".into(),
@@ -152,7 +152,7 @@ fn what_was_added_later_stands_where_it_belongs() {
 }
 
 #[test]
-fn the_table_stands_between_its_markers() {
+fn table_is_written_between_markers() {
     let page = format!("before\n{BEGIN}\nold\n{END}\nafter\n");
     let text = between_markers(&page, "new\n").unwrap();
     assert_eq!(text, format!("before\n{BEGIN}\nnew\n{END}\nafter\n"));

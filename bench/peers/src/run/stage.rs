@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ::tests::reference;
 
-use super::{LOOK, Measured, Session, forget_page_cache, produce_job, rest};
+use super::{IDLE_SAMPLE, Measured, Session, drop_page_cache, produce_job, sample_idle};
 use crate::client::{
     BenchJob, ConsumeJob, DeviceJob, DrainJob, JavaJob, Job, LatencyJob, Target, TransactionsJob,
 };
@@ -115,7 +115,7 @@ impl<'a> Stage<'a> {
             Load::Partitions { partitions, load } => self.partitions(system, *partitions, load),
             Load::Drain => self.drain(system),
             Load::Failover => {
-                let quiet = rest(LOOK)?;
+                let quiet = sample_idle(IDLE_SAMPLE)?;
                 let target = self.session.target(system, 1, false)?;
                 let mut figures = failover::once(self.session.get_mut(system)?, &target)?;
                 figures.insert("pressure".into(), quiet.pressure);
@@ -225,7 +225,7 @@ impl<'a> Stage<'a> {
     fn drain(&mut self, system: System) -> Result<Measured, PeersError> {
         let target = self.session.target(system, 6, false)?;
         self.session.produce(system, &target, &plan::BULK, self.amount)?;
-        forget_page_cache()?;
+        drop_page_cache()?;
         let job = Job::Drain(DrainJob {
             target: target.clone(),
             before: Duration::from_secs(4),

@@ -6,12 +6,12 @@ fn outcome(figures: &[(&str, f64)]) -> Outcome {
     Outcome { figures, histograms: BTreeMap::new() }
 }
 
-fn spell(seconds: f64, busy: f64) -> Spell {
-    Spell { seconds, load: 1.0, pressure: 50.0, busy, stolen: 0.0, workers: 0.5 }
+fn activity(seconds: f64, busy: f64) -> MachineActivity {
+    MachineActivity { seconds, load: 1.0, pressure: 50.0, busy, stolen: 0.0, workers: 0.5 }
 }
 
 #[test]
-fn figures_are_what_was_used_over_what_was_done() {
+fn metrics_are_usage_divided_by_work() {
     let outcome = outcome(&[
         ("seconds", 4.0),
         ("records", 2e6),
@@ -27,7 +27,7 @@ fn figures_are_what_was_used_over_what_was_done() {
         involuntary_switches: 100,
         ..Usage::default()
     };
-    let figures = figures(&outcome, &used, &spell(4.0, 6.0));
+    let figures = figures(&outcome, &used, &activity(4.0, 6.0));
     for (name, wanted) in [
         ("cpu_s_per_gb", 1.5),
         ("cpu_us_per_request", 30.0),
@@ -47,13 +47,13 @@ fn figures_are_what_was_used_over_what_was_done() {
 }
 
 #[test]
-fn what_was_not_done_has_no_figure() {
-    let figures = figures(&outcome(&[("seconds", 1.0)]), &Usage::default(), &spell(1.0, 0.0));
+fn metrics_are_omitted_when_no_work_was_done() {
+    let figures = figures(&outcome(&[("seconds", 1.0)]), &Usage::default(), &activity(1.0, 0.0));
     assert!(!figures.contains_key("cpu_s_per_gb") && !figures.contains_key("cpu_us_per_request"));
 }
 
 #[test]
-fn a_slow_machine_gets_less_to_do_and_a_fast_one_no_more() {
+fn runs_are_shortened_but_never_lengthened() {
     assert_eq!(shortened(1e9, 2.0 * SHORT_RUN), 5e8);
     assert_eq!(shortened(1e9, 0.5 * SHORT_RUN), 1e9);
     // No duration was reported.
@@ -61,7 +61,7 @@ fn a_slow_machine_gets_less_to_do_and_a_fast_one_no_more() {
 }
 
 #[test]
-fn a_client_that_did_not_compress_is_noticed() {
+fn uncompressed_run_is_detected() {
     let lz4 = Produce { codec: "lz4", ..plan::BULK };
     let sent =
         |per_byte| (BTreeMap::from([("sent_per_byte".to_owned(), per_byte)]), BTreeMap::new());
@@ -71,7 +71,7 @@ fn a_client_that_did_not_compress_is_noticed() {
 }
 
 #[test]
-fn a_burn_of_a_process_beside_us_is_charged_to_it() {
+fn cpu_time_is_charged_to_the_process_that_used_it() {
     let mut child = Command::new("sh").args(["-c", "while :; do :; done"]).spawn().unwrap();
     let (before, own) = (Usage::of(child.id()).unwrap(), Usage::of(std::process::id()).unwrap());
     let machine = Machine::now().unwrap();

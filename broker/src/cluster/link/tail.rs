@@ -4,12 +4,12 @@
 use metadata::snapshot::SnapshotReader;
 use metadata::{Image, Record, log};
 use protocol::batch::RawBatch;
-use protocol::native::cluster::{FollowAnswer, Part};
+use protocol::native::cluster::{FollowResponse, SnapshotPart};
 use protocol::{BrokerId, Offset};
 
 /// The change carried by one metadata fetch response.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum News {
+pub(super) enum MetadataUpdate {
     /// No change, or a snapshot part other than the last.
     Nothing,
     /// New records that follow the previous image.
@@ -20,33 +20,36 @@ pub(super) enum News {
 
 /// The metadata that this broker has fetched so far.
 #[derive(Debug, Default)]
-pub(super) struct Tail {
+pub(super) struct MetadataTail {
     image: Image,
-    part: Option<Reading>,
+    part: Option<PartialSnapshot>,
 }
 
 /// A snapshot that has been partly received.
 #[derive(Debug)]
-struct Reading {
+struct PartialSnapshot {
     version: i64,
     batches: u32,
     reader: SnapshotReader,
 }
 
-impl Tail {
+impl MetadataTail {
     /// The image built from all records received so far.
     pub(super) fn image(&self) -> &Image {
         &self.image
     }
 
     /// Returns true while a snapshot is only partly received.
-    pub(super) fn is_reading(&self) -> bool {
+    pub(super) fn is_reading_snapshot(&self) -> bool {
         self.part.is_some()
     }
 
     /// Builds the next metadata fetch request for `broker`.
-    pub(super) fn question(&self, broker: BrokerId) -> protocol::native::cluster::Follow {
-        protocol::native::cluster::Follow {
+    pub(super) fn next_request(
+        &self,
+        broker: BrokerId,
+    ) -> protocol::native::cluster::FollowRequest {
+        protocol::native::cluster::FollowRequest {
             broker: broker.get(),
             version: self.image.version().get(),
             wait_ms: 0,
@@ -60,16 +63,20 @@ impl Tail {
     /// # Errors
     /// Fails if the payload is invalid or does not continue the current image. The caller then
     /// fetches again.
-    pub(super) fn take(&mut self, answer: FollowAnswer, payload: &[u8]) -> Result<News, String> {
-        match answer.snapshot {
-            Some(part) => self.take_part(answer.end, part, payload),
-            None => self.take_records(payload),
+    pub(super) fn apply_response(
+        &mut self,
+        response: FollowResponse,
+        payload: &[u8],
+    ) -> Result<MetadataUpdate, String> {
+        match response.snapshot {
+            Some(part) => self.apply_snapshot_part(response.end, part, payload),
+            None => self.apply_records(payload),
         }
     }
 
-    fn take_records(&mut self, payload: &[u8]) -> Result<News, String> {
+    fn apply_records(&mut self, payload: &[u8]) -> Result<MetadataUpdate, String> {
         let mut image = self.image.clone();
-        let mut news = Vec::new();
+        let mut new_records = Vec::new();
         for_each_batch(payload, |batch| {
             let begins = batch.base_offset();
             if begins > image.version() {
@@ -79,39 +86,50 @@ impl Tail {
             let known = image.version().since(begins) as usize;
             for record in records.into_iter().skip(known) {
                 image.apply(&record).map_err(|error| error.to_string())?;
-                news.push(record);
+                new_records.push(record);
             }
             Ok(())
         })?;
         self.image = image;
-        Ok(if news.is_empty() { News::Nothing } else { News::Records(news) })
+        Ok(if new_records.is_empty() {
+            MetadataUpdate::Nothing
+        } else {
+            MetadataUpdate::Records(new_records)
+        })
     }
 
-    fn take_part(&mut self, version: i64, part: Part, payload: &[u8]) -> Result<News, String> {
-        let goes_on = self
+    fn apply_snapshot_part(
+        &mut self,
+        version: i64,
+        part: SnapshotPart,
+        payload: &[u8],
+    ) -> Result<MetadataUpdate, String> {
+        let in_progress = self
             .part
             .take()
             .filter(|reading| (reading.version, reading.batches) == (version, part.first));
-        let mut reading = match goes_on {
+        let mut reading = match in_progress {
             Some(reading) => reading,
             None if part.first == 0 => {
-                Reading { version, batches: 0, reader: SnapshotReader::default() }
+                PartialSnapshot { version, batches: 0, reader: SnapshotReader::default() }
             }
-            None => return Err("the metadata snapshot does not start at its first batch".to_owned()),
+            None => {
+                return Err("the metadata snapshot does not start at its first batch".to_owned());
+            }
         };
         for_each_batch(payload, |batch| {
             reading.batches += 1;
             reading.reader.take(&batch).map_err(|error| error.to_string())
         })?;
-        if reading.batches < part.of {
+        if reading.batches < part.total {
             self.part = Some(reading);
-            return Ok(News::Nothing);
+            return Ok(MetadataUpdate::Nothing);
         }
         let snapshot = reading.reader.newest().filter(|it| it.version.get() == version);
         let snapshot = snapshot.ok_or("the metadata snapshot is incomplete")?;
         self.image = Image::restore(snapshot.version, &snapshot.records)
             .map_err(|error| error.to_string())?;
-        Ok(News::Replaced)
+        Ok(MetadataUpdate::Replaced)
     }
 }
 

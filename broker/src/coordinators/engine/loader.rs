@@ -14,11 +14,11 @@ use crate::shard::Shard;
 const READ_BYTES: usize = 1 << 20;
 
 /// An entry read from the partition during replay.
-pub(super) enum Found<'a> {
+pub(super) enum ReplayEntry<'a> {
     /// A record: the producer in whose transaction it was written, if it was.
     Record(Option<i64>, StoredRecord<'a>),
     /// A transaction marker: the producer ID, and whether the transaction was committed.
-    End(i64, bool),
+    Marker(i64, bool),
 }
 
 /// Passes every record of `log` below `end` to `replay`, in order. Returns the number of data
@@ -31,8 +31,8 @@ pub(super) async fn load(
     shard: &Shard,
     log: &Log,
     end: Offset,
-    skips_lost: bool,
-    mut replay: impl FnMut(Found<'_>, Now),
+    skip_lost: bool,
+    mut replay: impl FnMut(ReplayEntry<'_>, Now),
 ) -> Result<u64, String> {
     let mut count = 0;
     let mut from = log.log_start_offset();
@@ -40,9 +40,10 @@ pub(super) async fn load(
         let limit = ReadLimit { max_bytes: READ_BYTES, end, at_least_one: true };
         let read = match log.read(from, limit).await {
             Ok(read) => read,
-            Err(ReadError::Lost(lost)) if skips_lost => {
+            Err(ReadError::Lost(lost)) if skip_lost => {
                 tracing::error!(partition = %log.partition(), ?lost, "internal topic has lost records; skipping them during load");
-                from = Offset::new(lost.end).ok_or("lost offset range has an invalid end offset")?;
+                from =
+                    Offset::new(lost.end).ok_or("lost offset range has an invalid end offset")?;
                 continue;
             }
             Err(error) => return Err(error.to_string()),
@@ -55,37 +56,38 @@ pub(super) async fn load(
         let mut rest = bytes.as_slice();
         let mut next = from;
         while !rest.is_empty() {
-            let (batch, behind) = RawBatch::split_first(rest).map_err(|error| error.to_string())?;
+            let (batch, tail) = RawBatch::split_first(rest).map_err(|error| error.to_string())?;
             let batch = batch.check().map_err(|error| error.to_string())?;
             next = batch.base_offset().plus(batch.offset_count());
-            rest = behind;
+            rest = tail;
             let producer = batch.header().producer_id();
             if batch.is_control() {
                 if let Some((marker, _)) = ControlMarker::read(batch.header(), batch.record_bytes())
                 {
-                    replay(Found::End(producer, marker == ControlMarker::Commit), now);
+                    replay(ReplayEntry::Marker(producer, marker == ControlMarker::Commit), now);
                 }
                 continue;
             }
             let producer = batch.is_transactional().then_some(producer);
-            let unpacked;
+            let decompressed;
             let records = if batch.compression() == Compression::None {
                 batch.records()
             } else {
-                let packed = batch.record_bytes();
-                unpacked = decompress(batch.compression(), packed, output_limit(packed.len()))
-                    .map_err(|error| error.to_string())?;
-                Records::new(batch.header(), &unpacked)
+                let compressed = batch.record_bytes();
+                decompressed =
+                    decompress(batch.compression(), compressed, output_limit(compressed.len()))
+                        .map_err(|error| error.to_string())?;
+                Records::new(batch.header(), &decompressed)
             };
             for record in records {
                 let record = record.map_err(|error| error.to_string())?;
                 let header = record.headers.iter().find(|header| header.key == TOPIC_ID_HEADER);
                 let topic_id = header.and_then(|it| it.value?.try_into().ok()).map(TopicId::new);
                 let (key, value) = (record.key.unwrap_or_default(), record.value);
-                replay(Found::Record(producer, StoredRecord { key, value, topic_id }), now);
+                replay(ReplayEntry::Record(producer, StoredRecord { key, value, topic_id }), now);
                 count += 1;
             }
-            shard.world.turn_if_needed().await;
+            shard.world.yield_if_needed().await;
         }
         if next <= from {
             return Err(format!("no batch found at offset {from}"));

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_woken_once_and_in_order_and_only_earlier_times_move_them() {
+    fn timers_fire_once_in_order_and_only_move_earlier() {
         let woken = Sim::new(1).run(|world| async move {
             let timers = Rc::new(Timers::default());
             let woken = Rc::new(RefCell::new(Vec::new()));
@@ -93,12 +93,13 @@ mod tests {
             let at = |seconds| start + Duration::from_secs(seconds);
             let (mut a, mut b) = (Timer::NONE, Timer::NONE);
             timers.set(&"a", &mut a, at(5));
-            let (here, clock, noted) = (Rc::clone(&timers), world.clone(), Rc::clone(&woken));
+            let (task_timers, clock, fired) =
+                (Rc::clone(&timers), world.clone(), Rc::clone(&woken));
             world.spawn(TaskClass::Serve, async move {
                 let wake = |key: &&'static str| {
-                    noted.borrow_mut().push((*key, clock.now().since(start).as_secs()));
+                    fired.borrow_mut().push((*key, clock.now().since(start).as_secs()));
                 };
-                here.run(&clock, wake).await;
+                task_timers.run(&clock, wake).await;
             });
             world.sleep(Duration::from_secs(1)).await;
             timers.set(&"a", &mut a, at(9));

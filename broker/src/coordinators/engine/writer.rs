@@ -17,8 +17,8 @@ use protocol::{ErrorCode, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 use runtime::sync::Notify;
 use storage::TransactionEnd;
 
-use crate::partitions::append::{Appending, until_committed};
-use crate::partitions::partition::{Acks, Author};
+use crate::partitions::append::{PendingProduce, until_committed};
+use crate::partitions::partition::{Acks, BatchOrigin};
 use crate::shard::Shard;
 
 pub(crate) use state_machines::{Key, Records, TOPIC_ID_HEADER};
@@ -26,28 +26,28 @@ pub(crate) use state_machines::{Key, Records, TOPIC_ID_HEADER};
 /// A batch that has reached this size accepts no more entries.
 const BATCH_BYTES: usize = 256 * 1024;
 /// An entry larger than this gets its own batch, so that it cannot make a shared batch too large.
-const ALONE_BYTES: usize = 64 * 1024;
+const OWN_BATCH_BYTES: usize = 64 * 1024;
 /// Maximum number of queued bytes. Further writes are rejected with a retriable error.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// Timeout for replicating a write, the default of Kafka's `offsets.commit.timeout.ms`.
-const COMMIT_MS_MAX: i32 = 5_000;
+const COMMIT_TIMEOUT_MS: i32 = 5_000;
 
 /// Whether a write is the broker's own, part of a producer's transaction, or a transaction marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum WriteKind {
     /// A non-transactional write by the broker.
-    Own,
+    Plain,
     /// A write on behalf of a producer, as part of its transaction.
     InTransaction(ProducerId, ProducerEpoch),
     /// A transaction marker, which carries no data records.
-    End(TransactionEnd),
+    Marker(TransactionEnd),
 }
 
 struct Entry<T> {
-    kind: Kind,
+    kind: WriteKind,
     records: Records,
-    then: T,
+    completion: T,
 }
 
 /// The queue of records to be written to one partition.
@@ -74,15 +74,20 @@ impl<T> Writer<T> {
     ///
     /// # Errors
     /// The queue is full or the writer is closed. `completion` is returned with the error code.
-    pub(crate) fn put(&self, kind: Kind, records: Records, then: T) -> Result<(), (ErrorCode, T)> {
+    pub(crate) fn enqueue(
+        &self,
+        kind: WriteKind,
+        records: Records,
+        completion: T,
+    ) -> Result<(), (ErrorCode, T)> {
         if self.closed.get() {
-            return Err((ErrorCode::NotCoordinator, then));
+            return Err((ErrorCode::NotCoordinator, completion));
         }
         if self.waiting_bytes.get() > WAITING_BYTES_MAX {
-            return Err((ErrorCode::CoordinatorNotAvailable, then));
+            return Err((ErrorCode::CoordinatorNotAvailable, completion));
         }
         self.waiting_bytes.set(self.waiting_bytes.get() + records.size());
-        self.waiting.borrow_mut().push_back(Entry { kind, records, then });
+        self.waiting.borrow_mut().push_back(Entry { kind, records, completion });
         self.changed.notify_all();
         Ok(())
     }
@@ -99,7 +104,7 @@ impl<T> Writer<T> {
         &self,
         shard: &Rc<Shard>,
         partition: TopicPartition,
-        settle: impl Fn(T, Result<(), ErrorCode>),
+        complete: impl Fn(T, Result<(), ErrorCode>),
     ) {
         loop {
             let entries = self.next_batch();
@@ -110,18 +115,18 @@ impl<T> Writer<T> {
                 self.changed.notified().await;
                 continue;
             }
-            if !matches!(entries[0].kind, Kind::End(_)) {
-                shard.room().await;
+            if !matches!(entries[0].kind, WriteKind::Marker(_)) {
+                shard.wait_for_capacity().await;
             }
             let outcome = match entries[0].kind {
                 // This broker may also lead the next epoch, with a new state machine that would
                 // never replay these records.
                 _ if self.closed.get() => Err(ErrorCode::NotCoordinator),
-                Kind::End(end) => end_transaction(shard, partition, &end).await,
+                WriteKind::Marker(end) => end_transaction(shard, partition, &end).await,
                 kind => append(shard, partition, kind, &entries).await,
             };
             for entry in entries {
-                settle(entry.then, outcome);
+                complete(entry.completion, outcome);
             }
         }
     }
@@ -135,14 +140,14 @@ impl<T> Writer<T> {
             && let Some(next) = waiting.front()
         {
             let size = next.records.size();
-            let joins = batch.first().is_none_or(|first| first.kind == next.kind);
-            if !joins || !batch.is_empty() && size > ALONE_BYTES {
+            let same_kind = batch.first().is_none_or(|first| first.kind == next.kind);
+            if !same_kind || !batch.is_empty() && size > OWN_BATCH_BYTES {
                 break;
             }
-            let is_end = matches!(next.kind, Kind::End(_));
+            let is_marker = matches!(next.kind, WriteKind::Marker(_));
             bytes += size;
             batch.extend(waiting.pop_front());
-            if is_end || size > ALONE_BYTES {
+            if is_marker || size > OWN_BATCH_BYTES {
                 break;
             }
         }
@@ -155,11 +160,11 @@ impl<T> Writer<T> {
 async fn append<T>(
     shard: &Rc<Shard>,
     partition: TopicPartition,
-    kind: Kind,
+    kind: WriteKind,
     entries: &[Entry<T>],
 ) -> Result<(), ErrorCode> {
     let mut builder = BatchBuilder::new(Compression::None);
-    if let Kind::InTransaction(id, epoch) = kind {
+    if let WriteKind::InTransaction(id, epoch) = kind {
         // The broker writes on behalf of the producer, outside the producer's sequence numbering.
         builder.set_producer(id, epoch, -1).set_transactional();
     }
@@ -175,16 +180,16 @@ async fn append<T>(
     let mut bytes = Vec::new();
     builder.build(&mut bytes).map_err(too_large)?;
     let frame = Bytes::from(bytes);
-    let mut appending = Appending::new(Acks::InSync, Author::Broker);
-    appending.wait_at_most(COMMIT_MS_MAX);
+    let mut appending = PendingProduce::new(Acks::InSync, BatchOrigin::Broker);
+    appending.set_timeout(COMMIT_TIMEOUT_MS);
     appending.append(shard, partition, &frame, &frame);
     appending.dispatch(shard);
     appending.settle(shard).await;
     match appending.outcomes().first() {
-        Some(Ok(_landed)) => Ok(()),
-        Some(Err(refusal)) => {
-            tracing::warn!(%partition, code = %refusal.code, "failed to write records to internal topic");
-            Err(told(refusal.code))
+        Some(Ok(_appended)) => Ok(()),
+        Some(Err(error)) => {
+            tracing::warn!(%partition, code = %error.code, "failed to write records to internal topic");
+            Err(map_append_error(error.code))
         }
         None => Err(ErrorCode::UnknownServerError),
     }
@@ -197,13 +202,13 @@ async fn end_transaction(
     end: &TransactionEnd,
 ) -> Result<(), ErrorCode> {
     let partition = shard.partition(id).ok_or(ErrorCode::NotLeaderOrFollower)?;
-    let placed = partition.end_transaction(shard, end).map_err(|refusal| refusal.code)?;
-    let patience = Duration::from_millis(u64::from(COMMIT_MS_MAX.unsigned_abs()));
-    until_committed(shard, partition, &placed, patience).await
+    let appended = partition.end_transaction(shard, end).map_err(|error| error.code)?;
+    let timeout = Duration::from_millis(u64::from(COMMIT_TIMEOUT_MS.unsigned_abs()));
+    until_committed(shard, partition, &appended, timeout).await
 }
 
 /// Maps an append error to the error code that is returned to clients, as Kafka does.
-const fn told(code: ErrorCode) -> ErrorCode {
+const fn map_append_error(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotEnoughReplicas
@@ -244,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_shares_a_batch_with_no_other_and_its_end_with_nothing() {
+    fn transactions_and_markers_get_separate_batches() {
         let writer = Writer::default();
         let (one, two) = (ProducerId::new(1).expect("an id"), ProducerId::new(2).expect("an id"));
         let epoch = ProducerEpoch::new(0).expect("an epoch");
@@ -253,32 +258,43 @@ mod tests {
             epoch,
             committed: true,
             coordinator_epoch: 0,
-            raises_epoch: false,
+            bumps_epoch: false,
         };
-        let (first, second) = (Kind::InTransaction(one, epoch), Kind::InTransaction(two, epoch));
-        let kinds = [Kind::Own, first, first, second, Kind::End(end), Kind::End(end), Kind::Own];
+        let (first, second) =
+            (WriteKind::InTransaction(one, epoch), WriteKind::InTransaction(two, epoch));
+        let kinds = [
+            WriteKind::Plain,
+            first,
+            first,
+            second,
+            WriteKind::Marker(end),
+            WriteKind::Marker(end),
+            WriteKind::Plain,
+        ];
         for kind in kinds {
-            assert!(writer.put(kind, records(10), ()).is_ok());
+            assert!(writer.enqueue(kind, records(10), ()).is_ok());
         }
         let expected = [vec![10], vec![10, 10], vec![10], vec![10], vec![10], vec![10]];
         assert_eq!(sizes(&writer), expected);
     }
 
     #[test]
-    fn small_entries_share_a_batch_and_large_ones_go_alone() {
+    fn small_entries_share_a_batch_and_large_entries_get_their_own() {
         let writer = Writer::default();
-        for bytes in [10, 20, ALONE_BYTES + 1, 30, ALONE_BYTES, 40] {
-            assert!(writer.put(Kind::Own, records(bytes), ()).is_ok());
+        for bytes in [10, 20, OWN_BATCH_BYTES + 1, 30, OWN_BATCH_BYTES, 40] {
+            assert!(writer.enqueue(WriteKind::Plain, records(bytes), ()).is_ok());
         }
-        let expected = [vec![10, 20], vec![ALONE_BYTES + 1], vec![30, ALONE_BYTES, 40]];
+        let expected = [vec![10, 20], vec![OWN_BATCH_BYTES + 1], vec![30, OWN_BATCH_BYTES, 40]];
         assert_eq!(sizes(&writer), expected);
         assert_eq!(writer.waiting_bytes.get(), 0);
     }
 
     #[test]
-    fn too_much_that_waits_is_refused_and_so_is_all_after_the_end() {
+    fn writes_are_rejected_when_queue_is_full_or_closed() {
         let writer = Writer::default();
-        let put = |bytes| writer.put(Kind::Own, records(bytes), ()).map_err(|(code, _then)| code);
+        let put = |bytes| {
+            writer.enqueue(WriteKind::Plain, records(bytes), ()).map_err(|(code, _completion)| code)
+        };
         assert_eq!(put(WAITING_BYTES_MAX + 1), Ok(()));
         assert_eq!(put(1), Err(ErrorCode::CoordinatorNotAvailable));
         writer.close();

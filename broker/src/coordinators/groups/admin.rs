@@ -5,17 +5,17 @@ use std::rc::Rc;
 use protocol::ErrorCode;
 use runtime::sync::oneshot;
 
-use super::classic::Described;
+use super::classic::ClassicMemberDescription;
 use super::consumer;
-use super::home::{Home, Kind};
+use super::state::{GroupKind, GroupPartition};
 use super::{expire, share_members};
-use crate::coordinators::engine::{at_all_homes, at_home};
+use crate::coordinators::engine::{with_all_coordinators, with_coordinator};
 use crate::coordinators::shares;
 use crate::shard::Shard;
 
 /// One entry of a ListGroups response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Listed {
+pub(crate) struct GroupListing {
     pub(crate) id: String,
     pub(crate) protocol_type: String,
     pub(crate) state: &'static str,
@@ -24,42 +24,42 @@ pub(crate) struct Listed {
 
 /// A classic group as reported by DescribeGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct ClassicGroupDescription {
     pub(crate) state: &'static str,
     pub(crate) protocol_type: String,
     pub(crate) protocol: String,
-    pub(crate) members: Vec<Described>,
+    pub(crate) members: Vec<ClassicMemberDescription>,
 }
 
 /// Lists all groups that this broker coordinates.
 ///
 /// # Errors
 /// A partition of `__consumer_offsets` is still loading or was closed.
-pub(crate) async fn list(shard: &Rc<Shard>) -> Result<Vec<Listed>, ErrorCode> {
-    let lists = at_all_homes(shard, |home: &Home| {
-        let groups = home.machine.groups.borrow();
-        let one = |(id, group): (&Rc<str>, &super::Group)| {
+pub(crate) async fn list(shard: &Rc<Shard>) -> Result<Vec<GroupListing>, ErrorCode> {
+    let lists = with_all_coordinators(shard, |context: &GroupPartition| {
+        let groups = context.machine.groups.borrow();
+        let to_listing = |(id, group): (&Rc<str>, &super::Group)| {
             let id = id.as_ref().to_owned();
             match &group.kind {
-                Kind::Classic(classic) => Listed {
+                GroupKind::Classic(classic) => GroupListing {
                     id,
                     protocol_type: classic.protocol_type().unwrap_or_default().to_owned(),
                     state: classic.state().name(),
                     kind: "classic",
                 },
-                Kind::Consumer(consumer) => Listed {
+                GroupKind::Consumer(consumer) => GroupListing {
                     id,
                     protocol_type: "consumer".to_owned(),
                     state: consumer.state().name(),
                     kind: "consumer",
                 },
-                Kind::Share(share) => Listed {
+                GroupKind::Share(share) => GroupListing {
                     id,
                     protocol_type: "share".to_owned(),
                     state: share.state(),
                     kind: "share",
                 },
-                Kind::Streams(streams) => Listed {
+                GroupKind::Streams(streams) => GroupListing {
                     id,
                     protocol_type: "streams".to_owned(),
                     state: streams.state(),
@@ -67,7 +67,7 @@ pub(crate) async fn list(shard: &Rc<Shard>) -> Result<Vec<Listed>, ErrorCode> {
                 },
             }
         };
-        groups.iter().map(one).collect::<Vec<_>>()
+        groups.iter().map(to_listing).collect::<Vec<_>>()
     });
     Ok(lists.await?.into_iter().flatten().collect())
 }
@@ -80,12 +80,12 @@ pub(crate) async fn list(shard: &Rc<Shard>) -> Result<Vec<Listed>, ErrorCode> {
 pub(crate) async fn describe_consumer(
     shard: &Rc<Shard>,
     group: &str,
-) -> Result<consumer::Described, ErrorCode> {
+) -> Result<consumer::ConsumerGroupDescription, ErrorCode> {
     let id = group.to_owned();
-    at_home(shard, group, move |_there, home: Rc<Home>| async move {
-        match home.machine.groups.borrow().get(id.as_str()).map(|group| &group.kind) {
-            Some(Kind::Consumer(consumer)) => Ok(consumer.describe()),
-            Some(Kind::Classic(_) | Kind::Share(_) | Kind::Streams(_)) | None => {
+    with_coordinator(shard, group, move |_owner_shard, context: Rc<GroupPartition>| async move {
+        match context.machine.groups.borrow().get(id.as_str()).map(|group| &group.kind) {
+            Some(GroupKind::Consumer(consumer)) => Ok(consumer.describe()),
+            Some(GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_)) | None => {
                 Err(ErrorCode::GroupIdNotFound)
             }
         }
@@ -98,15 +98,18 @@ pub(crate) async fn describe_consumer(
 /// # Errors
 /// The group does not exist or has another type, or its group coordinator is not available on this
 /// broker.
-pub(crate) async fn describe(shard: &Rc<Shard>, group: &str) -> Result<Seen, ErrorCode> {
+pub(crate) async fn describe(
+    shard: &Rc<Shard>,
+    group: &str,
+) -> Result<ClassicGroupDescription, ErrorCode> {
     let id = group.to_owned();
-    at_home(shard, group, move |_there, home: Rc<Home>| async move {
-        let groups = home.machine.groups.borrow();
+    with_coordinator(shard, group, move |_owner_shard, context: Rc<GroupPartition>| async move {
+        let groups = context.machine.groups.borrow();
         let group = groups.get(id.as_str()).ok_or(ErrorCode::GroupIdNotFound)?;
-        let Kind::Classic(classic) = &group.kind else {
+        let GroupKind::Classic(classic) = &group.kind else {
             return Err(ErrorCode::GroupIdNotFound);
         };
-        Ok(Seen {
+        Ok(ClassicGroupDescription {
             state: classic.state().name(),
             protocol_type: classic.protocol_type().unwrap_or_default().to_owned(),
             protocol: classic.stable_protocol().unwrap_or_default().to_owned(),
@@ -126,21 +129,21 @@ pub(crate) async fn delete(shard: &Rc<Shard>, group: &str) -> Result<(), ErrorCo
         if !share.members.is_empty() {
             return Err(ErrorCode::NonEmptyGroup);
         }
-        shares::forget(shard, group, &share.places).await?;
+        shares::delete_state(shard, group, &share.partitions).await?;
     }
     let id: String = group.to_owned();
-    at_home(shard, group, move |there, home: Rc<Home>| async move {
+    with_coordinator(shard, group, move |owner_shard, context: Rc<GroupPartition>| async move {
         let idle = {
-            let groups = home.machine.groups.borrow();
+            let groups = context.machine.groups.borrow();
             let group = groups.get(id.as_str()).ok_or(ErrorCode::GroupIdNotFound)?;
             group.kind.is_idle()
         };
         if !idle {
             return Err(ErrorCode::NonEmptyGroup);
         }
-        let (done, answer) = oneshot();
-        expire::remove(&home, &there, &Rc::from(id), Some(done));
-        answer.await.map_err(|_closed| ErrorCode::NotCoordinator)?
+        let (done, response) = oneshot();
+        expire::remove(&context, &owner_shard, &Rc::from(id), Some(done));
+        response.await.map_err(|_closed| ErrorCode::NotCoordinator)?
     })
     .await
 }

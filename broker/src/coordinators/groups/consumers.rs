@@ -9,13 +9,16 @@ use metadata::{Image, Resource};
 use protocol::{ErrorCode, TopicId};
 use uuid::Builder;
 
-use super::consumer::{Beat, Partitions, Refusal, Told, Topics, compile_expression};
-use super::home::Home;
+use super::consumer::{
+    ConsumerHeartbeat, ConsumerHeartbeatResult, GroupError, Partitions, TopicCatalog,
+    compile_topic_regex,
+};
 use super::migration;
-use crate::coordinators::engine::at_home;
+use super::state::GroupPartition;
+use crate::coordinators::engine::with_coordinator;
 use crate::shard::Shard;
+use crate::shard::acl_subject::AclSubject;
 use crate::shard::limits::{self, Limit};
-use crate::shard::who::Who;
 
 /// A ConsumerGroupHeartbeat request in a form that can be sent between shards. Fields that are
 /// `None` are unchanged.
@@ -30,67 +33,76 @@ pub(crate) struct HeartbeatRequest {
     pub(crate) client_id: String,
     pub(crate) client_host: String,
     pub(crate) rebalance_timeout: Option<Duration>,
-    pub(crate) names: Option<Vec<String>>,
-    pub(crate) expression: Option<String>,
+    pub(crate) topic_names: Option<Vec<String>>,
+    pub(crate) topic_regex: Option<String>,
     pub(crate) assignor: Option<String>,
     pub(crate) owned: Option<Partitions>,
     /// The requesting client, if ACLs may hide topics from it.
-    pub(crate) who: Option<Arc<Who>>,
+    pub(crate) who: Option<Arc<AclSubject>>,
 }
 
 /// Handles a ConsumerGroupHeartbeat request on the shard that owns the group.
-pub(crate) async fn heartbeat(shard: &Rc<Shard>, request: HeartbeatRequest) -> Told {
+pub(crate) async fn heartbeat(
+    shard: &Rc<Shard>,
+    request: HeartbeatRequest,
+) -> ConsumerHeartbeatResult {
     let group = request.group.clone();
-    let told = at_home(shard, &group, move |there, home: Rc<Home>| {
-        // Submit outside the future, so that heartbeats are processed in arrival order.
-        let asked = ask(&there, &home, request);
-        async move {
-            match asked {
-                Ok(answer) => {
-                    let response = answer.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
-                    if response.code == ErrorCode::GroupMaxSizeReached {
-                        limits::reached(&there, Limit::ConsumerGroupSize);
+    let result =
+        with_coordinator(shard, &group, move |owner_shard, context: Rc<GroupPartition>| {
+            // Submit outside the future, so that heartbeats are processed in arrival order.
+            let submitted = submit_heartbeat(&owner_shard, &context, request);
+            async move {
+                match submitted {
+                    Ok(response) => {
+                        let response =
+                            response.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
+                        if response.code == ErrorCode::GroupMaxSizeReached {
+                            limits::reached(&owner_shard, Limit::ConsumerGroupSize);
+                        }
+                        Ok(response)
                     }
-                    Ok(response)
+                    Err(error) => Ok(ConsumerHeartbeatResult::error(error)),
                 }
-                Err(refusal) => Ok(Told::refused(refusal)),
             }
-        }
-    });
-    told.await.unwrap_or_else(|code| Told::refused(code.into()))
+        });
+    result.await.unwrap_or_else(|code| ConsumerHeartbeatResult::error(code.into()))
 }
 
-fn ask(
+fn submit_heartbeat(
     shard: &Shard,
-    home: &Home,
+    context: &GroupPartition,
     request: HeartbeatRequest,
-) -> Result<runtime::sync::OneReceiver<Told>, Refusal> {
+) -> Result<runtime::sync::OneshotReceiver<ConsumerHeartbeatResult>, GroupError> {
     let group = request.group.clone();
     if request.epoch == 0 {
         // An invalid request must not change the group's protocol.
-        if let Some(expression) = &request.expression {
-            compile_expression(expression)?;
+        if let Some(topic_regex) = &request.topic_regex {
+            compile_topic_regex(topic_regex)?;
         }
-        migration::make_consumer(shard, home, &group)?;
+        migration::ensure_consumer_group(shard, context, &group)?;
     }
-    let topics = Described { shard, image: shard.view.image(), who: request.who.clone() };
-    let beat = to_beat(shard, home, request);
-    let joins = beat.epoch == 0;
-    let (asker, answer) = home.await_beat();
-    let asked = home.with_consumer(shard, &group, |consumer, now, out| {
-        consumer.heartbeat(now, asker, beat, &topics, out);
+    let topics = AuthorizedTopics { shard, image: shard.view.image(), who: request.who.clone() };
+    let heartbeat = to_heartbeat(shard, context, request);
+    let joins = heartbeat.epoch == 0;
+    let (waiter, response) = context.await_heartbeat();
+    let submitted = context.with_consumer(shard, &group, |consumer, now, out| {
+        consumer.heartbeat(now, waiter, heartbeat, &topics, out);
     });
-    asked.map_err(|code| Refusal {
+    submitted.map_err(|code| GroupError {
         code,
         message: "There is no such group of the consumer protocol.",
     })?;
     if joins {
-        home.observe_size(shard, &group);
+        context.observe_size(shard, &group);
     }
-    Ok(answer)
+    Ok(response)
 }
 
-fn to_beat(shard: &Shard, home: &Home, request: HeartbeatRequest) -> Beat {
+fn to_heartbeat(
+    shard: &Shard,
+    context: &GroupPartition,
+    request: HeartbeatRequest,
+) -> ConsumerHeartbeat {
     let text = |text: Option<String>| text.map(Rc::<str>::from);
     let member_id = if request.member_id.is_empty() {
         let (high, low) = (u128::from(shard.world.random()), u128::from(shard.world.random()));
@@ -101,12 +113,12 @@ fn to_beat(shard: &Shard, home: &Home, request: HeartbeatRequest) -> Beat {
     };
     let image = shard.view.image();
     // Group-level configuration overrides.
-    let own = image.configs(&Resource::Group(request.group));
-    let millis = |name: &str, otherwise| {
-        let set = own.and_then(|own| own.get(name)?.parse().ok());
-        set.map_or(otherwise, Duration::from_millis)
+    let overrides = image.configs(&Resource::Group(request.group));
+    let millis = |name: &str, default| {
+        let set = overrides.and_then(|overrides| overrides.get(name)?.parse().ok());
+        set.map_or(default, Duration::from_millis)
     };
-    Beat {
+    ConsumerHeartbeat {
         member_id,
         epoch: request.epoch,
         instance_id: text(request.instance_id),
@@ -114,32 +126,34 @@ fn to_beat(shard: &Shard, home: &Home, request: HeartbeatRequest) -> Beat {
         client_id: Rc::from(request.client_id),
         client_host: Rc::from(request.client_host),
         rebalance_timeout: request.rebalance_timeout,
-        names: request.names.map(|names| names.into_iter().map(Rc::from).collect()),
-        expression: text(request.expression),
+        topic_names: request
+            .topic_names
+            .map(|topic_names| topic_names.into_iter().map(Rc::from).collect()),
+        topic_regex: text(request.topic_regex),
         assignor: text(request.assignor),
         owned: request.owned,
-        session: millis(
+        session_timeout: millis(
             "consumer.session.timeout.ms",
-            home.machine.settings.consumer_rules.session,
+            context.machine.settings.consumer_config.session_timeout,
         ),
-        interval: millis(
+        heartbeat_interval: millis(
             "consumer.heartbeat.interval.ms",
-            home.machine.settings.consumer_rules.interval,
+            context.machine.settings.consumer_config.heartbeat_interval,
         ),
     }
 }
 
 /// Topic metadata filtered for one member: its regular expressions match only topics it is
 /// authorized to describe.
-struct Described<'a> {
+struct AuthorizedTopics<'a> {
     shard: &'a Shard,
     image: Rc<Image>,
-    who: Option<Arc<Who>>,
+    who: Option<Arc<AclSubject>>,
 }
 
-impl Topics for Described<'_> {
+impl TopicCatalog for AuthorizedTopics<'_> {
     fn version(&self) -> i64 {
-        Topics::version(&*self.image)
+        TopicCatalog::version(&*self.image)
     }
 
     fn find(&self, name: &str) -> Option<(TopicId, u32)> {
@@ -150,11 +164,13 @@ impl Topics for Described<'_> {
         self.image.name(id)
     }
 
-    fn each(&self, visit: &mut dyn FnMut(&Rc<str>)) {
+    fn for_each_name(&self, visit: &mut dyn FnMut(&Rc<str>)) {
         let acls = self.shard.view.acls();
-        self.image.each(&mut |name| {
-            let may = |who: &Who| who.may(&acls, Operation::Describe, ResourceType::Topic, name);
-            if self.who.as_deref().is_none_or(may) {
+        self.image.for_each_name(&mut |name| {
+            let is_authorized = |who: &AclSubject| {
+                who.is_allowed(&acls, Operation::Describe, ResourceType::Topic, name)
+            };
+            if self.who.as_deref().is_none_or(is_authorized) {
                 visit(name);
             }
         });

@@ -5,13 +5,13 @@ use std::rc::Rc;
 
 use protocol::kafka::group_log::{GroupKey, GroupMetadataValue, GroupValue, OffsetCommitValue};
 
-use super::classic::Classic;
-use super::consumer::Consumer;
-use super::home::Kind;
-use super::offsets::{Committed, Place};
+use super::classic::ClassicGroup;
+use super::consumer::ConsumerGroup;
+use super::offsets::{NamedPartition, OffsetAndMetadata};
 use super::settings::Settings;
 use super::share::ShareGroup;
-use super::streams::Streams;
+use super::state::GroupKind;
+use super::streams::StreamsGroup;
 use super::{Group, classic};
 use crate::coordinators::engine::{Now, StoredRecord};
 
@@ -21,23 +21,26 @@ pub(crate) type Groups = BTreeMap<Rc<str>, Group>;
 /// Finishes loading the groups after the last record has been applied.
 pub(crate) fn finish(groups: &mut Groups, settings: &Settings, now: Now) {
     for group in groups.values_mut() {
-        let is_known = match &mut group.kind {
-            Kind::Consumer(consumer) if consumer.is_known() => {
-                consumer.restored(now);
+        let exists = match &mut group.kind {
+            GroupKind::Consumer(consumer) if consumer.exists() => {
+                consumer.finish_replay(now);
                 true
             }
-            Kind::Streams(streams) if streams.is_known() => {
-                streams.restored(now, settings.streams_session);
+            GroupKind::Streams(streams) if streams.exists() => {
+                streams.finish_replay(now, settings.streams_session);
                 true
             }
-            Kind::Consumer(_) | Kind::Streams(_) => false,
-            Kind::Classic(_) | Kind::Share(_) => continue,
+            GroupKind::Consumer(_) | GroupKind::Streams(_) => false,
+            GroupKind::Classic(_) | GroupKind::Share(_) => continue,
         };
-        if is_known {
+        if exists {
             group.recorded = true;
         } else {
             // All of the group's metadata records were deleted by tombstones.
-            group.kind = Kind::Classic(Box::new(Classic::new(Rc::clone(&settings.rules), now)));
+            group.kind = GroupKind::Classic(Box::new(ClassicGroup::new(
+                Rc::clone(&settings.classic_config),
+                now,
+            )));
         }
     }
 }
@@ -50,34 +53,35 @@ pub(crate) fn apply(
     settings: &Settings,
     now: Now,
 ) {
-    let rules = &settings.rules;
-    let about = match GroupKey::decode(key) {
-        Ok(about) => about,
+    let config = &settings.classic_config;
+    let group_key = match GroupKey::decode(key) {
+        Ok(group_key) => group_key,
         Err(error) => {
             tracing::error!(%error, "failed to decode group record key; record skipped");
             return;
         }
     };
-    let outcome = match about {
+    let outcome = match group_key {
         GroupKey::Offset { group, topic, partition } => {
             let committed = value.map(OffsetCommitValue::read).transpose();
             committed.map(|committed| {
-                let group = entry(groups, group, rules, now);
-                let committed = committed.map(|value| Committed::of(&value, topic_id));
+                let group = entry(groups, group, config, now);
+                let committed = committed.map(|value| OffsetAndMetadata::of(&value, topic_id));
                 group.offsets.set(topic, partition, committed);
             })
         }
         GroupKey::Group { group } => value.map(GroupMetadataValue::read).transpose().map(|value| {
-            let group = entry(groups, group, rules, now);
+            let group = entry(groups, group, config, now);
             match value {
                 Some(value) => {
                     group.recorded = true;
-                    let restored = Classic::restore(Rc::clone(rules), &value, now);
-                    group.kind = Kind::Classic(Box::new(restored));
+                    let restored = ClassicGroup::restore(Rc::clone(config), &value, now);
+                    group.kind = GroupKind::Classic(Box::new(restored));
                 }
-                None if matches!(group.kind, Kind::Classic(_)) => {
+                None if matches!(group.kind, GroupKind::Classic(_)) => {
                     group.recorded = false;
-                    group.kind = Kind::Classic(Box::new(Classic::new(Rc::clone(rules), now)));
+                    group.kind =
+                        GroupKind::Classic(Box::new(ClassicGroup::new(Rc::clone(config), now)));
                 }
                 // The group was converted to another type.
                 None => {}
@@ -88,42 +92,51 @@ pub(crate) fn apply(
         | GroupKey::Target { group: id }
         | GroupKey::TargetMember { group: id, .. }
         | GroupKey::CurrentMember { group: id, .. } => {
-            let group = entry(groups, id, rules, now);
-            if value.is_some() && matches!(group.kind, Kind::Classic(_) | Kind::Streams(_)) {
-                let rules = Rc::clone(&settings.consumer_rules);
-                group.kind =
-                    Kind::Consumer(Box::new(Consumer::new(Rc::from(id), rules, false, now)));
+            let group = entry(groups, id, config, now);
+            if value.is_some()
+                && matches!(group.kind, GroupKind::Classic(_) | GroupKind::Streams(_))
+            {
+                let config = Rc::clone(&settings.consumer_config);
+                group.kind = GroupKind::Consumer(Box::new(ConsumerGroup::new(
+                    Rc::from(id),
+                    config,
+                    false,
+                    now,
+                )));
             }
             match &mut group.kind {
-                Kind::Consumer(consumer) => consumer.replay(about, value),
-                Kind::Classic(_) | Kind::Share(_) | Kind::Streams(_) => Ok(()),
+                GroupKind::Consumer(consumer) => consumer.replay(group_key, value),
+                GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => Ok(()),
             }
         }
-        GroupKey::Streams { group: id, about } => {
-            let group = entry(groups, id, rules, now);
-            if value.is_some() && !matches!(group.kind, Kind::Streams(_)) {
-                group.kind = Kind::Streams(Box::new(Streams::new(Rc::from(id), now)));
+        GroupKey::Streams { group: id, about: group_key } => {
+            let group = entry(groups, id, config, now);
+            if value.is_some() && !matches!(group.kind, GroupKind::Streams(_)) {
+                group.kind = GroupKind::Streams(Box::new(StreamsGroup::new(Rc::from(id), now)));
             }
             match &mut group.kind {
-                Kind::Streams(streams) => streams.replay(about, value),
-                Kind::Classic(_) | Kind::Consumer(_) | Kind::Share(_) => Ok(()),
+                GroupKind::Streams(streams) => streams.replay(group_key, value),
+                GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Share(_) => Ok(()),
             }
         }
         GroupKey::ShareGroup { group: id } | GroupKey::SharePartitions { group: id } => {
-            let group = entry(groups, id, rules, now);
+            let group = entry(groups, id, config, now);
             match (value, &mut group.kind) {
-                (Some(value), Kind::Share(share)) => share.replay(about, value),
+                (Some(value), GroupKind::Share(share)) => share.replay(group_key, value),
                 (Some(value), kind) => {
                     let mut share = ShareGroup::new(Rc::from(id));
-                    let replayed = share.replay(about, value);
-                    *kind = Kind::Share(Box::new(share));
+                    let replayed = share.replay(group_key, value);
+                    *kind = GroupKind::Share(Box::new(share));
                     replayed
                 }
-                (None, Kind::Share(_)) => {
-                    group.kind = Kind::Classic(Box::new(Classic::new(Rc::clone(rules), now)));
+                (None, GroupKind::Share(_)) => {
+                    group.kind =
+                        GroupKind::Classic(Box::new(ClassicGroup::new(Rc::clone(config), now)));
                     Ok(())
                 }
-                (None, Kind::Classic(_) | Kind::Consumer(_) | Kind::Streams(_)) => Ok(()),
+                (None, GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_)) => {
+                    Ok(())
+                }
             }
         }
         // Only Kafka writes the first two; this broker recomputes their content. Records of unknown
@@ -133,7 +146,7 @@ pub(crate) fn apply(
         | GroupKey::Unknown(_) => Ok(()),
     };
     if let Err(error) = outcome {
-        tracing::error!(?about, %error, "failed to decode group record value; record skipped");
+        tracing::error!(?group_key, %error, "failed to decode group record value; record skipped");
     }
 }
 
@@ -141,11 +154,11 @@ pub(crate) fn apply(
 /// only transactional records in this topic.
 pub(crate) fn read_pending(
     StoredRecord { key, value, topic_id }: StoredRecord<'_>,
-) -> Option<(Rc<str>, Place, Committed)> {
-    let read = GroupKey::decode(key).and_then(|about| {
-        let GroupKey::Offset { group, topic, partition } = about else { return Ok(None) };
+) -> Option<(Rc<str>, NamedPartition, OffsetAndMetadata)> {
+    let read = GroupKey::decode(key).and_then(|group_key| {
+        let GroupKey::Offset { group, topic, partition } = group_key else { return Ok(None) };
         let value = value.map(OffsetCommitValue::read).transpose()?;
-        let committed = value.map(|value| Committed::of(&value, topic_id));
+        let committed = value.map(|value| OffsetAndMetadata::of(&value, topic_id));
         Ok(committed.map(|committed| (Rc::from(group), (Rc::from(topic), partition), committed)))
     });
     match read {
@@ -164,11 +177,11 @@ pub(crate) fn read_pending(
 fn entry<'a>(
     groups: &'a mut Groups,
     id: &str,
-    rules: &Rc<classic::Rules>,
+    config: &Rc<classic::ClassicGroupConfig>,
     now: Now,
 ) -> &'a mut Group {
     if !groups.contains_key(id) {
-        groups.insert(Rc::from(id), Group::new(rules, now));
+        groups.insert(Rc::from(id), Group::new(config, now));
     }
     groups.get_mut(id).expect("the group was just inserted")
 }

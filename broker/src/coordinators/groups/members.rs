@@ -8,12 +8,12 @@ use bytes::Bytes;
 use protocol::ErrorCode;
 use uuid::Builder;
 
-use super::classic::{Claim, Join, Leaving, Sync};
-use super::classic::{Joined, Synced};
-use super::home::Home;
+use super::classic::{JoinParams, LeavingMember, MemberIdentity, SyncParams};
+use super::classic::{JoinResult, SyncResult};
 use super::settings::MEMBER_BYTES_MAX;
-use super::{find_or_make, migration};
-use crate::coordinators::engine::at_home;
+use super::state::GroupPartition;
+use super::{ensure_group, migration};
+use crate::coordinators::engine::with_coordinator;
 use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
 
@@ -32,8 +32,8 @@ pub(crate) struct JoinRequest {
     pub(crate) rebalance_ms: i32,
     pub(crate) protocol_type: String,
     pub(crate) protocols: Vec<(String, Bytes)>,
-    pub(crate) must_know_id: bool,
-    pub(crate) can_skip: bool,
+    pub(crate) require_known_member_id: bool,
+    pub(crate) supports_skip_assignment: bool,
 }
 
 /// A SyncGroup request in a form that can be sent between shards.
@@ -45,53 +45,57 @@ pub(crate) struct SyncRequest {
     pub(crate) generation: i32,
     pub(crate) protocol_type: Option<String>,
     pub(crate) protocol: Option<String>,
-    pub(crate) shares: Vec<(String, Bytes)>,
+    pub(crate) assignments: Vec<(String, Bytes)>,
 }
 
 /// Joins a group and waits until its next generation starts.
-pub(crate) async fn join(shard: &Rc<Shard>, request: JoinRequest) -> Joined {
+pub(crate) async fn join(shard: &Rc<Shard>, request: JoinRequest) -> JoinResult {
     let member_id = request.member_id.clone();
     let joined = match check_join(shard, &request) {
         Err(code) => Err(code),
         Ok(()) => {
             let (group, id) = (request.group.clone(), request.group.clone());
-            at_home(shard, &id, move |there, home: Rc<Home>| async move {
-                if home.is_share(&request.group) {
-                    return Err(ErrorCode::InconsistentGroupProtocol);
-                }
-                if request.member_id.is_empty() {
-                    find_or_make(&there, &home, &request.group)?;
-                }
-                migration::make_classic(&there, &home, &request.group)?;
-                let join = to_join(&there, request);
-                let (asker, answer) = home.await_join();
-                let asked = if home.is_consumer(&group) {
-                    let image = there.view.image();
-                    home.with_consumer(&there, &group, |consumer, now, out| {
-                        consumer.join(now, asker, join, image.as_ref(), out);
-                    })
-                } else {
-                    home.with_classic(&there, &group, |classic, now, out| {
-                        classic.join(now, asker, join, out);
-                    })
-                };
-                // A member ID cannot be valid in a group that does not exist.
-                asked.map_err(|_none| ErrorCode::UnknownMemberId)?;
-                home.observe_size(&there, &group);
-                let joined = answer.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
-                if joined.code == ErrorCode::GroupMaxSizeReached {
-                    let limit = match home.is_consumer(&group) {
-                        true => Limit::ConsumerGroupSize,
-                        false => Limit::ClassicGroupSize,
+            with_coordinator(
+                shard,
+                &id,
+                move |owner_shard, context: Rc<GroupPartition>| async move {
+                    if context.is_share(&request.group) {
+                        return Err(ErrorCode::InconsistentGroupProtocol);
+                    }
+                    if request.member_id.is_empty() {
+                        ensure_group(&owner_shard, &context, &request.group)?;
+                    }
+                    migration::prepare_for_classic_member(&owner_shard, &context, &request.group)?;
+                    let join = to_join(&owner_shard, request);
+                    let (waiter, response) = context.await_join();
+                    let submitted = if context.is_consumer(&group) {
+                        let image = owner_shard.view.image();
+                        context.with_consumer(&owner_shard, &group, |consumer, now, out| {
+                            consumer.join(now, waiter, join, image.as_ref(), out);
+                        })
+                    } else {
+                        context.with_classic(&owner_shard, &group, |classic, now, out| {
+                            classic.join(now, waiter, join, out);
+                        })
                     };
-                    limits::reached(&there, limit);
-                }
-                Ok(joined)
-            })
+                    // A member ID cannot be valid in a group that does not exist.
+                    submitted.map_err(|_none| ErrorCode::UnknownMemberId)?;
+                    context.observe_size(&owner_shard, &group);
+                    let joined = response.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
+                    if joined.code == ErrorCode::GroupMaxSizeReached {
+                        let limit = match context.is_consumer(&group) {
+                            true => Limit::ConsumerGroupSize,
+                            false => Limit::ClassicGroupSize,
+                        };
+                        limits::reached(&owner_shard, limit);
+                    }
+                    Ok(joined)
+                },
+            )
             .await
         }
     };
-    joined.unwrap_or_else(|code| Joined::refused(code, &member_id))
+    joined.unwrap_or_else(|code| JoinResult::error(code, &member_id))
 }
 
 fn check_join(shard: &Shard, request: &JoinRequest) -> Result<(), ErrorCode> {
@@ -109,14 +113,14 @@ fn check_join(shard: &Shard, request: &JoinRequest) -> Result<(), ErrorCode> {
     Ok(())
 }
 
-fn to_join(shard: &Shard, request: JoinRequest) -> Join {
+fn to_join(shard: &Shard, request: JoinRequest) -> JoinParams {
     let name = request.instance_id.as_ref().unwrap_or(&request.client_id);
     // The member ID must fit in records and responses, however long the client ID is.
     let prefix = &name[..name.floor_char_boundary(PREFIX_BYTES_MAX)];
     let (high, low) = (u128::from(shard.world.random()), u128::from(shard.world.random()));
     let unique = Builder::from_random_bytes((high << 64 | low).to_be_bytes()).into_uuid();
     let session_timeout = millis(request.session_ms);
-    Join {
+    JoinParams {
         new_id: Rc::from(format!("{prefix}-{unique}")),
         member_id: Rc::from(request.member_id),
         instance_id: request.instance_id.map(Rc::from),
@@ -134,8 +138,8 @@ fn to_join(shard: &Shard, request: JoinRequest) -> Join {
             .into_iter()
             .map(|(name, data)| (Rc::from(name), data))
             .collect(),
-        must_know_id: request.must_know_id,
-        can_skip: request.can_skip,
+        require_known_member_id: request.require_known_member_id,
+        supports_skip_assignment: request.supports_skip_assignment,
     }
 }
 
@@ -144,35 +148,40 @@ fn millis(millis: i32) -> Duration {
 }
 
 /// Returns a member's assignment, waiting until the leader has sent it and it is committed.
-pub(crate) async fn sync(shard: &Rc<Shard>, request: SyncRequest) -> Synced {
+pub(crate) async fn sync(shard: &Rc<Shard>, request: SyncRequest) -> SyncResult {
     if request.group.is_empty() {
-        return Synced::refused(ErrorCode::InvalidGroupId);
+        return SyncResult::error(ErrorCode::InvalidGroupId);
     }
     let (group, id) = (request.group.clone(), request.group.clone());
-    let synced = at_home(shard, &id, move |there, home: Rc<Home>| async move {
-        let sync = Sync {
-            member_id: Rc::from(request.member_id),
-            instance_id: request.instance_id.map(Rc::from),
-            generation: request.generation,
-            protocol_type: request.protocol_type.map(Rc::from),
-            protocol: request.protocol.map(Rc::from),
-            shares: request.shares.into_iter().map(|(id, share)| (Rc::from(id), share)).collect(),
-        };
-        let (asker, answer) = home.await_sync();
-        let asked = if home.is_consumer(&group) {
-            let image = there.view.image();
-            home.with_consumer(&there, &group, |consumer, now, out| {
-                consumer.sync(now, asker, &sync, image.as_ref(), out);
-            })
-        } else {
-            home.with_classic(&there, &group, |classic, now, out| {
-                classic.sync(now, asker, sync, out);
-            })
-        };
-        asked.map_err(|_none| ErrorCode::UnknownMemberId)?;
-        answer.await.map_err(|_closed| ErrorCode::NotCoordinator)
-    });
-    synced.await.unwrap_or_else(Synced::refused)
+    let synced =
+        with_coordinator(shard, &id, move |owner_shard, context: Rc<GroupPartition>| async move {
+            let sync = SyncParams {
+                member_id: Rc::from(request.member_id),
+                instance_id: request.instance_id.map(Rc::from),
+                generation: request.generation,
+                protocol_type: request.protocol_type.map(Rc::from),
+                protocol: request.protocol.map(Rc::from),
+                assignments: request
+                    .assignments
+                    .into_iter()
+                    .map(|(id, assignment)| (Rc::from(id), assignment))
+                    .collect(),
+            };
+            let (waiter, response) = context.await_sync();
+            let submitted = if context.is_consumer(&group) {
+                let image = owner_shard.view.image();
+                context.with_consumer(&owner_shard, &group, |consumer, now, out| {
+                    consumer.sync(now, waiter, &sync, image.as_ref(), out);
+                })
+            } else {
+                context.with_classic(&owner_shard, &group, |classic, now, out| {
+                    classic.sync(now, waiter, sync, out);
+                })
+            };
+            submitted.map_err(|_none| ErrorCode::UnknownMemberId)?;
+            response.await.map_err(|_closed| ErrorCode::NotCoordinator)
+        });
+    synced.await.unwrap_or_else(SyncResult::error)
 }
 
 /// Handles a classic Heartbeat request and returns the response's error code.
@@ -188,20 +197,25 @@ pub(crate) async fn heartbeat(
     }
     let (id, member_id) = (group.to_owned(), member_id.to_owned());
     let instance_id = instance_id.map(str::to_owned);
-    let told = at_home(shard, group, move |there, home: Rc<Home>| async move {
-        let claim = Claim { member_id: &member_id, instance_id: instance_id.as_deref() };
-        let told = home
-            .with_classic(&there, &id, |classic, now, _out| {
-                classic.heartbeat(now, claim, generation)
-            })
-            .or_else(|_other| {
-                home.with_consumer(&there, &id, |consumer, now, _out| {
-                    consumer.classic_heartbeat(now, claim, generation)
+    let result = with_coordinator(
+        shard,
+        group,
+        move |owner_shard, context: Rc<GroupPartition>| async move {
+            let identity =
+                MemberIdentity { member_id: &member_id, instance_id: instance_id.as_deref() };
+            let result = context
+                .with_classic(&owner_shard, &id, |classic, now, _out| {
+                    classic.heartbeat(now, identity, generation)
                 })
-            });
-        told.map_err(|_none| ErrorCode::UnknownMemberId)
-    });
-    told.await.unwrap_or_else(|code| code)
+                .or_else(|_other| {
+                    context.with_consumer(&owner_shard, &id, |consumer, now, _out| {
+                        consumer.classic_heartbeat(now, identity, generation)
+                    })
+                });
+            result.map_err(|_none| ErrorCode::UnknownMemberId)
+        },
+    );
+    result.await.unwrap_or_else(|code| code)
 }
 
 /// Removes members by member ID, instance ID or both. Returns an error code for each.
@@ -217,25 +231,25 @@ pub(crate) async fn leave(
         return Err(ErrorCode::InvalidGroupId);
     }
     let id = group.to_owned();
-    at_home(shard, group, move |there, home: Rc<Home>| async move {
-        let leaving: Vec<Leaving> = leaving
+    with_coordinator(shard, group, move |owner_shard, context: Rc<GroupPartition>| async move {
+        let leaving: Vec<LeavingMember> = leaving
             .into_iter()
-            .map(|(member_id, instance_id)| Leaving {
+            .map(|(member_id, instance_id)| LeavingMember {
                 member_id: Rc::from(member_id),
                 instance_id: instance_id.map(Rc::from),
             })
             .collect();
-        let told = home
-            .with_classic(&there, &id, |classic, now, out| classic.leave(now, &leaving, out))
+        let result = context
+            .with_classic(&owner_shard, &id, |classic, now, out| classic.leave(now, &leaving, out))
             .or_else(|_other| {
-                home.with_consumer(&there, &id, |consumer, now, out| {
+                context.with_consumer(&owner_shard, &id, |consumer, now, out| {
                     let leaving =
                         leaving.iter().map(|one| (&*one.member_id, one.instance_id.as_deref()));
-                    consumer.send_away(now, leaving, out)
+                    consumer.remove_members(now, leaving, out)
                 })
             });
         // A group that does not exist has no members.
-        Ok(told.unwrap_or_else(|_none| vec![ErrorCode::UnknownMemberId; leaving.len()]))
+        Ok(result.unwrap_or_else(|_none| vec![ErrorCode::UnknownMemberId; leaving.len()]))
     })
     .await
 }

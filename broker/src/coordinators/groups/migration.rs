@@ -5,23 +5,23 @@ use std::rc::Rc;
 use protocol::ErrorCode;
 use protocol::kafka::group_log::GroupKey;
 
-use super::classic::Classic;
-use super::consumer::{Consumer, Refusal};
-use super::find_or_make;
-use super::home::Then;
-use super::home::{Group, Home, Kind};
-use super::streams::Streams;
+use super::classic::ClassicGroup;
+use super::consumer::{ConsumerGroup, GroupError};
+use super::ensure_group;
+use super::state::Completion;
+use super::state::{Group, GroupKind, GroupPartition};
+use super::streams::StreamsGroup;
 use crate::coordinators::engine::writer::Records;
 use crate::shard::Shard;
 
 /// The directions in which a non-empty group may be converted (`group.consumer.migration.policy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Migration {
+pub(crate) struct MigrationPolicy {
     upgrade: bool,
     downgrade: bool,
 }
 
-impl Migration {
+impl MigrationPolicy {
     /// Parses the value of `group.consumer.migration.policy`.
     pub(crate) fn new(policy: &str) -> Self {
         Self {
@@ -33,13 +33,13 @@ impl Migration {
 
 const FITS: &str = "IDs that were stored before fit a record";
 
-const NO_UPGRADE: Refusal = Refusal {
+const NO_UPGRADE: GroupError = GroupError {
     code: ErrorCode::GroupIdNotFound,
     message: "The group has members of the classic protocol.",
 };
 
-const NO_CONSUMERS: Refusal =
-    Refusal { code: ErrorCode::GroupIdNotFound, message: "The group is of another kind." };
+const WRONG_GROUP_TYPE: GroupError =
+    GroupError { code: ErrorCode::GroupIdNotFound, message: "The group is of another kind." };
 
 /// Ensures that `id` is a consumer group (KIP-848), creating it or upgrading a classic group with
 /// its members.
@@ -47,40 +47,46 @@ const NO_CONSUMERS: Refusal =
 /// # Errors
 /// The group has another type, is full, has members that are not consumers, or the migration policy
 /// forbids the upgrade.
-pub(super) fn make_consumer(shard: &Shard, home: &Home, id: &str) -> Result<(), Refusal> {
-    find_or_make(shard, home, id)?;
-    let rules = Rc::clone(&home.machine.settings.consumer_rules);
-    let mut told = Vec::new();
+pub(super) fn ensure_consumer_group(
+    shard: &Shard,
+    context: &GroupPartition,
+    id: &str,
+) -> Result<(), GroupError> {
+    ensure_group(shard, context, id)?;
+    let config = Rc::clone(&context.machine.settings.consumer_config);
+    let mut actions = Vec::new();
     let id: Rc<str> = Rc::from(id);
     {
-        let mut groups = home.machine.groups.borrow_mut();
+        let mut groups = context.machine.groups.borrow_mut();
         let Some(group) = groups.get_mut(&id) else {
             return Err(ErrorCode::GroupIdNotFound.into());
         };
         let classic = match &mut group.kind {
-            Kind::Classic(classic) => classic,
-            Kind::Consumer(_) => return Ok(()),
-            Kind::Share(_) | Kind::Streams(_) => return Err(NO_CONSUMERS),
+            GroupKind::Classic(classic) => classic,
+            GroupKind::Consumer(_) => return Ok(()),
+            GroupKind::Share(_) | GroupKind::Streams(_) => return Err(WRONG_GROUP_TYPE),
         };
         let new = if classic.is_idle() {
-            Consumer::new(Rc::clone(&id), rules, group.recorded, shard.now())
+            ConsumerGroup::new(Rc::clone(&id), config, group.recorded, shard.now())
         } else {
-            let moving = classic.moving().filter(|_| home.machine.settings.migration.upgrade);
-            let moving = moving.ok_or(NO_UPGRADE)?;
-            if moving.members.len() >= rules.size_max {
+            let migrating =
+                classic.to_migrating().filter(|_| context.machine.settings.migration.upgrade);
+            let migrating = migrating.ok_or(NO_UPGRADE)?;
+            if migrating.members.len() >= config.size_max {
                 return Err(ErrorCode::GroupMaxSizeReached.into());
             }
-            let (image, members) = (shard.view.image(), moving.members.len());
+            let (image, members) = (shard.view.image(), migrating.members.len());
             let id = Rc::clone(&id);
-            let new = Consumer::of_classic(id, rules, moving, image.as_ref(), shard.now());
+            let new =
+                ConsumerGroup::from_classic(id, config, migrating, image.as_ref(), shard.now());
             let new = new.ok_or(NO_UPGRADE)?;
-            classic.dissolve(&mut told);
+            classic.fail_pending_requests(&mut actions);
             tracing::info!(members, "upgraded classic group to the consumer protocol");
             new
         };
-        group.kind = Kind::Consumer(Box::new(new));
+        group.kind = GroupKind::Consumer(Box::new(new));
     }
-    home.act(shard, &id, told);
+    context.perform_classic_actions(shard, &id, actions);
     Ok(())
 }
 
@@ -89,44 +95,49 @@ pub(super) fn make_consumer(shard: &Shard, home: &Home, id: &str) -> Result<(), 
 ///
 /// # Errors
 /// The group is a share group or has members of another protocol.
-pub(super) fn make_streams(shard: &Shard, home: &Home, id: &str) -> Result<(), Refusal> {
-    find_or_make(shard, home, id)?;
-    let mut lines = Records::default();
+pub(super) fn ensure_streams_group(
+    shard: &Shard,
+    context: &GroupPartition,
+    id: &str,
+) -> Result<(), GroupError> {
+    ensure_group(shard, context, id)?;
+    let mut records = Records::default();
     {
-        let mut groups = home.machine.groups.borrow_mut();
+        let mut groups = context.machine.groups.borrow_mut();
         let Some(Group { kind, recorded, .. }) = groups.get_mut(id) else {
             return Err(ErrorCode::GroupIdNotFound.into());
         };
         match kind {
-            Kind::Streams(_) => return Ok(()),
-            Kind::Classic(classic) if classic.is_idle() => {
+            GroupKind::Streams(_) => return Ok(()),
+            GroupKind::Classic(classic) if classic.is_idle() => {
                 if *recorded {
-                    lines.tombstone(&GroupKey::Group { group: id }).expect(FITS);
+                    records.tombstone(&GroupKey::Group { group: id }).expect(FITS);
                 }
             }
-            Kind::Consumer(consumer) if consumer.is_idle() => {
-                consumer.take_back(&mut lines).expect(FITS);
+            GroupKind::Consumer(consumer) if consumer.is_idle() => {
+                consumer.add_tombstones(&mut records).expect(FITS);
             }
-            Kind::Classic(_) | Kind::Consumer(_) | Kind::Share(_) => {
-                return Err(Refusal {
+            GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Share(_) => {
+                return Err(GroupError {
                     code: ErrorCode::GroupIdNotFound,
                     message: "The group is not a streams group.",
                 });
             }
         }
-        *kind = Kind::Streams(Box::new(Streams::new(Rc::from(id), shard.now())));
+        *kind = GroupKind::Streams(Box::new(StreamsGroup::new(Rc::from(id), shard.now())));
     }
-    take_back(shard, home, id, lines);
+    write_tombstones(shard, context, id, records);
     Ok(())
 }
 
 /// Writes the tombstones for the old records of a group that has changed type.
-fn take_back(shard: &Shard, home: &Home, id: &str, lines: Records) {
-    if !lines.is_empty() {
+fn write_tombstones(shard: &Shard, context: &GroupPartition, id: &str, records: Records) {
+    if !records.is_empty() {
         // The outcome can be ignored: if this write fails so do later ones, and later records take
         // precedence.
-        let then = Then::Offsets { group: Rc::from(id), changes: Vec::new(), done: None };
-        home.write(shard, lines, then);
+        let completion =
+            Completion::Offsets { group: Rc::from(id), changes: Vec::new(), done: None };
+        context.write(shard, records, completion);
     }
 }
 
@@ -136,62 +147,70 @@ fn take_back(shard: &Shard, home: &Home, id: &str, lines: Records) {
 ///
 /// # Errors
 /// The group is a streams group with members or with a write in progress.
-pub(super) fn make_classic(shard: &Shard, home: &Home, id: &str) -> Result<(), ErrorCode> {
-    let mut lines = Records::default();
+pub(super) fn prepare_for_classic_member(
+    shard: &Shard,
+    context: &GroupPartition,
+    id: &str,
+) -> Result<(), ErrorCode> {
+    let mut records = Records::default();
     {
-        let mut groups = home.machine.groups.borrow_mut();
+        let mut groups = context.machine.groups.borrow_mut();
         let Some(Group { kind, .. }) = groups.get_mut(id) else { return Ok(()) };
         match kind {
-            Kind::Consumer(consumer) if consumer.is_idle() => {
-                consumer.take_back(&mut lines).expect(FITS);
+            GroupKind::Consumer(consumer) if consumer.is_idle() => {
+                consumer.add_tombstones(&mut records).expect(FITS);
             }
-            Kind::Streams(streams) if streams.is_idle() => {
-                streams.take_back(&mut lines).expect(FITS);
+            GroupKind::Streams(streams) if streams.is_idle() => {
+                streams.add_tombstones(&mut records).expect(FITS);
             }
             // The removal of the last member is still being written.
-            Kind::Streams(streams) if streams.state() == "Empty" => {
+            GroupKind::Streams(streams) if streams.state() == "Empty" => {
                 return Err(ErrorCode::CoordinatorLoadInProgress);
             }
-            Kind::Streams(_) => return Err(ErrorCode::InconsistentGroupProtocol),
-            Kind::Classic(_) | Kind::Consumer(_) | Kind::Share(_) => return Ok(()),
+            GroupKind::Streams(_) => return Err(ErrorCode::InconsistentGroupProtocol),
+            GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Share(_) => return Ok(()),
         }
-        *kind = Kind::Classic(Box::new(Classic::new(
-            Rc::clone(&home.machine.settings.rules),
+        *kind = GroupKind::Classic(Box::new(ClassicGroup::new(
+            Rc::clone(&context.machine.settings.classic_config),
             shard.now(),
         )));
     }
-    take_back(shard, home, id, lines);
+    write_tombstones(shard, context, id, records);
     Ok(())
 }
 
 /// Downgrades a consumer group to a classic group once only classic members remain.
-pub(super) fn downgrade_if_due(shard: &Shard, home: &Home, id: &Rc<str>) {
-    let mut lines = Records::default();
-    let then = {
-        let mut groups = home.machine.groups.borrow_mut();
+pub(super) fn downgrade_if_due(shard: &Shard, context: &GroupPartition, id: &Rc<str>) {
+    let mut records = Records::default();
+    let completion = {
+        let mut groups = context.machine.groups.borrow_mut();
         let Some(Group { kind, .. }) = groups.get_mut(id) else { return };
-        let Kind::Consumer(consumer) = kind else { return };
-        if !home.machine.settings.migration.downgrade
-            || !consumer.is_ready_to_be_classic()
-            || consumer.size() > home.machine.settings.rules.size_max
+        let GroupKind::Consumer(consumer) = kind else { return };
+        if !context.machine.settings.migration.downgrade
+            || !consumer.can_downgrade()
+            || consumer.size() > context.machine.settings.classic_config.size_max
         {
             return;
         }
-        let moving = consumer.moving(shard.view.image().as_ref());
-        let members = moving.members.len();
-        let rules = Rc::clone(&home.machine.settings.rules);
-        let (classic, write, value) = Classic::of_moving(rules, moving, shard.now());
+        let migrating = consumer.to_migrating(shard.view.image().as_ref());
+        let members = migrating.members.len();
+        let config = Rc::clone(&context.machine.settings.classic_config);
+        let (classic, write, value) = ClassicGroup::from_migrating(config, migrating, shard.now());
         let put = |into: &mut Vec<u8>| {
             into.extend_from_slice(&value);
             Ok(())
         };
-        consumer.take_all_back(&mut lines).expect("IDs that were stored before fit a record");
-        lines.add(&GroupKey::Group { group: id }, Some(put)).expect("a stored group ID fits a record");
-        *kind = Kind::Classic(Box::new(classic));
+        consumer
+            .add_tombstones_with_members(&mut records)
+            .expect("IDs that were stored before fit a record");
+        records
+            .add(&GroupKey::Group { group: id }, Some(put))
+            .expect("a stored group ID fits a record");
+        *kind = GroupKind::Classic(Box::new(classic));
         tracing::info!(members, "downgraded consumer group to the classic protocol");
-        Then::Written { group: Rc::clone(id), write }
+        Completion::Written { group: Rc::clone(id), write }
     };
-    home.write(shard, lines, then);
+    context.write(shard, records, completion);
     // A group that has been deleted needs no rebalance.
-    let _gone = home.with_classic(shard, id, Classic::call_together);
+    let _gone = context.with_classic(shard, id, ClassicGroup::request_rebalance);
 }

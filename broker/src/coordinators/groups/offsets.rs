@@ -11,7 +11,7 @@ use protocol::kafka::group_log::OffsetCommitValue;
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Committed {
+pub(crate) struct OffsetAndMetadata {
     pub(crate) offset: i64,
     pub(crate) leader_epoch: i32,
     pub(crate) metadata: Box<str>,
@@ -25,12 +25,12 @@ pub(crate) struct Committed {
 /// A transactional offset and its position among the group's offset records. Of two offsets for a
 /// partition, the later in the log wins, as it does under compaction.
 #[derive(Debug)]
-struct Written {
+struct PendingOffset {
     order: u64,
-    committed: Committed,
+    committed: OffsetAndMetadata,
 }
 
-impl Committed {
+impl OffsetAndMetadata {
     /// Converts from the record value.
     pub(crate) fn of(value: &OffsetCommitValue<'_>, topic_id: Option<TopicId>) -> Self {
         Self {
@@ -62,19 +62,19 @@ impl Committed {
 }
 
 /// A topic name and a partition index.
-pub(crate) type Place = (Rc<str>, i32);
+pub(crate) type NamedPartition = (Rc<str>, i32);
 
 /// The committed and pending offsets of one group.
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
-    topics: BTreeMap<Rc<str>, BTreeMap<i32, Committed>>,
+    topics: BTreeMap<Rc<str>, BTreeMap<i32, OffsetAndMetadata>>,
     /// The sequence number of each offset's last write. Tracked only while a transaction is open.
-    orders: BTreeMap<Place, u64>,
+    orders: BTreeMap<NamedPartition, u64>,
     /// The offsets written by open transactions, by producer ID.
-    pending: BTreeMap<i64, BTreeMap<Place, Written>>,
+    pending: BTreeMap<i64, BTreeMap<NamedPartition, PendingOffset>>,
     /// Counts of transactional offsets that are still being written. Once such a commit has been
     /// validated, the partition's offset must not be reported as stable.
-    expected: BTreeMap<Place, u32>,
+    in_flight: BTreeMap<NamedPartition, u32>,
     /// The number of offset records applied so far, used as a sequence number.
     written: u64,
 }
@@ -82,51 +82,61 @@ pub(crate) struct Offsets {
 impl Offsets {
     /// Whether the group has no committed, pending or in-flight offsets.
     pub(crate) fn is_empty(&self) -> bool {
-        self.topics.is_empty() && self.pending.is_empty() && self.expected.is_empty()
+        self.topics.is_empty() && self.pending.is_empty() && self.in_flight.is_empty()
     }
 
     /// Sets a committed offset, or deletes it if `committed` is `None`.
-    pub(crate) fn set(&mut self, topic: &str, partition: i32, committed: Option<Committed>) {
+    pub(crate) fn set(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        committed: Option<OffsetAndMetadata>,
+    ) {
         self.written += 1;
         if !self.pending.is_empty() {
-            let place = (Rc::from(topic), partition);
+            let partition = (Rc::from(topic), partition);
             if committed.is_none() {
-                self.pending.values_mut().for_each(|it| drop(it.remove(&place)));
+                self.pending.values_mut().for_each(|it| drop(it.remove(&partition)));
             }
-            self.orders.insert(place, self.written);
+            self.orders.insert(partition, self.written);
         }
         self.put(topic, partition, committed);
     }
 
     /// Records that a transactional offset is being written. [`Self::end_write`] must follow.
-    pub(crate) fn expect(&mut self, place: &Place) {
-        *self.expected.entry(place.clone()).or_default() += 1;
+    pub(crate) fn begin_write(&mut self, partition: &NamedPartition) {
+        *self.in_flight.entry(partition.clone()).or_default() += 1;
     }
 
     /// Records that the write of a transactional offset has completed or failed.
-    pub(crate) fn arrived(&mut self, place: &Place) {
-        let Some(count) = self.expected.get_mut(place) else { return };
+    pub(crate) fn end_write(&mut self, partition: &NamedPartition) {
+        let Some(count) = self.in_flight.get_mut(partition) else { return };
         *count -= 1;
         if *count == 0 {
-            self.expected.remove(place);
+            self.in_flight.remove(partition);
         }
     }
 
     /// Stores an offset that takes effect when the producer's transaction commits.
-    pub(crate) fn set_pending(&mut self, producer: i64, place: Place, committed: Committed) {
+    pub(crate) fn set_pending(
+        &mut self,
+        producer: i64,
+        partition: NamedPartition,
+        committed: OffsetAndMetadata,
+    ) {
         self.written += 1;
-        let written = Written { order: self.written, committed };
-        self.pending.entry(producer).or_default().insert(place, written);
+        let written = PendingOffset { order: self.written, committed };
+        self.pending.entry(producer).or_default().insert(partition, written);
     }
 
     /// Applies or discards a producer's pending offsets when its transaction ends.
-    pub(crate) fn end(&mut self, producer: i64, is_committed: bool) {
+    pub(crate) fn end_transaction(&mut self, producer: i64, is_committed: bool) {
         let pending = self.pending.remove(&producer).unwrap_or_default();
-        for (place, Written { order, committed }) in pending {
-            let newest = self.orders.get(&place).copied().unwrap_or(0);
+        for (partition, PendingOffset { order, committed }) in pending {
+            let newest = self.orders.get(&partition).copied().unwrap_or(0);
             if is_committed && newest < order {
-                self.put(&place.0, place.1, Some(committed));
-                self.orders.insert(place, order);
+                self.put(&partition.0, partition.1, Some(committed));
+                self.orders.insert(partition, order);
             }
         }
         if self.pending.is_empty() {
@@ -136,23 +146,28 @@ impl Offsets {
 
     /// Whether an open transaction may still change the partition's offset.
     pub(crate) fn is_pending(&self, topic: &str, partition: i32) -> bool {
-        self.pending_places().any(|(its_topic, index)| **its_topic == *topic && *index == partition)
+        self.pending_partitions()
+            .any(|(its_topic, index)| **its_topic == *topic && *index == partition)
     }
 
     /// Every partition for which an open transaction has an offset, written or not.
-    pub(crate) fn pending_places(&self) -> impl Iterator<Item = &Place> {
-        self.pending.values().flat_map(BTreeMap::keys).chain(self.expected.keys())
+    pub(crate) fn pending_partitions(&self) -> impl Iterator<Item = &NamedPartition> {
+        self.pending.values().flat_map(BTreeMap::keys).chain(self.in_flight.keys())
     }
 
     /// The partitions with a committed or pending offset that `matches`, given the topic's name.
-    pub(crate) fn matching(&self, matches: impl Fn(&str, &Committed) -> bool) -> BTreeSet<Place> {
+    pub(crate) fn matching(
+        &self,
+        matches: impl Fn(&str, &OffsetAndMetadata) -> bool,
+    ) -> BTreeSet<NamedPartition> {
         let pending = self.pending.values().flatten();
-        let pending = pending.map(|(place, written)| (place.clone(), &written.committed));
-        let found = self.places().chain(pending).filter(|(place, it)| matches(&place.0, it));
-        found.map(|(place, _)| place).collect()
+        let pending = pending.map(|(partition, written)| (partition.clone(), &written.committed));
+        let found =
+            self.partitions().chain(pending).filter(|(partition, it)| matches(&partition.0, it));
+        found.map(|(partition, _)| partition).collect()
     }
 
-    fn put(&mut self, topic: &str, partition: i32, committed: Option<Committed>) {
+    fn put(&mut self, topic: &str, partition: i32, committed: Option<OffsetAndMetadata>) {
         match committed {
             Some(committed) => match self.topics.get_mut(topic) {
                 Some(partitions) => {
@@ -173,17 +188,19 @@ impl Offsets {
     }
 
     /// Returns the committed offset of a partition.
-    pub(crate) fn get(&self, topic: &str, partition: i32) -> Option<&Committed> {
+    pub(crate) fn get(&self, topic: &str, partition: i32) -> Option<&OffsetAndMetadata> {
         self.topics.get(topic)?.get(&partition)
     }
 
     /// Iterates over the committed offsets, grouped by topic.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&Rc<str>, &BTreeMap<i32, Committed>)> {
+    pub(crate) fn all(
+        &self,
+    ) -> impl Iterator<Item = (&Rc<str>, &BTreeMap<i32, OffsetAndMetadata>)> {
         self.topics.iter()
     }
 
     /// Iterates over all partitions that have a committed offset.
-    pub(crate) fn places(&self) -> impl Iterator<Item = (Place, &Committed)> {
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = (NamedPartition, &OffsetAndMetadata)> {
         self.topics.iter().flat_map(|(topic, partitions)| {
             partitions.iter().map(move |(index, committed)| ((Rc::clone(topic), *index), committed))
         })

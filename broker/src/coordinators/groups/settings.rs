@@ -6,9 +6,9 @@ use std::time::Duration;
 use metadata::Image;
 use metadata::config::{Layers, broker_key};
 
-use super::classic::Rules;
+use super::classic::ClassicGroupConfig;
 use super::consumer::{self, Assignor};
-use super::migration::Migration;
+use super::migration::MigrationPolicy;
 use crate::config::BrokerConfig;
 
 /// What a member may send for all its protocols together.
@@ -21,18 +21,18 @@ type Range = std::ops::RangeInclusive<i64>;
 /// Configuration that applies to all groups.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    pub(crate) rules: Rc<Rules>,
+    pub(crate) classic_config: Rc<ClassicGroupConfig>,
     /// The configuration of consumer groups (KIP-848).
-    pub(crate) consumer_rules: Rc<consumer::Rules>,
+    pub(crate) consumer_config: Rc<consumer::ConsumerGroupConfig>,
     /// The session timeout of streams group members, unless the group overrides it.
     pub(crate) streams_session: Duration,
     /// The protocol migrations that are allowed for non-empty groups.
-    pub(crate) migration: Migration,
+    pub(crate) migration: MigrationPolicy,
     pub(crate) session_ms: Range,
     /// How long unused offsets are retained (`offsets.retention.minutes`).
     pub(crate) retention: Duration,
     /// The interval between checks for expired offsets.
-    pub(crate) check_every: Duration,
+    pub(crate) retention_check_interval: Duration,
     /// Maximum length of the metadata string of a committed offset.
     pub(crate) metadata_bytes_max: usize,
     /// The partition count, replication factor and segment size with which `__consumer_offsets` is
@@ -58,24 +58,30 @@ impl Settings {
         let unsigned = |name: &str| u64::try_from(number(name)).unwrap_or(0);
         let size = |name: &str| usize::try_from(number(name)).unwrap_or(usize::MAX);
         Self {
-            rules: Rc::new(Rules {
+            classic_config: Rc::new(ClassicGroupConfig {
                 initial_delay: Duration::from_millis(unsigned("group.initial.rebalance.delay.ms")),
                 size_max: size("group.max.size"),
             }),
-            consumer_rules: Rc::new(consumer::Rules {
-                session: Duration::from_millis(unsigned("group.consumer.session.timeout.ms")),
-                interval: Duration::from_millis(unsigned("group.consumer.heartbeat.interval.ms")),
+            consumer_config: Rc::new(consumer::ConsumerGroupConfig {
+                session_timeout: Duration::from_millis(unsigned(
+                    "group.consumer.session.timeout.ms",
+                )),
+                heartbeat_interval: Duration::from_millis(unsigned(
+                    "group.consumer.heartbeat.interval.ms",
+                )),
                 size_max: size("group.consumer.max.size"),
                 assignors: Assignor::list(&text("group.consumer.assignors")),
             }),
             streams_session: Duration::from_millis(unsigned("group.streams.session.timeout.ms")),
-            migration: Migration::new(
+            migration: MigrationPolicy::new(
                 &text("group.consumer.migration.policy").to_ascii_lowercase(),
             ),
             session_ms: number("group.min.session.timeout.ms")
                 ..=number("group.max.session.timeout.ms"),
             retention: Duration::from_secs(unsigned("offsets.retention.minutes") * 60),
-            check_every: Duration::from_millis(unsigned("offsets.retention.check.interval.ms")),
+            retention_check_interval: Duration::from_millis(unsigned(
+                "offsets.retention.check.interval.ms",
+            )),
             metadata_bytes_max: size("offset.metadata.max.bytes"),
             topic_partitions: i32::try_from(number("offsets.topic.num.partitions")).unwrap_or(50),
             topic_replicas: i16::try_from(number("offsets.topic.replication.factor")).unwrap_or(1),

@@ -7,13 +7,13 @@ use metadata::config::{Layers, group_key};
 use metadata::{Image, Resource};
 use protocol::{ErrorCode, TopicPartition};
 use runtime::TaskClass;
-use runtime::sync::{OneReceiver, oneshot};
+use runtime::sync::{OneshotReceiver, oneshot};
 
-use super::consumer::{Refusal, Told};
-use super::home::{Home, Kind, Then};
-use super::share::{ShareBeat, ShareGroup, SharePerson};
-use super::{Group, find_or_make};
-use crate::coordinators::engine::at_home;
+use super::consumer::{ConsumerHeartbeatResult, GroupError};
+use super::share::{ShareGroup, ShareHeartbeatParams, ShareMemberDescription};
+use super::state::{Completion, GroupKind, GroupPartition};
+use super::{Group, ensure_group};
+use crate::coordinators::engine::with_coordinator;
 use crate::coordinators::shares;
 use crate::shard::Shard;
 
@@ -27,51 +27,59 @@ pub(crate) struct ShareHeartbeat {
     pub(crate) rack_id: Option<String>,
     pub(crate) client_id: String,
     pub(crate) client_host: String,
-    pub(crate) names: Option<Vec<String>>,
+    pub(crate) topic_names: Option<Vec<String>>,
 }
 
 /// Handles a ShareGroupHeartbeat request on the shard that owns the group.
-pub(crate) async fn heartbeat(shard: &Rc<Shard>, request: ShareHeartbeat) -> Told {
+pub(crate) async fn heartbeat(
+    shard: &Rc<Shard>,
+    request: ShareHeartbeat,
+) -> ConsumerHeartbeatResult {
     let group = request.group.clone();
-    let told = at_home(shard, &group, move |there, home: Rc<Home>| {
-        // Submit outside the future, so that heartbeats are processed in arrival order.
-        let asked = match initialize_added(&there, &home, &request.group) {
-            None => Ok(ask(&there, &home, request)),
-            Some(initialized) => Err((initialized, request)),
-        };
-        async move {
-            let asked = match asked {
-                Ok(asked) => asked,
-                Err((initialized, request)) => {
-                    // After a timeout a later heartbeat assigns the added partitions.
-                    let timeout = there.shares.settings.write_timeout;
-                    let _in_time = there.world.timeout(timeout, initialized).await;
-                    home.check_serving()?;
-                    ask(&there, &home, request)
-                }
+    let result =
+        with_coordinator(shard, &group, move |owner_shard, context: Rc<GroupPartition>| {
+            // Submit outside the future, so that heartbeats are processed in arrival order.
+            let submitted = match initialize_added(&owner_shard, &context, &request.group) {
+                None => Ok(submit_heartbeat(&owner_shard, &context, request)),
+                Some(initialized) => Err((initialized, request)),
             };
-            match asked {
-                Ok(answer) => answer.await.map_err(|_closed| ErrorCode::NotCoordinator),
-                Err(refusal) => Ok(Told::refused(refusal)),
+            async move {
+                let submitted = match submitted {
+                    Ok(submitted) => submitted,
+                    Err((initialized, request)) => {
+                        // After a timeout a later heartbeat assigns the added partitions.
+                        let timeout = owner_shard.shares.settings.write_timeout;
+                        let _in_time = owner_shard.world.timeout(timeout, initialized).await;
+                        context.check_serving()?;
+                        submit_heartbeat(&owner_shard, &context, request)
+                    }
+                };
+                match submitted {
+                    Ok(response) => response.await.map_err(|_closed| ErrorCode::NotCoordinator),
+                    Err(error) => Ok(ConsumerHeartbeatResult::error(error)),
+                }
             }
-        }
-    });
-    told.await.unwrap_or_else(|code| Told::refused(code.into()))
+        });
+    result.await.unwrap_or_else(|code| ConsumerHeartbeatResult::error(code.into()))
 }
 
 /// Starts writing the start offsets of partitions that were added to the group's topics, if there
 /// are any. The receiver completes when that has ended.
-fn initialize_added(shard: &Rc<Shard>, home: &Rc<Home>, group: &str) -> Option<OneReceiver<()>> {
+fn initialize_added(
+    shard: &Rc<Shard>,
+    context: &Rc<GroupPartition>,
+    group: &str,
+) -> Option<OneshotReceiver<()>> {
     let image = shard.view.image();
     let added =
-        home.with_share(shard, group, |share, _, _| share.begin_initializing(image.as_ref()));
+        context.with_share(shard, group, |share, _, _| share.begin_initializing(image.as_ref()));
     let mut added = added.ok().filter(|added| !added.is_empty())?;
     let (done, initialized) = oneshot();
-    let (there, home, group) = (Rc::clone(shard), Rc::clone(home), group.to_owned());
+    let (owner_shard, context, group) = (Rc::clone(shard), Rc::clone(context), group.to_owned());
     shard.world.spawn(TaskClass::Serve, async move {
         let mut count = 0;
         for partition in &added {
-            if let Err(code) = shares::initialize(&there, &group, *partition).await {
+            if let Err(code) = shares::initialize(&owner_shard, &group, *partition).await {
                 tracing::warn!(group, %partition, %code,
                     "cannot write the start offset of an added partition; it is not assigned yet");
                 break;
@@ -80,79 +88,85 @@ fn initialize_added(shard: &Rc<Shard>, home: &Rc<Home>, group: &str) -> Option<O
         }
         added.truncate(count);
         let _deleted =
-            home.with_share(&there, &group, |share, _, _| share.end_initializing(&added));
+            context.with_share(&owner_shard, &group, |share, _, _| share.end_initializing(&added));
         let _timed_out = done.send(());
     });
     Some(initialized)
 }
 
-fn ask(shard: &Shard, home: &Home, request: ShareHeartbeat) -> Result<OneReceiver<Told>, Refusal> {
+fn submit_heartbeat(
+    shard: &Shard,
+    context: &GroupPartition,
+    request: ShareHeartbeat,
+) -> Result<OneshotReceiver<ConsumerHeartbeatResult>, GroupError> {
     let group = request.group.clone();
     if request.epoch == 0 {
-        make_share(shard, home, &group)?;
+        ensure_share_group(shard, context, &group)?;
     }
-    let beat = to_beat(shard, request);
+    let heartbeat = to_heartbeat(shard, request);
     let image = shard.view.image();
-    let (asker, answer) = home.await_beat();
-    let asked = home.with_share(shard, &group, |share, now, out| {
-        share.heartbeat(now, asker, beat, image.as_ref(), out);
+    let (waiter, response) = context.await_heartbeat();
+    let submitted = context.with_share(shard, &group, |share, now, out| {
+        share.heartbeat(now, waiter, heartbeat, image.as_ref(), out);
     });
-    asked.map_err(|code| Refusal { code, message: "There is no such share group." })?;
-    Ok(answer)
+    submitted.map_err(|code| GroupError { code, message: "There is no such share group." })?;
+    Ok(response)
 }
 
 /// Ensures that `id` is a share group. An existing group of another type is never converted.
-fn make_share(shard: &Shard, home: &Home, id: &str) -> Result<(), Refusal> {
-    find_or_make(shard, home, id)?;
-    let mut groups = home.machine.groups.borrow_mut();
+fn ensure_share_group(shard: &Shard, context: &GroupPartition, id: &str) -> Result<(), GroupError> {
+    ensure_group(shard, context, id)?;
+    let mut groups = context.machine.groups.borrow_mut();
     let Some(Group { kind, offsets, recorded, .. }) = groups.get_mut(id) else {
         return Err(ErrorCode::GroupIdNotFound.into());
     };
     match kind {
-        Kind::Share(_) => Ok(()),
+        GroupKind::Share(_) => Ok(()),
         // The group is only a placeholder, with no members, offsets or records.
-        Kind::Classic(classic) if classic.is_idle() && offsets.is_empty() && !*recorded => {
-            *kind = Kind::Share(Box::new(ShareGroup::new(Rc::from(id))));
+        GroupKind::Classic(classic) if classic.is_idle() && offsets.is_empty() && !*recorded => {
+            *kind = GroupKind::Share(Box::new(ShareGroup::new(Rc::from(id))));
             Ok(())
         }
-        Kind::Classic(_) | Kind::Consumer(_) | Kind::Streams(_) => Err(Refusal {
+        GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => Err(GroupError {
             code: ErrorCode::GroupIdNotFound,
             message: "The group is not a share group.",
         }),
     }
 }
 
-fn to_beat(shard: &Shard, request: ShareHeartbeat) -> ShareBeat {
+fn to_heartbeat(shard: &Shard, request: ShareHeartbeat) -> ShareHeartbeatParams {
     let image: &Image = &shard.view.image();
     let config = &shard.config;
     let layers = Layers::new(image, config.broker_id, &config.kafka_settings);
-    let own = image.configs(&Resource::Group(request.group));
+    let overrides = image.configs(&Resource::Group(request.group));
     let millis = |name: &str| {
         let key = group_key(name).expect("a known group setting");
-        let value = layers.group_value(own, key).0;
+        let value = layers.group_value(overrides, key).0;
         Duration::from_millis(value.trim().parse().unwrap_or(5_000))
     };
-    ShareBeat {
+    ShareHeartbeatParams {
         member_id: Rc::from(request.member_id),
         epoch: request.epoch,
         rack_id: request.rack_id.map(Rc::from),
         client_id: Rc::from(request.client_id),
         client_host: Rc::from(request.client_host),
-        names: request.names.map(|names| names.into_iter().map(Rc::from).collect()),
-        session: millis("share.session.timeout.ms"),
-        interval: millis("share.heartbeat.interval.ms"),
+        topic_names: request
+            .topic_names
+            .map(|topic_names| topic_names.into_iter().map(Rc::from).collect()),
+        session_timeout: millis("share.session.timeout.ms"),
+        heartbeat_interval: millis("share.heartbeat.interval.ms"),
         size_max: shard.shares.settings.size_max,
     }
 }
 
 /// A share group as reported by ShareGroupDescribe.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DescribedShare {
+pub(crate) struct ShareGroupDescription {
     pub(crate) state: &'static str,
     pub(crate) epoch: i32,
-    pub(crate) members: Vec<SharePerson>,
+    pub(crate) members: Vec<ShareMemberDescription>,
     /// All partitions of the topics that the group has consumed.
-    pub(crate) places: Vec<TopicPartition>,
+    pub(crate) partitions: Vec<TopicPartition>,
     /// Those of them, in ascending order, that start at offset 0 and may have no state yet.
     pub(crate) added: Vec<TopicPartition>,
 }
@@ -162,17 +176,26 @@ pub(crate) struct DescribedShare {
 /// # Errors
 /// The group does not exist or has another type, or its group coordinator is not available on this
 /// broker.
-pub(crate) async fn describe(shard: &Rc<Shard>, group: &str) -> Result<DescribedShare, ErrorCode> {
+pub(crate) async fn describe(
+    shard: &Rc<Shard>,
+    group: &str,
+) -> Result<ShareGroupDescription, ErrorCode> {
     let id = group.to_owned();
-    at_home(shard, group, move |there, home: Rc<Home>| async move {
-        match home.machine.groups.borrow().get(id.as_str()).map(|group| &group.kind) {
-            Some(Kind::Share(share)) => {
+    with_coordinator(shard, group, move |owner_shard, context: Rc<GroupPartition>| async move {
+        match context.machine.groups.borrow().get(id.as_str()).map(|group| &group.kind) {
+            Some(GroupKind::Share(share)) => {
                 let (epoch, members) = share.describe();
-                let added = share.added_partitions(there.view.image().as_ref());
-                let places = [share.places(), added.clone()].concat();
-                Ok(DescribedShare { state: share.state(), epoch, members, places, added })
+                let added = share.added_partitions(owner_shard.view.image().as_ref());
+                let partitions = [share.partitions(), added.clone()].concat();
+                Ok(ShareGroupDescription {
+                    state: share.state(),
+                    epoch,
+                    members,
+                    partitions,
+                    added,
+                })
             }
-            Some(Kind::Classic(_) | Kind::Consumer(_) | Kind::Streams(_)) | None => {
+            Some(GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_)) | None => {
                 Err(ErrorCode::GroupIdNotFound)
             }
         }
@@ -185,38 +208,39 @@ pub(crate) async fn describe(shard: &Rc<Shard>, group: &str) -> Result<Described
 ///
 /// # Errors
 /// The group has members or another type, or its group coordinator is not available on this broker.
-pub(crate) async fn note_topics(
+pub(crate) async fn update_initialized_topics(
     shard: &Rc<Shard>,
     group: &str,
     topics: Vec<(protocol::TopicId, Option<(String, u32)>)>,
 ) -> Result<(), ErrorCode> {
     let id = group.to_owned();
-    at_home(shard, group, move |there, home: Rc<Home>| async move {
-        let (done, answer) = oneshot();
+    with_coordinator(shard, group, move |owner_shard, context: Rc<GroupPartition>| async move {
+        let (done, response) = oneshot();
         {
             if topics.iter().any(|(_, topic)| topic.is_some()) {
-                make_share(&there, &home, &id).map_err(|refusal| refusal.code)?;
+                ensure_share_group(&owner_shard, &context, &id).map_err(|error| error.code)?;
             }
-            let mut groups = home.machine.groups.borrow_mut();
+            let mut groups = context.machine.groups.borrow_mut();
             let share = match groups.get_mut(id.as_str()).map(|group| &mut group.kind) {
-                Some(Kind::Share(share)) => share,
+                Some(GroupKind::Share(share)) => share,
                 None if topics.is_empty() => return Ok(()),
                 _ => return Err(ErrorCode::GroupIdNotFound),
             };
             if !share.is_idle() {
                 return Err(ErrorCode::NonEmptyGroup);
             }
-            let mut lines = None;
-            for (topic, noted) in topics {
-                let noted = noted.map(|(name, partitions)| (Rc::from(name), partitions));
-                lines = Some(share.set_read(topic, noted));
+            let mut records = None;
+            for (topic, metadata) in topics {
+                let metadata = metadata.map(|(name, partitions)| (Rc::from(name), partitions));
+                records = Some(share.set_initialized_topic(topic, metadata));
             }
             drop(groups);
-            let Some(lines) = lines else { return Ok(()) };
-            let then = Then::Offsets { group: Rc::from(id), changes: Vec::new(), done: Some(done) };
-            home.write(&there, lines, then);
+            let Some(records) = records else { return Ok(()) };
+            let completion =
+                Completion::Offsets { group: Rc::from(id), changes: Vec::new(), done: Some(done) };
+            context.write(&owner_shard, records, completion);
         }
-        answer.await.map_err(|_closed| ErrorCode::NotCoordinator)?
+        response.await.map_err(|_closed| ErrorCode::NotCoordinator)?
     })
     .await
 }

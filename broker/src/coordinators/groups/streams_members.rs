@@ -6,69 +6,80 @@ use std::time::Duration;
 use metadata::Resource;
 use metadata::config::group_key;
 use protocol::ErrorCode;
-use runtime::sync::OneReceiver;
+use runtime::sync::OneshotReceiver;
 
-use super::consumer::Refusal;
-use super::home::{Home, Kind};
+use super::consumer::GroupError;
 use super::migration;
-use super::streams::{Beat, Described, Rules, Told};
-use crate::coordinators::engine::at_home;
+use super::state::{GroupKind, GroupPartition};
+use super::streams::{
+    StreamsGroupConfig, StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatResult,
+};
+use crate::coordinators::engine::with_coordinator;
 use crate::shard::{Shard, settings};
 
 /// Hard limit on the number of members, because `group.streams.max.size` is unlimited by default.
 const SIZE_MAX: usize = 10_000;
 
 /// Handles a StreamsGroupHeartbeat request on the shard that owns the group.
-pub(crate) async fn heartbeat(shard: &Rc<Shard>, group: &str, beat: Beat) -> Told {
+pub(crate) async fn heartbeat(
+    shard: &Rc<Shard>,
+    group: &str,
+    heartbeat: StreamsHeartbeat,
+) -> StreamsHeartbeatResult {
     let id = group.to_owned();
-    let told = at_home(shard, group, move |there, home: Rc<Home>| {
+    let result = with_coordinator(shard, group, move |owner_shard, context: Rc<GroupPartition>| {
         // Submit outside the future, so that heartbeats are processed in arrival order.
-        let asked = ask(&there, &home, &id, beat);
+        let submitted = submit_heartbeat(&owner_shard, &context, &id, heartbeat);
         async move {
-            match asked {
-                Ok(answer) => answer.await.map_err(|_closed| ErrorCode::NotCoordinator),
-                Err(refusal) => Ok(Told::refused(refusal)),
+            match submitted {
+                Ok(response) => response.await.map_err(|_closed| ErrorCode::NotCoordinator),
+                Err(error) => Ok(StreamsHeartbeatResult::error(error)),
             }
         }
     });
-    told.await.unwrap_or_else(|code| Told::refused(code.into()))
+    result.await.unwrap_or_else(|code| StreamsHeartbeatResult::error(code.into()))
 }
 
-fn ask(shard: &Shard, home: &Home, id: &str, beat: Beat) -> Result<OneReceiver<Told>, Refusal> {
-    if beat.epoch == 0 {
-        migration::make_streams(shard, home, id)?;
+fn submit_heartbeat(
+    shard: &Shard,
+    context: &GroupPartition,
+    id: &str,
+    heartbeat: StreamsHeartbeat,
+) -> Result<OneshotReceiver<StreamsHeartbeatResult>, GroupError> {
+    if heartbeat.epoch == 0 {
+        migration::ensure_streams_group(shard, context, id)?;
     }
-    let lives = beat.epoch > 0;
-    let (rules, image) = (rules(shard, id), shard.view.image());
-    let (asker, answer) = home.await_streams();
-    let asked = home.with_streams(shard, id, |streams, now, out| {
-        streams.heartbeat(now, asker, beat, (rules, image.as_ref()), out);
+    let is_existing_member = heartbeat.epoch > 0;
+    let (config, image) = (group_config(shard, id), shard.view.image());
+    let (waiter, response) = context.await_streams();
+    let submitted = context.with_streams(shard, id, |streams, now, out| {
+        streams.heartbeat(now, waiter, heartbeat, (config, image.as_ref()), out);
     });
-    asked.map_err(|code| Refusal {
+    submitted.map_err(|code| GroupError {
         // The group was deleted while the member was disconnected. Kafka Streams rejoins on
         // `UnknownMemberId`, but treats other errors as fatal.
-        code: if lives { ErrorCode::UnknownMemberId } else { code },
+        code: if is_existing_member { ErrorCode::UnknownMemberId } else { code },
         message: "There is no such streams group.",
     })?;
-    Ok(answer)
+    Ok(response)
 }
 
 /// Returns the group's configuration: its overrides, or else the broker's defaults.
-fn rules(shard: &Shard, group: &str) -> Rules {
+fn group_config(shard: &Shard, group: &str) -> StreamsGroupConfig {
     let image = shard.view.image();
     let layers = settings::layers(shard, &image);
-    let own = image.configs(&Resource::Group(group.to_owned()));
+    let overrides = image.configs(&Resource::Group(group.to_owned()));
     let number = |name: &str| -> u64 {
         let key = group_key(name).expect("a known group setting");
         // The values were validated when they were set.
-        layers.group_value(own, key).0.trim().parse().unwrap_or_default()
+        layers.group_value(overrides, key).0.trim().parse().unwrap_or_default()
     };
     let millis = |name: &str| Duration::from_millis(number(name));
-    Rules {
-        session: millis("streams.session.timeout.ms"),
-        interval: millis("streams.heartbeat.interval.ms"),
-        delay: millis("streams.initial.rebalance.delay.ms"),
-        copies: usize::try_from(number("streams.num.standby.replicas")).unwrap_or(0),
+    StreamsGroupConfig {
+        session_timeout: millis("streams.session.timeout.ms"),
+        heartbeat_interval: millis("streams.heartbeat.interval.ms"),
+        initial_delay: millis("streams.initial.rebalance.delay.ms"),
+        standby_replicas: usize::try_from(number("streams.num.standby.replicas")).unwrap_or(0),
         size_max: layers.number("group.streams.max.size").unwrap_or(SIZE_MAX).min(SIZE_MAX),
     }
 }
@@ -78,12 +89,15 @@ fn rules(shard: &Shard, group: &str) -> Rules {
 /// # Errors
 /// The group does not exist or has another type, or its group coordinator is not available on this
 /// broker.
-pub(crate) async fn describe(shard: &Rc<Shard>, group: &str) -> Result<Described, ErrorCode> {
+pub(crate) async fn describe(
+    shard: &Rc<Shard>,
+    group: &str,
+) -> Result<StreamsGroupDescription, ErrorCode> {
     let id = group.to_owned();
-    at_home(shard, group, move |_there, home: Rc<Home>| async move {
-        match home.machine.groups.borrow().get(id.as_str()).map(|group| &group.kind) {
-            Some(Kind::Streams(streams)) => Ok(streams.describe()),
-            Some(Kind::Classic(_) | Kind::Consumer(_) | Kind::Share(_)) | None => {
+    with_coordinator(shard, group, move |_owner_shard, context: Rc<GroupPartition>| async move {
+        match context.machine.groups.borrow().get(id.as_str()).map(|group| &group.kind) {
+            Some(GroupKind::Streams(streams)) => Ok(streams.describe()),
+            Some(GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Share(_)) | None => {
                 Err(ErrorCode::GroupIdNotFound)
             }
         }

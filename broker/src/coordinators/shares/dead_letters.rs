@@ -30,24 +30,24 @@ use protocol::batch::records::{Header, Record};
 use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
 
 use super::partition::SharePartition;
-use super::records::{Unpacked, joined};
-use super::window::{Dead, Window};
-use crate::controller::topics;
-use crate::partitions::append::append_own;
+use super::records::{DecodedBatch, joined};
+use super::window::{ArchivingRange, Window};
+use crate::controller_client::topics;
+use crate::partitions::append::append_internal;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 use crate::shard::settings;
 
 /// The initial backoff before retrying a failed DLQ write. It doubles with each retry.
-const AGAIN: Duration = Duration::from_millis(100);
-const AGAIN_MAX: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// The maximum backoff after a write whose outcome is unknown, because each retry may add another
 /// duplicate.
-const AGAIN_IN_DOUBT_MAX: Duration = Duration::from_secs(60);
+const IN_DOUBT_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Attempts before any DLQ record may be dropped. They take about 30 seconds, as in Kafka.
 const TRIES_MAX: u32 = 10;
 /// The maximum number of records in one DLQ batch, and the size at which a batch is full.
-const LETTERS_MAX: i64 = 500;
+const BATCH_RECORDS_MAX: i64 = 500;
 const BATCH_BYTES: usize = 256 * 1024;
 
 const REJECTED: &str = "Offset rejected by client.";
@@ -55,61 +55,66 @@ const EXCEEDED: &str = "Offset delivery count exceeded the threshold.";
 
 /// A share group's dead-letter queue configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DeadLetters {
+pub(crate) struct DeadLetterConfig {
     /// The name of the DLQ topic.
     pub(crate) topic: Arc<str>,
     /// Whether to copy each record's key and value. Otherwise only the error headers are written.
-    pub(crate) copies: bool,
+    pub(crate) copy_record: bool,
 }
 
 /// The broker setting that enables automatic creation of DLQ topics.
-const MAKES_QUEUES: &str = "errors.deadletterqueue.auto.create.topics.enable";
+const AUTO_CREATE_SETTING: &str = "errors.deadletterqueue.auto.create.topics.enable";
 
 /// Why a DLQ topic cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum NoQueue {
+enum DlqError {
     /// The topic does not exist, and the broker may create it.
     Missing,
     /// The topic is not a valid DLQ, with a human-readable reason.
-    Unfit(String),
+    Invalid(String),
 }
 
-impl From<&str> for NoQueue {
-    fn from(why: &str) -> Self {
-        Self::Unfit(why.to_owned())
+impl From<&str> for DlqError {
+    fn from(reason: &str) -> Self {
+        Self::Invalid(reason.to_owned())
     }
 }
 
 /// Returns the DLQ partition for records from `source`, and its leader.
-fn queue(
+fn resolve_dlq_partition(
     shard: &Shard,
     image: &Image,
     name: &str,
     source: TopicPartition,
-) -> Result<(TopicPartition, Option<BrokerId>), NoQueue> {
+) -> Result<(TopicPartition, Option<BrokerId>), DlqError> {
     let layers = settings::layers(shard, image);
     let prefix = broker_key("errors.deadletterqueue.topic.name.prefix");
     let prefix = prefix.and_then(|key| layers.broker_value(key).0).unwrap_or_default().trim();
     if !name.starts_with(prefix) || name.starts_with("__") || topic_name::check(name).is_err() {
-        return Err(NoQueue::Unfit(format!("its name must begin with {prefix:?}")));
+        return Err(DlqError::Invalid(format!("its name must begin with {prefix:?}")));
     }
     let Some(topic) = image.topic_by_name(name) else {
-        let why = format!("it does not exist, and {MAKES_QUEUES} is not true");
-        return Err(if layers.flag(MAKES_QUEUES) { NoQueue::Missing } else { NoQueue::Unfit(why) });
+        let reason = format!("it does not exist, and {AUTO_CREATE_SETTING} is not true");
+        return Err(if layers.flag(AUTO_CREATE_SETTING) {
+            DlqError::Missing
+        } else {
+            DlqError::Invalid(reason)
+        });
     };
-    let key = topic_key("errors.deadletterqueue.group.enable").ok_or("the DLQ topic setting is unknown")?;
+    let key = topic_key("errors.deadletterqueue.group.enable")
+        .ok_or("the DLQ topic setting is unknown")?;
     if !layers.topic_value(Some(&topic.configs), key).0.trim().eq_ignore_ascii_case("true") {
-        return Err(NoQueue::Unfit(format!("its {} is not true", key.name)));
+        return Err(DlqError::Invalid(format!("its {} is not true", key.name)));
     }
     // A fixed mapping preserves the order of each source partition.
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX).max(1);
     let index = PartitionIndex::new(source.index.get() % count).ok_or("it has no partitions")?;
-    let leader = topic.partition(index).and_then(|placed| placed.leader);
+    let leader = topic.partition(index).and_then(|assignment| assignment.leader);
     Ok((TopicPartition { topic: topic.id, index }, leader))
 }
 
 /// Creates a DLQ topic with the default partition count and replication factor.
-async fn make_queue(shard: &Rc<Shard>, name: &str) -> Result<(), Refusal> {
+async fn create_dlq_topic(shard: &Rc<Shard>, name: &str) -> Result<(), Refusal> {
     let configs =
         [("errors.deadletterqueue.group.enable", "true"), ("message.timestamp.type", "CreateTime")];
     let configs = configs.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
@@ -126,8 +131,8 @@ async fn make_queue(shard: &Rc<Shard>, name: &str) -> Result<(), Refusal> {
             Ok(())
         }
         // The topic was created concurrently.
-        Some(Err(refusal)) if refusal.code == ErrorCode::TopicAlreadyExists => Ok(()),
-        Some(Err(refusal)) => Err(refusal),
+        Some(Err(error)) if error.code == ErrorCode::TopicAlreadyExists => Ok(()),
+        Some(Err(error)) => Err(error),
         None => Err(Refusal { code: ErrorCode::UnknownServerError, message: String::new() }),
     }
 }
@@ -139,19 +144,19 @@ pub(super) async fn archive(shard: &Rc<Shard>, share: &Rc<SharePartition>) {
         if share.partition.has_resigned() {
             return;
         }
-        if !share.goes_on() {
+        if !share.is_active() {
             // The broker is isolated. Keep polling, because nothing else restarts archiving when it
             // recovers.
-            let _either_way = shard.world.timeout(AGAIN, shard.until_stopping()).await;
+            let _outcome = shard.world.timeout(RETRY_BACKOFF, shard.until_stopping()).await;
             continue;
         }
-        let mut dead = VecDeque::from(share.look(Window::dead).unwrap_or_default());
+        let mut dead = VecDeque::from(share.inspect(Window::archiving_ranges).unwrap_or_default());
         if dead.is_empty() {
             return;
         }
         while let Some(first) = dead.front().map(|it| it.first) {
             let Ok(done) = copy(shard, share, first, &mut dead).await else { break };
-            if share.with(shard, |window| window.archived(&done)).is_err() {
+            if share.update(shard, |window| window.mark_archived(&done)).is_err() {
                 return;
             }
         }
@@ -160,10 +165,10 @@ pub(super) async fn archive(shard: &Rc<Shard>, share: &Rc<SharePartition>) {
 
 /// The records were neither written nor dropped. They are left for the next partition leader, or
 /// for the group's new DLQ topic.
-struct LeftOver;
+struct Interrupted;
 
-fn is_in_charge(shard: &Shard, share: &SharePartition) -> bool {
-    share.goes_on() && !shard.is_stopping()
+fn is_active_leader(shard: &Shard, share: &SharePartition) -> bool {
+    share.is_active() && !shard.is_stopping()
 }
 
 /// Copies the next records of `dead`, starting at offset `first`, to the DLQ. Removes them from
@@ -172,28 +177,30 @@ async fn copy(
     shard: &Rc<Shard>,
     share: &SharePartition,
     first: i64,
-    dead: &mut VecDeque<Dead>,
-) -> Result<Vec<Dead>, LeftOver> {
-    let Some(wanted) = share.settings(shard).dead_letters.clone() else {
+    dead: &mut VecDeque<ArchivingRange>,
+) -> Result<Vec<ArchivingRange>, Interrupted> {
+    let Some(dlq_config) = share.settings(shard).dead_letters.clone() else {
         return Ok(dead.drain(..).collect());
     };
-    let source = if wanted.copies { source(shard, share, first).await } else { None };
+    let source =
+        if dlq_config.copy_record { read_source_batch(shard, share, first).await } else { None };
     // A read that failed because leadership was lost does not mean that the records were deleted.
-    if !is_in_charge(shard, share) {
-        return Err(LeftOver);
+    if !is_active_leader(shard, share) {
+        return Err(Interrupted);
     }
     let log_start = share.partition.log.log_start_offset().get();
     let last = match &source {
         Some(source) => source.last.max(first),
-        None if !wanted.copies => i64::MAX,
+        None if !dlq_config.copy_record => i64::MAX,
         // Limit the range: readable records may follow those that were deleted by retention or
         // cannot be read.
         None if first < log_start => log_start - 1,
         None => dead.front().map_or(first, |it| it.last),
     };
-    let (taken, limit) = (take(dead, last), share.settings(shard).rules.deliveries_max);
-    let mut records = source.iter().flat_map(Unpacked::records).peekable();
-    let mut letters = Vec::new();
+    let (taken, limit) =
+        (take(dead, last), share.settings(shard).window_config.delivery_count_limit);
+    let mut records = source.iter().flat_map(DecodedBatch::records).peekable();
+    let mut entries = Vec::new();
     for dead in &taken {
         for offset in dead.first..=dead.last {
             while records.next_if(|it| it.offset < offset).is_some() {}
@@ -201,24 +208,27 @@ async fn copy(
             // Skip compaction gaps among undelivered offsets. An offset that a member rejected did
             // hold a record.
             if record.is_some() || source.is_none() || dead.is_rejected(limit) {
-                letters.push(Letter { offset, dead, record });
+                entries.push(DlqRecord { offset, dead, record });
             }
         }
     }
-    let post = Post { shard, share, queue: &wanted.topic };
-    for alike in letters.chunk_by(|one, next| one.record.is_some() == next.record.is_some()) {
-        let is_gone = wanted.copies && alike[0].record.is_none();
-        post.send_all(alike, if is_gone { &Form::ALL[2..] } else { &Form::ALL }).await?;
+    let writer = DlqWriter { shard, share, queue: &dlq_config.topic };
+    for run in entries.chunk_by(|one, next| one.record.is_some() == next.record.is_some()) {
+        let is_gone = dlq_config.copy_record && run[0].record.is_none();
+        writer.send_all(run, if is_gone { &Encoding::ALL[2..] } else { &Encoding::ALL }).await?;
     }
     Ok(taken)
 }
 
 /// Removes offsets up to `last` from the front of `dead`, at most as many as fit in one DLQ batch.
-fn take(dead: &mut VecDeque<Dead>, last: i64) -> Vec<Dead> {
-    let (mut taken, mut room) = (Vec::new(), LETTERS_MAX);
-    while let Some(front) = dead.front_mut().filter(|it| it.first <= last && room > 0) {
-        let part = Dead { last: front.last.min(last).min(front.first + room - 1), ..*front };
-        room -= part.last - part.first + 1;
+fn take(dead: &mut VecDeque<ArchivingRange>, last: i64) -> Vec<ArchivingRange> {
+    let (mut taken, mut remaining) = (Vec::new(), BATCH_RECORDS_MAX);
+    while let Some(front) = dead.front_mut().filter(|it| it.first <= last && remaining > 0) {
+        let part = ArchivingRange {
+            last: front.last.min(last).min(front.first + remaining - 1),
+            ..*front
+        };
+        remaining -= part.last - part.first + 1;
         front.first = part.last + 1;
         dead.pop_front_if(|it| it.first > it.last);
         taken.push(part);
@@ -233,79 +243,83 @@ async fn deliver(
     share: &SharePartition,
     name: &str,
     batch: Bytes,
-) -> Result<Result<(), ErrorCode>, LeftOver> {
-    let (mut tries, mut pause) = (0, AGAIN);
-    let find = || queue(shard, &shard.view.image(), name, share.key.partition);
-    let is_for_others = || {
+) -> Result<Result<(), ErrorCode>, Interrupted> {
+    let (mut tries, mut backoff) = (0, RETRY_BACKOFF);
+    let find = || resolve_dlq_partition(shard, &shard.view.image(), name, share.key.partition);
+    let is_superseded = || {
         let settings = share.settings(shard);
         let is_wanted = settings.dead_letters.as_ref().is_some_and(|it| *it.topic == *name);
-        !is_wanted || !is_in_charge(shard, share)
+        !is_wanted || !is_active_leader(shard, share)
     };
-    while !is_for_others() {
-        let asked = find();
-        let written = match asked.clone() {
-            Ok((queue, leader)) => append_own(shard, queue, leader, batch.clone()).await,
-            Err(NoQueue::Missing) => match make_queue(shard, name).await {
+    while !is_superseded() {
+        let target = find();
+        let written = match target.clone() {
+            Ok((queue, leader)) => append_internal(shard, queue, leader, batch.clone()).await,
+            Err(DlqError::Missing) => match create_dlq_topic(shard, name).await {
                 // The new topic appears in the local metadata shortly, so retry.
                 Ok(()) => Err(ErrorCode::LeaderNotAvailable),
-                Err(refusal) => {
-                    tracing::error!(queue = ?name, refusal = refusal.to_string(), "failed to create dead-letter queue topic");
-                    Err(refusal.code)
+                Err(error) => {
+                    tracing::error!(queue = ?name, refusal = error.to_string(), "failed to create dead-letter queue topic");
+                    Err(error.code)
                 }
             },
-            Err(NoQueue::Unfit(why)) => {
-                tracing::error!(group = ?share.key.group, queue = ?name, why, "dead-letter queue topic is missing or invalid");
+            Err(DlqError::Invalid(reason)) => {
+                tracing::error!(group = ?share.key.group, queue = ?name, reason, "dead-letter queue topic is missing or invalid");
                 return Ok(Err(ErrorCode::InvalidTopicException));
             }
         };
-        let is_away = written.is_err_and(ErrorCode::retriable);
-        let is_overdue = is_away && (tries >= TRIES_MAX || share.queue_is_away.get());
-        if !share.queue_is_away.replace(is_overdue) && is_overdue {
+        let is_unavailable = written.is_err_and(ErrorCode::retriable);
+        let is_overdue = is_unavailable && (tries >= TRIES_MAX || share.dlq_unavailable.get());
+        if !share.dlq_unavailable.replace(is_overdue) && is_overdue {
             tracing::warn!(group = ?share.key.group, queue = ?name, "dead-letter queue is unavailable; records stay pending up to the backlog limit");
         }
         // Records stay pending while the backlog has capacity. Once it is full and the retries are
         // exhausted, drop them so that the group can make progress.
-        let is_urgent = |window: &Window| is_overdue && window.is_crowded();
-        if written.is_err() && is_for_others() {
+        let is_urgent = |window: &Window| is_overdue && window.is_dlq_backlog_full();
+        if written.is_err() && is_superseded() {
             break;
         }
-        if !is_away || share.look(is_urgent) == Some(true) {
+        if !is_unavailable || share.inspect(is_urgent) == Some(true) {
             return Ok(written);
         }
         let is_in_doubt = matches!(
             written,
             Err(ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend)
         );
-        pause = pause.min(if is_in_doubt { AGAIN_IN_DOUBT_MAX } else { AGAIN_MAX });
+        backoff = backoff.min(if is_in_doubt { IN_DOUBT_BACKOFF_MAX } else { RETRY_BACKOFF_MAX });
         let has_moved = async {
-            while find() == asked && !is_for_others() {
+            while find() == target && !is_superseded() {
                 shard.view.until_advanced().await;
             }
         };
         let cut_short = or(or(shard.until_stopping(), has_moved), share.until(is_urgent));
-        let _either_way = shard.world.timeout(pause, cut_short).await;
-        (tries, pause) = (TRIES_MAX.min(tries + 1), pause * 2);
+        let _outcome = shard.world.timeout(backoff, cut_short).await;
+        (tries, backoff) = (TRIES_MAX.min(tries + 1), backoff * 2);
     }
-    Err(LeftOver)
+    Err(Interrupted)
 }
 
 /// Reads the batch that contains `offset`. Returns `None` if it was deleted or cannot be read.
-async fn source(shard: &Shard, share: &SharePartition, offset: i64) -> Option<Unpacked<'static>> {
+async fn read_source_batch(
+    shard: &Shard,
+    share: &SharePartition,
+    offset: i64,
+) -> Option<DecodedBatch<'static>> {
     for _ in 0..TRIES_MAX {
         let found = share.partition.visible(false).read(shard, offset, 1, true).await;
         if found.error != ErrorCode::KafkaStorageError {
-            return Unpacked::of(Cow::Owned(joined(&found.pieces).into_owned()));
+            return DecodedBatch::of(Cow::Owned(joined(&found.pieces).into_owned()));
         }
-        let _either_way = shard.world.timeout(AGAIN, shard.until_stopping()).await;
+        let _outcome = shard.world.timeout(RETRY_BACKOFF, shard.until_stopping()).await;
     }
     None
 }
 
 /// A record to be written to the DLQ.
-struct Letter<'a> {
+struct DlqRecord<'a> {
     offset: i64,
     /// The reason and the delivery count.
-    dead: &'a Dead,
+    dead: &'a ArchivingRange,
     /// The source record, if it is to be copied and still exists.
     record: Option<Record<'a>>,
 }
@@ -313,41 +327,45 @@ struct Letter<'a> {
 /// How DLQ records are encoded. Each variant is the fallback for records that are too large for the
 /// previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum Encoding {
     Plain,
     Compressed,
     WithoutValue,
 }
 
-impl Form {
+impl Encoding {
     const ALL: [Self; 3] = [Self::Plain, Self::Compressed, Self::WithoutValue];
 }
 
 /// Writes the records of one share-partition to its DLQ.
-struct Post<'a> {
+struct DlqWriter<'a> {
     shard: &'a Rc<Shard>,
     share: &'a SharePartition,
     queue: &'a str,
 }
 
-impl Post<'_> {
+impl DlqWriter<'_> {
     /// Writes each record in the first of `encodings` in which it fits.
-    async fn send_all(&self, mut letters: &[Letter<'_>], forms: &[Form]) -> Result<(), LeftOver> {
-        while !letters.is_empty() {
+    async fn send_all(
+        &self,
+        mut entries: &[DlqRecord<'_>],
+        encodings: &[Encoding],
+    ) -> Result<(), Interrupted> {
+        while !entries.is_empty() {
             let mut bytes = 0;
-            let is_full = |letter: &Letter<'_>| {
-                bytes += letter.record.as_ref().and_then(|it| it.value).map_or(0, <[u8]>::len);
+            let is_full = |entry: &DlqRecord<'_>| {
+                bytes += entry.record.as_ref().and_then(|it| it.value).map_or(0, <[u8]>::len);
                 bytes >= BATCH_BYTES
             };
-            let count = letters.iter().position(is_full).map_or(letters.len(), |at| at + 1);
+            let count = entries.iter().position(is_full).map_or(entries.len(), |at| at + 1);
             let batch;
-            (batch, letters) = letters.split_at(count);
-            if batch.len() > 1 && self.send(batch, forms[0]).await? {
+            (batch, entries) = entries.split_at(count);
+            if batch.len() > 1 && self.send(batch, encodings[0]).await? {
                 continue;
             }
-            for alone in batch.chunks(1) {
-                for form in forms {
-                    if self.send(alone, *form).await? {
+            for single in batch.chunks(1) {
+                for encoding in encodings {
+                    if self.send(single, *encoding).await? {
                         break;
                     }
                 }
@@ -358,21 +376,25 @@ impl Post<'_> {
 
     /// Writes `entries` as one batch. Returns `false` if the batch is too large and can be split or
     /// encoded smaller.
-    async fn send(&self, letters: &[Letter<'_>], form: Form) -> Result<bool, LeftOver> {
+    async fn send(
+        &self,
+        entries: &[DlqRecord<'_>],
+        encoding: Encoding,
+    ) -> Result<bool, Interrupted> {
         let Self { shard, share, queue, .. } = *self;
-        let sent = match self.batch(letters, form) {
+        let sent = match self.batch(entries, encoding) {
             Some(batch) => deliver(shard, share, queue, batch).await?,
             None => Err(ErrorCode::MessageTooLarge),
         };
         let (group, partition) = (&share.key.group, share.key.partition);
-        let (offset, count) = (letters[0].offset, letters.len() as u64);
+        let (offset, count) = (entries[0].offset, entries.len() as u64);
         match sent {
             Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge)
-                if form != Form::WithoutValue || count > 1 =>
+                if encoding != Encoding::WithoutValue || count > 1 =>
             {
                 return Ok(false);
             }
-            Ok(()) if form == Form::WithoutValue => {
+            Ok(()) if encoding == Encoding::WithoutValue => {
                 tracing::warn!(?group, %partition, offset, queue, "dead-letter record written without its value: it exceeds the queue's max.message.bytes or is no longer readable");
                 shard.metrics.add(Count::ShareDeadLettersFailed, count);
             }
@@ -386,17 +408,18 @@ impl Post<'_> {
     }
 
     /// Builds the DLQ batch. Returns `None` if it exceeds the maximum batch size.
-    fn batch(&self, letters: &[Letter<'_>], form: Form) -> Option<Bytes> {
+    fn batch(&self, entries: &[DlqRecord<'_>], encoding: Encoding) -> Option<Bytes> {
         let (image, key) = (self.shard.view.image(), &self.share.key);
         let topic = image.topic(key.partition.topic).map_or("", |it| &it.name);
         let partition = key.partition.index.to_string();
-        let limit = self.share.settings(self.shard).rules.deliveries_max;
-        let codec = if form == Form::Compressed { Compression::Zstd } else { Compression::None };
+        let limit = self.share.settings(self.shard).window_config.delivery_count_limit;
+        let codec =
+            if encoding == Encoding::Compressed { Compression::Zstd } else { Compression::None };
         let mut builder = BatchBuilder::new(codec);
-        for Letter { offset, dead, record } in letters {
+        for DlqRecord { offset, dead, record } in entries {
             let (offset, count) = (offset.to_string(), dead.count.to_string());
             let reason = if dead.is_rejected(limit) { REJECTED } else { EXCEEDED };
-            let facts: [(&str, &str); 6] = [
+            let error_headers: [(&str, &str); 6] = [
                 ("__dlq.errors.topic", topic),
                 ("__dlq.errors.partition", &partition),
                 ("__dlq.errors.offset", &offset),
@@ -404,13 +427,13 @@ impl Post<'_> {
                 ("__dlq.errors.delivery.count", &count),
                 ("__dlq.errors.message", reason),
             ];
-            let omitted =
-                (form == Form::WithoutValue).then_some(("__dlq.errors.value.omitted", "true"));
-            let facts = facts.into_iter().chain(omitted);
-            let facts = facts
+            let omitted = (encoding == Encoding::WithoutValue)
+                .then_some(("__dlq.errors.value.omitted", "true"));
+            let error_headers = error_headers.into_iter().chain(omitted);
+            let error_headers = error_headers
                 .map(|(key, value)| Header { key: key.as_bytes(), value: Some(value.as_bytes()) });
             let headers: Vec<_> =
-                record.iter().flat_map(|it| it.headers.iter()).chain(facts).collect();
+                record.iter().flat_map(|it| it.headers.iter()).chain(error_headers).collect();
             let (key, value) = record.as_ref().map_or((None, None), |it| (it.key, it.value));
             let value = value.filter(|_| omitted.is_none());
             builder.append(key, value, &headers, self.shard.world.wall_ms()).ok()?;

@@ -15,16 +15,16 @@ use runtime::sync::Permit;
 use runtime::{Map, Nanos, ShardId};
 use storage::AbortedTransaction;
 
-use super::news::{Owed, Seen, news};
 use super::partition::SharePartition;
 use super::records;
-use super::sessions::Who;
-use super::states::Key;
-use super::window::{Acquired, Ask, Batch, Window};
-use crate::partitions::answer::Piece;
-use crate::partitions::read::patience::Patience;
-use crate::partitions::read::until_news;
-use crate::partitions::read::walk::{Lies, Walk};
+use super::sessions::ShareMemberKey;
+use super::states::SharePartitionKey;
+use super::wakeup::{ObservedState, PendingAcks, wakeups};
+use super::window::{AcquireRequest, AcquiredRecords, Batch, Window};
+use crate::partitions::read::cancellation::CancellationToken;
+use crate::partitions::read::wait_for_any;
+use crate::partitions::read::walk::{BatchIter, BatchPosition};
+use crate::partitions::response::RecordSlice;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 
@@ -33,15 +33,15 @@ const READ_BYTES: Range<usize> = 16 * 1024..1024 * 1024;
 /// Maximum number of consecutive reads of one partition that yield no acquirable records.
 const ROUNDS_MAX: usize = 100;
 /// The delay before reading again after [`ROUNDS_MAX`] such reads.
-const AFTER_ROUNDS: Duration = Duration::from_millis(1);
+const EMPTY_READ_BACKOFF: Duration = Duration::from_millis(1);
 
 /// The member and the limits of a ShareFetch request.
 #[derive(Debug, Clone)]
-pub(crate) struct Demand {
-    pub(crate) who: Who,
+pub(crate) struct ShareFetchParams {
+    pub(crate) member: ShareMemberKey,
     pub(crate) records: i64,
     /// Treat `records` as a strict limit, even if that splits a batch.
-    pub(crate) exactly: bool,
+    pub(crate) strict_limit: bool,
     pub(crate) max_bytes: usize,
     /// Until the deadline no records are acquired while fewer bytes are available.
     pub(crate) min_bytes: usize,
@@ -55,9 +55,9 @@ pub(crate) struct Demand {
 }
 
 /// The per-request state that accompanies [`ShareFetchParams`].
-pub(super) struct Asker<'a> {
-    pub(super) client: &'a Rc<Patience>,
-    pub(super) owed: &'a Rc<Owed>,
+pub(super) struct FetchContext<'a> {
+    pub(super) client: &'a Rc<CancellationToken>,
+    pub(super) pending_acks: &'a Rc<PendingAcks>,
     /// The member was registered with all partitions when the request arrived. If it no longer is,
     /// its session has ended.
     pub(super) was_reader: bool,
@@ -65,35 +65,41 @@ pub(super) struct Asker<'a> {
 
 /// The records that a member acquired from one partition, or an error.
 #[derive(Debug)]
-pub(crate) struct Part {
+pub(crate) struct FetchedSharePartition {
     pub(crate) error: ErrorCode,
-    pub(crate) pieces: Vec<Piece>,
+    pub(crate) pieces: Vec<RecordSlice>,
     pub(crate) bytes: usize,
-    pub(crate) acquired: Vec<Acquired>,
-    pub(super) seen: Seen,
+    pub(crate) acquired: Vec<AcquiredRecords>,
+    pub(super) seen: ObservedState,
 }
 
 /// A [`FetchedSharePartition`] in a form that can be sent between shards.
-pub(super) struct Sent {
+pub(super) struct SendablePartitionData {
     error: ErrorCode,
     records: Vec<Bytes>,
     bytes: usize,
-    acquired: Vec<Acquired>,
-    seen: Seen,
+    acquired: Vec<AcquiredRecords>,
+    seen: ObservedState,
 }
 
-impl Part {
+impl FetchedSharePartition {
     /// Creates a result that has only an error code.
     pub(super) fn error(error: ErrorCode) -> Self {
-        Self { error, pieces: Vec::new(), bytes: 0, acquired: Vec::new(), seen: Seen::default() }
+        Self {
+            error,
+            pieces: Vec::new(),
+            bytes: 0,
+            acquired: Vec::new(),
+            seen: ObservedState::default(),
+        }
     }
 
-    fn nothing(seen: Seen) -> Self {
+    fn empty(seen: ObservedState) -> Self {
         Self { seen, ..Self::error(ErrorCode::None) }
     }
 
-    fn left() -> Self {
-        Self::nothing(Seen { has_left: true, ..Seen::default() })
+    fn session_ended() -> Self {
+        Self::empty(ObservedState { has_left: true, ..ObservedState::default() })
     }
 
     /// Whether the result has neither records nor an error.
@@ -109,18 +115,18 @@ impl Part {
         self.acquired.iter().map(|one| one.last - one.first + 1).sum()
     }
 
-    pub(super) fn pack(self) -> Sent {
-        let records = self.pieces.into_iter().map(Piece::into_bytes).collect();
+    pub(super) fn pack(self) -> SendablePartitionData {
+        let records = self.pieces.into_iter().map(RecordSlice::into_bytes).collect();
         let Self { error, bytes, acquired, seen, .. } = self;
-        Sent { error, records, bytes, acquired, seen }
+        SendablePartitionData { error, records, bytes, acquired, seen }
     }
 }
 
-impl Sent {
-    pub(super) fn unpack(self) -> Part {
-        let pieces = self.records.into_iter().map(Piece::Bytes).collect();
+impl SendablePartitionData {
+    pub(super) fn unpack(self) -> FetchedSharePartition {
+        let pieces = self.records.into_iter().map(RecordSlice::Bytes).collect();
         let Self { error, bytes, acquired, seen, .. } = self;
-        Part { error, pieces, bytes, acquired, seen }
+        FetchedSharePartition { error, pieces, bytes, acquired, seen }
     }
 }
 
@@ -129,30 +135,31 @@ impl Sent {
 /// permit that covers them.
 pub(super) async fn fetch(
     shard: &Rc<Shard>,
-    demand: &Demand,
+    params: &ShareFetchParams,
     partitions: &[TopicPartition],
-    Asker { client, owed, was_reader }: Asker<'_>,
-) -> (Vec<Part>, Option<Permit>) {
-    let most = demand.max_bytes.min(READ_BYTES.end * partitions.len()) as u64;
-    let (mut waited, mut has_entered) = (false, was_reader);
+    FetchContext { client, pending_acks, was_reader }: FetchContext<'_>,
+) -> (Vec<FetchedSharePartition>, Option<Permit>) {
+    let permit_bytes = params.max_bytes.min(READ_BYTES.end * partitions.len()) as u64;
+    let (mut waited, mut is_registered) = (false, was_reader);
     let mut must_load = client.needs_share_state.take();
     loop {
         // Fetch memory is shared with all consumers, so none is held while share state is awaited.
         let mut loaded = None;
         if std::mem::take(&mut must_load) {
-            loaded = Some(take_all(shard, demand, partitions, (Pass::Load, has_entered)).await);
-            has_entered = true;
+            loaded =
+                Some(acquire_all(shard, params, partitions, (Pass::Load, is_registered)).await);
+            is_registered = true;
         }
         let may_wait = shard.reads.waiting_fetches.get() < shard.config.limits.waiting_fetches_max;
-        let is_due = || shard.world.now() >= demand.deadline || shard.is_stopping();
-        let measures = demand.min_bytes > 1 && may_wait && !is_due();
+        let is_due = || shard.world.now() >= params.deadline || shard.is_stopping();
+        let measures = params.min_bytes > 1 && may_wait && !is_due();
         let mut pass = if measures { Pass::Measure } else { Pass::Acquire };
-        let mut loan = shard.reads.fetch_memory.acquire(most).await;
-        let mut parts = take_all(shard, demand, partitions, (pass, has_entered)).await;
+        let mut permit = shard.reads.fetch_memory.acquire(permit_bytes).await;
+        let mut parts = acquire_all(shard, params, partitions, (pass, is_registered)).await;
         let available = parts.iter().map(|part| part.seen.available_bytes);
-        if measures && available.fold(0, usize::saturating_add) >= demand.min_bytes {
+        if measures && available.fold(0, usize::saturating_add) >= params.min_bytes {
             pass = Pass::Acquire;
-            parts = take_all(shard, demand, partitions, (pass, has_entered)).await;
+            parts = acquire_all(shard, params, partitions, (pass, is_registered)).await;
         }
         let bytes: usize = parts.iter().map(|part| part.bytes).sum();
         match loaded {
@@ -163,34 +170,37 @@ pub(super) async fn fetch(
                     }
                 }
             }
-            None if bytes == 0 && parts.iter().any(Part::needs_state) => {
+            None if bytes == 0 && parts.iter().any(FetchedSharePartition::needs_state) => {
                 must_load = true;
                 continue;
             }
             None => {}
         }
-        let any = |part: &Part| !part.is_empty() || part.seen.has_left || part.seen.is_too_large;
-        if parts.iter().any(any) || pass == Pass::Acquire && is_due() || client.has_left() {
+        let any = |part: &FetchedSharePartition| {
+            !part.is_empty() || part.seen.has_left || part.seen.is_too_large
+        };
+        if parts.iter().any(any) || pass == Pass::Acquire && is_due() || client.is_cancelled() {
             shard.metrics.add(Count::FetchBytes, bytes as u64);
-            loan.release(loan.units().saturating_sub(bytes as u64));
-            return (parts, Some(loan));
+            permit.release(permit.units().saturating_sub(bytes as u64));
+            return (parts, Some(permit));
         }
-        drop(loan);
+        drop(permit);
         if !may_wait {
             return (parts, None);
         }
-        has_entered = true;
+        is_registered = true;
         if !waited {
             waited = true;
             shard.metrics.add(Count::FetchWaits, 1);
         }
         shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() + 1);
-        let again = parts.iter().filter_map(|part| part.seen.again_at);
-        let deadline = again.fold(demand.deadline, Nanos::min);
-        let news = news(shard, &demand.who.group, (partitions, &parts), deadline, owed);
-        until_news(shard, news, (deadline, client)).await;
+        let again = parts.iter().filter_map(|part| part.seen.retry_at);
+        let deadline = again.fold(params.deadline, Nanos::min);
+        let wakeups =
+            wakeups(shard, &params.member.group, (partitions, &parts), deadline, pending_acks);
+        wait_for_any(shard, wakeups, (deadline, client)).await;
         shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() - 1);
-        if client.has_left() {
+        if client.is_cancelled() {
             return (parts, None);
         }
     }
@@ -208,45 +218,53 @@ enum Pass {
 
 /// The part of a request's record and byte limits that is still unused.
 #[derive(Debug, Clone, Copy)]
-struct Left {
+struct Budget {
     records: i64,
     bytes: usize,
 }
 
-impl Left {
-    fn less(&mut self, part: &Part) {
+impl Budget {
+    fn subtract(&mut self, part: &FetchedSharePartition) {
         self.records -= part.records();
         self.bytes = self.bytes.saturating_sub(part.bytes);
     }
 }
 
 /// Acquires the currently available records from every partition.
-async fn take_all(
+async fn acquire_all(
     shard: &Rc<Shard>,
-    demand: &Demand,
+    params: &ShareFetchParams,
     partitions: &[TopicPartition],
-    (pass, has_entered): (Pass, bool),
-) -> Vec<Part> {
-    let mut left = Left { records: demand.records, bytes: demand.max_bytes };
-    let absent = |id: &TopicPartition| Part::error(shard.view.absent(*id));
-    let mut parts: Vec<Part> = partitions.iter().map(absent).collect();
-    for (home, slots) in homes(shard, partitions) {
-        let asked: Vec<TopicPartition> = slots.iter().map(|slot| partitions[*slot]).collect();
-        let taken = if home == shard.id {
-            take_here(shard, demand, &asked, left, (pass, has_entered)).await
+    (pass, is_registered): (Pass, bool),
+) -> Vec<FetchedSharePartition> {
+    let mut budget = Budget { records: params.records, bytes: params.max_bytes };
+    let absent =
+        |id: &TopicPartition| FetchedSharePartition::error(shard.view.not_served_error(*id));
+    let mut parts: Vec<FetchedSharePartition> = partitions.iter().map(absent).collect();
+    for (shard_id, slots) in group_by_shard(shard, partitions) {
+        let requested: Vec<TopicPartition> = slots.iter().map(|slot| partitions[*slot]).collect();
+        let taken = if shard_id == shard.id {
+            acquire_local(shard, params, &requested, budget, (pass, is_registered)).await
         } else {
-            let demand = demand.clone();
-            let there = shard.on(home, move |there: Rc<Shard>| async move {
-                let taken = take_here(&there, &demand, &asked, left, (pass, has_entered)).await;
-                taken.into_iter().map(Part::pack).collect::<Vec<Sent>>()
+            let params = params.clone();
+            let owner_shard = shard.on(shard_id, move |owner_shard: Rc<Shard>| async move {
+                let taken =
+                    acquire_local(&owner_shard, &params, &requested, budget, (pass, is_registered))
+                        .await;
+                taken
+                    .into_iter()
+                    .map(FetchedSharePartition::pack)
+                    .collect::<Vec<SendablePartitionData>>()
             });
-            match there.await {
-                Ok(sent) => sent.into_iter().map(Sent::unpack).collect(),
-                Err(gone) => slots.iter().map(|_| Part::error(gone.code())).collect(),
+            match owner_shard.await {
+                Ok(sent) => sent.into_iter().map(SendablePartitionData::unpack).collect(),
+                Err(gone) => {
+                    slots.iter().map(|_| FetchedSharePartition::error(gone.code())).collect()
+                }
             }
         };
         for (slot, part) in slots.into_iter().zip(taken) {
-            left.less(&part);
+            budget.subtract(&part);
             parts[slot] = part;
         }
     }
@@ -255,41 +273,49 @@ async fn take_all(
 
 /// Groups the indexes of `partitions` by owning shard. The session rotates its partitions, and the
 /// first partition's shard comes first, so that a backlog on one shard cannot starve the others.
-pub(super) fn homes(shard: &Shard, partitions: &[TopicPartition]) -> Vec<(ShardId, Vec<usize>)> {
-    let mut by_home: Map<ShardId, Vec<usize>> = Map::default();
+pub(super) fn group_by_shard(
+    shard: &Shard,
+    partitions: &[TopicPartition],
+) -> Vec<(ShardId, Vec<usize>)> {
+    let mut by_shard: Map<ShardId, Vec<usize>> = Map::default();
     for (slot, id) in partitions.iter().enumerate() {
-        if let Some(home) = shard.view.home(*id) {
-            by_home.entry(home).or_default().push(slot);
+        if let Some(shard_id) = shard.view.owner(*id) {
+            by_shard.entry(shard_id).or_default().push(slot);
         }
     }
-    let mut homes: Vec<_> = by_home.into_iter().collect();
-    homes.sort_by_key(|(_, slots)| slots[0]);
-    homes
+    let mut groups: Vec<_> = by_shard.into_iter().collect();
+    groups.sort_by_key(|(_, slots)| slots[0]);
+    groups
 }
 
-async fn take_here(
+async fn acquire_local(
     shard: &Rc<Shard>,
-    demand: &Demand,
+    params: &ShareFetchParams,
     partitions: &[TopicPartition],
-    mut left: Left,
-    (pass, has_entered): (Pass, bool),
-) -> Vec<Part> {
+    mut budget: Budget,
+    (pass, is_registered): (Pass, bool),
+) -> Vec<FetchedSharePartition> {
     if pass == Pass::Load {
-        return load_here(shard, demand, partitions, has_entered).await;
+        return load_here(shard, params, partitions, is_registered).await;
     }
-    let member = &demand.who.member;
+    let member = &params.member.member;
     let mut parts = Vec::with_capacity(partitions.len());
     for id in partitions {
-        let key = Key { group: Arc::clone(&demand.who.group), partition: *id };
-        let part = match shard.shares.known(&key).filter(|it| it.readers.borrow().has(member)) {
-            None if has_entered => Part::left(),
+        let key = SharePartitionKey { group: Arc::clone(&params.member.group), partition: *id };
+        let part = match shard.shares.get(&key).filter(|it| it.readers.borrow().has(member)) {
+            None if is_registered => FetchedSharePartition::session_ended(),
             Some(share) if share.is_loaded() => {
-                share.enter(shard, member);
-                take(shard, &share, demand, left, pass).await.unwrap_or_else(Part::error)
+                share.register(shard, member);
+                acquire_from_partition(shard, &share, params, budget, pass)
+                    .await
+                    .unwrap_or_else(FetchedSharePartition::error)
             }
-            _ => Part::nothing(Seen { needs_state: true, ..Seen::default() }),
+            _ => FetchedSharePartition::empty(ObservedState {
+                needs_state: true,
+                ..ObservedState::default()
+            }),
         };
-        left.less(&part);
+        budget.subtract(&part);
         parts.push(part);
     }
     parts
@@ -298,107 +324,118 @@ async fn take_here(
 /// Registers the member in each partition and waits for the share state. Gives errors only.
 async fn load_here(
     shard: &Rc<Shard>,
-    demand: &Demand,
+    params: &ShareFetchParams,
     partitions: &[TopicPartition],
-    has_entered: bool,
-) -> Vec<Part> {
+    is_registered: bool,
+) -> Vec<FetchedSharePartition> {
     // Open all share-partitions first, so that their states load concurrently.
     let find = |id: &TopicPartition| {
-        let key = Key { group: Arc::clone(&demand.who.group), partition: *id };
-        let member = &demand.who.member;
-        if has_entered
-            && shard.shares.known(&key).is_none_or(|share| !share.readers.borrow().has(member))
+        let key = SharePartitionKey { group: Arc::clone(&params.member.group), partition: *id };
+        let member = &params.member.member;
+        if is_registered
+            && shard.shares.get(&key).is_none_or(|share| !share.readers.borrow().has(member))
         {
             return None;
         }
-        let share = shard.shares.find(shard, &key);
-        Some(share.map(|share| (share.enter(shard, member), share)))
+        let share = shard.shares.get_or_open(shard, &key);
+        Some(share.map(|share| (share.register(shard, member), share)))
     };
     let mut found: Vec<_> = partitions.iter().map(find).collect();
     for (id, share) in partitions.iter().zip(&mut found) {
         if let Some(Ok((true, checked))) = share
             && checked.until_written().await.is_err()
         {
-            let is_still_there = checked.readers.borrow().has(&demand.who.member);
+            let is_still_there = checked.readers.borrow().has(&params.member.member);
             *share = if is_still_there { find(id) } else { None };
         }
     }
     let mut parts = Vec::with_capacity(found.len());
     for share in found {
         let part = match share {
-            None => Part::left(),
-            Some(Ok((_, share))) => {
-                Part::error(share.until_served().await.err().unwrap_or(ErrorCode::None))
-            }
-            Some(Err(code)) => Part::error(code),
+            None => FetchedSharePartition::session_ended(),
+            Some(Ok((_, share))) => FetchedSharePartition::error(
+                share.until_loaded().await.err().unwrap_or(ErrorCode::None),
+            ),
+            Some(Err(code)) => FetchedSharePartition::error(code),
         };
         parts.push(part);
     }
     parts
 }
 
-async fn take(
+async fn acquire_from_partition(
     shard: &Rc<Shard>,
     share: &Rc<SharePartition>,
-    demand: &Demand,
-    left: Left,
+    params: &ShareFetchParams,
+    budget: Budget,
     pass: Pass,
-) -> Result<Part, ErrorCode> {
+) -> Result<FetchedSharePartition, ErrorCode> {
     let settings = share.settings(shard);
-    if share.obeyed.replace(Rc::clone(&settings)) != settings {
-        share.with(shard, Window::end_rests)?;
+    if share.applied_settings.replace(Rc::clone(&settings)) != settings {
+        share.update(shard, Window::clear_delays)?;
     }
-    let (partition, committed) = (&share.partition, settings.committed);
-    let ask = Ask {
-        member: Arc::clone(&demand.who.member),
-        records: left.records,
-        exactly: demand.exactly,
+    let (partition, committed) = (&share.partition, settings.read_committed);
+    let request = AcquireRequest {
+        member: Arc::clone(&params.member.member),
+        records: budget.records,
+        strict_limit: params.strict_limit,
     };
-    let mut seen = Seen::default();
+    let mut seen = ObservedState::default();
     for _ in 0..ROUNDS_MAX {
         if !partition.serves_clients() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let log = &partition.log;
         let bounds = (log.log_start_offset().get(), log.log_end_offset().get());
-        let (next, openings) = share.with(shard, |window| {
-            window.fit(bounds.0, bounds.1);
-            (window.next(&settings.rules), window.openings())
+        let (next, availability_version) = share.update(shard, |window| {
+            window.clamp_to_log(bounds.0, bounds.1);
+            (window.next_fetch_offset(&settings.window_config), window.availability_version())
         })?;
         let end = share.end(&settings);
         let is_drained = next.is_some_and(|next| next >= end);
-        seen = Seen { openings, end: next.map(|_| end), is_drained, ..Seen::default() };
+        seen = ObservedState {
+            availability_version,
+            end: next.map(|_| end),
+            is_drained,
+            ..ObservedState::default()
+        };
         let Some(from) = next.filter(|next| *next < end) else { break };
-        if left.records <= 0 || left.bytes == 0 {
+        if budget.records <= 0 || budget.bytes == 0 {
             break;
         }
         if pass == Pass::Measure {
-            let bytes = demand.min_bytes.min(READ_BYTES.end);
+            let bytes = params.min_bytes.min(READ_BYTES.end);
             let found = partition.visible(committed).read(shard, from, bytes, true).await;
             // A read that ends early was cut at its limit, or failed and is repeated to acquire.
-            let is_all = Walk::new(&found.pieces).last().is_some_and(|it| it.last + 1 >= end);
+            let is_all = BatchIter::new(&found.pieces).last().is_some_and(|it| it.last + 1 >= end);
             seen.available_bytes = if is_all { found.bytes } else { usize::MAX };
             break;
         }
         let now = shard.world.now();
-        if now < demand.deadline {
-            let gathers = |it: &Window| it.gathers_until(now, left.records, end, &settings.rules);
-            let may_gather = settings.in_key_order && now < demand.gathers_until;
-            let gathers = if may_gather { share.look(gathers).flatten() } else { None };
-            let yields = || share.readers.borrow_mut().yields_until(now, &ask.member);
-            if let Some(until) = gathers.or_else(yields) {
-                return Ok(Part::nothing(Seen { end: None, again_at: Some(until), ..seen }));
+        if now < params.deadline {
+            let gather_deadline =
+                |it: &Window| it.gathers_until(now, budget.records, end, &settings.window_config);
+            let may_gather = settings.in_key_order && now < params.gathers_until;
+            let gather_deadline =
+                if may_gather { share.inspect(gather_deadline).flatten() } else { None };
+            let yields = || share.readers.borrow_mut().yields_until(now, &request.member);
+            if let Some(until) = gather_deadline.or_else(yields) {
+                return Ok(FetchedSharePartition::empty(ObservedState {
+                    end: None,
+                    retry_at: Some(until),
+                    ..seen
+                }));
             }
         }
-        let reach = |it: &Window| it.reach(from, left.records, &settings.rules);
-        let reach = if settings.looks_into_records() { share.look(reach) } else { None };
-        let records = usize::try_from(reach.unwrap_or(left.records)).unwrap_or(usize::MAX);
+        let reach = |it: &Window| it.read_span(from, budget.records, &settings.window_config);
+        let reach = if settings.inspects_records() { share.inspect(reach) } else { None };
+        let records = usize::try_from(reach.unwrap_or(budget.records)).unwrap_or(usize::MAX);
         let bytes = records.saturating_mul(share.record_bytes.get()).saturating_mul(5) / 4;
-        let bytes = bytes.clamp(READ_BYTES.start, READ_BYTES.end).min(left.bytes);
+        let bytes = bytes.clamp(READ_BYTES.start, READ_BYTES.end).min(budget.bytes);
         // The size estimate must not be the reason why a batch does not fit.
-        let bytes = if demand.at_least_one { bytes } else { left.bytes };
+        let bytes = if params.at_least_one { bytes } else { budget.bytes };
         let mut found =
-            partition.visible(committed).read(shard, from, bytes, demand.at_least_one).await;
+            partition.visible(committed).read(shard, from, bytes, params.at_least_one).await;
         if found.error == ErrorCode::OffsetOutOfRange {
             // The log's start or end has moved in the meantime.
             continue;
@@ -407,67 +444,75 @@ async fn take(
             return Err(found.error);
         }
         if found.bytes == 0 {
-            seen.is_too_large = !demand.at_least_one;
+            seen.is_too_large = !params.at_least_one;
             break;
         }
-        if !share.readers.borrow().has(&ask.member) {
-            return Ok(Part::left());
+        if !share.readers.borrow().has(&request.member) {
+            return Ok(FetchedSharePartition::session_ended());
         }
         found.aborted.sort_unstable();
-        let mut lies = Vec::new();
-        let mut judge = Judge { aborted: &found.aborted, open: Vec::new() };
-        let walk = Walk::new(&found.pieces);
-        let (now, rules) = (shard.now(), &settings.rules);
+        let mut positions = Vec::new();
+        let mut filter = TransactionFilter { aborted: &found.aborted, open: Vec::new() };
+        let walk = BatchIter::new(&found.pieces);
+        let (now, config) = (shard.now(), &settings.window_config);
         let mut opened = Vec::new();
-        let acquired = if settings.looks_into_records() {
-            lies.extend(walk);
-            share.with(shard, |it| {
-                let batches = lies.iter().map(|one| {
-                    let free = it.free(one.first, one.last);
-                    let (counts, seen) = (judge.counts(one), it.seen(&free));
-                    records::Found { lies: one.clone(), counts, free, seen }
+        let acquired = if settings.inspects_records() {
+            positions.extend(walk);
+            share.update(shard, |it| {
+                let batches = positions.iter().map(|one| {
+                    let free = it.available_ranges(one.first, one.last);
+                    let (is_deliverable, seen) =
+                        (filter.is_deliverable(one), it.record_locations(&free));
+                    records::FetchedBatch { position: one.clone(), is_deliverable, free, seen }
                 });
                 let batches = batches.collect();
-                let single = records::single(&found.pieces, batches, (&settings, now), &mut opened);
-                it.acquire(now.at, &ask, (from, single), rules)
+                let single = records::split_into_records(
+                    &found.pieces,
+                    batches,
+                    (&settings, now),
+                    &mut opened,
+                );
+                it.acquire(now.at, &request, (from, single), config)
             })?
         } else {
             let batches = walk.map(|one| {
-                let batch = Batch::whole(one.first, one.last, judge.counts(&one));
-                lies.push(one);
+                let batch = Batch::whole(one.first, one.last, filter.is_deliverable(&one));
+                positions.push(one);
                 batch
             });
-            share.with(shard, |it| it.acquire(now.at, &ask, (from, batches), rules))?
+            share.update(shard, |it| it.acquire(now.at, &request, (from, batches), config))?
         };
         if acquired.is_empty() {
             // If this is the last round, records may follow immediately, so retry soon.
-            seen.again_at = Some(now.at + AFTER_ROUNDS);
+            seen.retry_at = Some(now.at + EMPTY_READ_BACKOFF);
             continue;
         }
-        share.readers.borrow_mut().served(&ask.member);
+        share.readers.borrow_mut().served(&request.member);
         seen.is_drained = share.is_drained(&settings);
-        let pieces = records::cut_out(&found.pieces, &lies, &acquired, &opened);
+        let pieces = records::select_acquired(&found.pieces, &positions, &acquired, &opened);
         let bytes = pieces.iter().map(|piece| piece.as_slice().len()).sum();
-        let read = lies.iter().map(|one| usize::try_from(one.last - one.first + 1).unwrap_or(0));
-        let record_bytes = lies.last().map_or(0, |one| one.bytes.end) / read.sum::<usize>().max(1);
-        let part = Part { error: ErrorCode::None, pieces, bytes, acquired, seen };
+        let read =
+            positions.iter().map(|one| usize::try_from(one.last - one.first + 1).unwrap_or(0));
+        let record_bytes =
+            positions.last().map_or(0, |one| one.bytes.end) / read.sum::<usize>().max(1);
+        let part = FetchedSharePartition { error: ErrorCode::None, pieces, bytes, acquired, seen };
         share.record_bytes.set(record_bytes + 1);
         shard.metrics.add(Count::ShareRecords, u64::try_from(part.records()).unwrap_or(0));
         return Ok(part);
     }
-    Ok(Part::nothing(seen))
+    Ok(FetchedSharePartition::empty(seen))
 }
 
 /// Identifies the batches to skip: transaction markers and batches of aborted transactions.
-struct Judge<'a> {
+struct TransactionFilter<'a> {
     /// The aborted transactions not reached yet, ordered by first offset.
     aborted: &'a [AbortedTransaction],
     /// The producers with an aborted transaction open at the current position.
     open: Vec<i64>,
 }
 
-impl Judge<'_> {
-    fn counts(&mut self, batch: &Lies) -> bool {
+impl TransactionFilter<'_> {
+    fn is_deliverable(&mut self, batch: &BatchPosition) -> bool {
         while let Some((next, rest)) = self.aborted.split_first()
             && next.first.get() <= batch.last
         {

@@ -19,10 +19,10 @@ use runtime::sync::{Notify, Semaphore};
 use runtime::{Nanos, TaskClass};
 
 use super::readers::Readers;
-use super::settings::{GroupSettings, Reset};
-use super::states::Key;
-use super::window::{Acknowledged, Window, Wrong};
-use super::{Work, dead_letters, keeper};
+use super::settings::{GroupSettings, OffsetReset};
+use super::states::SharePartitionKey;
+use super::window::{AcknowledgeError, Acknowledged, Window};
+use super::{InFlightStats, dead_letters, persister};
 use crate::coordinators::engine::timers::Timer;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
@@ -38,12 +38,12 @@ enum Phase {
     Serving(Window),
     /// The share-partition failed with this error. The next request replaces it with one that
     /// reloads the state.
-    Over(ErrorCode),
+    Failed(ErrorCode),
 }
 
 /// One share group's delivery state for one partition. See the module documentation.
 pub(crate) struct SharePartition {
-    pub(crate) key: Key,
+    pub(crate) key: SharePartitionKey,
     pub(crate) partition: Rc<Partition>,
     phase: RefCell<Phase>,
     /// The state epoch of the loaded state.
@@ -51,29 +51,29 @@ pub(crate) struct SharePartition {
     pub(super) readers: RefCell<Readers>,
     /// The queue of members waiting for records, in arrival order. A new record wakes only the
     /// first.
-    pub(super) line: Semaphore,
+    pub(super) wait_queue: Semaphore,
     /// The number of the window's last persisted change.
     written: Cell<u64>,
     /// The number of the last change that must be written without lingering.
-    hurried: Cell<u64>,
+    flush_target: Cell<u64>,
     /// Notified when `flush_target` increases.
-    in_a_hurry: Notify,
+    flush_requested: Notify,
     is_writing: Cell<bool>,
     /// Whether a task is copying records to the dead-letter queue.
     is_archiving: Cell<bool>,
     /// Whether writes to the dead-letter queue have been failing for about 30 seconds.
-    pub(super) queue_is_away: Cell<bool>,
+    pub(super) dlq_unavailable: Cell<bool>,
     timer: Cell<Timer>,
     /// Notified when the phase or the window changes, or a write completes.
     changed: Notify,
     /// The recent average record size, used to size reads.
     pub(crate) record_bytes: Cell<usize>,
     /// The settings under which records were last acquired.
-    pub(super) obeyed: RefCell<Rc<GroupSettings>>,
+    pub(super) applied_settings: RefCell<Rc<GroupSettings>>,
 }
 
 /// Maps the error that closed a share-partition to the error code returned to members.
-const fn told(code: ErrorCode) -> ErrorCode {
+const fn client_error(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::FencedLeaderEpoch => ErrorCode::NotLeaderOrFollower,
         ErrorCode::FencedStateEpoch | ErrorCode::NetworkException | ErrorCode::NotCoordinator => {
@@ -85,42 +85,46 @@ const fn told(code: ErrorCode) -> ErrorCode {
 
 impl SharePartition {
     /// Creates a share-partition and starts loading its state.
-    pub(crate) fn open(shard: &Rc<Shard>, key: Key, partition: Rc<Partition>) -> Rc<Self> {
+    pub(crate) fn open(
+        shard: &Rc<Shard>,
+        key: SharePartitionKey,
+        partition: Rc<Partition>,
+    ) -> Rc<Self> {
         let share = Rc::new(Self {
-            obeyed: RefCell::new(shard.shares.settings_of(shard, &key.group)),
+            applied_settings: RefCell::new(shard.shares.settings_of(shard, &key.group)),
             key,
             partition,
             phase: RefCell::new(Phase::Loading),
             state_epoch: Cell::new(0),
             readers: RefCell::default(),
-            line: Semaphore::new(1),
+            wait_queue: Semaphore::new(1),
             written: Cell::new(0),
-            hurried: Cell::new(0),
-            in_a_hurry: Notify::new(),
+            flush_target: Cell::new(0),
+            flush_requested: Notify::new(),
             is_writing: Cell::new(false),
             is_archiving: Cell::new(false),
-            queue_is_away: Cell::new(false),
+            dlq_unavailable: Cell::new(false),
             timer: Cell::new(Timer::NONE),
             changed: Notify::new(),
             record_bytes: Cell::new(1024),
         });
-        let (here, there) = (Rc::clone(&share), Rc::clone(shard));
+        let (this, task_shard) = (Rc::clone(&share), Rc::clone(shard));
         shard.world.spawn(TaskClass::Serve, async move {
-            let loaded = here.load(&there).await;
-            *here.phase.borrow_mut() = match loaded {
+            let loaded = this.load(&task_shard).await;
+            *this.phase.borrow_mut() = match loaded {
                 Ok(window) => Phase::Serving(window),
-                Err(code) => Phase::Over(code),
+                Err(code) => Phase::Failed(code),
             };
-            here.changed.notify_all();
+            this.changed.notify_all();
             // A previous leader may have left records that still need archiving.
-            here.archive_any(&there);
+            this.archive_any(&task_shard);
         });
         share
     }
 
     /// Starts copying `Archiving` records if the group has a dead-letter queue.
     fn archive_soon(self: &Rc<Self>, shard: &Rc<Shard>) {
-        if self.settings(shard).rules.has_dead_letters {
+        if self.settings(shard).window_config.has_dead_letters {
             self.archive_any(shard);
         }
     }
@@ -128,16 +132,17 @@ impl SharePartition {
     /// Starts processing `Archiving` records even if the group no longer has a dead-letter queue,
     /// in which case they are simply archived.
     fn archive_any(self: &Rc<Self>, shard: &Rc<Shard>) {
-        let has_dead = || self.look(|window| !window.dead().is_empty()).unwrap_or(false);
+        let has_dead =
+            || self.inspect(|window| !window.archiving_ranges().is_empty()).unwrap_or(false);
         if self.is_archiving.get() || !has_dead() {
             return;
         }
         self.is_archiving.set(true);
-        let (here, there) = (Rc::clone(self), Rc::clone(shard));
+        let (this, task_shard) = (Rc::clone(self), Rc::clone(shard));
         shard.world.spawn(TaskClass::Serve, async move {
-            dead_letters::archive(&there, &here).await;
-            here.is_archiving.set(false);
-            there.shares.tidy(&here);
+            dead_letters::archive(&task_shard, &this).await;
+            this.is_archiving.set(false);
+            task_shard.shares.evict_if_idle(&this);
         });
     }
 
@@ -147,27 +152,27 @@ impl SharePartition {
     async fn load(&self, shard: &Rc<Shard>) -> Result<Window, ErrorCode> {
         self.partition.until_current().await;
         let epoch = self.partition.epoch().get();
-        let (kept, state_epoch) = keeper::read(shard, &self.key, epoch).await?;
+        let (snapshot, state_epoch) = persister::read(shard, &self.key, epoch).await?;
         self.state_epoch.set(state_epoch);
-        let window = match kept {
-            Some(kept) => Window::restore(&kept).inherited(self.partition.high_watermark()),
+        let window = match snapshot {
+            Some(snapshot) => Window::restore(&snapshot).inherited(self.partition.high_watermark()),
             None => {
                 let start = self.first_offset(&self.settings(shard).reset, shard).await?;
-                Window::restore(&super::window::Kept { start, ..Default::default() })
+                Window::restore(&super::window::ShareSnapshot { start, ..Default::default() })
             }
         };
-        keeper::write(shard, &self.key, (epoch, state_epoch), window.keep()).await?;
+        persister::write(shard, &self.key, (epoch, state_epoch), window.snapshot()).await?;
         Ok(window)
     }
 
     /// Returns the start offset for a group that has never consumed the partition.
-    async fn first_offset(&self, reset: &Reset, shard: &Shard) -> Result<i64, ErrorCode> {
+    async fn first_offset(&self, reset: &OffsetReset, shard: &Shard) -> Result<i64, ErrorCode> {
         let (log_start, end) =
             (self.partition.log.log_start_offset().get(), self.partition.high_watermark());
         match reset {
-            Reset::Earliest => Ok(log_start),
-            Reset::Latest => Ok(end),
-            Reset::ByDuration(back_ms) => {
+            OffsetReset::Earliest => Ok(log_start),
+            OffsetReset::Latest => Ok(end),
+            OffsetReset::ByDuration(back_ms) => {
                 let from_ms = shard.world.wall_ms().saturating_sub(*back_ms);
                 let found = self.partition.offset_for_time(from_ms).await?;
                 Ok(found.map_or(end, |(offset, _)| offset.get().min(end)))
@@ -181,8 +186,8 @@ impl SharePartition {
     }
 
     /// Whether the share-partition can serve requests. If not, the next request replaces it.
-    pub(crate) fn goes_on(&self) -> bool {
-        !matches!(*self.phase.borrow(), Phase::Over(_)) && self.partition.serves_clients()
+    pub(crate) fn is_active(&self) -> bool {
+        !matches!(*self.phase.borrow(), Phase::Failed(_)) && self.partition.serves_clients()
     }
 
     /// Whether its state is loaded and it goes on.
@@ -194,13 +199,13 @@ impl SharePartition {
     ///
     /// # Errors
     /// Loading failed, or a later write did.
-    pub(crate) async fn until_served(&self) -> Result<(), ErrorCode> {
+    pub(crate) async fn until_loaded(&self) -> Result<(), ErrorCode> {
         loop {
             let changed = self.changed.notified();
             match &*self.phase.borrow() {
                 Phase::Loading => {}
                 Phase::Serving(_) => return Ok(()),
-                Phase::Over(code) => return Err(told(*code)),
+                Phase::Failed(code) => return Err(client_error(*code)),
             }
             changed.await;
         }
@@ -211,60 +216,62 @@ impl SharePartition {
     ///
     /// # Errors
     /// The share-partition is still loading or has failed.
-    pub(crate) fn with<T>(
+    pub(crate) fn update<T>(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
         work: impl FnOnce(&mut Window) -> T,
     ) -> Result<T, ErrorCode> {
         let before = self.changes();
-        let given = self.with_no_hurry(shard, work)?;
+        let output = self.update_lazily(shard, work)?;
         if self.changes() != before {
-            self.hurry(self.changes());
+            self.request_flush(self.changes());
         }
-        Ok(given)
+        Ok(output)
     }
 
     /// Like [`Self::update`], but changes are written within [`LINGER`] or when a flush is
     /// requested.
-    fn with_no_hurry<T>(
+    fn update_lazily<T>(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
         work: impl FnOnce(&mut Window) -> T,
     ) -> Result<T, ErrorCode> {
-        let (given, openings, changes) = {
+        let (output, availability_changed, changes) = {
             let mut phase = self.phase.borrow_mut();
             let window = match &mut *phase {
                 Phase::Serving(window) => window,
                 Phase::Loading => return Err(ErrorCode::CoordinatorNotAvailable),
-                Phase::Over(code) => return Err(told(*code)),
+                Phase::Failed(code) => return Err(client_error(*code)),
             };
-            let before = window.openings();
-            let given = work(window);
+            let before = window.availability_version();
+            let output = work(window);
             let mut timer = self.timer.get();
             shard.shares.timers.set(&self.key, &mut timer, window.wake_at());
             self.timer.set(timer);
-            (given, window.openings() != before, window.changes())
+            (output, window.availability_version() != before, window.changes())
         };
-        if openings {
+        if availability_changed {
             self.changed.notify_all();
         }
         if changes > self.written.get() && !self.is_writing.replace(true) {
-            let (here, there) = (Rc::clone(self), Rc::clone(shard));
-            shard.world.spawn(TaskClass::Serve, async move { here.write_changes(&there).await });
+            let (this, task_shard) = (Rc::clone(self), Rc::clone(shard));
+            shard
+                .world
+                .spawn(TaskClass::Serve, async move { this.write_changes(&task_shard).await });
         }
-        Ok(given)
+        Ok(output)
     }
 
     /// Returns the number of the window's last change.
     pub(super) fn changes(&self) -> u64 {
-        self.look(Window::changes).unwrap_or(0)
+        self.inspect(Window::changes).unwrap_or(0)
     }
 
     /// Requests that all changes up to `change` be written without lingering.
-    pub(super) fn hurry(&self, change: u64) {
-        if change > self.hurried.get() {
-            self.hurried.set(change);
-            self.in_a_hurry.notify_all();
+    pub(super) fn request_flush(&self, change: u64) {
+        if change > self.flush_target.get() {
+            self.flush_target.set(change);
+            self.flush_requested.notify_all();
         }
     }
 
@@ -272,28 +279,32 @@ impl SharePartition {
     async fn write_changes(self: &Rc<Self>, shard: &Rc<Shard>) {
         let epoch = self.partition.epoch().get();
         while self.changes() > self.written.get() {
-            if self.hurried.get() <= self.written.get() {
-                let hurried = async {
-                    while self.hurried.get() <= self.written.get() {
-                        self.in_a_hurry.notified().await;
+            if self.flush_target.get() <= self.written.get() {
+                let flush_wanted = async {
+                    while self.flush_target.get() <= self.written.get() {
+                        self.flush_requested.notified().await;
                     }
                 };
-                let _either_way = shard.world.timeout(LINGER, hurried).await;
+                let _outcome = shard.world.timeout(LINGER, flush_wanted).await;
             }
-            let Some((changes, kept)) = self.look(|it| (it.changes(), it.keep())) else { break };
+            let Some((changes, snapshot)) = self.inspect(|it| (it.changes(), it.snapshot())) else {
+                break;
+            };
             shard.metrics.add(Count::ShareStateWrites, 1);
-            match keeper::write(shard, &self.key, (epoch, self.state_epoch.get()), kept).await {
+            match persister::write(shard, &self.key, (epoch, self.state_epoch.get()), snapshot)
+                .await
+            {
                 Ok(()) => self.written.set(changes),
                 Err(code) => {
                     tracing::warn!(group = ?self.key.group, partition = %self.key.partition, %code,
                         "failed to write share-partition state; it will be reloaded");
-                    *self.phase.borrow_mut() = Phase::Over(code);
+                    *self.phase.borrow_mut() = Phase::Failed(code);
                 }
             }
             self.changed.notify_all();
         }
         self.is_writing.set(false);
-        shard.shares.tidy(self);
+        shard.shares.evict_if_idle(self);
     }
 
     /// Waits until all changes made so far are persisted.
@@ -301,8 +312,8 @@ impl SharePartition {
     /// # Errors
     /// The write failed, so unpersisted acknowledgements are lost.
     pub(crate) async fn until_written(&self) -> Result<(), ErrorCode> {
-        if let Phase::Over(code) = &*self.phase.borrow() {
-            return Err(told(*code));
+        if let Phase::Failed(code) = &*self.phase.borrow() {
+            return Err(client_error(*code));
         }
         self.until_written_to(self.changes()).await
     }
@@ -312,14 +323,14 @@ impl SharePartition {
     /// # Errors
     /// See [`Self::until_written`].
     pub(super) async fn until_written_to(&self, change: u64) -> Result<(), ErrorCode> {
-        self.hurry(change);
+        self.request_flush(change);
         loop {
             let changed = self.changed.notified();
             if self.written.get() >= change {
                 return Ok(());
             }
-            if let Phase::Over(code) = &*self.phase.borrow() {
-                return Err(told(*code));
+            if let Phase::Failed(code) = &*self.phase.borrow() {
+                return Err(client_error(*code));
             }
             changed.await;
         }
@@ -335,10 +346,10 @@ impl SharePartition {
         shard: &Rc<Shard>,
         member: &str,
         batches: &[AcknowledgementBatch],
-    ) -> Result<(), Wrong> {
-        let (now, rules) = (shard.world.now(), self.settings(shard));
-        let work = |it: &mut Window| it.acknowledge(now, member, batches, &rules.rules);
-        let done = self.with_no_hurry(shard, work)??;
+    ) -> Result<(), AcknowledgeError> {
+        let (now, settings) = (shard.world.now(), self.settings(shard));
+        let work = |it: &mut Window| it.acknowledge(now, member, batches, &settings.window_config);
+        let done = self.update_lazily(shard, work)??;
         let Acknowledged { accepted, released, rejected } = done;
         shard.metrics.add(Count::ShareAccepted, accepted);
         shard.metrics.add(Count::ShareReleased, released);
@@ -350,10 +361,10 @@ impl SharePartition {
     /// Registers a fetching member. For a new member the state is written again; that write fails
     /// if an operator reset or deleted the state while a stalled member's session kept this window
     /// open. Returns whether there is such a write to wait for.
-    pub(crate) fn enter(self: &Rc<Self>, shard: &Rc<Shard>, member: &Arc<str>) -> bool {
+    pub(crate) fn register(self: &Rc<Self>, shard: &Rc<Shard>, member: &Arc<str>) -> bool {
         let is_new = !self.readers.borrow().has(member);
         self.readers.borrow_mut().enter(shard.world.now(), member);
-        is_new && self.with(shard, Window::write_again).is_ok()
+        is_new && self.update(shard, Window::force_write).is_ok()
     }
 
     /// Releases the acquired records of a member whose session has ended.
@@ -362,7 +373,8 @@ impl SharePartition {
         let settings = self.settings(shard);
         // A share-partition that is not serving has no acquired records.
         let now = shard.world.now();
-        let _given_back = self.with(shard, |window| window.leave(now, member, &settings.rules));
+        let _released =
+            self.update(shard, |window| window.leave(now, member, &settings.window_config));
         self.archive_soon(shard);
     }
 
@@ -373,17 +385,18 @@ impl SharePartition {
         self.readers.borrow().is_empty()
             && !self.is_writing.get()
             && !self.is_archiving.get()
-            && self.look(Window::has_rests) != Some(true)
+            && self.inspect(Window::has_redelivery_backoff) != Some(true)
     }
 
     /// Handles the timer: expires acquisition locks and redelivery backoffs.
     pub(crate) fn wake(self: &Rc<Self>, shard: &Rc<Shard>) {
         self.timer.set(Timer::NONE);
         let (now, settings) = (shard.world.now(), self.settings(shard));
-        let ended = self.with(shard, |window| window.tick(now, &settings.rules)).unwrap_or(0);
-        shard.metrics.add(Count::ShareTimedOut, u64::try_from(ended).unwrap_or(0));
+        let expired =
+            self.update(shard, |window| window.tick(now, &settings.window_config)).unwrap_or(0);
+        shard.metrics.add(Count::ShareTimedOut, u64::try_from(expired).unwrap_or(0));
         self.archive_soon(shard);
-        shard.shares.tidy(self);
+        shard.shares.evict_if_idle(self);
     }
 
     /// Completes when the phase changes, a write completes, or more records may be available.
@@ -394,7 +407,7 @@ impl SharePartition {
     /// Returns the end offset visible to members: the last stable offset for `read_committed`,
     /// otherwise the high watermark.
     pub(super) fn end(&self, settings: &GroupSettings) -> i64 {
-        match settings.committed {
+        match settings.read_committed {
             true => self.partition.last_stable_offset(),
             false => self.partition.high_watermark(),
         }
@@ -402,37 +415,42 @@ impl SharePartition {
 
     /// Whether the log has no more records to deliver, regardless of the window's capacity.
     pub(super) fn is_drained(&self, settings: &GroupSettings) -> bool {
-        let next = self.look(|window| window.next(&settings.rules)).flatten();
+        let next =
+            self.inspect(|window| window.next_fetch_offset(&settings.window_config)).flatten();
         next.is_some_and(|next| next >= self.end(settings))
     }
 
     /// Waits until `holds` is true of the window, or the share-partition stops serving.
     pub(super) async fn until(&self, holds: impl Fn(&Window) -> bool) {
-        while self.look(&holds) == Some(false) {
+        while self.inspect(&holds) == Some(false) {
             self.changed.notified().await;
         }
     }
 
     /// Returns the in-flight statistics, or `None` if the share-partition is not serving.
-    pub(crate) fn work(&self, shard: &Shard) -> Option<Work> {
-        let (now, lock) = (shard.world.now(), self.settings(shard).rules.lock);
+    pub(crate) fn in_flight_stats(&self, shard: &Shard) -> Option<InFlightStats> {
+        let (now, lock) = (shard.world.now(), self.settings(shard).window_config.lock_duration);
         let held_for = |until: Nanos| {
             let held = lock.saturating_sub(until.since(now));
             i64::try_from(held.as_millis()).unwrap_or(i64::MAX)
         };
-        self.look(|window| Work {
+        self.inspect(|window| InFlightStats {
             acquired: window.acquired(),
-            acquired_for_ms: window.first_lock().map_or(-1, held_for),
-            archiving: window.dead().iter().map(|dead| dead.last - dead.first + 1).sum(),
+            acquired_for_ms: window.next_lock_expiry().map_or(-1, held_for),
+            archiving: window
+                .archiving_ranges()
+                .iter()
+                .map(|dead| dead.last - dead.first + 1)
+                .sum(),
         })
     }
 
     /// Runs a read-only closure on the window, or returns `None` if the share-partition is not
     /// serving.
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&Window) -> T) -> Option<T> {
+    pub(crate) fn inspect<T>(&self, inspect: impl FnOnce(&Window) -> T) -> Option<T> {
         match &*self.phase.borrow() {
-            Phase::Serving(window) => Some(look(window)),
-            Phase::Loading | Phase::Over(_) => None,
+            Phase::Serving(window) => Some(inspect(window)),
+            Phase::Loading | Phase::Failed(_) => None,
         }
     }
 }

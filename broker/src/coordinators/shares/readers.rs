@@ -12,7 +12,7 @@ use std::time::Duration;
 use runtime::Nanos;
 
 /// A member that has received no record for this long gets priority.
-const PASSED_OVER_MAX: Duration = Duration::from_secs(1);
+const STARVATION_THRESHOLD: Duration = Duration::from_secs(1);
 /// How long that priority lasts. It is short because the member may have stopped fetching.
 const HEAD_START: Duration = Duration::from_millis(5);
 
@@ -56,7 +56,7 @@ impl Readers {
         if self.first.as_ref().is_none_or(|(_, until)| now >= *until) {
             let waiting = self.members.iter_mut().filter(|(_, since)| since.is_some());
             let (longest, since) = waiting.min_by_key(|(_, since)| **since)?;
-            since.take_if(|since| now.since(*since) >= PASSED_OVER_MAX)?;
+            since.take_if(|since| now.since(*since) >= STARVATION_THRESHOLD)?;
             self.first = Some((Arc::clone(longest), now + HEAD_START));
         }
         self.first.as_ref().filter(|(first, _)| **first != *member).map(|(_, until)| *until)
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_passed_over_for_long_gets_one_head_start() {
+    fn starved_member_gets_one_head_start() {
         let at = |millis| Nanos::ZERO + Duration::from_millis(millis);
         for comes in [true, false] {
             let mut readers = Readers::default();

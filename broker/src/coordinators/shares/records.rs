@@ -7,40 +7,40 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::batch::compress::{decompress, output_limit};
+use protocol::batch::filter::FilteredBatch;
 use protocol::batch::records::{Record, Records};
-use protocol::batch::thin::Thinned;
 use protocol::batch::{BatchHeader, Compression, HEADER_BYTES, RawBatch};
 use protocol::crc::crc32c;
 
 use super::settings::GroupSettings;
-use super::window::{Acquired, Batch, Place, Seen};
+use super::window::{AcquiredRecords, Batch, OffsetRange, RecordLocation};
 use crate::coordinators::engine::Now;
-use crate::partitions::answer::Piece;
-use crate::partitions::read::walk::{self, Lies};
+use crate::partitions::read::walk::{self, BatchPosition};
+use crate::partitions::response::RecordSlice;
 
 /// Maximum decompressed bytes kept per response in order to send partial batches. Further batches
 /// are sent whole.
-const OPENED_BYTES_MAX: usize = 16 << 20;
+const DECODED_BYTES_MAX: usize = 16 << 20;
 
 /// A batch from the log, decompressed if necessary so that its records can be read.
-pub(super) struct Unpacked<'a> {
+pub(super) struct DecodedBatch<'a> {
     batch: Cow<'a, [u8]>,
     /// The decompressed records, or `None` if the batch is not compressed.
     decompressed: Option<Vec<u8>>,
     pub(super) last: i64,
 }
 
-impl<'a> Unpacked<'a> {
+impl<'a> DecodedBatch<'a> {
     /// Decodes the first batch in `bytes`. Returns `None` if it is invalid.
     pub(super) fn of(bytes: Cow<'a, [u8]>) -> Option<Self> {
         let checked = RawBatch::split_first(&bytes).ok()?.0.check().ok()?;
-        let packed = checked.record_bytes();
+        let payload = checked.record_bytes();
         let decompressed = match checked.compression() {
             Compression::None => None,
-            codec => Some(decompress(codec, packed, output_limit(packed.len())).ok()?),
+            codec => Some(decompress(codec, payload, output_limit(payload.len())).ok()?),
         };
         let last = checked.base_offset().get() + i64::from(checked.offset_count()) - 1;
-        let size = HEADER_BYTES + packed.len();
+        let size = HEADER_BYTES + payload.len();
         let batch = match bytes {
             Cow::Borrowed(bytes) => Cow::Borrowed(&bytes[..size]),
             Cow::Owned(mut bytes) => {
@@ -57,7 +57,7 @@ impl<'a> Unpacked<'a> {
 
     /// Iterates over the batch's records.
     pub(super) fn records(&self) -> impl Iterator<Item = Record<'_>> {
-        self.placed().map(|(record, _)| record)
+        self.records_with_ranges().map(|(record, _)| record)
     }
 
     /// Returns the record at a previously noted byte range, if that range still holds `offset`.
@@ -68,56 +68,58 @@ impl<'a> Unpacked<'a> {
     }
 
     /// Iterates over the records, each with its byte range.
-    fn placed(&self) -> impl Iterator<Item = (Record<'_>, (u32, u32))> {
+    fn records_with_ranges(&self) -> impl Iterator<Item = (Record<'_>, (u32, u32))> {
         let section = self.section();
         // A batch is always smaller than 4 GiB.
-        let place = |records: &Records<'_>| (section.len() - records.remaining().len()) as u32;
+        let position = |records: &Records<'_>| (section.len() - records.remaining().len()) as u32;
         let mut records = BatchHeader::peek(&self.batch).map(|it| Records::new(it, section));
         std::iter::from_fn(move || {
             let records = records.as_mut()?;
-            let from = place(records);
+            let from = position(records);
             let record = records.next()?.ok()?;
-            Some((record, (from, place(records))))
+            Some((record, (from, position(records))))
         })
     }
 }
 
 /// A batch that was decoded during a fetch.
-pub(super) struct Opened<'a> {
+pub(super) struct InspectedBatch<'a> {
     /// The batch's position within the bytes that were read.
     at: usize,
-    unpacked: Unpacked<'a>,
+    decoded: DecodedBatch<'a>,
     /// The records that were available, with their byte ranges.
-    free: Vec<Seen>,
+    free: Vec<RecordLocation>,
 }
 
-impl Opened<'_> {
+impl InspectedBatch<'_> {
     /// Builds a copy of the batch that contains only the acquired records.
-    fn only(&self, acquired: &[Acquired]) -> Option<Bytes> {
+    fn filter_acquired(&self, acquired: &[AcquiredRecords]) -> Option<Bytes> {
         let mut acquired = acquired.iter().peekable();
         let (mut records, mut count) = (Vec::new(), 0);
         for (offset, (from, to)) in &self.free {
             while acquired.next_if(|one| one.last < *offset).is_some() {}
             if acquired.peek().is_some_and(|one| one.first <= *offset) {
-                records.extend_from_slice(&self.unpacked.section()[*from as usize..*to as usize]);
+                records.extend_from_slice(&self.decoded.section()[*from as usize..*to as usize]);
                 count += 1;
             }
         }
-        let header = BatchHeader::peek(&self.unpacked.batch).filter(|_| count > 0)?;
-        Thinned::of(header, records, count).pack().ok().map(Bytes::from)
+        let header = BatchHeader::peek(&self.decoded.batch).filter(|_| count > 0)?;
+        FilteredBatch::of(header, records, count).encode().ok().map(Bytes::from)
     }
 }
 
 /// Returns the pieces as one contiguous slice, copying only if there are several.
-pub(super) fn joined(pieces: &[Piece]) -> Cow<'_, [u8]> {
+pub(super) fn joined(pieces: &[RecordSlice]) -> Cow<'_, [u8]> {
     match pieces {
         [one] => Cow::Borrowed(one.as_slice()),
-        several => Cow::Owned(several.iter().map(Piece::as_slice).collect::<Vec<_>>().concat()),
+        several => {
+            Cow::Owned(several.iter().map(RecordSlice::as_slice).collect::<Vec<_>>().concat())
+        }
     }
 }
 
 /// Returns the bytes in `range`, copying only if they span several pieces.
-fn bytes_of<'a>(pieces: &'a [Piece], range: &Range<usize>) -> Cow<'a, [u8]> {
+fn bytes_of<'a>(pieces: &'a [RecordSlice], range: &Range<usize>) -> Cow<'a, [u8]> {
     let mut piece_at = 0;
     for piece in pieces {
         let bytes = piece.as_slice();
@@ -130,43 +132,45 @@ fn bytes_of<'a>(pieces: &'a [Piece], range: &Range<usize>) -> Cow<'a, [u8]> {
 }
 
 /// A batch that was read, with the information available without decoding it.
-pub(super) struct Found {
-    pub(super) lies: Lies,
+pub(super) struct FetchedBatch {
+    pub(super) position: BatchPosition,
     /// See [`Batch::is_deliverable`].
-    pub(super) counts: bool,
+    pub(super) is_deliverable: bool,
     /// The batch's offset ranges that are available for acquisition.
-    pub(super) free: Vec<Place>,
+    pub(super) free: Vec<OffsetRange>,
     /// See [`super::window::Window::record_locations`].
-    pub(super) seen: Option<Vec<Seen>>,
+    pub(super) seen: Option<Vec<RecordLocation>>,
 }
 
 /// Splits batches into single records, with the key and delivery time that the group needs. A batch
 /// is decoded only when the iterator reaches it, and only if it has available records.
-pub(super) fn single<'a>(
-    pieces: &'a [Piece],
-    batches: Vec<Found>,
+pub(super) fn split_into_records<'a>(
+    pieces: &'a [RecordSlice],
+    batches: Vec<FetchedBatch>,
     (settings, now): (&'a GroupSettings, Now),
-    opened: &mut Vec<Opened<'a>>,
+    opened: &mut Vec<InspectedBatch<'a>>,
 ) -> impl Iterator<Item = Batch> {
-    let mut room = OPENED_BYTES_MAX;
-    batches.into_iter().flat_map(move |Found { lies, counts, free, seen }| {
+    let mut remaining = DECODED_BYTES_MAX;
+    batches.into_iter().flat_map(move |FetchedBatch { position, is_deliverable, free, seen }| {
         if free.is_empty() {
-            return vec![Batch::closed(lies.first, lies.last)];
+            return vec![Batch::skipped(position.first, position.last)];
         }
-        let whole = Batch::whole(lies.first, lies.last, counts);
-        if !counts {
+        let whole = Batch::whole(position.first, position.last, is_deliverable);
+        if !is_deliverable {
             return vec![whole];
         }
-        let Some(unpacked) = Unpacked::of(bytes_of(pieces, &lies.bytes)) else {
+        let Some(decoded) = DecodedBatch::of(bytes_of(pieces, &position.bytes)) else {
             return vec![whole];
         };
-        let look = (settings, now);
-        let known = seen.and_then(|seen| Some((again(&unpacked, &lies, &seen, look)?, seen)));
-        let (records, free) = known.unwrap_or_else(|| apart(&unpacked, &lies, &free, look));
-        let bytes = unpacked.decompressed.as_ref().map_or(0, Vec::len);
-        if let Some(left) = room.checked_sub(bytes) {
-            room = left;
-            opened.push(Opened { at: lies.bytes.start, unpacked, free });
+        let context = (settings, now);
+        let known =
+            seen.and_then(|seen| Some((split_known(&decoded, &position, &seen, context)?, seen)));
+        let (records, free) =
+            known.unwrap_or_else(|| split_batch(&decoded, &position, &free, context));
+        let bytes = decoded.decompressed.as_ref().map_or(0, Vec::len);
+        if let Some(left) = remaining.checked_sub(bytes) {
+            remaining = left;
+            opened.push(InspectedBatch { at: position.bytes.start, decoded, free });
         }
         records
     })
@@ -174,43 +178,49 @@ pub(super) fn single<'a>(
 
 /// Selects the bytes to send: the batches that contain acquired records. A decoded batch of which
 /// at most half was acquired is reduced to those records.
-pub(super) fn cut_out(
-    pieces: &[Piece],
-    batches: &[Lies],
-    acquired: &[Acquired],
-    opened: &[Opened<'_>],
-) -> Vec<Piece> {
+pub(super) fn select_acquired(
+    pieces: &[RecordSlice],
+    batches: &[BatchPosition],
+    acquired: &[AcquiredRecords],
+    opened: &[InspectedBatch<'_>],
+) -> Vec<RecordSlice> {
     let mut sent = Vec::new();
     let mut whole = 0..0;
     let (mut rest, mut opened) = (acquired, opened.iter().peekable());
     for batch in batches {
         let passed = rest.iter().take_while(|one| one.last < batch.first).count();
         rest = &rest[passed..];
-        let its = &rest[..rest.iter().take_while(|one| one.first <= batch.last).count()];
-        if its.is_empty() {
+        let in_batch = &rest[..rest.iter().take_while(|one| one.first <= batch.last).count()];
+        if in_batch.is_empty() {
             continue;
         }
-        let offsets = |one: &Acquired| one.last.min(batch.last) - one.first.max(batch.first) + 1;
-        let is_little = its.iter().map(offsets).sum::<i64>() <= (batch.last - batch.first + 1) / 2;
+        let offsets =
+            |one: &AcquiredRecords| one.last.min(batch.last) - one.first.max(batch.first) + 1;
+        let is_sparse =
+            in_batch.iter().map(offsets).sum::<i64>() <= (batch.last - batch.first + 1) / 2;
         while opened.next_if(|it| it.at < batch.bytes.start).is_some() {}
-        let looked_into = opened.peek().filter(|it| is_little && it.at == batch.bytes.start);
+        let inspected = opened.peek().filter(|it| is_sparse && it.at == batch.bytes.start);
         // The reduced batch may be larger than the compressed original.
         let fits = |only: &Bytes| only.len() <= batch.bytes.len();
-        let only = looked_into.and_then(|it| it.only(its)).filter(fits);
+        let only = inspected.and_then(|it| it.filter_acquired(in_batch)).filter(fits);
         if only.is_none() && whole.end == batch.bytes.start {
             whole.end = batch.bytes.end;
             continue;
         }
         sent.extend(walk::keep(pieces, &[whole]));
         whole = if only.is_some() { 0..0 } else { batch.bytes.clone() };
-        sent.extend(only.map(Piece::Bytes));
+        sent.extend(only.map(RecordSlice::Bytes));
     }
     sent.extend(walk::keep(pieces, &[whole]));
     sent
 }
 
 /// Extracts the key hash and delivery time of a record, if the group uses them.
-fn one(record: &Record<'_>, bytes: (u32, u32), (settings, now): (&GroupSettings, Now)) -> Batch {
+fn describe_record(
+    record: &Record<'_>,
+    bytes: (u32, u32),
+    (settings, now): (&GroupSettings, Now),
+) -> Batch {
     let key = record.key.filter(|_| settings.in_key_order);
     Batch {
         key: key.map(|key| u64::from(crc32c(key))),
@@ -222,61 +232,61 @@ fn one(record: &Record<'_>, bytes: (u32, u32), (settings, now): (&GroupSettings,
 
 /// Decodes only the records at previously noted byte ranges. Returns `None` if the batch has been
 /// rewritten since.
-fn again(
-    unpacked: &Unpacked<'_>,
-    lies: &Lies,
-    seen: &[Seen],
-    look: (&GroupSettings, Now),
+fn split_known(
+    decoded: &DecodedBatch<'_>,
+    position: &BatchPosition,
+    seen: &[RecordLocation],
+    context: (&GroupSettings, Now),
 ) -> Option<Vec<Batch>> {
     let mut all = Vec::with_capacity(2 * seen.len() + 1);
-    let mut next = lies.first;
+    let mut next = position.first;
     for (offset, bytes) in seen {
-        let record = unpacked.record(*offset, *bytes)?;
+        let record = decoded.record(*offset, *bytes)?;
         if next < *offset {
-            all.push(Batch::closed(next, offset - 1));
+            all.push(Batch::skipped(next, offset - 1));
         }
-        all.push(one(&record, *bytes, look));
+        all.push(describe_record(&record, *bytes, context));
         next = offset + 1;
     }
-    if next <= lies.last {
-        all.push(Batch::closed(next, lies.last));
+    if next <= position.last {
+        all.push(Batch::skipped(next, position.last));
     }
     Some(all)
 }
 
 /// Splits a batch into records, and also returns the byte ranges of its available records.
-fn apart(
-    unpacked: &Unpacked<'_>,
-    lies: &Lies,
-    free: &[Place],
-    look: (&GroupSettings, Now),
-) -> (Vec<Batch>, Vec<Seen>) {
-    let mut all = Vec::with_capacity((lies.last - lies.first + 1).clamp(1, 1_000) as usize);
-    let mut places = Vec::new();
-    let mut next = lies.first;
+fn split_batch(
+    decoded: &DecodedBatch<'_>,
+    position: &BatchPosition,
+    free: &[OffsetRange],
+    context: (&GroupSettings, Now),
+) -> (Vec<Batch>, Vec<RecordLocation>) {
+    let mut all = Vec::with_capacity((position.last - position.first + 1).clamp(1, 1_000) as usize);
+    let mut locations = Vec::new();
+    let mut next = position.first;
     let mut free = free.iter().peekable();
-    for (record, bytes) in unpacked.placed() {
+    for (record, bytes) in decoded.records_with_ranges() {
         while free.next_if(|(_, last)| *last < record.offset).is_some() {}
         let Some((first, _)) = free.peek() else {
-            all.push(Batch::closed(record.offset, lies.last));
-            return (all, places);
+            all.push(Batch::skipped(record.offset, position.last));
+            return (all, locations);
         };
         next = record.offset + 1;
         if record.offset >= *first {
-            places.push((record.offset, bytes));
-            all.push(one(&record, bytes, look));
+            locations.push((record.offset, bytes));
+            all.push(describe_record(&record, bytes, context));
             continue;
         }
-        match all.last_mut().filter(|it| it.is_closed && it.last + 1 == record.offset) {
+        match all.last_mut().filter(|it| it.is_skipped && it.last + 1 == record.offset) {
             Some(before) => before.last = record.offset,
-            None => all.push(Batch::closed(record.offset, record.offset)),
+            None => all.push(Batch::skipped(record.offset, record.offset)),
         }
     }
-    if next <= lies.last {
+    if next <= position.last {
         // Compaction has removed the remaining records.
-        all.push(Batch::whole(next, lies.last, false));
+        all.push(Batch::whole(next, position.last, false));
     }
-    (all, places)
+    (all, locations)
 }
 
 /// Returns the delivery time from the record's header, if the group uses such a header and the time
@@ -287,11 +297,11 @@ fn not_before(record: &Record<'_>, settings: &GroupSettings, now: Now) -> Option
     let due_ms: i64 = std::str::from_utf8(header.value?).ok()?.trim().parse().ok()?;
     let left_ms =
         u64::try_from(due_ms.saturating_sub(now.wall_ms)).ok().filter(|left| *left > 0)?;
-    Some(now.at + Duration::from_millis(left_ms.min(LATER_MS_MAX)))
+    Some(now.at + Duration::from_millis(left_ms.min(DELAY_MS_MAX)))
 }
 
 /// Maximum delay applied at once. After it, the record's header is evaluated again.
-const LATER_MS_MAX: u64 = 86_400_000;
+const DELAY_MS_MAX: u64 = 86_400_000;
 
 #[cfg(test)]
 mod tests;

@@ -8,39 +8,39 @@ use std::sync::Arc;
 use protocol::{ErrorCode, TopicPartition};
 
 /// The session epochs that open and close a session.
-pub(crate) const FIRST: i32 = 0;
-pub(crate) const LAST: i32 = -1;
+pub(crate) const INITIAL_SESSION_EPOCH: i32 = 0;
+pub(crate) const FINAL_SESSION_EPOCH: i32 = -1;
 
 /// A group ID and a member ID.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Who {
+pub(crate) struct ShareMemberKey {
     pub(crate) group: Arc<str>,
     pub(crate) member: Arc<str>,
 }
 
 /// The partitions that a request adds to and removes from its session.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Changes {
+pub(crate) struct SessionChanges {
     pub(crate) added: Vec<TopicPartition>,
     pub(crate) forgotten: Vec<TopicPartition>,
 }
 
 /// The result of applying a request to its session.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Turn {
+pub(crate) struct SessionUpdate {
     /// The partitions to fetch, rotated with each request.
     pub(crate) partitions: Vec<TopicPartition>,
     /// The ID of the session that this request opened, if any.
-    pub(crate) begun: Option<u64>,
+    pub(crate) opened: Option<u64>,
     /// If a session was closed or replaced, the partitions in which the member may still hold
     /// records.
-    pub(crate) left: Vec<TopicPartition>,
+    pub(crate) to_release: Vec<TopicPartition>,
 }
 
 #[derive(Debug)]
 struct Session {
     /// Distinguishes this session from the member's earlier ones.
-    number: u64,
+    id: u64,
     next_epoch: i32,
     partitions: Vec<TopicPartition>,
     /// Every partition that has ever been in the session.
@@ -50,8 +50,8 @@ struct Session {
 /// The share sessions stored on one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
-    sessions: BTreeMap<Who, Session>,
-    next_number: u64,
+    sessions: BTreeMap<ShareMemberKey, Session>,
+    next_id: u64,
 }
 
 impl Sessions {
@@ -61,37 +61,37 @@ impl Sessions {
     /// # Errors
     /// The session does not exist, `epoch` is not the expected one, or there are already
     /// `sessions_max` sessions.
-    pub(crate) fn turn(
+    pub(crate) fn advance(
         &mut self,
-        who: &Who,
+        member: &ShareMemberKey,
         epoch: i32,
-        changes: Option<Changes>,
-        most: usize,
-    ) -> Result<Turn, ErrorCode> {
-        let mut left = Vec::new();
-        if epoch == FIRST {
+        changes: Option<SessionChanges>,
+        sessions_max: usize,
+    ) -> Result<SessionUpdate, ErrorCode> {
+        let mut to_release = Vec::new();
+        if epoch == INITIAL_SESSION_EPOCH {
             // Clients never acknowledge records from an abandoned session, so those would stay
             // locked.
-            left.extend(self.sessions.remove(who).into_iter().flat_map(|old| old.touched));
-            if self.sessions.len() >= most {
+            to_release.extend(self.sessions.remove(member).into_iter().flat_map(|old| old.touched));
+            if self.sessions.len() >= sessions_max {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
-            self.next_number += 1;
+            self.next_id += 1;
             let session = Session {
-                number: self.next_number,
+                id: self.next_id,
                 next_epoch: 1,
                 partitions: Vec::new(),
                 touched: BTreeSet::new(),
             };
-            self.sessions.insert(who.clone(), session);
+            self.sessions.insert(member.clone(), session);
         }
-        let session = self.sessions.get_mut(who).ok_or(ErrorCode::ShareSessionNotFound)?;
-        if epoch == LAST {
-            let left = session.touched.iter().copied().collect();
-            self.sessions.remove(who);
-            return Ok(Turn { left, ..Turn::default() });
+        let session = self.sessions.get_mut(member).ok_or(ErrorCode::ShareSessionNotFound)?;
+        if epoch == FINAL_SESSION_EPOCH {
+            let to_release = session.touched.iter().copied().collect();
+            self.sessions.remove(member);
+            return Ok(SessionUpdate { to_release, ..SessionUpdate::default() });
         }
-        if epoch != FIRST {
+        if epoch != INITIAL_SESSION_EPOCH {
             if epoch != session.next_epoch {
                 return Err(ErrorCode::InvalidShareSessionEpoch);
             }
@@ -99,7 +99,9 @@ impl Sessions {
         }
         // Do not rotate for acknowledgements, or a member that alternates fetching and
         // acknowledging would skip every second partition.
-        let Some(changes) = changes else { return Ok(Turn { left, ..Turn::default() }) };
+        let Some(changes) = changes else {
+            return Ok(SessionUpdate { to_release, ..SessionUpdate::default() });
+        };
         let forgotten = BTreeSet::from_iter(changes.forgotten);
         session.partitions.retain(|id| !forgotten.contains(id));
         if !changes.added.is_empty() {
@@ -111,18 +113,22 @@ impl Sessions {
         if !partitions.is_empty() {
             session.partitions.rotate_left(1);
         }
-        let begun = (epoch == FIRST).then_some(session.number);
-        Ok(Turn { partitions, begun, left })
+        let opened = (epoch == INITIAL_SESSION_EPOCH).then_some(session.id);
+        Ok(SessionUpdate { partitions, opened, to_release })
     }
 
     /// Closes session `id` because its connection was lost. Returns the partitions in which the
     /// member may still hold records.
-    pub(crate) fn lose(&mut self, who: &Who, number: u64) -> Vec<TopicPartition> {
-        match self.sessions.get(who) {
-            Some(session) if session.number == number => {
-                let left = session.touched.iter().copied().collect();
-                self.sessions.remove(who);
-                left
+    pub(crate) fn close_on_disconnect(
+        &mut self,
+        member: &ShareMemberKey,
+        id: u64,
+    ) -> Vec<TopicPartition> {
+        match self.sessions.get(member) {
+            Some(session) if session.id == id => {
+                let to_release = session.touched.iter().copied().collect();
+                self.sessions.remove(member);
+                to_release
             }
             // The member has opened another session since.
             _ => Vec::new(),
@@ -146,22 +152,22 @@ mod tests {
         TopicPartition { topic: TopicId::new([1; 16]), index }
     }
 
-    fn changes(added: &[i32], forgotten: &[i32]) -> Option<Changes> {
+    fn changes(added: &[i32], forgotten: &[i32]) -> Option<SessionChanges> {
         let all = |list: &[i32]| list.iter().copied().map(at).collect();
-        Some(Changes { added: all(added), forgotten: all(forgotten) })
+        Some(SessionChanges { added: all(added), forgotten: all(forgotten) })
     }
 
     #[test]
-    fn a_session_counts_its_requests_and_remembers_its_partitions() {
+    fn session_tracks_epoch_and_partitions() {
         let mut sessions = Sessions::default();
-        let who = |name: &str| Who { group: Arc::from("g"), member: Arc::from(name) };
+        let member = |name: &str| ShareMemberKey { group: Arc::from("g"), member: Arc::from(name) };
         let mut turn = |name: &str, epoch, changes| {
-            let turn = sessions.turn(&who(name), epoch, changes, 2);
+            let turn = sessions.advance(&member(name), epoch, changes, 2);
             turn.map(|turn| {
                 let indexes = |all: Vec<TopicPartition>| -> Vec<i32> {
                     all.into_iter().map(|id| id.index.get()).collect()
                 };
-                (indexes(turn.partitions), indexes(turn.left))
+                (indexes(turn.partitions), indexes(turn.to_release))
             })
         };
         assert_eq!(turn("a", 1, changes(&[], &[])), Err(ErrorCode::ShareSessionNotFound));
@@ -180,16 +186,18 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_connection_ends_the_session_that_it_began_and_no_later_one() {
+    fn disconnect_closes_only_the_session_it_opened() {
         let mut sessions = Sessions::default();
-        let who = Who { group: Arc::from("g"), member: Arc::from("m") };
+        let member = ShareMemberKey { group: Arc::from("g"), member: Arc::from("m") };
         let mut begin = || {
-            let turn = sessions.turn(&who, FIRST, changes(&[4], &[]), 9).expect("below the session limit");
-            turn.begun.expect("a session was opened")
+            let turn = sessions
+                .advance(&member, INITIAL_SESSION_EPOCH, changes(&[4], &[]), 9)
+                .expect("below the session limit");
+            turn.opened.expect("a session was opened")
         };
         let (first, second) = (begin(), begin());
-        assert_eq!(sessions.lose(&who, first), []);
-        assert_eq!(sessions.lose(&who, second), [at(4)]);
+        assert_eq!(sessions.close_on_disconnect(&member, first), []);
+        assert_eq!(sessions.close_on_disconnect(&member, second), [at(4)]);
         assert_eq!(sessions.len(), 0);
     }
 }

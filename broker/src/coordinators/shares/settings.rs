@@ -6,8 +6,8 @@ use metadata::config::{Layers, group_key};
 use metadata::control::SHARE_VERSION;
 use metadata::{Image, Resource};
 
-use super::dead_letters::DeadLetters;
-use super::window::Rules;
+use super::dead_letters::DeadLetterConfig;
+use super::window::WindowConfig;
 use crate::config::BrokerConfig;
 use crate::shard::Shard;
 
@@ -54,11 +54,11 @@ impl Settings {
 }
 
 /// The `share.version` feature level that enables dead-letter queues.
-const DEAD_LETTERS: i16 = 2;
+const DLQ_FEATURE_LEVEL: i16 = 2;
 
 /// Where a group starts in a partition it has never consumed (`share.auto.offset.reset`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reset {
+pub(crate) enum OffsetReset {
     Earliest,
     Latest,
     /// Start this many milliseconds before the current time.
@@ -68,12 +68,12 @@ pub(crate) enum Reset {
 /// The effective configuration of one share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GroupSettings {
-    pub(crate) rules: Rules,
-    pub(crate) reset: Reset,
+    pub(crate) window_config: WindowConfig,
+    pub(crate) reset: OffsetReset,
     /// Whether `share.isolation.level` is `read_committed`.
-    pub(crate) committed: bool,
+    pub(crate) read_committed: bool,
     /// The group's dead-letter queue, if it has one.
-    pub(crate) dead_letters: Option<DeadLetters>,
+    pub(crate) dead_letters: Option<DeadLetterConfig>,
     /// Deliver records with the same key one at a time, in offset order.
     pub(crate) in_key_order: bool,
     /// The name of the header that gives a record's earliest delivery time, in milliseconds since
@@ -83,54 +83,57 @@ pub(crate) struct GroupSettings {
 
 impl GroupSettings {
     /// Whether batches must be decoded to decide which records to deliver.
-    pub(crate) fn looks_into_records(&self) -> bool {
+    pub(crate) fn inspects_records(&self) -> bool {
         self.in_key_order || self.not_before_header.is_some()
     }
 
     /// Resolves the group's settings: its overrides, or else the broker's defaults.
     pub(crate) fn of(shard: &Shard, image: &Image, group: &str) -> Self {
-        let own = image.configs(&Resource::Group(group.to_owned()));
+        let overrides = image.configs(&Resource::Group(group.to_owned()));
         let config = &shard.config;
         let layers = Layers::new(image, config.broker_id, &config.kafka_settings);
         let text = |name: &str| {
             let key = group_key(name).expect("a known group setting");
-            layers.group_value(own, key).0.trim().to_owned()
+            layers.group_value(overrides, key).0.trim().to_owned()
         };
         // The values were validated when they were set.
         let number = |name: &str| text(name).parse::<i64>().unwrap_or_default();
         let millis = |name: &str| Duration::from_millis(number(name).unsigned_abs());
         let reset = text("share.auto.offset.reset");
         let queue = text("errors.deadletterqueue.topic.name");
-        let agreed = image.feature(SHARE_VERSION).unwrap_or(0) >= DEAD_LETTERS;
-        let dead_letters = (agreed && !queue.is_empty()).then(|| DeadLetters {
+        let dlq_supported = image.feature(SHARE_VERSION).unwrap_or(0) >= DLQ_FEATURE_LEVEL;
+        let dead_letters = (dlq_supported && !queue.is_empty()).then(|| DeadLetterConfig {
             topic: queue.into(),
-            copies: text("errors.deadletterqueue.copy.record.enable").eq_ignore_ascii_case("true"),
+            copy_record: text("errors.deadletterqueue.copy.record.enable")
+                .eq_ignore_ascii_case("true"),
         });
         let locks = number("share.partition.max.record.locks");
         let in_key_order = text("share.ordering").eq_ignore_ascii_case("key");
-        let rest = millis("share.redelivery.delay.ms");
+        let redelivery_backoff = millis("share.redelivery.delay.ms");
         let not_before_header = Some(text("share.deliver.at.header")).filter(|it| !it.is_empty());
-        let records_wait = in_key_order || !rest.is_zero() || not_before_header.is_some();
+        let records_wait =
+            in_key_order || !redelivery_backoff.is_zero() || not_before_header.is_some();
         Self {
-            rules: Rules {
-                lock: millis("share.record.lock.duration.ms"),
-                deliveries_max: u16::try_from(number("share.delivery.count.limit")).unwrap_or(5),
+            window_config: WindowConfig {
+                lock_duration: millis("share.record.lock.duration.ms"),
+                delivery_count_limit: u16::try_from(number("share.delivery.count.limit"))
+                    .unwrap_or(5),
                 width_max: (!records_wait).then_some(locks),
                 open_max: locks,
-                renews: text("share.renew.acknowledge.enable").eq_ignore_ascii_case("true"),
+                allow_renew: text("share.renew.acknowledge.enable").eq_ignore_ascii_case("true"),
                 has_dead_letters: dead_letters.is_some(),
-                rest,
-                rest_max: millis("share.redelivery.delay.max.ms"),
+                redelivery_backoff,
+                redelivery_backoff_max: millis("share.redelivery.delay.max.ms"),
             },
             dead_letters,
             in_key_order,
             not_before_header,
             reset: match metadata::config::offset_reset_back_ms(&reset) {
-                Some(back_ms) => Reset::ByDuration(back_ms),
-                None if reset.eq_ignore_ascii_case("earliest") => Reset::Earliest,
-                None => Reset::Latest,
+                Some(back_ms) => OffsetReset::ByDuration(back_ms),
+                None if reset.eq_ignore_ascii_case("earliest") => OffsetReset::Earliest,
+                None => OffsetReset::Latest,
             },
-            committed: text("share.isolation.level").eq_ignore_ascii_case("read_committed"),
+            read_committed: text("share.isolation.level").eq_ignore_ascii_case("read_committed"),
         }
     }
 }

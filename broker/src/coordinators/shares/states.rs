@@ -17,11 +17,11 @@ use protocol::kafka::group_log::GroupValue;
 use protocol::kafka::share_state_log::{ShareKey, ShareSnapshotValue};
 use protocol::wire::EncodeError;
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
-use runtime::sync::{OneReceiver, OneSender, oneshot};
+use runtime::sync::{OneshotReceiver, OneshotSender, oneshot};
 
-use super::window::Kept;
+use super::window::ShareSnapshot;
 use crate::coordinators::engine::writer::{self, Records};
-use crate::coordinators::engine::{self, Homes, Machine, Now, StoredRecord};
+use crate::coordinators::engine::{self, CoordinatorPartitions, Now, StateMachine, StoredRecord};
 use crate::shard::Shard;
 
 /// The internal topic that stores share-partition state.
@@ -29,22 +29,22 @@ pub(crate) const TOPIC: &str = "__share_group_state";
 
 /// Identifies a share-partition: a group and a partition that it consumes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key {
+pub(crate) struct SharePartitionKey {
     pub(crate) group: Arc<str>,
     pub(crate) partition: TopicPartition,
 }
 
-impl Key {
+impl SharePartitionKey {
     fn record(&self) -> ShareKey<'_> {
         let TopicPartition { topic, index } = self.partition;
         ShareKey { group: &self.group, topic, partition: index.get() }
     }
 }
 
-impl Key {
+impl SharePartitionKey {
     /// Returns the string whose hash selects the `__share_group_state` partition.
-    pub(crate) fn home_text(&self) -> String {
-        self.record().home_text()
+    pub(crate) fn coordinator_key(&self) -> String {
+        self.record().coordinator_key()
     }
 }
 
@@ -58,46 +58,46 @@ impl writer::Key for RecordKey<'_> {
 
 /// The stored state of a share-partition, with the epochs that fence writes.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct State {
+pub(crate) struct StoredShareState {
     /// The last committed snapshot; `None` if a leader has read the state but not written it yet.
-    kept: Option<Kept>,
+    snapshot: Option<ShareSnapshot>,
     /// The state epoch, incremented when an administrator resets or deletes the state.
     epoch: i32,
     leader_epoch: i32,
-    snapshots: i32,
+    snapshot_epoch: i32,
     created_ms: i64,
     /// The number of uncommitted writes. While it is not zero, `snapshot` may be stale.
-    writing: u32,
+    pending_writes: u32,
 }
 
 /// Notifies a waiting request of the outcome of a write.
-type Done = OneSender<Result<(), ErrorCode>>;
+type WriteNotifier = OneshotSender<Result<(), ErrorCode>>;
 
 /// The action to perform once a write has been committed or has failed.
-pub(crate) enum Then {
+pub(crate) enum Completion {
     /// Store this snapshot.
-    Kept(Key, Kept, Done),
+    Snapshot(SharePartitionKey, ShareSnapshot, WriteNotifier),
     /// Remove the state.
-    Forgotten(Key, Option<Done>),
+    Deleted(SharePartitionKey, Option<WriteNotifier>),
 }
 
 /// The share-partition states stored in one partition of [`TOPIC`].
 #[derive(Default)]
-pub(crate) struct StatesOf {
-    states: RefCell<BTreeMap<Key, State>>,
+pub(crate) struct ShareStateMachine {
+    states: RefCell<BTreeMap<SharePartitionKey, StoredShareState>>,
 }
 
 /// A partition of [`TOPIC`] that this shard leads, with its states.
-pub(crate) type Home = engine::Home<StatesOf>;
+pub(crate) type ShareCoordinatorPartition = engine::CoordinatorPartition<ShareStateMachine>;
 
-impl Machine for StatesOf {
+impl StateMachine for ShareStateMachine {
     const TOPIC: &'static str = TOPIC;
-    type Then = Then;
+    type Completion = Completion;
     /// The share coordinator has no timers.
     type Key = ();
 
-    fn homes(shard: &Shard) -> &Homes<Self> {
-        &shard.shares.homes
+    fn led_partitions(shard: &Shard) -> &CoordinatorPartitions<Self> {
+        &shard.shares.contexts
     }
 
     fn clear(&self) {
@@ -116,43 +116,51 @@ impl Machine for StatesOf {
         };
         let Some(index) = PartitionIndex::new(key.partition) else { return };
         let partition = TopicPartition { topic: key.topic, index };
-        let key = Key { group: Arc::from(key.group), partition };
+        let key = SharePartitionKey { group: Arc::from(key.group), partition };
         let mut states = self.states.borrow_mut();
         let Some(value) = value else {
             states.remove(&key);
             return;
         };
-        let state = State {
-            kept: Some(Kept { start: value.start_offset, batches: value.state_batches }),
+        let state = StoredShareState {
+            snapshot: Some(ShareSnapshot {
+                start: value.start_offset,
+                batches: value.state_batches,
+            }),
             epoch: value.state_epoch,
             leader_epoch: value.leader_epoch,
-            snapshots: value.snapshot_epoch,
+            snapshot_epoch: value.snapshot_epoch,
             created_ms: value.create_timestamp,
-            writing: 0,
+            pending_writes: 0,
         };
         states.insert(key, state);
     }
 
     /// Deletes the states of topics that were deleted while this partition had no leader.
-    fn loaded(home: &Home, shard: &Shard, _now: Now) {
+    fn on_loaded(context: &ShareCoordinatorPartition, shard: &Shard, _now: Now) {
         let image = shard.view.image();
-        home.forget_where(shard, |topic| image.topic(topic).is_none());
+        context.delete_where(shard, |topic| image.topic(topic).is_none());
     }
 
-    fn settle(home: &Home, _shard: &Shard, then: Then, outcome: Result<(), ErrorCode>) {
-        let mut states = home.machine.states.borrow_mut();
-        let (Then::Kept(key, ..) | Then::Forgotten(key, _)) = &then;
+    fn complete_write(
+        context: &ShareCoordinatorPartition,
+        _shard: &Shard,
+        completion: Completion,
+        outcome: Result<(), ErrorCode>,
+    ) {
+        let mut states = context.machine.states.borrow_mut();
+        let (Completion::Snapshot(key, ..) | Completion::Deleted(key, _)) = &completion;
         if let Some(state) = states.get_mut(key) {
-            state.writing = state.writing.saturating_sub(1);
+            state.pending_writes = state.pending_writes.saturating_sub(1);
         }
-        let done = match then {
-            Then::Kept(key, kept, done) => {
+        let done = match completion {
+            Completion::Snapshot(key, snapshot, done) => {
                 if outcome.is_ok() {
-                    states.entry(key).or_default().kept = Some(kept);
+                    states.entry(key).or_default().snapshot = Some(snapshot);
                 }
                 Some(done)
             }
-            Then::Forgotten(key, done) => {
+            Completion::Deleted(key, done) => {
                 if outcome.is_ok() {
                     states.remove(&key);
                 }
@@ -160,17 +168,17 @@ impl Machine for StatesOf {
             }
         };
         // Sending fails only if the request was cancelled.
-        let _heard = done.map(|done| done.send(outcome));
+        let _sent = done.map(|done| done.send(outcome));
     }
 
-    fn wake(_home: &Rc<Home>, _shard: &Rc<Shard>, _key: &()) {}
+    fn on_timer(_context: &Rc<ShareCoordinatorPartition>, _shard: &Rc<Shard>, _key: &()) {}
 
-    async fn tend(_home: &Rc<Home>, _shard: &Rc<Shard>) {}
+    async fn run_maintenance(_context: &Rc<ShareCoordinatorPartition>, _shard: &Rc<Shard>) {}
 
     fn close(&self) {}
 }
 
-impl Home {
+impl ShareCoordinatorPartition {
     /// Returns the stored snapshot and its state epoch. A read by a partition leader fences all
     /// earlier leader epochs; a `leader_epoch` of -1 reads without fencing.
     ///
@@ -179,23 +187,23 @@ impl Home {
     /// is pending that the reader would overwrite.
     pub(crate) fn read(
         &self,
-        key: &Key,
+        key: &SharePartitionKey,
         leader_epoch: i32,
-    ) -> Result<(Option<Kept>, i32), ErrorCode> {
+    ) -> Result<(Option<ShareSnapshot>, i32), ErrorCode> {
         let mut states = self.machine.states.borrow_mut();
         if leader_epoch < 0 {
             let known = states.get(key);
-            return Ok(known.map_or((None, 0), |state| (state.kept.clone(), state.epoch)));
+            return Ok(known.map_or((None, 0), |state| (state.snapshot.clone(), state.epoch)));
         }
         let state = states.entry(key.clone()).or_default();
         if leader_epoch < state.leader_epoch {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
         state.leader_epoch = leader_epoch;
-        if state.writing > 0 {
+        if state.pending_writes > 0 {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
-        Ok((state.kept.clone(), state.epoch))
+        Ok((state.snapshot.clone(), state.epoch))
     }
 
     /// Writes a snapshot. A `leader_epoch` of -1 marks an administrative write, which increments
@@ -204,15 +212,15 @@ impl Home {
     /// # Errors
     /// `FencedLeaderEpoch` if there is a newer leader, or `FencedStateEpoch` if an administrator
     /// has reset or deleted the state.
-    pub(crate) fn keep(
+    pub(crate) fn write_snapshot(
         &self,
         shard: &Shard,
-        key: Key,
+        key: SharePartitionKey,
         (leader_epoch, epoch): (i32, i32),
-        kept: Kept,
-    ) -> Result<OneReceiver<Result<(), ErrorCode>>, ErrorCode> {
+        snapshot: ShareSnapshot,
+    ) -> Result<OneshotReceiver<Result<(), ErrorCode>>, ErrorCode> {
         let now_ms = shard.world.wall_ms();
-        let mut lines = Records::default();
+        let mut records = Records::default();
         {
             let mut states = self.machine.states.borrow_mut();
             if leader_epoch >= 0 && !states.contains_key(&key) {
@@ -224,8 +232,8 @@ impl Home {
                 if state.created_ms == 0 {
                     // A leader may still hold the epoch of a deleted state. Each earlier epoch took
                     // a record in this log, so start from the log end offset.
-                    let records = self.partition.log.log_end_offset().get();
-                    state.epoch = i32::try_from(records % (1 << 30)).unwrap_or(0);
+                    let log_end = self.partition.log.log_end_offset().get();
+                    state.epoch = i32::try_from(log_end % (1 << 30)).unwrap_or(0);
                 }
                 state.epoch += 1;
             } else if leader_epoch < state.leader_epoch {
@@ -238,56 +246,61 @@ impl Home {
             if state.created_ms == 0 {
                 state.created_ms = now_ms;
             }
-            state.snapshots = state.snapshots.wrapping_add(1).max(0);
+            state.snapshot_epoch = state.snapshot_epoch.wrapping_add(1).max(0);
             let value = ShareSnapshotValue {
-                snapshot_epoch: state.snapshots,
+                snapshot_epoch: state.snapshot_epoch,
                 state_epoch: state.epoch,
                 leader_epoch: state.leader_epoch,
-                start_offset: kept.start,
+                start_offset: snapshot.start,
                 create_timestamp: state.created_ms,
                 write_timestamp: now_ms,
-                state_batches: kept.batches.clone(),
-                delivery_complete_count: i32::try_from(kept.finished()).unwrap_or(i32::MAX),
+                state_batches: snapshot.batches.clone(),
+                delivery_complete_count: i32::try_from(snapshot.finished()).unwrap_or(i32::MAX),
             };
             let put = |into: &mut Vec<u8>| value.write(into);
-            let added = lines.add(&RecordKey(key.record()), Some(put));
+            let added = records.add(&RecordKey(key.record()), Some(put));
             added.map_err(|_too_long| ErrorCode::InvalidRequest)?;
-            state.writing += 1;
+            state.pending_writes += 1;
         }
-        let (done, answer) = oneshot();
-        self.write(shard, lines, Then::Kept(key, kept, done));
-        Ok(answer)
+        let (done, response) = oneshot();
+        self.write(shard, records, Completion::Snapshot(key, snapshot, done));
+        Ok(response)
     }
 
     /// Deletes a state by writing a tombstone.
-    pub(crate) fn forget(&self, shard: &Shard, key: Key, done: Option<Done>) {
-        let mut lines = Records::default();
-        match lines.tombstone(&RecordKey(key.record())) {
+    pub(crate) fn delete(
+        &self,
+        shard: &Shard,
+        key: SharePartitionKey,
+        done: Option<WriteNotifier>,
+    ) {
+        let mut records = Records::default();
+        match records.tombstone(&RecordKey(key.record())) {
             Ok(()) => {
                 if let Some(state) = self.machine.states.borrow_mut().get_mut(&key) {
                     state.epoch += 1;
-                    state.writing += 1;
+                    state.pending_writes += 1;
                 }
-                self.write(shard, lines, Then::Forgotten(key, done));
+                self.write(shard, records, Completion::Deleted(key, done));
             }
             // A key that cannot be encoded was never written.
             Err(_too_long) => {
-                let _heard = done.map(|done| done.send(Ok(())));
+                let _sent = done.map(|done| done.send(Ok(())));
             }
         }
     }
 
     /// Deletes all states of a deleted topic.
     pub(crate) fn forget_topic(&self, shard: &Shard, topic: TopicId) {
-        self.forget_where(shard, |one| one == topic);
+        self.delete_where(shard, |one| one == topic);
     }
 
-    fn forget_where(&self, shard: &Shard, is_gone: impl Fn(TopicId) -> bool) {
+    fn delete_where(&self, shard: &Shard, is_deleted: impl Fn(TopicId) -> bool) {
         let states = self.machine.states.borrow();
-        let gone: Vec<Key> =
-            states.keys().filter(|key| is_gone(key.partition.topic)).cloned().collect();
+        let gone: Vec<SharePartitionKey> =
+            states.keys().filter(|key| is_deleted(key.partition.topic)).cloned().collect();
         drop(states);
-        gone.into_iter().for_each(|key| self.forget(shard, key, None));
+        gone.into_iter().for_each(|key| self.delete(shard, key, None));
     }
 
     /// Returns the number of stored states.

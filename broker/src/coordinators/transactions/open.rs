@@ -11,13 +11,13 @@ use crate::shard::limits::Limit;
 
 /// A count, such as that of the open transactions of one user.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Tally(Rc<Cell<usize>>);
+pub(super) struct OpenCounter(Rc<Cell<usize>>);
 
-/// An amount in a [`Tally`], until this is dropped.
+/// An amount in a [`OpenCounter`], until this is dropped.
 #[derive(Debug)]
-pub(super) struct Counted(Tally, usize);
+pub(super) struct Counted(OpenCounter, usize);
 
-impl Tally {
+impl OpenCounter {
     fn count(&self) -> Counted {
         self.add(1)
     }
@@ -34,23 +34,23 @@ impl Tally {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        let Tally(count) = &self.0;
+        let OpenCounter(count) = &self.0;
         count.set(count.get() - self.1);
     }
 }
 
 /// A guard that is held while a transaction is open.
 #[derive(Debug)]
-pub(super) struct Open {
-    _among_all: Counted,
-    _of_user: Option<Counted>,
+pub(super) struct OpenGuard {
+    _total: Counted,
+    _per_user: Option<Counted>,
 }
 
 /// The open-transaction counters of one shard. See the module documentation.
 #[derive(Debug, Default)]
 pub(super) struct OpenTransactions {
-    all: Tally,
-    users: RefCell<BTreeMap<String, Tally>>,
+    all: OpenCounter,
+    users: RefCell<BTreeMap<String, OpenCounter>>,
 }
 
 impl OpenTransactions {
@@ -59,12 +59,16 @@ impl OpenTransactions {
     }
 
     /// Returns the counter of `user`, creating it if necessary.
-    pub(super) fn of(&self, user: String) -> Tally {
+    pub(super) fn counter_for(&self, user: String) -> OpenCounter {
         self.users.borrow_mut().entry(user).or_default().clone()
     }
 
     /// The limit that one more transaction would exceed, if any.
-    pub(super) fn exceeded(&self, user: Option<&Tally>, settings: &Settings) -> Option<Limit> {
+    pub(super) fn exceeded(
+        &self,
+        user: Option<&OpenCounter>,
+        settings: &Settings,
+    ) -> Option<Limit> {
         if self.len() >= settings.open_max {
             return Some(Limit::OpenTransactions);
         }
@@ -73,12 +77,12 @@ impl OpenTransactions {
 
     /// Counts an open transaction regardless of the limits, because a previous transaction
     /// coordinator may have admitted it.
-    pub(super) fn open(&self, user: Option<&Tally>) -> Open {
-        Open { _among_all: self.all.count(), _of_user: user.map(Tally::count) }
+    pub(super) fn open(&self, user: Option<&OpenCounter>) -> OpenGuard {
+        OpenGuard { _total: self.all.count(), _per_user: user.map(OpenCounter::count) }
     }
 
     /// Drops the counters of users that no longer have a transactional ID.
-    pub(super) fn forget_unused(&self) {
-        self.users.borrow_mut().retain(|_, tally| Rc::strong_count(&tally.0) > 1);
+    pub(super) fn drop_unused_counters(&self) {
+        self.users.borrow_mut().retain(|_, counter| Rc::strong_count(&counter.0) > 1);
     }
 }

@@ -15,12 +15,12 @@ pub(crate) struct Settings {
     /// A transactional ID that is unused for this long is deleted.
     pub(crate) expiration_ms: i64,
     /// The interval between checks for expired transactional IDs.
-    pub(crate) check_every: Duration,
+    pub(crate) expiration_check_interval: Duration,
     /// The backoff between attempts to add a partition while the producer's previous transaction is
     /// completing.
-    pub(crate) join_again: Duration,
+    pub(crate) add_partitions_backoff: Duration,
     /// How long those attempts to add a partition continue in total.
-    pub(crate) join_patience: Duration,
+    pub(crate) add_partitions_timeout: Duration,
     /// The partition count, replication factor, minimum ISR and segment size with which
     /// `__transaction_state` is created.
     pub(crate) topic_partitions: i32,
@@ -41,9 +41,11 @@ impl Settings {
         Self {
             timeout_ms_max: layers.number("transaction.max.timeout.ms").unwrap_or(900_000),
             expiration_ms: layers.number("transactional.id.expiration.ms").unwrap_or(604_800_000),
-            check_every: millis("transaction.remove.expired.transaction.cleanup.interval.ms"),
-            join_again: millis("add.partitions.to.txn.retry.backoff.ms"),
-            join_patience: millis("add.partitions.to.txn.retry.backoff.max.ms"),
+            expiration_check_interval: millis(
+                "transaction.remove.expired.transaction.cleanup.interval.ms",
+            ),
+            add_partitions_backoff: millis("add.partitions.to.txn.retry.backoff.ms"),
+            add_partitions_timeout: millis("add.partitions.to.txn.retry.backoff.max.ms"),
             topic_partitions: layers.number("transaction.state.log.num.partitions").unwrap_or(50),
             topic_replicas: layers.number("transaction.state.log.replication.factor").unwrap_or(3),
             topic_in_sync_min: layers.number("transaction.state.log.min.isr").unwrap_or(2),

@@ -13,15 +13,15 @@ use metadata::record::BrokerState;
 use protocol::{ErrorCode, Offset};
 use runtime::Nanos;
 use runtime::sync::Notify;
-use storage::Watch;
+use storage::LogObserver;
 
 use super::Partition;
-use crate::partitions::replicate::ends::{Position, Standing};
 use crate::partitions::replicate::feed::Feed;
-use crate::partitions::replicate::leader::{Agreed, IsrRequest, Leader, Speaker};
+use crate::partitions::replicate::leader::{CommittedIsr, IsrRequest, Leader, PeerIdentity};
+use crate::partitions::replicate::log_bounds::{FollowerPosition, LogMatch};
 use crate::shard::Shard;
 
-pub(super) struct Replicas {
+pub(super) struct ReplicationState {
     leader: RefCell<Leader>,
     /// A copy of the leader state machine's high watermark, for cheap reads.
     high_watermark: Cell<i64>,
@@ -34,10 +34,10 @@ pub(super) struct Replicas {
 /// Receives the log's notifications. Holds a weak reference, because the partition owns the log.
 struct Watcher(Weak<Partition>);
 
-impl Watch for Watcher {
+impl LogObserver for Watcher {
     fn appended(&self) {
         if let Some(partition) = self.0.upgrade() {
-            partition.each_feed(|feed| feed.has_records(partition.id));
+            partition.each_feed(|feed| feed.notify_records(partition.id));
         }
     }
 
@@ -50,15 +50,19 @@ impl Watch for Watcher {
 
 impl Partition {
     /// Applies the replica assignment and ISR that the controller decided for this leader epoch.
-    pub(crate) fn seat(self: &Rc<Self>, shard: &Shard, placed: &PartitionMetadata) {
-        if placed.replicas.len() <= 1 && self.replicas.get().is_none() {
+    pub(crate) fn update_assignment(
+        self: &Rc<Self>,
+        shard: &Shard,
+        assignment: &PartitionMetadata,
+    ) {
+        if assignment.replicas.len() <= 1 && self.replicas.get().is_none() {
             return;
         }
-        let agreed = Agreed {
-            replicas: placed.replicas.to_vec(),
-            in_sync: placed.in_sync.to_vec(),
-            partition_epoch: placed.partition_epoch,
-            in_sync_min: placed.in_sync_min(self.config().min_insync_replicas),
+        let agreed = CommittedIsr {
+            replicas: assignment.replicas.to_vec(),
+            in_sync: assignment.in_sync.to_vec(),
+            partition_epoch: assignment.partition_epoch,
+            in_sync_min: assignment.in_sync_min(self.config().min_insync_replicas),
         };
         if self.replicas.get().is_none() {
             // If this was the only replica, everything durable is committed. A new leader starts
@@ -68,13 +72,13 @@ impl Partition {
             } else {
                 self.log.high_watermark()
             };
-            let us = (shard.node.broker_id, self.epoch());
+            let identity = (shard.node.broker_id, self.epoch());
             let now = shard.world.now();
             // Producers that arrived before this broker became leader were rejected.
-            self.put_off.note(now, ErrorCode::NotLeaderOrFollower, None);
-            let leader = Leader::new(now, us, agreed.clone(), &self.log, known);
-            self.log.note_high_watermark(known);
-            let replicas = Replicas {
+            self.rejections.record(now, ErrorCode::NotLeaderOrFollower, None);
+            let leader = Leader::new(now, identity, agreed.clone(), &self.log, known);
+            self.log.update_high_watermark(known);
+            let replicas = ReplicationState {
                 high_watermark: Cell::new(leader.high_watermark().get()),
                 leader: RefCell::new(leader),
                 changed: Notify::new(),
@@ -82,10 +86,10 @@ impl Partition {
             };
             // Cannot fail: the cell is set only here.
             drop(self.replicas.set(replicas));
-            self.log.watch(Some(Rc::new(Watcher(Rc::downgrade(self)))));
+            self.log.set_observer(Some(Rc::new(Watcher(Rc::downgrade(self)))));
         }
         if let Some(replicas) = self.replicas.get() {
-            replicas.leader.borrow_mut().agree(agreed);
+            replicas.leader.borrow_mut().update_isr(agreed);
         }
         self.advance();
     }
@@ -100,82 +104,99 @@ impl Partition {
         }
         let committed = leader.high_watermark();
         drop(leader);
-        debug_assert!(committed.get() > replicas.high_watermark.get(), "the high watermark only increases");
-        debug_assert!(committed <= self.log.log_end_offset(), "the high watermark is beyond the log end offset");
+        debug_assert!(
+            committed.get() > replicas.high_watermark.get(),
+            "the high watermark only increases"
+        );
+        debug_assert!(
+            committed <= self.log.log_end_offset(),
+            "the high watermark is beyond the log end offset"
+        );
         replicas.high_watermark.set(committed.get());
-        self.log.note_high_watermark(committed);
+        self.log.update_high_watermark(committed);
         replicas.changed.notify_all();
-        self.each_feed(|feed| feed.has_news(self.id));
+        self.each_feed(|feed| feed.notify_offsets(self.id));
     }
 
-    fn each_feed(&self, tell: impl Fn(&Rc<Feed>)) {
+    fn each_feed(&self, notify: impl Fn(&Rc<Feed>)) {
         let Some(replicas) = self.replicas.get() else { return };
         replicas.feeds.borrow_mut().retain(|feed| {
             let feed = feed.upgrade();
-            feed.iter().for_each(&tell);
+            feed.iter().for_each(&notify);
             feed.is_some()
         });
     }
 
     /// Notifies the followers that the log start offset has advanced.
     pub(crate) fn was_trimmed(&self) {
-        self.each_feed(|feed| feed.has_news(self.id));
+        self.each_feed(|feed| feed.notify_offsets(self.id));
     }
 
     /// Records a follower's reported position and subscribes `feed` to this partition's changes.
     ///
     /// # Errors
     /// Returns the error code for the follower if it cannot replicate from this broker now.
-    pub(crate) fn heard(
+    pub(crate) fn on_follower_fetch(
         &self,
         now: Nanos,
-        speaker: Speaker,
-        position: &Position,
+        peer: PeerIdentity,
+        position: &FollowerPosition,
         feed: &Rc<Feed>,
-    ) -> Result<Standing, ErrorCode> {
+    ) -> Result<LogMatch, ErrorCode> {
         let replicas = self.replicas.get().filter(|_| !self.resigned.get());
         let Some(replicas) = replicas else { return Err(ErrorCode::NotLeaderOrFollower) };
-        let standing = replicas.leader.borrow_mut().heard(now, speaker, position, &self.log)?;
+        let status =
+            replicas.leader.borrow_mut().on_follower_fetch(now, peer, position, &self.log)?;
         let mut feeds = replicas.feeds.borrow_mut();
         if !feeds.iter().any(|known| std::ptr::eq(known.as_ptr(), Rc::as_ptr(feed))) {
             feeds.push(Rc::downgrade(feed));
         }
         drop(feeds);
         self.advance();
-        Ok(standing)
+        Ok(status)
     }
 
     /// Returns the ISR change to request from the controller, if one is needed. `timeout` is the
     /// maximum time that a follower may lag.
-    pub(crate) fn request(&self, shard: &Shard, patience: Duration) -> Option<IsrRequest> {
+    pub(crate) fn next_isr_request(&self, shard: &Shard, timeout: Duration) -> Option<IsrRequest> {
         let replicas = self.replicas.get().filter(|_| !self.resigned.get())?;
         let (now, image) = (shard.world.now(), shard.view.image());
-        let serves = |speaker: &Speaker| {
-            image.broker(speaker.broker).is_some_and(|known| {
-                known.epoch == speaker.broker_epoch && known.state == BrokerState::Serving
+        let is_eligible = |peer: &PeerIdentity| {
+            image.broker(peer.broker).is_some_and(|known| {
+                known.epoch == peer.broker_epoch && known.state == BrokerState::Serving
             })
         };
-        replicas.leader.borrow_mut().request(now, self.log.log_end_offset(), patience, serves)
+        replicas.leader.borrow_mut().next_isr_request(
+            now,
+            self.log.log_end_offset(),
+            timeout,
+            is_eligible,
+        )
     }
 
     /// Returns true if the outcome of `request` is still unknown.
     pub(crate) fn is_pending(&self, request: &IsrRequest) -> bool {
-        self.replicas.get().is_some_and(|replicas| replicas.leader.borrow().awaits(request))
+        self.replicas.get().is_some_and(|replicas| replicas.leader.borrow().is_pending(request))
     }
 
     /// Handles the controller's rejection of `request`.
-    pub(crate) fn refused(&self, now: Nanos, request: &IsrRequest, code: ErrorCode) {
+    pub(crate) fn on_isr_request_rejected(
+        &self,
+        now: Nanos,
+        request: &IsrRequest,
+        code: ErrorCode,
+    ) {
         if self.is_pending(request)
             && let Some(replicas) = self.replicas.get()
         {
-            replicas.leader.borrow_mut().refused(now, code);
+            replicas.leader.borrow_mut().on_isr_request_rejected(now, code);
             self.advance();
         }
     }
 
     /// Returns true if the ISR is large enough for records to be committed.
-    pub(crate) fn has_enough(&self) -> bool {
-        self.replicas.get().is_none_or(|replicas| replicas.leader.borrow().has_enough())
+    pub(crate) fn has_min_isr(&self) -> bool {
+        self.replicas.get().is_none_or(|replicas| replicas.leader.borrow().has_min_isr())
     }
 
     /// Returns true if the high watermark is at least as high as any that a previous leader exposed
@@ -230,36 +251,37 @@ impl Partition {
     pub(crate) fn resign(&self) {
         self.resigned.set(true);
         if let Some(replicas) = self.replicas.get() {
-            self.log.watch(None);
+            self.log.set_observer(None);
             replicas.changed.notify_all();
-            self.each_feed(|feed| feed.has_records(self.id));
+            self.each_feed(|feed| feed.notify_records(self.id));
         }
     }
 
     /// Sets whether this broker is isolated from the cluster. An isolated leader with other in-sync
     /// replicas cannot commit and has been replaced by now, so waiters are woken and their clients
     /// redirected.
-    pub(crate) fn be_cut_off(&self, is_cut_off: bool) {
+    pub(crate) fn set_isolated(&self, is_isolated: bool) {
         let Some(replicas) = self.replicas.get() else { return };
-        let counts_on_others = replicas.leader.borrow().counts_on_others();
-        self.is_cut_off.set(is_cut_off && counts_on_others);
+        let has_other_in_sync = replicas.leader.borrow().has_other_in_sync_replicas();
+        self.is_isolated.set(is_isolated && has_other_in_sync);
         replicas.changed.notify_all();
     }
 
     /// Returns true if other replicas must acknowledge commits and could take over as leader.
-    pub(crate) fn counts_on_others(&self) -> bool {
-        self.replicas.get().is_some_and(|it| it.leader.borrow().counts_on_others())
+    pub(crate) fn has_other_in_sync_replicas(&self) -> bool {
+        self.replicas.get().is_some_and(|it| it.leader.borrow().has_other_in_sync_replicas())
     }
 
     /// Returns true if another broker may have become leader without this broker having received
     /// the change.
-    pub(crate) fn is_in_doubt(&self, shard: &Shard) -> bool {
-        self.counts_on_others() && shard.replication.followers.is_in_doubt(shard.world.now())
+    pub(crate) fn is_leadership_uncertain(&self, shard: &Shard) -> bool {
+        self.has_other_in_sync_replicas()
+            && shard.replication.followers.is_lease_expired(shard.world.now())
     }
 
     /// Returns true if this broker leads the partition and is not isolated.
     pub(crate) fn serves_clients(&self) -> bool {
-        !self.resigned.get() && !self.is_cut_off.get()
+        !self.resigned.get() && !self.is_isolated.get()
     }
 
     /// Whether [`Self::resign`] was called.

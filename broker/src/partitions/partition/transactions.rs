@@ -17,19 +17,19 @@ use std::time::Duration;
 use protocol::batch::{CheckedBatch, ProducerStamp};
 use protocol::{ErrorCode, Offset, ProducerEpoch, ProducerId};
 use runtime::Nanos;
-use storage::{AppendContext, Origin, TransactionEnd};
+use storage::{AppendContext, AppendOrigin, TransactionEnd};
 
-use super::{Author, Landed, Partition, Placed, Refusal, refusal};
+use super::{AppendedBatch, BatchOrigin, LogAppendInfo, Partition, ProduceError, append_error};
 use crate::shard::Shard;
 
 /// Above this number of entries, those older than `VERIFICATION_RETENTION` are evicted.
-const JOINING_MAX: usize = 1_000;
-const JOINING_KEPT: Duration = Duration::from_secs(60);
+const VERIFICATIONS_MAX: usize = 1_000;
+const VERIFICATION_RETENTION: Duration = Duration::from_secs(60);
 
 /// Verification state of the producers that write, or are about to write, to this partition in a
 /// transaction.
 #[derive(Debug, Default)]
-pub(super) struct Joining {
+pub(super) struct Verifications {
     producers: RefCell<BTreeMap<i64, Entry>>,
     next_guard: Cell<u64>,
 }
@@ -39,20 +39,20 @@ struct Entry {
     epoch: ProducerEpoch,
     guard: u64,
     /// The transaction coordinator has confirmed the partition.
-    has_joined: bool,
+    is_verified: bool,
     /// The producer bumps its epoch for every transaction, so its first sequence number here must
     /// be 0.
-    begins_anew: bool,
+    bumps_epoch: bool,
     at: Nanos,
 }
 
 /// A producer that is about to write to a partition in a transaction.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Joiner {
+pub(crate) struct TransactionalProducer {
     pub(crate) id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
     /// Whether the producer bumps its epoch for every transaction (transaction version 2).
-    pub(crate) begins_anew: bool,
+    pub(crate) bumps_epoch: bool,
     /// The base sequence of the producer's batch, or -1.
     pub(crate) sequence: i32,
 }
@@ -61,23 +61,28 @@ impl Partition {
     /// Starts verifying a producer's transaction. Returns a guard for [`Self::finish_verification`]
     /// if the transaction coordinator must be queried, or `None` if the transaction is already
     /// verified.
-    pub(crate) fn begin_joining(&self, now: Nanos, joiner: Joiner) -> Option<u64> {
-        if self.log.open_transaction(joiner.id) == Some(joiner.epoch) {
+    pub(crate) fn begin_verification(
+        &self,
+        now: Nanos,
+        producer: TransactionalProducer,
+    ) -> Option<u64> {
+        if self.log.open_transaction(producer.id) == Some(producer.epoch) {
             return None;
         }
-        let Joiner { id, epoch, begins_anew, .. } = joiner;
-        let mut producers = self.joining.producers.borrow_mut();
+        let TransactionalProducer { id, epoch, bumps_epoch, .. } = producer;
+        let mut producers = self.verifications.producers.borrow_mut();
         if let Some(entry) = producers.get(&id.get()).filter(|entry| entry.epoch == epoch) {
             // Concurrent requests share the guard, so one response from the transaction coordinator
             // verifies all of them.
-            return (!entry.has_joined).then_some(entry.guard);
+            return (!entry.is_verified).then_some(entry.guard);
         }
-        if producers.len() >= JOINING_MAX {
-            producers.retain(|_, entry| now.since(entry.at) < JOINING_KEPT);
+        if producers.len() >= VERIFICATIONS_MAX {
+            producers.retain(|_, entry| now.since(entry.at) < VERIFICATION_RETENTION);
         }
-        let guard = self.joining.next_guard.get();
-        self.joining.next_guard.set(guard + 1);
-        producers.insert(id.get(), Entry { epoch, guard, has_joined: false, begins_anew, at: now });
+        let guard = self.verifications.next_guard.get();
+        self.verifications.next_guard.set(guard + 1);
+        producers
+            .insert(id.get(), Entry { epoch, guard, is_verified: false, bumps_epoch, at: now });
         Some(guard)
     }
 
@@ -87,26 +92,26 @@ impl Partition {
     /// # Errors
     /// Returns `ConcurrentTransactions` if a marker arrived meanwhile. The response may then refer
     /// to the previous transaction, so verification must be repeated.
-    pub(crate) fn joined(
+    pub(crate) fn finish_verification(
         &self,
         now: Nanos,
-        joiner: Joiner,
+        producer: TransactionalProducer,
         guard: u64,
         outcome: Result<(), ErrorCode>,
-        comes_again: bool,
+        will_retry: bool,
     ) -> Result<(), ErrorCode> {
-        let mut producers = self.joining.producers.borrow_mut();
-        let id = joiner.id.get();
+        let mut producers = self.verifications.producers.borrow_mut();
+        let id = producer.id.get();
         let entry = producers.get_mut(&id).filter(|entry| entry.guard == guard);
         match (outcome, entry) {
-            (Ok(()), Some(entry)) => entry.has_joined = true,
+            (Ok(()), Some(entry)) => entry.is_verified = true,
             (Ok(()), None) => return Err(ErrorCode::ConcurrentTransactions),
             (Err(code), entry) => {
-                if entry.is_some_and(|entry| !entry.has_joined) {
+                if entry.is_some_and(|entry| !entry.is_verified) {
                     producers.remove(&id);
                 }
-                if code.retriable() && !comes_again {
-                    self.put_off_transaction(now, id, joiner.sequence);
+                if code.retriable() && !will_retry {
+                    self.record_transactional_rejection(now, id, producer.sequence);
                 }
             }
         }
@@ -115,9 +120,9 @@ impl Partition {
 
     /// Records a retriable rejection of a transactional batch, so that later batches are rejected
     /// until it is retried.
-    fn put_off_transaction(&self, now: Nanos, producer: i64, sequence: i32) {
+    fn record_transactional_rejection(&self, now: Nanos, producer: i64, sequence: i32) {
         let stamp = (sequence >= 0).then_some((producer, sequence));
-        self.put_off.note(now, ErrorCode::NotEnoughReplicas, stamp);
+        self.rejections.record(now, ErrorCode::NotEnoughReplicas, stamp);
     }
 
     /// Checks that a transactional batch may be appended.
@@ -125,35 +130,35 @@ impl Partition {
         &self,
         now: Nanos,
         batch: &CheckedBatch<'_>,
-        author: Author,
-    ) -> Result<(), Refusal> {
-        if author == Author::Client {
+        author: BatchOrigin,
+    ) -> Result<(), ProduceError> {
+        if author == BatchOrigin::Client {
             let text = "a transactional batch in a request without a transactional id";
-            return Err(Refusal::new(ErrorCode::TransactionalIdAuthorizationFailed, text));
+            return Err(ProduceError::new(ErrorCode::TransactionalIdAuthorizationFailed, text));
         }
         let Some(ProducerStamp { id, epoch, base_sequence, .. }) = batch.producer() else {
             return Err(ErrorCode::InvalidRecord.into());
         };
-        if base_sequence.is_none() && author != Author::Broker {
+        if base_sequence.is_none() && author != BatchOrigin::Broker {
             let text = "a batch of an idempotent producer without a sequence number";
-            return Err(Refusal::new(ErrorCode::InvalidRecord, text));
+            return Err(ProduceError::new(ErrorCode::InvalidRecord, text));
         }
         if self.log.open_transaction(id) == Some(epoch) {
             return Ok(());
         }
-        let producers = self.joining.producers.borrow();
+        let producers = self.verifications.producers.borrow();
         let entry = producers.get(&id.get());
-        match entry.filter(|entry| entry.has_joined && entry.epoch == epoch) {
-            Some(entry) if entry.begins_anew && base_sequence.is_some_and(|first| first > 0) => {
+        match entry.filter(|entry| entry.is_verified && entry.epoch == epoch) {
+            Some(entry) if entry.bumps_epoch && base_sequence.is_some_and(|first| first > 0) => {
                 Err(ErrorCode::OutOfOrderSequenceNumber.into())
             }
             Some(_) => Ok(()),
             None => {
                 // The transaction was verified, but a marker or a leader change has invalidated
                 // that. The retry is verified with the transaction coordinator again.
-                self.put_off_transaction(now, id.get(), base_sequence.unwrap_or(-1));
+                self.record_transactional_rejection(now, id.get(), base_sequence.unwrap_or(-1));
                 let text = "the partition must be added to the producer's transaction again";
-                Err(Refusal::new(ErrorCode::NotEnoughReplicas, text))
+                Err(ProduceError::new(ErrorCode::NotEnoughReplicas, text))
             }
         }
     }
@@ -167,29 +172,30 @@ impl Partition {
         &self,
         shard: &Shard,
         end: &TransactionEnd,
-    ) -> Result<Placed, Refusal> {
+    ) -> Result<AppendedBatch, ProduceError> {
         if !self.serves_clients() {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
-        if !self.has_enough() {
+        if !self.has_min_isr() {
             return Err(ErrorCode::NotEnoughReplicas.into());
         }
         let context = AppendContext {
             epoch: self.epoch(),
             now_ms: shard.world.wall_ms(),
-            origin: Origin::Coordinator,
+            origin: AppendOrigin::Coordinator,
             max_timestamp: None,
         };
-        let appended = self.log.end_transaction(end, context).map_err(|error| refusal(&error))?;
+        let appended =
+            self.log.end_transaction(end, context).map_err(|error| append_error(&error))?;
         // Any later verification for this producer belongs to a new transaction.
-        self.joining.producers.borrow_mut().remove(&end.producer.get());
-        let landed = Landed {
+        self.verifications.producers.borrow_mut().remove(&end.producer.get());
+        let info = LogAppendInfo {
             base_offset: appended.base_offset.get(),
             log_append_time_ms: -1,
             log_start_offset: self.log.log_start_offset().get(),
         };
         let commits_at = self.is_replicated().then(|| appended.next_offset.get());
-        Ok(Placed { landed, ticket: appended.ticket, commits_at })
+        Ok(AppendedBatch { info, ticket: appended.ticket, commits_at })
     }
 
     /// The last stable offset. Every transaction below it has ended, and `read_committed` consumers

@@ -3,12 +3,12 @@
 use protocol::{ErrorCode, Offset};
 use storage::{Log, ReadError, ReadLimit};
 
-use super::Found;
-use crate::partitions::answer::Piece;
+use super::PartitionFetchResult;
+use crate::partitions::response::RecordSlice;
 use crate::shard::Shard;
 
 /// A log up to its high watermark.
-pub(crate) struct Visible<'a> {
+pub(crate) struct VisibleLog<'a> {
     pub(crate) log: &'a Log,
     /// This broker's high watermark; every record below it is committed.
     pub(crate) high_watermark: i64,
@@ -18,7 +18,7 @@ pub(crate) struct Visible<'a> {
     pub(crate) committed: bool,
 }
 
-impl Visible<'_> {
+impl VisibleLog<'_> {
     /// Reads complete batches from `offset`. If `first` is set, one batch is returned regardless of
     /// its size.
     pub(crate) async fn read(
@@ -27,17 +27,17 @@ impl Visible<'_> {
         offset: i64,
         max_bytes: usize,
         first: bool,
-    ) -> Found {
+    ) -> PartitionFetchResult {
         let Self { log, high_watermark, is_current, committed } = self;
         // Records that the consumer read from another broker are committed, even if this broker's
         // high watermark is still lower.
-        let told = if is_current { high_watermark } else { high_watermark.max(offset) };
+        let reported = if is_current { high_watermark } else { high_watermark.max(offset) };
         let undecided = log.first_undecided(Offset::new(high_watermark).unwrap_or_default());
-        let stable = undecided.map_or(told, |first| first.get().min(told));
+        let stable = undecided.map_or(reported, |first| first.get().min(reported));
         let visible = if committed { stable.min(high_watermark) } else { high_watermark };
-        let mut found = Found {
+        let mut result = PartitionFetchResult {
             error: ErrorCode::None,
-            high_watermark: told,
+            high_watermark: reported,
             last_stable_offset: stable,
             log_start_offset: log.log_start_offset().get(),
             pieces: Vec::new(),
@@ -45,16 +45,16 @@ impl Visible<'_> {
             aborted: Vec::new(),
             preferred: None,
         };
-        if offset < found.log_start_offset || offset > log.log_end_offset().get() {
-            found.error = ErrorCode::OffsetOutOfRange;
-            return found;
+        if offset < result.log_start_offset || offset > log.log_end_offset().get() {
+            result.error = ErrorCode::OffsetOutOfRange;
+            return result;
         }
         if offset >= visible || (max_bytes == 0 && !first) {
-            return found;
+            return result;
         }
         let (Some(from), Some(end)) = (Offset::new(offset), Offset::new(visible)) else {
-            found.error = ErrorCode::OffsetOutOfRange;
-            return found;
+            result.error = ErrorCode::OffsetOutOfRange;
+            return result;
         };
         let limit = ReadLimit { max_bytes, end, at_least_one: first };
         let read = if committed {
@@ -64,18 +64,18 @@ impl Visible<'_> {
         };
         match read {
             Ok((outcome, aborted)) => {
-                found.aborted = aborted;
-                found.bytes = outcome.slices.iter().map(|block| block.len()).sum();
-                found.pieces = outcome.slices.into_iter().map(Piece::Block).collect();
+                result.aborted = aborted;
+                result.bytes = outcome.slices.iter().map(|block| block.len()).sum();
+                result.pieces = outcome.slices.into_iter().map(RecordSlice::Block).collect();
             }
             Err(error) => {
                 if !matches!(error, ReadError::OutOfRange { .. }) {
                     tracing::error!(shard = %shard.id, partition = %log.partition(), offset, %error, "read failed");
                 }
-                found.error = read_code(&error);
+                result.error = read_code(&error);
             }
         }
-        found
+        result
     }
 }
 

@@ -6,11 +6,11 @@ use std::ops::Range;
 use bytes::Bytes;
 use protocol::batch::{Attributes, BatchHeader, HEADER_BYTES, LENGTH_COVERS_FROM};
 
-use crate::partitions::answer::Piece;
+use crate::partitions::response::RecordSlice;
 
 /// A batch's offsets, attributes and byte range within the fetched bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Lies {
+pub(crate) struct BatchPosition {
     pub(crate) first: i64,
     pub(crate) last: i64,
     pub(crate) producer: i64,
@@ -20,16 +20,16 @@ pub(crate) struct Lies {
 }
 
 /// An iterator over the batches in fetched bytes.
-pub(crate) struct Walk<'a> {
-    pieces: &'a [Piece],
+pub(crate) struct BatchIter<'a> {
+    pieces: &'a [RecordSlice],
     /// The byte position at which the first remaining slice starts.
     piece_at: usize,
     at: usize,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> BatchIter<'a> {
     /// Starts at the first batch.
-    pub(crate) const fn new(pieces: &'a [Piece]) -> Self {
+    pub(crate) const fn new(pieces: &'a [RecordSlice]) -> Self {
         Self { pieces, piece_at: 0, at: 0 }
     }
 
@@ -55,17 +55,17 @@ impl<'a> Walk<'a> {
     }
 }
 
-impl Iterator for Walk<'_> {
-    type Item = Lies;
+impl Iterator for BatchIter<'_> {
+    type Item = BatchPosition;
 
-    fn next(&mut self) -> Option<Lies> {
+    fn next(&mut self) -> Option<BatchPosition> {
         let bytes = self.header()?;
         let header = BatchHeader::peek(&bytes)?;
         let first = header.base_offset();
         let size = LENGTH_COVERS_FROM + usize::try_from(header.length()).ok()?;
         let from = self.at;
         self.at += size.max(HEADER_BYTES);
-        Some(Lies {
+        Some(BatchPosition {
             first,
             last: first + i64::from(header.last_offset_delta()),
             producer: header.producer_id(),
@@ -77,7 +77,7 @@ impl Iterator for Walk<'_> {
 }
 
 /// Returns the parts of `pieces` that fall within `ranges`, which must be ascending.
-pub(crate) fn keep(pieces: &[Piece], ranges: &[Range<usize>]) -> Vec<Piece> {
+pub(crate) fn keep(pieces: &[RecordSlice], ranges: &[Range<usize>]) -> Vec<RecordSlice> {
     let mut kept = Vec::new();
     let mut piece_at = 0;
     let mut ranges = ranges.iter().peekable();
@@ -98,10 +98,10 @@ pub(crate) fn keep(pieces: &[Piece], ranges: &[Range<usize>]) -> Vec<Piece> {
     kept
 }
 
-fn cut(piece: &Piece, range: Range<usize>) -> Piece {
+fn cut(piece: &RecordSlice, range: Range<usize>) -> RecordSlice {
     match piece {
-        Piece::Block(block) => Piece::Block(block.slice(range)),
-        Piece::Bytes(bytes) => Piece::Bytes(Bytes::slice(bytes, range)),
+        RecordSlice::Block(block) => RecordSlice::Block(block.slice(range)),
+        RecordSlice::Bytes(bytes) => RecordSlice::Bytes(Bytes::slice(bytes, range)),
     }
 }
 
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     /// Builds three batches of one, two and three records, split into slices of `size` bytes.
-    fn pieces(size: usize) -> (Vec<u8>, Vec<Piece>) {
+    fn pieces(size: usize) -> (Vec<u8>, Vec<RecordSlice>) {
         let (mut all, mut next) = (Vec::new(), 0);
         for records in 1..=3 {
             let mut builder = BatchBuilder::new(Compression::None);
@@ -128,21 +128,22 @@ mod tests {
             next += records;
             all.extend_from_slice(&batch);
         }
-        let pieces = all.chunks(size).map(|part| Piece::Bytes(Bytes::copy_from_slice(part)));
+        let pieces = all.chunks(size).map(|part| RecordSlice::Bytes(Bytes::copy_from_slice(part)));
         let pieces = pieces.collect();
         (all, pieces)
     }
 
     #[test]
-    fn batches_are_found_and_kept_wherever_pieces_end() {
+    fn batches_are_found_and_filtered_across_slice_boundaries() {
         for size in [1, 7, 61, 100, 10_000] {
             let (all, pieces) = pieces(size);
-            let lies: Vec<Lies> = Walk::new(&pieces).collect();
-            let offsets: Vec<(i64, i64)> = lies.iter().map(|one| (one.first, one.last)).collect();
+            let positions: Vec<BatchPosition> = BatchIter::new(&pieces).collect();
+            let offsets: Vec<(i64, i64)> =
+                positions.iter().map(|one| (one.first, one.last)).collect();
             assert_eq!(offsets, [(0, 0), (1, 2), (3, 5)], "in pieces of {size}");
-            assert_eq!(lies[2].bytes.end, all.len());
+            assert_eq!(positions[2].bytes.end, all.len());
 
-            let ranges = [lies[0].bytes.clone(), lies[2].bytes.clone()];
+            let ranges = [positions[0].bytes.clone(), positions[2].bytes.clone()];
             let kept: Vec<u8> =
                 keep(&pieces, &ranges).iter().flat_map(|it| it.as_slice().to_vec()).collect();
             let expected = [&all[ranges[0].clone()], &all[ranges[1].clone()]].concat();

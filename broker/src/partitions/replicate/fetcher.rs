@@ -14,7 +14,7 @@ use bytes::Bytes;
 use client::{ClientError, Peer};
 use futures_lite::future::{or, poll_once};
 use metadata::config::TopicConfig;
-use protocol::native::replica::{AnswerView, Entry, Request};
+use protocol::native::replica::{ReplicaFetchEntry, ReplicaFetchRequest, ReplicaFetchResponseView};
 use protocol::native::{ENTRIES_MAX, Frame, FrameError};
 use protocol::{BrokerId, LeaderEpoch, TopicPartition};
 use runtime::sync::Notify;
@@ -26,26 +26,26 @@ use crate::shard::Shard;
 use crate::shard::{peers, settings};
 
 /// How long the leader may hold a fetch before sending an empty response.
-const WAIT: Duration = Duration::from_millis(500);
+const FETCH_MAX_WAIT: Duration = Duration::from_millis(500);
 /// How long to wait for a response beyond `FETCH_MAX_WAIT`.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const BYTES_MAX: u32 = 8 << 20;
 /// Bounds of the exponential backoff between connection attempts.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Backoff before fetching a partition again after an error.
-const REST: Duration = Duration::from_millis(50);
+const PARTITION_RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// Minimum interval between repeats of the same warning.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// A leader that has not responded for this long may have been replaced.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-type Answer = Pin<Box<dyn Future<Output = Result<Bytes, ClientError>>>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Result<Bytes, ClientError>>>>;
 
 /// The replica fetcher for one leader broker.
 pub(super) struct Fetcher {
     leader: BrokerId,
-    copies: RefCell<Map<TopicPartition, Rc<FollowerLog>>>,
+    follower_logs: RefCell<Map<TopicPartition, Rc<FollowerLog>>>,
     /// When each partition's position is due to be sent to the leader. An entry is valid only if it
     /// matches the follower log's own due time.
     due: RefCell<BTreeSet<(Nanos, TopicPartition)>>,
@@ -53,11 +53,11 @@ pub(super) struct Fetcher {
     /// Notified when a position or a removed partition may need to be sent.
     changed: Notify,
     /// Partitions whose durable offset has advanced since it was last reported.
-    landed: RefCell<BTreeSet<TopicPartition>>,
-    has_landed: Notify,
-    told: Cell<Option<Nanos>>,
+    newly_durable: RefCell<BTreeSet<TopicPartition>>,
+    became_durable: Notify,
+    last_logged: Cell<Option<Nanos>>,
     /// When the leader last responded.
-    heard: Cell<Option<Nanos>>,
+    last_response: Cell<Option<Nanos>>,
 }
 
 impl Shard {
@@ -69,39 +69,41 @@ impl Shard {
         log: Log,
         (leader, epoch): (BrokerId, LeaderEpoch),
         config: &TopicConfig,
-        counts: bool,
+        is_in_sync: bool,
     ) {
         let id = log.partition();
         log.configure(settings::log_config(config));
-        let known = self.replication.copies.borrow().get(&id).cloned();
+        let known = self.replication.follower_logs.borrow().get(&id).cloned();
         // This applies even if the log has lost records since: the leader may be about to add this
         // replica to the ISR based on its earlier position. Reporting the loss bumps the leader
         // epoch, which ends that.
         if known.is_some_and(|known| known.leader() == (leader, epoch) && !known.has_ended()) {
             return;
         }
-        let anew = log.has_lost() && !counts;
+        let must_restart = log.has_lost_data() && !is_in_sync;
         self.unfollow(id);
         let fetcher = self.fetcher(leader);
-        let copy = FollowerLog::new(log, (leader, epoch), &fetcher);
-        self.replication.copies.borrow_mut().insert(id, Rc::clone(&copy));
+        let follower_log = FollowerLog::new(log, (leader, epoch), &fetcher);
+        self.replication.follower_logs.borrow_mut().insert(id, Rc::clone(&follower_log));
         fetcher.forgotten.borrow_mut().remove(&id);
-        fetcher.copies.borrow_mut().insert(id, Rc::clone(&copy));
-        if anew {
+        fetcher.follower_logs.borrow_mut().insert(id, Rc::clone(&follower_log));
+        if must_restart {
             tracing::warn!(partition = %id, %leader, "the log lost records; replicating it again");
-            copy.begin_anew(self, &fetcher);
+            follower_log.restart(self, &fetcher);
         } else {
-            fetcher.name_at(&copy, Nanos::ZERO);
+            fetcher.schedule_position(&follower_log, Nanos::ZERO);
         }
     }
 
     /// Stops replicating a partition.
     pub(crate) fn unfollow(&self, id: TopicPartition) {
-        let Some(copy) = self.replication.copies.borrow_mut().remove(&id) else { return };
-        copy.end();
-        let fetcher = self.replication.fetchers.borrow().get(&copy.leader().0).cloned();
+        let Some(follower_log) = self.replication.follower_logs.borrow_mut().remove(&id) else {
+            return;
+        };
+        follower_log.end();
+        let fetcher = self.replication.fetchers.borrow().get(&follower_log.leader().0).cloned();
         if let Some(fetcher) = fetcher {
-            fetcher.copies.borrow_mut().remove(&id);
+            fetcher.follower_logs.borrow_mut().remove(&id);
             fetcher.forgotten.borrow_mut().insert(id);
             fetcher.changed.notify_all();
         }
@@ -109,16 +111,16 @@ impl Shard {
 
     /// Returns true if the partition's log is being truncated. Role changes must then wait;
     /// [`Shard::update_replica_roles`] is called when the truncation finishes.
-    pub(crate) fn postpones(&self, id: TopicPartition) -> bool {
-        let copies = self.replication.copies.borrow();
-        let cutting = copies.get(&id).filter(|copy| copy.is_cutting());
-        cutting.iter().for_each(|copy| copy.end());
-        cutting.is_some()
+    pub(crate) fn defer_if_truncating(&self, id: TopicPartition) -> bool {
+        let follower_logs = self.replication.follower_logs.borrow();
+        let truncating = follower_logs.get(&id).filter(|follower_log| follower_log.is_truncating());
+        truncating.iter().for_each(|follower_log| follower_log.end());
+        truncating.is_some()
     }
 
     /// Returns the follower state of a partition that this shard replicates.
-    pub(crate) fn copy(&self, id: TopicPartition) -> Option<Rc<FollowerLog>> {
-        self.replication.copies.borrow().get(&id).cloned()
+    pub(crate) fn follower_log(&self, id: TopicPartition) -> Option<Rc<FollowerLog>> {
+        self.replication.follower_logs.borrow().get(&id).cloned()
     }
 
     fn fetcher(self: &Rc<Self>, leader: BrokerId) -> Rc<Fetcher> {
@@ -127,21 +129,21 @@ impl Shard {
         }
         let fetcher = Rc::new(Fetcher {
             leader,
-            copies: RefCell::default(),
+            follower_logs: RefCell::default(),
             due: RefCell::default(),
             forgotten: RefCell::default(),
             changed: Notify::new(),
-            landed: RefCell::default(),
-            has_landed: Notify::new(),
-            told: Cell::new(None),
-            heard: Cell::new(None),
+            newly_durable: RefCell::default(),
+            became_durable: Notify::new(),
+            last_logged: Cell::new(None),
+            last_response: Cell::new(None),
         });
         self.replication.fetchers.borrow_mut().insert(leader, Rc::clone(&fetcher));
-        let (here, shard) = (Rc::clone(&fetcher), Rc::clone(self));
+        let (this_fetcher, shard) = (Rc::clone(&fetcher), Rc::clone(self));
         self.world.spawn(TaskClass::Serve, async move {
             // Keep fetching until the very end of shutdown, because leaders wait for this replica's
             // acknowledgements.
-            or(here.run(&shard), shard.until_stopping()).await;
+            or(this_fetcher.run(&shard), shard.until_stopping()).await;
         });
         fetcher
     }
@@ -149,92 +151,99 @@ impl Shard {
 
 impl Fetcher {
     /// Schedules sending a partition's position to the leader at time `at`.
-    pub(super) fn name_at(&self, copy: &FollowerLog, at: Nanos) {
-        copy.is_due_at(at);
-        self.due.borrow_mut().insert((at, copy.id));
+    pub(super) fn schedule_position(&self, follower_log: &FollowerLog, at: Nanos) {
+        follower_log.set_due(at);
+        self.due.borrow_mut().insert((at, follower_log.id));
         self.changed.notify_all();
     }
 
     /// Schedules sending a partition's position after the retry backoff.
-    pub(super) fn name_later(&self, shard: &Shard, copy: &FollowerLog) {
-        self.name_at(copy, shard.world.now() + REST);
+    pub(super) fn retry_later(&self, shard: &Shard, follower_log: &FollowerLog) {
+        self.schedule_position(follower_log, shard.world.now() + PARTITION_RETRY_BACKOFF);
     }
 
     /// Records that a partition's durable offset has advanced.
-    pub(super) fn landed(&self, id: TopicPartition) {
-        if self.landed.borrow_mut().insert(id) {
-            self.has_landed.notify_all();
+    pub(super) fn on_durable(&self, id: TopicPartition) {
+        if self.newly_durable.borrow_mut().insert(id) {
+            self.became_durable.notify_all();
         }
     }
 
     /// Returns true if the leader has responded recently.
-    pub(super) fn hears(&self, now: Nanos) -> bool {
-        self.heard.get().is_some_and(|heard| now.since(heard) <= SILENCE_MAX)
+    pub(super) fn is_leader_responsive(&self, now: Nanos) -> bool {
+        self.last_response
+            .get()
+            .is_some_and(|last_response| now.since(last_response) <= SILENCE_MAX)
     }
 
     async fn run(self: &Rc<Self>, shard: &Rc<Shard>) {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = BACKOFF_MIN;
         loop {
             let changed = self.changed.notified();
-            if self.copies.borrow().is_empty() {
+            if self.follower_logs.borrow().is_empty() {
                 changed.await;
                 continue;
             }
             let began = shard.world.now();
-            let Err(error) = self.converse(shard).await;
+            let Err(error) = self.run_connection(shard).await;
             let now = shard.world.now();
-            if now.since(began) > PAUSE_MAX {
-                pause = PAUSE_MIN;
+            if now.since(began) > BACKOFF_MAX {
+                backoff = BACKOFF_MIN;
             }
-            if self.told.get().is_none_or(|told| now.since(told) > TELL_EVERY) {
-                self.told.set(Some(now));
+            if self
+                .last_logged
+                .get()
+                .is_none_or(|last_logged| now.since(last_logged) > LOG_INTERVAL)
+            {
+                self.last_logged.set(Some(now));
                 tracing::warn!(leader = %self.leader, error, "replication from the leader interrupted; retrying");
             }
             // Add jitter so that brokers that lost the same leader do not all reconnect at once.
-            let spread = u32::try_from(shard.world.random() % 1024).unwrap_or(0);
-            shard.world.sleep(pause / 2 + pause / 2 * spread / 1024).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            let jitter = u32::try_from(shard.world.random() % 1024).unwrap_or(0);
+            shard.world.sleep(backoff / 2 + backoff / 2 * jitter / 1024).await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
         }
     }
 
     /// Replicates over one connection until it fails.
-    async fn converse(
+    async fn run_connection(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
     ) -> Result<std::convert::Infallible, String> {
         let peer = peers::connect(shard, self.leader).await?;
         self.forgotten.borrow_mut().clear();
-        let copies: Vec<Rc<FollowerLog>> = self.copies.borrow().values().cloned().collect();
-        copies
+        let follower_logs: Vec<Rc<FollowerLog>> =
+            self.follower_logs.borrow().values().cloned().collect();
+        follower_logs
             .iter()
-            .filter(|copy| !copy.is_cutting())
-            .for_each(|copy| self.name_at(copy, Nanos::ZERO));
-        or(self.copy(shard, &peer), self.tell(shard, &peer)).await
+            .filter(|follower_log| !follower_log.is_truncating())
+            .for_each(|follower_log| self.schedule_position(follower_log, Nanos::ZERO));
+        or(self.fetch_loop(shard, &peer), self.report_loop(shard, &peer)).await
     }
 
-    async fn copy(
+    async fn fetch_loop(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
         peer: &Peer,
     ) -> Result<std::convert::Infallible, String> {
-        let mut asked = self.ask(shard, peer).await;
+        let mut in_flight = self.send_fetch(shard, peer).await;
         loop {
-            let answer = or(async { Some(asked.as_mut().await) }, async {
+            let response = or(async { Some(in_flight.as_mut().await) }, async {
                 self.until_due(shard).await;
                 None
             });
-            let answer = answer.await;
+            let response = response.await;
             // Send the next fetch before processing this response. A new fetch also ends the
             // previous one's wait on the leader.
-            shard.room().await;
-            let before = std::mem::replace(&mut asked, self.ask(shard, peer).await);
-            let answer = match answer {
-                Some(answer) => answer,
+            shard.wait_for_capacity().await;
+            let before = std::mem::replace(&mut in_flight, self.send_fetch(shard, peer).await);
+            let response = match response {
+                Some(response) => response,
                 None => before.await,
             };
-            let answer = answer.map_err(|error| error.to_string())?;
-            self.heard.set(Some(shard.world.now()));
-            self.take_in(shard, &answer).await.map_err(|error| error.to_string())?;
+            let response = response.map_err(|error| error.to_string())?;
+            self.last_response.set(Some(shard.world.now()));
+            self.handle_response(shard, &response).await.map_err(|error| error.to_string())?;
         }
     }
 
@@ -256,16 +265,17 @@ impl Fetcher {
     }
 
     /// Takes the positions that are due and the partitions that the leader can forget.
-    fn to_name(&self, now: Nanos) -> (Vec<Entry>, Vec<TopicPartition>) {
-        let copies = self.copies.borrow();
+    fn take_due(&self, now: Nanos) -> (Vec<ReplicaFetchEntry>, Vec<TopicPartition>) {
+        let follower_logs = self.follower_logs.borrow();
         let mut due = self.due.borrow_mut();
         let mut entries = Vec::new();
         while entries.len() < ENTRIES_MAX
             && due.first().is_some_and(|(at, _)| *at <= now)
             && let Some((at, id)) = due.pop_first()
         {
-            let copy = copies.get(&id).filter(|copy| copy.due() == Some(at));
-            entries.extend(copy.map(|copy| copy.name()));
+            let follower_log =
+                follower_logs.get(&id).filter(|follower_log| follower_log.due() == Some(at));
+            entries.extend(follower_log.map(|follower_log| follower_log.start_streaming()));
         }
         let mut forgotten = self.forgotten.borrow_mut();
         let mut gone = Vec::new();
@@ -278,64 +288,87 @@ impl Fetcher {
     }
 
     /// Sends a fetch that carries the due positions, and returns the future of its response.
-    async fn ask(&self, shard: &Shard, peer: &Peer) -> Answer {
-        let (entries, gone) = self.to_name(shard.world.now());
-        let wait_ms = u32::try_from(WAIT.as_millis()).ok();
+    async fn send_fetch(&self, shard: &Shard, peer: &Peer) -> ResponseFuture {
+        let (entries, gone) = self.take_due(shard.world.now());
+        let wait_ms = u32::try_from(FETCH_MAX_WAIT.as_millis()).ok();
         let (broker, broker_epoch) = registration(shard);
         let peer = peer.clone();
-        let mut asked: Answer = Box::pin(async move {
+        let mut in_flight: ResponseFuture = Box::pin(async move {
             let (entries, forgotten) = (&entries[..], &gone[..]);
             let bytes_max = BYTES_MAX;
-            let request = Request { broker, broker_epoch, wait_ms, bytes_max, entries, forgotten };
-            let asked = peer.call(WAIT + ANSWER_MAX, Vec::new(), |correlation, encoder| {
-                request.encode(correlation, encoder)
-            });
-            asked.await
+            let request = ReplicaFetchRequest {
+                broker,
+                broker_epoch,
+                wait_ms,
+                bytes_max,
+                entries,
+                forgotten,
+            };
+            let call =
+                peer.call(FETCH_MAX_WAIT + REQUEST_TIMEOUT, Vec::new(), |correlation, encoder| {
+                    request.encode(correlation, encoder)
+                });
+            call.await
         });
         // Poll once so that the request is sent now, not when the response is first awaited.
-        match poll_once(&mut asked).await {
-            Some(answer) => Box::pin(std::future::ready(answer)),
-            None => asked,
+        match poll_once(&mut in_flight).await {
+            Some(response) => Box::pin(std::future::ready(response)),
+            None => in_flight,
         }
     }
 
-    async fn take_in(self: &Rc<Self>, shard: &Rc<Shard>, answer: &Bytes) -> Result<(), FrameError> {
-        let frame = Frame::parse(answer)?;
-        for (outcome, batches) in AnswerView::read(&frame)?.outcomes() {
-            let copy = self.copies.borrow().get(&outcome.partition).cloned();
-            if let Some(copy) = copy {
-                copy.take_in((shard, self), &outcome, batches, answer).await;
+    async fn handle_response(
+        self: &Rc<Self>,
+        shard: &Rc<Shard>,
+        response: &Bytes,
+    ) -> Result<(), FrameError> {
+        let frame = Frame::parse(response)?;
+        for (outcome, batches) in ReplicaFetchResponseView::read(&frame)?.outcomes() {
+            let follower_log = self.follower_logs.borrow().get(&outcome.partition).cloned();
+            if let Some(follower_log) = follower_log {
+                follower_log.handle_response((shard, self), &outcome, batches, response).await;
             }
         }
         Ok(())
     }
 
     /// Reports durable offsets to the leader, batching all partitions of a journal group.
-    async fn tell(
+    async fn report_loop(
         &self,
         shard: &Rc<Shard>,
         peer: &Peer,
     ) -> Result<std::convert::Infallible, String> {
         loop {
-            let more = self.has_landed.notified();
-            let landed = std::mem::take(&mut *self.landed.borrow_mut());
-            if landed.is_empty() {
+            let more = self.became_durable.notified();
+            let newly_durable = std::mem::take(&mut *self.newly_durable.borrow_mut());
+            if newly_durable.is_empty() {
                 more.await;
                 continue;
             }
-            let entries: Vec<Entry> = {
-                let copies = self.copies.borrow();
-                let told = landed.iter().filter_map(|id| copies.get(id));
-                told.filter(|copy| !copy.is_cutting()).map(|copy| copy.entry()).collect()
+            let entries: Vec<ReplicaFetchEntry> = {
+                let follower_logs = self.follower_logs.borrow();
+                let logs = newly_durable.iter().filter_map(|id| follower_logs.get(id));
+                logs.filter(|follower_log| !follower_log.is_truncating())
+                    .map(|follower_log| follower_log.entry())
+                    .collect()
             };
             let (broker, broker_epoch) = registration(shard);
             for entries in entries.chunks(ENTRIES_MAX) {
                 let (wait_ms, bytes_max, forgotten) = (None, 0, &[][..]);
-                let note = Request { broker, broker_epoch, wait_ms, bytes_max, entries, forgotten };
-                let tell = || {
-                    peer.tell(Vec::new(), |correlation, encoder| note.encode(correlation, encoder))
+                let report = ReplicaFetchRequest {
+                    broker,
+                    broker_epoch,
+                    wait_ms,
+                    bytes_max,
+                    entries,
+                    forgotten,
                 };
-                while !tell().map_err(|error| error.to_string())? {
+                let try_send = || {
+                    peer.send_one_way(Vec::new(), |correlation, encoder| {
+                        report.encode(correlation, encoder)
+                    })
+                };
+                while !try_send().map_err(|error| error.to_string())? {
                     shard.world.sleep(Duration::from_millis(1)).await;
                 }
             }

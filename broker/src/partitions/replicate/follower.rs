@@ -3,33 +3,33 @@
 use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 
-use super::ends::{Ends, Position};
+use super::log_bounds::{FollowerPosition, LogBounds};
 
 /// The per-partition fields of a leader's response, without the batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct LeaderResponse {
     /// [`ErrorCode::None`], or the reason that the response has no records.
     pub(crate) error: ErrorCode,
     pub(crate) high_watermark: Offset,
     pub(crate) log_start: Offset,
     /// If the logs diverge before the follower's end offset: the last epoch that they may share,
     /// and its end offset in the leader's log.
-    pub(crate) parts: Option<(LeaderEpoch, Offset)>,
+    pub(crate) diverging_epoch: Option<(LeaderEpoch, Offset)>,
 }
 
 /// The follower's next step after a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum FollowerAction {
     /// Append the batches, if there are any.
-    Take,
+    Append,
     /// Truncate the log to this offset, then fetch again.
     Truncate(Offset),
     /// Empty the log, restart it at this offset, then fetch again.
-    BeginAt(Offset),
+    RestartAt(Offset),
     /// Fetch again after a backoff: the leader or the follower has stale metadata.
-    Rest,
+    BackOff,
     /// Ignore the response, because it belongs to an outdated request.
-    Nothing,
+    Ignore,
 }
 
 /// A follower of a partition in one leader epoch.
@@ -54,8 +54,8 @@ impl Follower {
     }
 
     /// Returns the position to report to the leader.
-    pub(crate) fn position(&self, log: &impl Ends) -> Position {
-        Position {
+    pub(crate) fn position(&self, log: &impl LogBounds) -> FollowerPosition {
+        FollowerPosition {
             leader_epoch: self.epoch,
             end: log.end(),
             last_epoch: log.last_epoch(),
@@ -64,36 +64,49 @@ impl Follower {
     }
 
     /// Decides how to handle the response to a fetch that was sent from `position`.
-    pub(crate) fn judge(&mut self, asked: &Position, told: &Told, log: &impl Ends) -> Next {
-        if asked.leader_epoch != self.epoch || asked.end != log.end() {
-            return Next::Nothing;
+    pub(crate) fn on_response(
+        &mut self,
+        position: &FollowerPosition,
+        response: &LeaderResponse,
+        log: &impl LogBounds,
+    ) -> FollowerAction {
+        if position.leader_epoch != self.epoch || position.end != log.end() {
+            return FollowerAction::Ignore;
         }
         if mutation::on(Bug::TruncateToHighWatermark)
             && !std::mem::replace(&mut self.begun, true)
             && self.high_watermark < log.end()
         {
-            return Next::Truncate(self.high_watermark.max(log.start()));
+            return FollowerAction::Truncate(self.high_watermark.max(log.start()));
         }
-        match told.error {
+        match response.error {
             ErrorCode::None => {}
-            ErrorCode::OffsetOutOfRange => return Next::BeginAt(told.log_start),
-            _ => return Next::Rest,
+            ErrorCode::OffsetOutOfRange => return FollowerAction::RestartAt(response.log_start),
+            _ => return FollowerAction::BackOff,
         }
-        let Some((epoch, end)) = told.parts else { return Next::Take };
+        let Some((epoch, end)) = response.diverging_epoch else { return FollowerAction::Append };
         // The logs match only up to the smaller of the two end offsets of the shared epoch.
-        let ours = log.epoch_end(epoch).map_or(log.start(), |(_, end)| end);
-        let to = end.min(ours);
+        let own_end = log.epoch_end(epoch).map_or(log.start(), |(_, end)| end);
+        let to = end.min(own_end);
         // Restart at offset 0; the leader's next response supplies its log start offset and
         // producer state.
-        if to < log.start() { Next::BeginAt(Offset::ZERO) } else { Next::Truncate(to) }
+        if to < log.start() {
+            FollowerAction::RestartAt(Offset::ZERO)
+        } else {
+            FollowerAction::Truncate(to)
+        }
     }
 
     /// Adopts the leader's high watermark, capped at the log end offset. Returns true if it
     /// advanced.
-    pub(crate) fn take_over(&mut self, told: &Told, log: &impl Ends) -> bool {
-        let known = told.high_watermark.min(log.end());
-        let rises = known > self.high_watermark;
+    pub(crate) fn update_high_watermark(
+        &mut self,
+        response: &LeaderResponse,
+        log: &impl LogBounds,
+    ) -> bool {
+        let known = response.high_watermark.min(log.end());
+        let advanced = known > self.high_watermark;
         self.high_watermark = self.high_watermark.max(known);
-        rises
+        advanced
     }
 }

@@ -4,18 +4,18 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
-use protocol::native::replica::{Entry, Outcome};
+use protocol::native::replica::{ReplicaFetchEntry, ReplicaFetchOutcome};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use runtime::sync::Notify;
 use runtime::{Nanos, TaskClass};
-use storage::{AppendContext, AppendError, Log, Origin, StoreError, Watch};
+use storage::{AppendContext, AppendError, AppendOrigin, Log, LogObserver, StoreError};
 
-use super::ends::{Ends, Position};
 use super::fetcher::Fetcher;
-use super::follower::{Follower, Next, Told};
+use super::follower::{Follower, FollowerAction, LeaderResponse};
+use super::log_bounds::{FollowerPosition, LogBounds};
 use crate::partitions::partition::is_bulk;
-use crate::partitions::read::visible::Visible;
-use crate::partitions::read::{Found, Wanted, check_epoch};
+use crate::partitions::read::visible::VisibleLog;
+use crate::partitions::read::{PartitionFetch, PartitionFetchResult, check_epoch};
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 
@@ -24,11 +24,11 @@ use crate::shard::metrics::Count;
 enum Phase {
     /// From this time on, the log end offset is due to be sent to the leader, which resumes from
     /// there.
-    Unnamed(Nanos),
+    PositionDue(Nanos),
     /// The leader is sending records.
-    Flowing,
+    Streaming,
     /// The log is being truncated.
-    Cutting,
+    Truncating,
 }
 
 /// The log and replication state of a partition that this broker follows.
@@ -52,12 +52,12 @@ struct Watcher {
     fetcher: Weak<Fetcher>,
 }
 
-impl Watch for Watcher {
+impl LogObserver for Watcher {
     fn appended(&self) {}
 
     fn became_durable(&self) {
         if let Some(fetcher) = self.fetcher.upgrade() {
-            fetcher.landed(self.id);
+            fetcher.on_durable(self.id);
         }
     }
 }
@@ -71,13 +71,13 @@ impl FollowerLog {
     ) -> Rc<Self> {
         let known = log.high_watermark();
         // From now on, records above the high watermark must not be deleted.
-        log.note_high_watermark(known);
+        log.update_high_watermark(known);
         let id = log.partition();
-        log.watch(Some(Rc::new(Watcher { id, fetcher: Rc::downgrade(fetcher) })));
+        log.set_observer(Some(Rc::new(Watcher { id, fetcher: Rc::downgrade(fetcher) })));
         Rc::new(Self {
             id,
             follower: RefCell::new(Follower::new(leader, epoch, known)),
-            phase: Cell::new(Phase::Unnamed(Nanos::ZERO)),
+            phase: Cell::new(Phase::PositionDue(Nanos::ZERO)),
             expected: Cell::new(Offset::ZERO),
             has_ended: Cell::new(false),
             changed: Notify::new(),
@@ -93,34 +93,34 @@ impl FollowerLog {
     }
 
     /// Returns true while the log is being truncated.
-    pub(super) fn is_cutting(&self) -> bool {
-        self.phase.get() == Phase::Cutting
+    pub(super) fn is_truncating(&self) -> bool {
+        self.phase.get() == Phase::Truncating
     }
 
     /// When the position is due to be sent to the leader, if it is scheduled.
     pub(super) fn due(&self) -> Option<Nanos> {
         match self.phase.get() {
-            Phase::Unnamed(at) => Some(at),
-            Phase::Flowing | Phase::Cutting => None,
+            Phase::PositionDue(at) => Some(at),
+            Phase::Streaming | Phase::Truncating => None,
         }
     }
 
     /// Marks the position as due at `at`: see [`Fetcher::schedule_position`].
-    pub(super) fn is_due_at(&self, at: Nanos) {
-        self.phase.set(Phase::Unnamed(at));
+    pub(super) fn set_due(&self, at: Nanos) {
+        self.phase.set(Phase::PositionDue(at));
     }
 
     /// Returns the position to send to the leader, and starts accepting records from there.
-    pub(super) fn name(&self) -> Entry {
+    pub(super) fn start_streaming(&self) -> ReplicaFetchEntry {
         self.expected.set(self.log.log_end_offset());
-        self.phase.set(Phase::Flowing);
+        self.phase.set(Phase::Streaming);
         self.entry()
     }
 
     /// The follower's current position, as sent in a fetch.
-    pub(super) fn entry(&self) -> Entry {
+    pub(super) fn entry(&self) -> ReplicaFetchEntry {
         let position = self.follower.borrow().position(&self.log);
-        Entry {
+        ReplicaFetchEntry {
             partition: self.id,
             leader_epoch: position.leader_epoch,
             end: position.end,
@@ -131,66 +131,66 @@ impl FollowerLog {
     }
 
     /// Handles this partition's part of the leader's `response`: its state and batches.
-    pub(super) async fn take_in(
+    pub(super) async fn handle_response(
         self: &Rc<Self>,
         (shard, fetcher): (&Rc<Shard>, &Rc<Fetcher>),
-        outcome: &Outcome,
+        outcome: &ReplicaFetchOutcome,
         batches: &[u8],
-        answer: &Bytes,
+        response: &Bytes,
     ) {
-        if self.phase.get() != Phase::Flowing {
+        if self.phase.get() != Phase::Streaming {
             return;
         }
         let (_, epoch) = self.leader();
-        let fits = outcome.leader_epoch == Some(epoch)
+        let is_expected = outcome.leader_epoch == Some(epoch)
             && (outcome.from == self.expected.get() || outcome.error != ErrorCode::None);
-        if !fits {
-            return fetcher.name_later(shard, self);
+        if !is_expected {
+            return fetcher.retry_later(shard, self);
         }
-        let told = Told {
+        let state = LeaderResponse {
             error: outcome.error,
             high_watermark: outcome.high_watermark,
             log_start: outcome.log_start,
-            parts: outcome.parting,
+            diverging_epoch: outcome.diverging_epoch,
         };
-        let here = Position {
+        let position = FollowerPosition {
             leader_epoch: epoch,
             end: self.log.end(),
             last_epoch: None,
             durable: Offset::ZERO,
         };
-        let next = self.follower.borrow_mut().judge(&here, &told, &self.log);
-        match next {
-            Next::Take => match self.append(shard, epoch, (batches, answer)).await {
+        let action = self.follower.borrow_mut().on_response(&position, &state, &self.log);
+        match action {
+            FollowerAction::Append => match self.append(shard, epoch, (batches, response)).await {
                 Ok(()) => {
                     self.expected.set(outcome.next);
-                    self.settle(&told);
+                    self.update_offsets(&state);
                 }
                 Err(error) => {
                     if !matches!(error, AppendError::Full | AppendError::Busy) {
                         tracing::warn!(partition = %self.id, %error, "a replicated batch was rejected");
                     }
-                    if self.phase.get() == Phase::Flowing {
-                        fetcher.name_later(shard, self);
+                    if self.phase.get() == Phase::Streaming {
+                        fetcher.retry_later(shard, self);
                     }
                 }
             },
-            Next::Truncate(to) if !self.log.knows_transactions_at(to) => {
+            FollowerAction::Truncate(to) if !self.log.can_restore_transactions_at(to) => {
                 tracing::warn!(partition = %self.id, %epoch, %to, "log diverged among committed transactions; replicating it again");
-                self.begin_anew(shard, fetcher);
+                self.restart(shard, fetcher);
             }
-            Next::Truncate(to) => {
+            FollowerAction::Truncate(to) => {
                 let end = self.log.log_end_offset();
                 tracing::info!(partition = %self.id, %epoch, %end, %to, "log diverged from its leader; truncating");
-                self.cut(shard, fetcher, Next::Truncate(to), &[]);
+                self.truncate(shard, fetcher, FollowerAction::Truncate(to), &[]);
             }
-            Next::BeginAt(start) => {
+            FollowerAction::RestartAt(start) => {
                 let end = self.log.log_end_offset();
                 tracing::info!(partition = %self.id, %epoch, %end, %start, "restarting the log at the leader's log start offset");
                 // This response carries the leader's producer state instead of batches.
-                self.cut(shard, fetcher, Next::BeginAt(start), batches);
+                self.truncate(shard, fetcher, FollowerAction::RestartAt(start), batches);
             }
-            Next::Rest | Next::Nothing => fetcher.name_later(shard, self),
+            FollowerAction::BackOff | FollowerAction::Ignore => fetcher.retry_later(shard, self),
         }
     }
 
@@ -200,41 +200,41 @@ impl FollowerLog {
         &self,
         shard: &Shard,
         epoch: LeaderEpoch,
-        (batches, answer): (&[u8], &Bytes),
+        (batches, response): (&[u8], &Bytes),
     ) -> Result<(), AppendError> {
         let context = AppendContext {
             epoch,
             now_ms: shard.world.wall_ms(),
-            origin: Origin::Replica,
+            origin: AppendOrigin::Replica,
             max_timestamp: None,
         };
-        let memory = is_bulk(batches, answer).then_some(answer);
+        let memory = is_bulk(batches, response).then_some(response);
         let mut rest = batches;
         while !rest.is_empty() {
             let batch = protocol::RawBatch::split_first(rest)
-                .and_then(|(batch, behind)| Ok((batch.check()?, behind)));
-            let (batch, behind) = batch.map_err(|error| {
+                .and_then(|(batch, remaining)| Ok((batch.check()?, remaining)));
+            let (batch, remaining) = batch.map_err(|error| {
                 tracing::error!(partition = %self.id, %error, "the leader sent a damaged batch");
                 AppendError::InvalidRecord
             })?;
-            if self.has_ended.get() || self.phase.get() != Phase::Flowing {
+            if self.has_ended.get() || self.phase.get() != Phase::Streaming {
                 return Err(AppendError::Busy);
             }
             self.log.append_received(&batch, context, memory)?;
-            rest = behind;
-            shard.world.turn_if_needed().await;
+            rest = remaining;
+            shard.world.yield_if_needed().await;
         }
         Ok(())
     }
 
     /// Adopts the leader's high watermark and log start offset.
-    fn settle(&self, told: &Told) {
+    fn update_offsets(&self, state: &LeaderResponse) {
         let mut follower = self.follower.borrow_mut();
-        if follower.take_over(told, &self.log) {
-            self.log.note_high_watermark(follower.high_watermark());
+        if follower.update_high_watermark(state, &self.log) {
+            self.log.update_high_watermark(follower.high_watermark());
             self.changed.notify_all();
         }
-        let start = told.log_start.min(self.log.durable_offset());
+        let start = state.log_start.min(self.log.durable_offset());
         if start > self.log.log_start_offset()
             && let Err(error) = self.log.trim(start)
         {
@@ -247,26 +247,29 @@ impl FollowerLog {
     pub(crate) async fn read(
         &self,
         shard: &Shard,
-        want: &Wanted,
+        fetch: &PartitionFetch,
         max_bytes: usize,
         first: bool,
-    ) -> Found {
-        let hears = self.fetcher.upgrade().is_some_and(|fetcher| fetcher.hears(shard.world.now()));
-        if !hears || self.has_ended.get() || self.is_cutting() {
-            return Found::error(ErrorCode::NotLeaderOrFollower);
+    ) -> PartitionFetchResult {
+        let is_responsive = self
+            .fetcher
+            .upgrade()
+            .is_some_and(|fetcher| fetcher.is_leader_responsive(shard.world.now()));
+        if !is_responsive || self.has_ended.get() || self.is_truncating() {
+            return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);
         }
-        if let Err(code) = check_epoch(want.current_epoch, self.leader().1) {
-            return Found::error(code);
+        if let Err(code) = check_epoch(fetch.current_epoch, self.leader().1) {
+            return PartitionFetchResult::error(code);
         }
         let high_watermark = self.follower.borrow().high_watermark().get();
-        let (is_current, committed) = (false, want.committed);
-        let visible = Visible { log: &self.log, high_watermark, is_current, committed };
-        let mut found = visible.read(shard, want.offset, max_bytes, first).await;
-        if found.error != ErrorCode::None {
-            found = Found::error(ErrorCode::NotLeaderOrFollower);
+        let (is_current, committed) = (false, fetch.committed);
+        let visible = VisibleLog { log: &self.log, high_watermark, is_current, committed };
+        let mut result = visible.read(shard, fetch.offset, max_bytes, first).await;
+        if result.error != ErrorCode::None {
+            result = PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);
         }
-        shard.metrics.add(Count::FollowerBytes, found.bytes as u64);
-        found
+        shard.metrics.add(Count::FollowerBytes, result.bytes as u64);
+        result
     }
 
     /// Waits until the follower's high watermark passes `offset` or replication stops.
@@ -283,34 +286,40 @@ impl FollowerLog {
 
     /// Empties the log. The leader then sends all its records, or responds with its log start
     /// offset.
-    pub(super) fn begin_anew(self: &Rc<Self>, shard: &Rc<Shard>, fetcher: &Rc<Fetcher>) {
-        self.cut(shard, fetcher, Next::BeginAt(Offset::ZERO), &[]);
+    pub(super) fn restart(self: &Rc<Self>, shard: &Rc<Shard>, fetcher: &Rc<Fetcher>) {
+        self.truncate(shard, fetcher, FollowerAction::RestartAt(Offset::ZERO), &[]);
     }
 
     /// Truncates or restarts the log using a background task, then sends the new position to the
     /// leader. A restarted log takes its producer state from `producers`.
-    fn cut(self: &Rc<Self>, shard: &Rc<Shard>, fetcher: &Rc<Fetcher>, how: Next, producers: &[u8]) {
-        self.phase.set(Phase::Cutting);
-        let (copy, fetcher, there) = (Rc::clone(self), Rc::clone(fetcher), Rc::clone(shard));
+    fn truncate(
+        self: &Rc<Self>,
+        shard: &Rc<Shard>,
+        fetcher: &Rc<Fetcher>,
+        action: FollowerAction,
+        producers: &[u8],
+    ) {
+        self.phase.set(Phase::Truncating);
+        let (this, fetcher, task_shard) = (Rc::clone(self), Rc::clone(fetcher), Rc::clone(shard));
         let producers = producers.to_vec();
         shard.world.spawn(TaskClass::Serve, async move {
-            let outcome = match how {
-                Next::Truncate(to) => copy.log.truncate(to).await,
-                Next::BeginAt(start) => copy.log.start_copy(start, &producers).await,
-                Next::Take | Next::Rest | Next::Nothing => Ok(()),
+            let outcome = match action {
+                FollowerAction::Truncate(to) => this.log.truncate(to).await,
+                FollowerAction::RestartAt(start) => this.log.start_copy(start, &producers).await,
+                FollowerAction::Append | FollowerAction::BackOff | FollowerAction::Ignore => Ok(()),
             };
             match outcome {
-                Ok(()) => fetcher.name_at(&copy, there.world.now()),
+                Ok(()) => fetcher.schedule_position(&this, task_shard.world.now()),
                 Err(error) => {
                     if error != StoreError::NotFound {
-                        tracing::error!(partition = %copy.id, %error, "failed to truncate a log");
+                        tracing::error!(partition = %this.id, %error, "failed to truncate a log");
                     }
-                    fetcher.name_later(&there, &copy);
+                    fetcher.retry_later(&task_shard, &this);
                 }
             }
-            if copy.has_ended.get() && there.store.log(copy.id).is_some() {
+            if this.has_ended.get() && task_shard.store.log(this.id).is_some() {
                 // Apply the role change that was deferred during the truncation.
-                there.take_part(std::iter::once(copy.id));
+                task_shard.update_replica_roles(std::iter::once(this.id));
             }
         });
     }
@@ -324,6 +333,6 @@ impl FollowerLog {
     pub(super) fn end(&self) {
         self.has_ended.set(true);
         self.changed.notify_all();
-        self.log.watch(None);
+        self.log.set_observer(None);
     }
 }

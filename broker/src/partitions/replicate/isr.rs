@@ -16,11 +16,11 @@ use crate::shard::settings;
 /// Maximum number of partitions in one request.
 const CHANGES_MAX: usize = 500;
 /// Changes that arise within this time are sent in one request.
-const GATHER: Duration = Duration::from_millis(5);
+const LINGER: Duration = Duration::from_millis(5);
 /// Maximum interval between checks of all partitions.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// Backoff before resending a request whose outcome is unknown.
-const REPEAT: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Shrinks and expands the ISRs of the partitions that this shard leads.
 #[derive(Default)]
@@ -32,7 +32,7 @@ pub(crate) struct IsrManager {
 
 impl IsrManager {
     /// Schedules an ISR check after a follower made progress in `partition`.
-    pub(super) fn look_at(&self, partition: TopicPartition) {
+    pub(super) fn schedule_check(&self, partition: TopicPartition) {
         if self.candidates.borrow_mut().insert(partition) {
             self.woken.notify_all();
         }
@@ -40,23 +40,23 @@ impl IsrManager {
 
     /// Maintains the ISRs until the broker stops.
     pub(crate) async fn run(shard: Rc<Shard>) {
-        let patience = settings::replica_lag_max(&shard.config.kafka_settings);
+        let lag_max = settings::replica_lag_max(&shard.config.kafka_settings);
         // Check often enough that a lagging follower is removed soon after the limit.
-        let every = (patience / 10).clamp(GATHER, LOOK_EVERY);
+        let interval = (lag_max / 10).clamp(LINGER, CHECK_INTERVAL_MAX);
         let isr_manager = &shard.replication.isr_manager;
         let mut pending: Vec<(TopicPartition, IsrRequest)> = Vec::new();
-        let mut looked = shard.world.now();
+        let mut last_check = shard.world.now();
         while !shard.is_stopping() {
             let woken = isr_manager.woken.notified();
             let is_idle = isr_manager.candidates.borrow().is_empty();
             if is_idle {
-                let wait = if pending.is_empty() { every } else { every.min(REPEAT) };
+                let wait = if pending.is_empty() { interval } else { interval.min(RETRY_BACKOFF) };
                 let _in_time = shard.world.timeout(wait, woken).await;
             }
-            shard.world.sleep(GATHER).await;
+            shard.world.sleep(LINGER).await;
             let mut candidates = std::mem::take(&mut *isr_manager.candidates.borrow_mut());
-            if shard.world.now().since(looked) >= every {
-                looked = shard.world.now();
+            if shard.world.now().since(last_check) >= interval {
+                last_check = shard.world.now();
                 let led = shard.partitions();
                 candidates.extend(led.iter().filter(|it| it.is_replicated()).map(|it| it.id));
             }
@@ -64,11 +64,12 @@ impl IsrManager {
                 shard.partition(*id).is_some_and(|partition| partition.is_pending(request))
             });
             for id in candidates {
-                let request = shard.partition(id).and_then(|it| it.request(&shard, patience));
+                let request =
+                    shard.partition(id).and_then(|it| it.next_isr_request(&shard, lag_max));
                 pending.extend(request.map(|request| (id, request)));
             }
             let count = pending.len().min(CHANGES_MAX);
-            if count > 0 && ask(&shard, &pending[..count]).await {
+            if count > 0 && send_changes(&shard, &pending[..count]).await {
                 pending.drain(..count);
             }
         }
@@ -76,7 +77,7 @@ impl IsrManager {
 }
 
 /// Sends ISR changes to the controller. Returns true if their outcome is known.
-async fn ask(shard: &Rc<Shard>, requests: &[(TopicPartition, IsrRequest)]) -> bool {
+async fn send_changes(shard: &Rc<Shard>, requests: &[(TopicPartition, IsrRequest)]) -> bool {
     let change = |(partition, request): &(TopicPartition, IsrRequest)| InSyncChange {
         partition: *partition,
         leader_epoch: request.leader_epoch,
@@ -97,10 +98,10 @@ async fn ask(shard: &Rc<Shard>, requests: &[(TopicPartition, IsrRequest)]) -> bo
     };
     // Accepted changes have already arrived through the metadata.
     for ((id, request), state) in requests.iter().zip(states) {
-        let Err(refusal) = state else { continue };
-        tracing::debug!(partition = %id, ?request, %refusal, "the controller rejected an ISR change");
+        let Err(api_error) = state else { continue };
+        tracing::debug!(partition = %id, ?request, %api_error, "the controller rejected an ISR change");
         if let Some(partition) = shard.partition(*id) {
-            partition.refused(shard.world.now(), request, refusal.code);
+            partition.on_isr_request_rejected(shard.world.now(), request, api_error.code);
         }
     }
     true

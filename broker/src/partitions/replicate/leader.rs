@@ -11,12 +11,12 @@ use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use runtime::Nanos;
 
-use super::ends::{Ends, Position, Standing};
+use super::log_bounds::{FollowerPosition, LogBounds, LogMatch};
+pub(crate) use super::progress::PeerIdentity;
 use super::progress::Progress;
-pub(crate) use super::progress::Speaker;
 
 /// Backoff after the controller rejects an ISR change.
-const REST_AFTER_REFUSAL: Duration = Duration::from_millis(500);
+const REJECTION_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Maximum time that producers wait for a follower that sends no fetches. Only the network path
 /// between that follower and this leader may be broken, which the controller cannot detect.
@@ -24,7 +24,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// A partition's replicas and ISR as committed by the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Agreed {
+pub(crate) struct CommittedIsr {
     pub(crate) replicas: Vec<BrokerId>,
     pub(crate) in_sync: Vec<BrokerId>,
     /// Incremented on every change.
@@ -45,15 +45,15 @@ pub(crate) struct IsrRequest {
 /// The leader of a partition in one leader epoch.
 #[derive(Debug)]
 pub(crate) struct Leader {
-    me: BrokerId,
+    own_id: BrokerId,
     epoch: LeaderEpoch,
     /// The log end offset when the epoch started.
     epoch_start: Offset,
     since: Nanos,
-    agreed: Agreed,
+    committed_isr: CommittedIsr,
     /// The proposed ISR, until the outcome of the request is known.
-    asked: Option<Vec<BrokerId>>,
-    rests_until: Nanos,
+    pending_isr: Option<Vec<BrokerId>>,
+    backoff_until: Nanos,
     high_watermark: Offset,
     followers: BTreeMap<BrokerId, Progress>,
 }
@@ -62,19 +62,19 @@ impl Leader {
     /// Starts leading in `epoch`, with the current `log` and its last known high watermark.
     pub(crate) fn new(
         now: Nanos,
-        (me, epoch): (BrokerId, LeaderEpoch),
-        agreed: Agreed,
-        log: &impl Ends,
+        (own_id, epoch): (BrokerId, LeaderEpoch),
+        committed_isr: CommittedIsr,
+        log: &impl LogBounds,
         high_watermark: Offset,
     ) -> Self {
         Self {
-            me,
+            own_id,
             epoch,
             epoch_start: log.end(),
             since: now,
-            agreed,
-            asked: None,
-            rests_until: Nanos::ZERO,
+            committed_isr,
+            pending_isr: None,
+            backoff_until: Nanos::ZERO,
             high_watermark: high_watermark.min(log.end()),
             followers: BTreeMap::new(),
         }
@@ -98,32 +98,32 @@ impl Leader {
     }
 
     /// Returns true if the ISR is large enough for records to be committed.
-    pub(crate) fn has_enough(&self) -> bool {
-        self.agreed.in_sync.len() >= self.agreed.in_sync_min
+    pub(crate) fn has_min_isr(&self) -> bool {
+        self.committed_isr.in_sync.len() >= self.committed_isr.in_sync_min
     }
 
     /// Returns true if committing requires another broker's acknowledgement.
-    pub(crate) fn counts_on_others(&self) -> bool {
-        self.agreed.in_sync.len() > 1
+    pub(crate) fn has_other_in_sync_replicas(&self) -> bool {
+        self.committed_isr.in_sync.len() > 1
     }
 
     /// The ISR as committed by the controller.
     #[cfg(test)]
-    pub(crate) fn agreed(&self) -> &Agreed {
-        &self.agreed
+    pub(crate) fn committed_isr(&self) -> &CommittedIsr {
+        &self.committed_isr
     }
 
     /// Applies the controller's partition state for this leader epoch, unless a newer partition
     /// epoch has already been applied.
-    pub(crate) fn agree(&mut self, agreed: Agreed) {
-        if agreed.partition_epoch > self.agreed.partition_epoch {
+    pub(crate) fn update_isr(&mut self, committed_isr: CommittedIsr) {
+        if committed_isr.partition_epoch > self.committed_isr.partition_epoch {
             // A pending request for an older partition epoch either caused this change or can no
             // longer succeed.
-            self.asked = None;
+            self.pending_isr = None;
         }
-        if agreed.partition_epoch >= self.agreed.partition_epoch {
-            self.followers.retain(|broker, _| agreed.replicas.contains(broker));
-            self.agreed = agreed;
+        if committed_isr.partition_epoch >= self.committed_isr.partition_epoch {
+            self.followers.retain(|broker, _| committed_isr.replicas.contains(broker));
+            self.committed_isr = committed_isr;
         }
     }
 
@@ -133,61 +133,70 @@ impl Leader {
     /// # Errors
     /// Fails if the leader epoch differs, the sender is not a replica, or a newer message from the
     /// same broker has already arrived.
-    pub(crate) fn heard(
+    pub(crate) fn on_follower_fetch(
         &mut self,
         now: Nanos,
-        speaker: Speaker,
-        position: &Position,
-        log: &impl Ends,
-    ) -> Result<Standing, ErrorCode> {
+        peer: PeerIdentity,
+        position: &FollowerPosition,
+        log: &impl LogBounds,
+    ) -> Result<LogMatch, ErrorCode> {
         if position.leader_epoch < self.epoch && !mutation::on(Bug::LeaderEpochNotChecked) {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
         if position.leader_epoch > self.epoch && !mutation::on(Bug::LeaderEpochNotChecked) {
             return Err(ErrorCode::UnknownLeaderEpoch);
         }
-        if speaker.broker == self.me || !self.agreed.replicas.contains(&speaker.broker) {
+        if peer.broker == self.own_id || !self.committed_isr.replicas.contains(&peer.broker) {
             return Err(ErrorCode::ReplicaNotAvailable);
         }
         let since = self.since;
-        let known = self.followers.entry(speaker.broker);
-        let progress = known.or_insert_with(|| Progress::new(speaker, since));
-        debug_assert!(self.high_watermark <= log.end(), "the high watermark is beyond the log end offset");
-        if speaker.is_before(&progress.speaker) {
+        let known = self.followers.entry(peer.broker);
+        let progress = known.or_insert_with(|| Progress::new(peer, since));
+        debug_assert!(
+            self.high_watermark <= log.end(),
+            "the high watermark is beyond the log end offset"
+        );
+        if peer.is_before(&progress.peer) {
             return Err(ErrorCode::StaleBrokerEpoch);
         }
-        if speaker.broker_epoch > progress.speaker.broker_epoch {
+        if peer.broker_epoch > progress.peer.broker_epoch {
             // The follower has restarted, so the previous process's progress no longer applies.
             progress.durable = None;
         }
-        progress.speaker = speaker;
-        progress.heard = now;
-        let standing = Standing::of(position, log);
-        if standing == Standing::Meets {
+        progress.peer = peer;
+        progress.last_fetch = now;
+        let log_match = LogMatch::of(position, log);
+        if log_match == LogMatch::Matches {
             progress.reached(now, position.durable.min(position.end), log.end());
         } else {
             progress.durable = None;
         }
-        Ok(standing)
+        Ok(log_match)
     }
 
     /// Advances the high watermark to the lowest durable offset in the maximal ISR. `durable` is
     /// the leader's own durable offset. Returns true if it advanced.
     pub(crate) fn advance(&mut self, durable: Offset) -> bool {
-        if !self.has_enough() {
+        if !self.has_min_isr() {
             return false;
         }
-        let asked = self.asked.iter().flatten().filter(|_| !mutation::on(Bug::PendingIsrIgnored));
-        let others = self.agreed.in_sync.iter().chain(asked).filter(|member| **member != self.me);
+        let pending_isr =
+            self.pending_isr.iter().flatten().filter(|_| !mutation::on(Bug::PendingIsrIgnored));
+        let others = self
+            .committed_isr
+            .in_sync
+            .iter()
+            .chain(pending_isr)
+            .filter(|member| **member != self.own_id);
         let mut lowest = durable;
         for member in others {
             let has = self.followers.get(member).and_then(|progress| progress.durable);
             let Some(has) = has else { return false };
             lowest = lowest.min(has);
         }
-        let rises = lowest > self.high_watermark;
+        let advanced = lowest > self.high_watermark;
         self.high_watermark = self.high_watermark.max(lowest);
-        rises
+        advanced
     }
 
     /// Returns the ISR change to request, if one is needed.
@@ -199,62 +208,62 @@ impl Leader {
     ///
     /// Only one request is in flight at a time. The caller must resend it until the outcome is
     /// known, and report that with [`Self::update_isr`] or [`Self::on_isr_request_rejected`].
-    pub(crate) fn request(
+    pub(crate) fn next_isr_request(
         &mut self,
         now: Nanos,
         end: Offset,
-        patience: Duration,
-        serves: impl Fn(&Speaker) -> bool,
+        lag_max: Duration,
+        is_eligible: impl Fn(&PeerIdentity) -> bool,
     ) -> Option<IsrRequest> {
-        if self.asked.is_some() || now < self.rests_until {
+        if self.pending_isr.is_some() || now < self.backoff_until {
             return None;
         }
-        let (me, since) = (self.me, self.since);
+        let (own_id, since) = (self.own_id, self.since);
         let followers = &mut self.followers;
         let stays = |member: &BrokerId| {
-            *member == me
+            *member == own_id
                 || match followers.get_mut(member) {
-                    Some(progress) => !progress.lags(now, end, patience),
-                    None => now.since(since) <= patience,
+                    Some(progress) => !progress.lags(now, end, lag_max),
+                    None => now.since(since) <= lag_max,
                 }
         };
         let mut members: Vec<BrokerId> =
-            self.agreed.in_sync.iter().copied().filter(stays).collect();
-        let speaks = |member: &BrokerId| {
-            *member == me
+            self.committed_isr.in_sync.iter().copied().filter(stays).collect();
+        let is_responsive = |member: &BrokerId| {
+            *member == own_id
                 || match followers.get_mut(member) {
                     Some(progress) => !progress.is_silent(now, end, SILENCE_MAX),
                     None => now.since(since) <= SILENCE_MAX,
                 }
         };
-        let speaking: Vec<BrokerId> = members.iter().copied().filter(speaks).collect();
-        if speaking.len() >= self.agreed.in_sync_min {
-            members = speaking;
+        let responsive: Vec<BrokerId> = members.iter().copied().filter(is_responsive).collect();
+        if responsive.len() >= self.committed_isr.in_sync_min {
+            members = responsive;
         }
         let floor = self.high_watermark.max(self.epoch_start);
         let joins = |replica: &&BrokerId| {
-            let progress = self.followers.get(replica).filter(|it| serves(&it.speaker));
-            !self.agreed.in_sync.contains(replica)
+            let progress = self.followers.get(replica).filter(|it| is_eligible(&it.peer));
+            !self.committed_isr.in_sync.contains(replica)
                 && progress.is_some_and(|it| it.durable.is_some_and(|durable| durable >= floor))
         };
-        members.extend(self.agreed.replicas.iter().filter(joins));
-        if members == self.agreed.in_sync {
+        members.extend(self.committed_isr.replicas.iter().filter(joins));
+        if members == self.committed_isr.in_sync {
             return None;
         }
         let epoch_of = |member: &BrokerId| {
-            self.followers.get(member).map_or(-1, |progress| progress.speaker.broker_epoch)
+            self.followers.get(member).map_or(-1, |progress| progress.peer.broker_epoch)
         };
         let in_sync = members.iter().map(|member| (*member, epoch_of(member))).collect();
-        self.asked = Some(members);
-        let partition_epoch = self.agreed.partition_epoch;
+        self.pending_isr = Some(members);
+        let partition_epoch = self.committed_isr.partition_epoch;
         Some(IsrRequest { leader_epoch: self.epoch, partition_epoch, in_sync })
     }
 
     /// Returns true if the outcome of `request` is still unknown.
-    pub(crate) fn awaits(&self, request: &IsrRequest) -> bool {
-        self.asked.is_some()
+    pub(crate) fn is_pending(&self, request: &IsrRequest) -> bool {
+        self.pending_isr.is_some()
             && (request.leader_epoch, request.partition_epoch)
-                == (self.epoch, self.agreed.partition_epoch)
+                == (self.epoch, self.committed_isr.partition_epoch)
     }
 
     /// Handles the controller's rejection of an ISR change.
@@ -263,10 +272,10 @@ impl Leader {
     /// backoff. Any other error means that the controller has newer partition state, possibly from
     /// a duplicate of this very request, so the proposed members stay in the maximal ISR until
     /// [`Self::update_isr`] is called.
-    pub(crate) fn refused(&mut self, now: Nanos, code: ErrorCode) {
+    pub(crate) fn on_isr_request_rejected(&mut self, now: Nanos, code: ErrorCode) {
         if matches!(code, ErrorCode::IneligibleReplica | ErrorCode::InvalidRequest) {
-            self.asked = None;
-            self.rests_until = now + REST_AFTER_REFUSAL;
+            self.pending_isr = None;
+            self.backoff_until = now + REJECTION_BACKOFF;
         }
     }
 }

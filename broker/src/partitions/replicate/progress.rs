@@ -8,7 +8,7 @@ use runtime::Nanos;
 /// Identifies the broker process and connection that sent a replica fetch. Newer identities win,
 /// because messages from a dead process or an abandoned connection may still arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Speaker {
+pub(crate) struct PeerIdentity {
     pub(crate) broker: BrokerId,
     /// The broker epoch of the sender's registration.
     pub(crate) broker_epoch: i64,
@@ -16,7 +16,7 @@ pub(crate) struct Speaker {
     pub(crate) session: u64,
 }
 
-impl Speaker {
+impl PeerIdentity {
     /// Returns true if `other`, from the same broker, is newer.
     pub(crate) fn is_before(&self, other: &Self) -> bool {
         (self.broker_epoch, self.session) < (other.broker_epoch, other.session)
@@ -26,11 +26,11 @@ impl Speaker {
 /// A follower's progress in the current leader epoch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Progress {
-    pub(crate) speaker: Speaker,
+    pub(crate) peer: PeerIdentity,
     /// The follower's durable offset; `None` until its log is found to match the leader's.
     pub(crate) durable: Option<Offset>,
     /// When the follower last reported its position in this partition.
-    pub(super) heard: Nanos,
+    pub(super) last_fetch: Nanos,
     /// When the follower was last fully caught up.
     caught_up: Nanos,
     /// A past log end offset and its time. A follower that reaches the offset was caught up as of
@@ -39,8 +39,14 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    pub(crate) fn new(speaker: Speaker, since: Nanos) -> Self {
-        Self { speaker, durable: None, heard: since, caught_up: since, goal: (Offset::MAX, since) }
+    pub(crate) fn new(peer: PeerIdentity, since: Nanos) -> Self {
+        Self {
+            peer,
+            durable: None,
+            last_fetch: since,
+            caught_up: since,
+            goal: (Offset::MAX, since),
+        }
     }
 
     /// Records that the follower's log is durable below `durable`, while the leader's log ends at
@@ -58,17 +64,17 @@ impl Progress {
     }
 
     /// Returns true if the follower has been behind for longer than `lag_max`.
-    pub(crate) fn lags(&mut self, now: Nanos, end: Offset, patience: Duration) -> bool {
+    pub(crate) fn lags(&mut self, now: Nanos, end: Offset, lag_max: Duration) -> bool {
         if self.durable.is_some_and(|durable| durable >= end) {
             self.caught_up = now;
         }
-        now.since(self.caught_up) > patience
+        now.since(self.caught_up) > lag_max
     }
 
     /// Returns true if the follower has been both behind and silent for longer than `lag_max`. A
     /// live follower that is behind keeps reporting its position.
-    pub(crate) fn is_silent(&mut self, now: Nanos, end: Offset, patience: Duration) -> bool {
-        self.lags(now, end, patience) && now.since(self.heard) > patience
+    pub(crate) fn is_silent(&mut self, now: Nanos, end: Offset, lag_max: Duration) -> bool {
+        self.lags(now, end, lag_max) && now.since(self.last_fetch) > lag_max
     }
 }
 
@@ -77,19 +83,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_is_behind_and_says_nothing_is_silent() {
+    fn follower_is_silent_only_when_behind_and_not_fetching() {
         let at = |seconds| Nanos::ZERO + Duration::from_secs(seconds);
         let offset = |value| Offset::new(value).expect("not negative");
         let broker = BrokerId::new(2).expect("not negative");
-        let patience = Duration::from_secs(3);
-        let speaker = Speaker { broker, broker_epoch: 1, session: 1 };
-        let mut progress = Progress::new(speaker, at(0));
+        let lag_max = Duration::from_secs(3);
+        let peer = PeerIdentity { broker, broker_epoch: 1, session: 1 };
+        let mut progress = Progress::new(peer, at(0));
         progress.reached(at(0), offset(5), offset(5));
-        assert!(!progress.is_silent(at(60), offset(5), patience), "a caught-up follower need not report");
-        assert!(!progress.is_silent(at(62), offset(9), patience));
-        progress.heard = at(62);
-        assert!(!progress.is_silent(at(64), offset(9), patience), "the follower is slow but still fetching");
-        assert!(progress.is_silent(at(66), offset(9), patience));
-        assert!(progress.lags(at(66), offset(9), patience));
+        assert!(
+            !progress.is_silent(at(60), offset(5), lag_max),
+            "a caught-up follower need not report"
+        );
+        assert!(!progress.is_silent(at(62), offset(9), lag_max));
+        progress.last_fetch = at(62);
+        assert!(
+            !progress.is_silent(at(64), offset(9), lag_max),
+            "the follower is slow but still fetching"
+        );
+        assert!(progress.is_silent(at(66), offset(9), lag_max));
+        assert!(progress.lags(at(66), offset(9), lag_max));
     }
 }

@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::TopicPartition;
-use protocol::native::replica::Entry;
+use protocol::native::replica::ReplicaFetchEntry;
 use runtime::ShardId;
 use runtime::sync::Notify;
 
 use super::Replication;
-use super::feed::{Feed, Portion};
-use super::leader::Speaker;
-use crate::partitions::answer::Piece;
+use super::feed::{Feed, PartitionUpdate};
+use super::leader::PeerIdentity;
+use crate::partitions::response::RecordSlice;
 use crate::shard::Shard;
 
 /// Maximum bytes of batches in one response; a single batch may exceed it.
-const ANSWER_BYTES: usize = 8 << 20;
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// The leader-side session of one follower connection.
 pub(crate) struct Session {
@@ -27,14 +27,14 @@ pub(crate) struct Session {
     /// The session id, which increases with every connection that this broker accepts.
     number: u64,
     /// The shards that have a feed for this session.
-    homes: RefCell<BTreeSet<ShardId>>,
+    owners: RefCell<BTreeSet<ShardId>>,
     /// The shards whose feeds have pending data.
-    rung: RefCell<BTreeSet<ShardId>>,
+    ready_shards: RefCell<BTreeSet<ShardId>>,
     wake: Notify,
     /// Counts of requests received and completed. Only one request waits at a time; the next one
     /// ends its wait.
-    asked: Cell<u64>,
-    answered: Cell<u64>,
+    received: Cell<u64>,
+    completed: Cell<u64>,
 }
 
 impl Drop for Session {
@@ -43,14 +43,14 @@ impl Drop for Session {
         let number = self.number;
         shard.replication.sessions.borrow_mut().remove(&number);
         let key = (number, shard.id);
-        for home in self.homes.take() {
-            if home == shard.id {
+        for owner in self.owners.take() {
+            if owner == shard.id {
                 shard.replication.feeds.borrow_mut().remove(&key);
                 continue;
             }
             // No reply is awaited: a stopped shard has no feeds.
-            drop(shard.send(home, move |there: Rc<Shard>| {
-                there.replication.feeds.borrow_mut().remove(&key);
+            drop(shard.send(owner, move |target_shard: Rc<Shard>| {
+                target_shard.replication.feeds.borrow_mut().remove(&key);
                 async {}
             }));
         }
@@ -59,10 +59,10 @@ impl Drop for Session {
 
 impl Replication {
     /// Wakes a session on this shard because the feed on shard `owner` has pending data.
-    pub(super) fn ring(&self, session: u64, home: ShardId) {
+    pub(super) fn notify_session(&self, session: u64, owner: ShardId) {
         let session = self.sessions.borrow().get(&session).and_then(Weak::upgrade);
         if let Some(session) = session {
-            session.rung.borrow_mut().insert(home);
+            session.ready_shards.borrow_mut().insert(owner);
             session.wake.notify_all();
         }
     }
@@ -87,11 +87,11 @@ impl Session {
         let session = Rc::new(Self {
             shard: Rc::downgrade(shard),
             number: newest.get(),
-            homes: RefCell::default(),
-            rung: RefCell::default(),
+            owners: RefCell::default(),
+            ready_shards: RefCell::default(),
             wake: Notify::new(),
-            asked: Cell::new(0),
-            answered: Cell::new(0),
+            received: Cell::new(0),
+            completed: Cell::new(0),
         });
         let known = Rc::downgrade(&session);
         shard.replication.sessions.borrow_mut().insert(session.number, known);
@@ -99,44 +99,50 @@ impl Session {
     }
 
     /// Returns the identity of the follower on this connection.
-    pub(crate) fn speaker(&self, broker: protocol::BrokerId, broker_epoch: i64) -> Speaker {
-        Speaker { broker, broker_epoch, session: self.number }
+    pub(crate) fn peer_identity(
+        &self,
+        broker: protocol::BrokerId,
+        broker_epoch: i64,
+    ) -> PeerIdentity {
+        PeerIdentity { broker, broker_epoch, session: self.number }
     }
 
     /// Forwards a follower's positions to the shards that own the partitions, preserving call
     /// order.
-    pub(crate) fn hear(
+    pub(crate) fn on_fetch(
         &self,
         shard: &Rc<Shard>,
-        speaker: Speaker,
-        (entries, forgotten): (Vec<Entry>, Vec<TopicPartition>),
-        wants: bool,
+        peer: PeerIdentity,
+        (entries, forgotten): (Vec<ReplicaFetchEntry>, Vec<TopicPartition>),
+        wants_records: bool,
     ) {
-        shard.replication.followers.note(shard.world.now());
+        shard.replication.followers.record_fetch(shard.world.now());
         // A partition without an owning shard is rejected by this shard.
-        let home_of = |id| shard.view.home(id).unwrap_or(shard.id);
-        let mut homes: BTreeSet<ShardId> = entries.iter().map(|it| home_of(it.partition)).collect();
-        homes.extend(forgotten.iter().map(|it| home_of(*it)));
+        let owner_of = |id| shard.view.owner(id).unwrap_or(shard.id);
+        let mut owners: BTreeSet<ShardId> =
+            entries.iter().map(|it| owner_of(it.partition)).collect();
+        owners.extend(forgotten.iter().map(|it| owner_of(*it)));
         let served_by = shard.id;
-        for home in homes {
-            self.homes.borrow_mut().insert(home);
-            let entries: Vec<Entry> =
-                entries.iter().filter(|it| home_of(it.partition) == home).copied().collect();
+        for owner in owners {
+            self.owners.borrow_mut().insert(owner);
+            let entries: Vec<ReplicaFetchEntry> =
+                entries.iter().filter(|it| owner_of(it.partition) == owner).copied().collect();
             let forgotten: Vec<TopicPartition> =
-                forgotten.iter().filter(|it| home_of(**it) == home).copied().collect();
-            let tell = move |there: &Rc<Shard>| {
-                let mut feeds = there.replication.feeds.borrow_mut();
-                let feed = feeds.entry((speaker.session, served_by));
-                let feed = Rc::clone(feed.or_insert_with(|| Feed::new(there, speaker, served_by)));
+                forgotten.iter().filter(|it| owner_of(**it) == owner).copied().collect();
+            let deliver = move |target_shard: &Rc<Shard>| {
+                let mut feeds = target_shard.replication.feeds.borrow_mut();
+                let feed = feeds.entry((peer.session, served_by));
+                let feed =
+                    Rc::clone(feed.or_insert_with(|| Feed::new(target_shard, peer, served_by)));
                 drop(feeds);
                 forgotten.iter().for_each(|id| feed.forget(*id));
-                entries.iter().for_each(|entry| feed.hear(there, entry, wants));
+                entries.iter().for_each(|entry| feed.on_fetch(target_shard, entry, wants_records));
             };
-            if home == served_by {
-                tell(shard);
+            if owner == served_by {
+                deliver(shard);
             } else {
-                drop(shard.send(home, move |there: Rc<Shard>| {
-                    tell(&there);
+                drop(shard.send(owner, move |target_shard: Rc<Shard>| {
+                    deliver(&target_shard);
                     async {}
                 }));
             }
@@ -145,9 +151,9 @@ impl Session {
 
     /// Registers a request and returns its sequence number.
     pub(crate) fn enter(&self) -> u64 {
-        self.asked.set(self.asked.get() + 1);
+        self.received.set(self.received.get() + 1);
         self.wake.notify_all();
-        self.asked.get()
+        self.received.get()
     }
 
     /// Waits until data is available, `wait` elapses, a newer request arrives or the broker stops,
@@ -155,67 +161,70 @@ impl Session {
     pub(crate) async fn take(
         &self,
         shard: &Rc<Shard>,
-        place: u64,
+        sequence: u64,
         (wait, bytes_max): (Duration, usize),
-    ) -> Vec<Portion> {
+    ) -> Vec<PartitionUpdate> {
         let deadline = shard.world.now() + wait;
-        let bytes_max = bytes_max.min(ANSWER_BYTES);
+        let bytes_max = bytes_max.min(RESPONSE_BYTES_MAX);
         loop {
             let woken = self.wake.notified();
-            if self.answered.get() + 1 < place {
+            if self.completed.get() + 1 < sequence {
                 // Earlier requests have not completed yet.
                 woken.await;
                 continue;
             }
-            let portions = self.take_now(shard, bytes_max).await;
-            let is_last_chance =
-                self.asked.get() > place || shard.world.now() >= deadline || shard.is_stopping();
-            if !portions.is_empty() || is_last_chance {
-                self.answered.set(place);
+            let updates = self.take_now(shard, bytes_max).await;
+            let is_last_chance = self.received.get() > sequence
+                || shard.world.now() >= deadline
+                || shard.is_stopping();
+            if !updates.is_empty() || is_last_chance {
+                self.completed.set(sequence);
                 self.wake.notify_all();
-                return portions;
+                return updates;
             }
             let _in_time = shard.world.timeout(deadline - shard.world.now(), woken).await;
         }
     }
 
-    async fn take_now(&self, shard: &Rc<Shard>, bytes_max: usize) -> Vec<Portion> {
-        let rung = std::mem::take(&mut *self.rung.borrow_mut());
+    async fn take_now(&self, shard: &Rc<Shard>, bytes_max: usize) -> Vec<PartitionUpdate> {
+        let ready_shards = std::mem::take(&mut *self.ready_shards.borrow_mut());
         let (key, mut left) = ((self.number, shard.id), bytes_max);
-        let mut portions: Vec<Portion> = Vec::new();
-        for home in rung {
+        let mut updates: Vec<PartitionUpdate> = Vec::new();
+        for owner in ready_shards {
             if left == 0 {
-                self.rung.borrow_mut().insert(home);
+                self.ready_shards.borrow_mut().insert(owner);
                 continue;
             }
             let first = left == bytes_max;
-            let taken = if home == shard.id {
+            let taken = if owner == shard.id {
                 let feed = shard.replication.feeds.borrow().get(&key).cloned();
                 match feed {
                     Some(feed) => feed.take(left, first).await,
                     None => Vec::new(),
                 }
             } else {
-                let there = shard.on(home, move |there: Rc<Shard>| async move {
-                    let feed = there.replication.feeds.borrow().get(&key).cloned();
+                let target_shard = shard.on(owner, move |target_shard: Rc<Shard>| async move {
+                    let feed = target_shard.replication.feeds.borrow().get(&key).cloned();
                     let Some(feed) = feed else { return Vec::new() };
                     feed.take(left, first).await.into_iter().map(pack).collect()
                 });
-                there.await.unwrap_or_default().into_iter().map(unpack).collect()
+                target_shard.await.unwrap_or_default().into_iter().map(unpack).collect()
             };
             let bytes: usize = taken.iter().map(|it| it.outcome.batch_bytes as usize).sum();
             left = left.saturating_sub(bytes);
-            portions.extend(taken);
+            updates.extend(taken);
         }
-        portions
+        updates
     }
 }
 
 /// Converts an update so that it can be sent to another shard.
-fn pack(portion: Portion) -> (protocol::native::replica::Outcome, Vec<Bytes>) {
-    (portion.outcome, portion.pieces.into_iter().map(Piece::into_bytes).collect())
+fn pack(update: PartitionUpdate) -> (protocol::native::replica::ReplicaFetchOutcome, Vec<Bytes>) {
+    (update.outcome, update.pieces.into_iter().map(RecordSlice::into_bytes).collect())
 }
 
-fn unpack((outcome, bytes): (protocol::native::replica::Outcome, Vec<Bytes>)) -> Portion {
-    Portion { outcome, pieces: bytes.into_iter().map(Piece::Bytes).collect() }
+fn unpack(
+    (outcome, bytes): (protocol::native::replica::ReplicaFetchOutcome, Vec<Bytes>),
+) -> PartitionUpdate {
+    PartitionUpdate { outcome, pieces: bytes.into_iter().map(RecordSlice::Bytes).collect() }
 }

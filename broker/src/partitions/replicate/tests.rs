@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use metadata::control::Lost;
 
-use self::check::Witness;
+use self::check::Checker;
 use self::cluster::{Cluster, Role};
 
 mod check;
@@ -15,9 +15,9 @@ mod disk;
 const STEPS: usize = 400;
 
 /// A small PRNG, so that a seed fully determines a schedule.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn new(seed: u64) -> Self {
         Self(seed.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
@@ -47,16 +47,16 @@ fn trace(text: impl FnOnce() -> String) {
 
 /// Counts how often each interesting situation occurred.
 #[derive(Default)]
-struct Marks(BTreeMap<&'static str, u64>);
+struct Coverage(BTreeMap<&'static str, u64>);
 
-impl Marks {
+impl Coverage {
     fn note(&mut self, what: &'static str) {
         *self.0.entry(what).or_default() += 1;
     }
 }
 
 /// Situations that a test run must reach for its coverage to be meaningful.
-const SOMETIMES: [&str; 18] = [
+const REQUIRED_COVERAGE: [&str; 18] = [
     "the last in-sync replica had lost records",
     "a follower truncated",
     "a follower truncated what it had on disk",
@@ -87,9 +87,9 @@ fn schedules() -> u64 {
 
 #[test]
 fn nothing_committed_is_ever_lost() {
-    let mut marks = Marks::default();
+    let mut coverage = Coverage::default();
     if let Ok(seed) = std::env::var("CORELOG_SEED") {
-        run(seed.parse().expect("CORELOG_SEED is a number"), &mut marks);
+        run(seed.parse().expect("CORELOG_SEED is a number"), &mut coverage);
         return;
     }
     let known = include_str!("tests/seeds.txt").lines();
@@ -97,7 +97,7 @@ fn nothing_committed_is_ever_lost() {
     let mut acked = 0;
     for (seed, count) in known.chain(0..schedules()).zip(1..) {
         let outcome =
-            std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(seed, &mut marks)));
+            std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(seed, &mut coverage)));
         match outcome {
             Ok(count) => acked += count,
             Err(panic) => {
@@ -109,45 +109,45 @@ fn nothing_committed_is_ever_lost() {
         }
     }
     println!("{acked} acknowledged records");
-    for (what, count) in &marks.0 {
+    for (what, count) in &coverage.0 {
         println!("{count:>8} {what}");
     }
-    for what in SOMETIMES {
-        assert!(marks.0.contains_key(what), "situation never reached: {what}");
+    for what in REQUIRED_COVERAGE {
+        assert!(coverage.0.contains_key(what), "situation never reached: {what}");
     }
     assert!(acked > schedules(), "hardly anything was acknowledged");
 }
 
 /// Runs one schedule and returns the number of acknowledged records.
-fn run(seed: u64, marks: &mut Marks) -> u64 {
-    let mut cluster = Cluster::new(Dice::new(seed));
-    cluster.marks = std::mem::take(marks);
-    let mut witness = Witness::new(cluster.parts);
+fn run(seed: u64, coverage: &mut Coverage) -> u64 {
+    let mut cluster = Cluster::new(Rng::new(seed));
+    cluster.coverage = std::mem::take(coverage);
+    let mut checker = Checker::new(cluster.parts);
     // Vary the fault rate between schedules.
-    let trouble = 4 + cluster.dice.roll(60);
+    let fault_rate = 4 + cluster.rng.roll(60);
     for step in 0..STEPS {
-        cluster.now = cluster.now + Duration::from_millis(cluster.dice.number() % 60);
-        if cluster.dice.roll(400) < trouble {
-            disturb(&mut cluster);
+        cluster.now = cluster.now + Duration::from_millis(cluster.rng.number() % 60);
+        if cluster.rng.roll(400) < fault_rate {
+            inject_fault(&mut cluster);
         } else {
-            go_on(&mut cluster, &mut witness);
+            normal_step(&mut cluster, &mut checker);
         }
-        witness.look(&cluster);
+        checker.check(&cluster);
         if step % 16 == 0 {
-            Witness::compare_logs(&cluster);
+            Checker::compare_logs(&cluster);
         }
     }
-    heal(&mut cluster, &mut witness);
-    *marks = std::mem::take(&mut cluster.marks);
+    heal(&mut cluster, &mut checker);
+    *coverage = std::mem::take(&mut cluster.coverage);
     cluster.acked.iter().map(|acked| acked.len() as u64).sum()
 }
 
 /// Performs one random step of normal operation.
-fn go_on(cluster: &mut Cluster, witness: &mut Witness) {
-    let (at, part) = (cluster.dice.roll(cluster.nodes.len()), cluster.dice.roll(cluster.parts));
-    let what = cluster.dice.roll(100);
+fn normal_step(cluster: &mut Cluster, checker: &mut Checker) {
+    let (at, part) = (cluster.rng.roll(cluster.nodes.len()), cluster.rng.roll(cluster.parts));
+    let what = cluster.rng.roll(100);
     if what < 40 {
-        (0..1 + cluster.dice.roll(3)).for_each(|_| cluster.deliver());
+        (0..1 + cluster.rng.roll(3)).for_each(|_| cluster.deliver());
         return;
     }
     if !cluster.nodes[at].is_up {
@@ -164,27 +164,29 @@ fn go_on(cluster: &mut Cluster, witness: &mut Witness) {
         40..52 => (0..cluster.nodes.len()).for_each(|at| cluster.append(at, part)),
         52..66 => {
             cluster.sync(at, part);
-            if cluster.dice.one_in(2) {
+            if cluster.rng.one_in(2) {
                 cluster.sync(at, part);
             }
         }
-        66..80 => cluster.ask(at, part),
-        80..86 => (0..cluster.nodes.len()).for_each(|at| cluster.request(at, part)),
+        66..80 => cluster.send_fetch(at, part),
+        80..86 => (0..cluster.nodes.len()).for_each(|at| cluster.check_isr(at, part)),
         86..92 => {
-            let most = 1 + cluster.dice.roll(4);
+            let most = 1 + cluster.rng.roll(4);
             cluster.apply(at, most);
         }
-        92..96 => (0..cluster.nodes.len()).for_each(|at| witness.ask_for_end(cluster, at, part)),
+        92..96 => {
+            (0..cluster.nodes.len()).for_each(|at| checker.query_latest_offset(cluster, at, part))
+        }
         96 => cluster.trim(at, part),
         _ => cluster.serve(at),
     }
 }
 
 /// Injects one random fault.
-fn disturb(cluster: &mut Cluster) {
-    let (at, part) = (cluster.dice.roll(cluster.nodes.len()), cluster.dice.roll(cluster.parts));
+fn inject_fault(cluster: &mut Cluster) {
+    let (at, part) = (cluster.rng.roll(cluster.nodes.len()), cluster.rng.roll(cluster.parts));
     if !cluster.nodes[at].is_up {
-        match cluster.dice.roll(6) {
+        match cluster.rng.roll(6) {
             0 if can_lose(cluster, at) => cluster.wipe(at),
             1 if can_lose(cluster, at) => cluster.damage(at, part),
             2 if can_lose(cluster, at) => {
@@ -199,12 +201,12 @@ fn disturb(cluster: &mut Cluster) {
         }
         return;
     }
-    match cluster.dice.roll(10) {
+    match cluster.rng.roll(10) {
         0..3 => cluster.fence(at),
         3..6 => cluster.crash(at),
         6..9 => cluster.reconnect(at),
         // Power failure on all brokers.
-        _ if cluster.dice.one_in(4) => {
+        _ if cluster.rng.one_in(4) => {
             (0..cluster.nodes.len())
                 .filter(|it| cluster.nodes[*it].is_up)
                 .collect::<Vec<_>>()
@@ -221,17 +223,19 @@ fn disturb(cluster: &mut Cluster) {
 fn can_lose(cluster: &Cluster, at: usize) -> bool {
     let lossy = cluster.nodes.iter().filter(|node| node.lost != Lost::Nothing).count();
     (0..cluster.parts).all(|part| {
-        let seats = cluster.seats(part);
-        let members = seats.in_sync.iter().chain(&seats.eligible).map(|it| it.get() as usize);
+        let assignment = cluster.assignment(part);
+        let members =
+            assignment.in_sync.iter().chain(&assignment.eligible).map(|it| it.get() as usize);
         let members: Vec<usize> = members.collect();
-        let whole = |other: &&usize| **other != at && cluster.nodes[**other].lost == Lost::Nothing;
+        let is_intact =
+            |other: &&usize| **other != at && cluster.nodes[**other].lost == Lost::Nothing;
         !members.contains(&at)
-            || members.iter().any(|it| whole(&it)) && lossy + 1 < cluster.in_sync_min(part)
+            || members.iter().any(|it| is_intact(&it)) && lossy + 1 < cluster.in_sync_min(part)
     })
 }
 
 /// Stops injecting faults; the cluster must then converge with all replicas in sync.
-fn heal(cluster: &mut Cluster, witness: &mut Witness) {
+fn heal(cluster: &mut Cluster, checker: &mut Checker) {
     cluster.is_calm = true;
     for round in 0..400 {
         cluster.now = cluster.now + Duration::from_millis(100);
@@ -253,25 +257,25 @@ fn heal(cluster: &mut Cluster, witness: &mut Witness) {
                     cluster.append(at, part);
                 }
                 cluster.sync(at, part);
-                cluster.ask(at, part);
-                cluster.request(at, part);
+                cluster.send_fetch(at, part);
+                cluster.check_isr(at, part);
             }
         }
-        while cluster.has_mail() && cluster.dice.roll(200) > 0 {
+        while cluster.has_packets() && cluster.rng.roll(200) > 0 {
             cluster.deliver();
         }
-        witness.look(cluster);
-        if round > 10 && is_at_rest(cluster) {
+        checker.check(cluster);
+        if round > 10 && has_converged(cluster) {
             break;
         }
     }
-    Witness::compare_logs(cluster);
-    witness.finish(cluster);
+    Checker::compare_logs(cluster);
+    checker.finish(cluster);
 }
 
-fn is_at_rest(cluster: &Cluster) -> bool {
+fn has_converged(cluster: &Cluster) -> bool {
     (0..cluster.parts).all(|part| {
-        let seats = cluster.seats(part);
+        let assignment = cluster.assignment(part);
         let ends: Vec<_> = cluster
             .nodes
             .iter()
@@ -282,7 +286,7 @@ fn is_at_rest(cluster: &Cluster) -> bool {
             Role::Idle | Role::Follows(_) => false,
         });
         leads
-            && seats.in_sync.len() == seats.replicas.len()
+            && assignment.in_sync.len() == assignment.replicas.len()
             && ends.iter().all(|it| *it == (ends[0].0, ends[0].0))
     })
 }

@@ -21,16 +21,16 @@ use crate::shard::settings;
 
 /// Followers are tracked by broker id modulo this number. Followers in the same slot share one
 /// rate.
-const PLACES: usize = 64;
+const FOLLOWER_SLOTS: usize = 64;
 /// Upper bound on one pause, because the rates may have changed by then.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The times, as [`Nanos`], until which the bytes already sent have used up each rate. Shared by
 /// all shards of a broker; only throttled replication writes to it.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct ReplicationThrottle {
     sent_until: AtomicU64,
-    received_until: [AtomicU64; PLACES],
+    received_until: [AtomicU64; FOLLOWER_SLOTS],
 }
 
 /// The throttle rates for one follower's replica, in bytes per second; `None` means unlimited.
@@ -40,7 +40,7 @@ pub(super) struct Rates {
     receiving: Option<u64>,
 }
 
-impl Default for Pace {
+impl Default for ReplicationThrottle {
     /// Creates a throttle with no bytes recorded.
     fn default() -> Self {
         Self {
@@ -50,29 +50,30 @@ impl Default for Pace {
     }
 }
 
-impl Pace {
+impl ReplicationThrottle {
     /// Returns how long to pause sending to `follower`, if its rate is exceeded.
     pub(super) fn pause(&self, now: Nanos, follower: BrokerId, rates: Rates) -> Option<Duration> {
-        let owed = self.places(follower, rates).map(|(until, _)| until.load(Ordering::Relaxed));
-        let until = owed.max().filter(|until| *until > now.get())?;
+        let deadlines =
+            self.limits(follower, rates).map(|(until, _)| until.load(Ordering::Relaxed));
+        let until = deadlines.max().filter(|until| *until > now.get())?;
         Some(Duration::from_nanos(until - now.get()).min(PAUSE_MAX))
     }
 
     /// Records that `bytes` were sent to `follower`.
-    pub(super) fn pay(&self, now: Nanos, follower: BrokerId, rates: Rates, bytes: usize) {
-        for (until, rate) in self.places(follower, rates) {
+    pub(super) fn record(&self, now: Nanos, follower: BrokerId, rates: Rates, bytes: usize) {
+        for (until, rate) in self.limits(follower, rates) {
             let cost = u128::from(bytes as u64) * 1_000_000_000 / u128::from(rate.max(1));
             let cost = u64::try_from(cost).unwrap_or(u64::MAX);
-            let paid = |until: u64| Some(until.max(now.get()).saturating_add(cost));
+            let advance = |until: u64| Some(until.max(now.get()).saturating_add(cost));
             // Cannot fail: the closure always returns `Some`.
-            let _before = until.fetch_update(Ordering::Relaxed, Ordering::Relaxed, paid);
+            let _before = until.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance);
         }
     }
 
-    fn places(&self, follower: BrokerId, rates: Rates) -> impl Iterator<Item = (&AtomicU64, u64)> {
-        let place = usize::try_from(follower.get()).unwrap_or(0) % PLACES;
+    fn limits(&self, follower: BrokerId, rates: Rates) -> impl Iterator<Item = (&AtomicU64, u64)> {
+        let slot = usize::try_from(follower.get()).unwrap_or(0) % FOLLOWER_SLOTS;
         let sending = rates.sending.map(|rate| (&self.sent_until, rate));
-        let receiving = rates.receiving.map(|rate| (&self.received_until[place], rate));
+        let receiving = rates.receiving.map(|rate| (&self.received_until[slot], rate));
         sending.into_iter().chain(receiving)
     }
 }
@@ -84,7 +85,7 @@ pub(super) fn rates(
     shard: &Shard,
     partition: &Partition,
     follower: BrokerId,
-    feeders: impl FnOnce(&Image) -> u64,
+    throttled_leader_count: impl FnOnce(&Image) -> u64,
 ) -> Option<Rates> {
     let (config, id, broker) = (partition.config(), partition.id, shard.node.broker_id);
     let sends = config.leader_throttled.contains(id.index, broker);
@@ -102,7 +103,7 @@ pub(super) fn rates(
     let sending = if sends { rate(&own, "leader.replication.throttled.rate") } else { None };
     let receiving =
         if receives { rate(&other, "follower.replication.throttled.rate") } else { None };
-    let receiving = receiving.map(|rate| rate / feeders(&image).max(1));
+    let receiving = receiving.map(|rate| rate / throttled_leader_count(&image).max(1));
     (sending.is_some() || receiving.is_some()).then_some(Rates { sending, receiving })
 }
 
@@ -113,23 +114,23 @@ fn rate(layers: &Layers<'_>, name: &str) -> Option<u64> {
 
 /// Returns true if `follower` is a replica of the partition but not in the ISR.
 fn is_behind(image: &Image, id: TopicPartition, follower: BrokerId) -> bool {
-    image.partition(id.topic, id.index).is_some_and(|placed| {
-        placed.replicas.contains(&follower) && !placed.in_sync.contains(&follower)
+    image.partition(id.topic, id.index).is_some_and(|assignment| {
+        assignment.replicas.contains(&follower) && !assignment.in_sync.contains(&follower)
     })
 }
 
 /// Counts the brokers that lead partitions which `follower` replicates under a throttle.
-pub(super) fn feeders(image: &Image, follower: BrokerId) -> u64 {
+pub(super) fn throttled_leader_count(image: &Image, follower: BrokerId) -> u64 {
     let mut leaders = BTreeSet::new();
     for topic in image.topics() {
         let Some(text) = topic.configs.get("follower.replication.throttled.replicas") else {
             continue;
         };
         let throttled = ThrottledReplicas::parse(text);
-        for (index, placed) in topic.indexed() {
+        for (index, assignment) in topic.indexed() {
             let id = TopicPartition { topic: topic.id, index };
             if throttled.contains(index, follower) && is_behind(image, id, follower) {
-                leaders.extend(placed.leader);
+                leaders.extend(assignment.leader);
             }
         }
     }
@@ -149,28 +150,28 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_is_paid_for_with_time() {
-        let pace = Pace::default();
+    fn sent_bytes_cause_proportional_pause() {
+        let throttle = ReplicationThrottle::default();
         let rates = Rates { sending: Some(1_000_000), receiving: None };
-        assert_eq!(pace.pause(at(1), id(2), rates), None, "nothing was sent yet");
-        pace.pay(at(1), id(2), rates, 500_000);
-        assert_eq!(pace.pause(at(1), id(2), rates), Some(Duration::from_millis(500)));
-        assert_eq!(pace.pause(at(401), id(3), rates), Some(Duration::from_millis(100)));
-        assert_eq!(pace.pause(at(501), id(2), rates), None);
+        assert_eq!(throttle.pause(at(1), id(2), rates), None, "nothing was sent yet");
+        throttle.record(at(1), id(2), rates, 500_000);
+        assert_eq!(throttle.pause(at(1), id(2), rates), Some(Duration::from_millis(500)));
+        assert_eq!(throttle.pause(at(401), id(3), rates), Some(Duration::from_millis(100)));
+        assert_eq!(throttle.pause(at(501), id(2), rates), None);
         // Idle time does not accumulate as credit.
-        pace.pay(at(10_000), id(2), rates, 5_000_000);
-        assert_eq!(pace.pause(at(10_000), id(2), rates), Some(PAUSE_MAX));
-        assert_eq!(pace.pause(at(14_900), id(2), rates), Some(Duration::from_millis(100)));
+        throttle.record(at(10_000), id(2), rates, 5_000_000);
+        assert_eq!(throttle.pause(at(10_000), id(2), rates), Some(PAUSE_MAX));
+        assert_eq!(throttle.pause(at(14_900), id(2), rates), Some(Duration::from_millis(100)));
     }
 
     #[test]
     fn each_follower_has_its_own_rate() {
-        let pace = Pace::default();
+        let throttle = ReplicationThrottle::default();
         let rates = Rates { sending: None, receiving: Some(1_000) };
-        pace.pay(at(0), id(2), rates, 100);
-        assert_eq!(pace.pause(at(0), id(2), rates), Some(Duration::from_millis(100)));
-        assert_eq!(pace.pause(at(0), id(3), rates), None);
+        throttle.record(at(0), id(2), rates, 100);
+        assert_eq!(throttle.pause(at(0), id(2), rates), Some(Duration::from_millis(100)));
+        assert_eq!(throttle.pause(at(0), id(3), rates), None);
         let unlimited = Rates { sending: None, receiving: None };
-        assert_eq!(pace.pause(at(0), id(2), unlimited), None);
+        assert_eq!(throttle.pause(at(0), id(2), unlimited), None);
     }
 }

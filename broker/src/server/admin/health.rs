@@ -23,38 +23,42 @@ const STUCK_AFTER: Duration = Duration::from_secs(3);
 
 /// The kind of health probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Question {
+pub(super) enum Probe {
     Live,
     Ready,
-    Sound,
+    Healthy,
 }
 
-impl Question {
+impl Probe {
     /// Returns the probe served at `path`.
     pub(super) fn of(path: &str) -> Option<Self> {
         match path {
             "/health/live" => Some(Self::Live),
             "/health/ready" => Some(Self::Ready),
-            "/health" => Some(Self::Sound),
+            "/health" => Some(Self::Healthy),
             _ => None,
         }
     }
 }
 
 /// Runs a probe and returns the complete HTTP response.
-pub(super) async fn answer(shard: &Rc<Shard>, question: Question) -> Vec<u8> {
-    let (status, problems) = match question {
-        Question::Live => ("stuck", stuck(shard).await),
-        Question::Ready => {
+pub(super) async fn respond(shard: &Rc<Shard>, probe: Probe) -> Vec<u8> {
+    let (status, problems) = match probe {
+        Probe::Live => ("stuck", stuck(shard).await),
+        Probe::Ready => {
             let mut problems = fenced(shard).await;
             let view = &shard.view;
-            problems.extend(absent(&view.image(), shard.node.broker_id, view.is_cut_off()));
+            problems.extend(readiness_problems(
+                &view.image(),
+                shard.node.broker_id,
+                view.is_isolated(),
+            ));
             ("not ready", problems)
         }
-        Question::Sound => ("fenced", fenced(shard).await),
+        Probe::Healthy => ("fenced", fenced(shard).await),
     };
     let io = shard.world.io().map(|io| io.to_string());
-    let is_leaving = shard.is_stopping() && question != Question::Live;
+    let is_leaving = shard.is_stopping() && probe != Probe::Live;
     if problems.is_empty() && !is_leaving {
         let body = serde_json::json!({ "status": "ok", "io": io }).to_string() + "\n";
         return response("200 OK", "application/json", &body);
@@ -68,51 +72,54 @@ pub(super) async fn answer(shard: &Rc<Shard>, question: Question) -> Vec<u8> {
 /// Describes the shards that process no work. A shard that has exited is not reported: it was
 /// stopped, or the process is about to exit.
 async fn stuck(shard: &Rc<Shard>) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     for id in ShardId::all(shard.count()) {
-        let turns = shard.on(id, |_there| async {});
-        if shard.world.timeout(STUCK_AFTER, turns).await.is_err() {
-            found.push(format!("shard {id} has taken no work for {} s", STUCK_AFTER.as_secs()));
+        let ping = shard.on(id, |_there| async {});
+        if shard.world.timeout(STUCK_AFTER, ping).await.is_err() {
+            problems.push(format!("shard {id} has taken no work for {} s", STUCK_AFTER.as_secs()));
         }
     }
-    found
+    problems
 }
 
 /// Describes the shards whose disk has failed.
 async fn fenced(shard: &Rc<Shard>) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     for id in ShardId::all(shard.count()) {
-        let reason = shard
-            .on(id, |there| async move { there.store.fenced().map(|reason| reason.to_string()) });
+        let reason = shard.on(id, |target_shard| async move {
+            target_shard.store.fenced().map(|reason| reason.to_string())
+        });
         match reason.await {
             Ok(None) => {}
-            Ok(Some(reason)) => found.push(format!("shard {id}: {reason}")),
-            Err(gone) => found.push(format!("shard {id}: {gone}")),
+            Ok(Some(reason)) => problems.push(format!("shard {id}: {reason}")),
+            Err(gone) => problems.push(format!("shard {id}: {gone}")),
         }
     }
-    found
+    problems
 }
 
 /// Lists the reasons why broker `own_id` is not fully participating in the cluster. While there are
 /// any, stopping another broker could leave partitions without a leader that has all records.
-fn absent(image: &Image, ours: BrokerId, is_cut_off: bool) -> Vec<String> {
-    let mut found = Vec::new();
-    if is_cut_off {
-        found.push("this broker cannot reach the cluster".to_owned());
+fn readiness_problems(image: &Image, own_id: BrokerId, is_isolated: bool) -> Vec<String> {
+    let mut problems = Vec::new();
+    if is_isolated {
+        problems.push("this broker cannot reach the cluster".to_owned());
     }
-    if image.broker(ours).is_none_or(|broker| broker.state != BrokerState::Serving) {
-        found.push("the controller does not consider this broker active".to_owned());
+    if image.broker(own_id).is_none_or(|broker| broker.state != BrokerState::Serving) {
+        problems.push("the controller does not consider this broker active".to_owned());
     }
     // Ignore replicas being added by a reassignment: they may take hours to catch up, and no
     // partition depends on them yet.
     let is_behind = |it: &&Partition| {
-        it.replicas.contains(&ours) && !it.in_sync.contains(&ours) && !it.adding.contains(&ours)
+        it.replicas.contains(&own_id)
+            && !it.in_sync.contains(&own_id)
+            && !it.adding.contains(&own_id)
     };
     let behind = image.topics().flat_map(|topic| &topic.partitions).filter(is_behind).count();
     if behind > 0 {
-        found.push(format!("{behind} replicas here are not in sync"));
+        problems.push(format!("{behind} replicas here are not in sync"));
     }
-    found
+    problems
 }
 
 #[cfg(test)]
@@ -162,26 +169,39 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_ready_when_others_could_go() {
+    fn broker_is_ready_only_when_active_and_in_sync() {
         use BrokerState::{Fenced, Leaving, Serving};
-        let absent = |image, is_cut_off| absent(&image, id(1), is_cut_off).join("; ");
-        assert_eq!(absent(image(Serving, &[1, 2], &[]), false), "");
-        assert_eq!(absent(image(Serving, &[2], &[]), false), "1 replicas here are not in sync");
-        assert_eq!(absent(image(Serving, &[2], &[1]), false), "", "the replica is being added by a reassignment");
+        let readiness_problems =
+            |image, is_isolated| readiness_problems(&image, id(1), is_isolated).join("; ");
+        assert_eq!(readiness_problems(image(Serving, &[1, 2], &[]), false), "");
+        assert_eq!(
+            readiness_problems(image(Serving, &[2], &[]), false),
+            "1 replicas here are not in sync"
+        );
+        assert_eq!(
+            readiness_problems(image(Serving, &[2], &[1]), false),
+            "",
+            "the replica is being added by a reassignment"
+        );
         for state in [Fenced, Leaving] {
-            assert!(absent(image(state, &[1, 2], &[]), false).contains("does not consider"));
+            assert!(
+                readiness_problems(image(state, &[1, 2], &[]), false).contains("does not consider")
+            );
         }
-        assert!(absent(image(Serving, &[1, 2], &[]), true).contains("cannot reach the cluster"));
-        assert!(absent(Image::new(), false).contains("does not consider"));
+        assert!(
+            readiness_problems(image(Serving, &[1, 2], &[]), true)
+                .contains("cannot reach the cluster")
+        );
+        assert!(readiness_problems(Image::new(), false).contains("does not consider"));
     }
 
     #[test]
-    fn each_path_asks_one_question() {
-        let asked = ["/health", "/health/live", "/health/ready", "/health/", "/healthy"];
-        let asked = asked.map(Question::of);
+    fn each_path_maps_to_one_probe() {
+        let probes = ["/health", "/health/live", "/health/ready", "/health/", "/healthy"];
+        let probes = probes.map(Probe::of);
         assert_eq!(
-            asked,
-            [Some(Question::Sound), Some(Question::Live), Some(Question::Ready), None, None]
+            probes,
+            [Some(Probe::Healthy), Some(Probe::Live), Some(Probe::Ready), None, None]
         );
     }
 }

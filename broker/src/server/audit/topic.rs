@@ -18,8 +18,8 @@ use protocol::batch::builder::BatchBuilder;
 use runtime::sync::Notify;
 use serde_json::{Value, json};
 
-use crate::controller::audit_topic;
-use crate::partitions::append::append_own;
+use crate::controller_client::audit_topic;
+use crate::partitions::append::append_internal;
 use crate::partitions::scatter;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
@@ -32,9 +32,9 @@ const COMMON_BYTES_MAX: usize = 3 << 20;
 /// A batch is closed once it reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
 /// Backoff before retrying a batch.
-const AGAIN: Duration = Duration::from_millis(250);
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 /// How long shutdown waits for the queued events to be written.
-const DRAIN_MAX: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Events waiting to be written to the topic.
 #[derive(Default)]
@@ -90,7 +90,7 @@ impl Queue {
 }
 
 /// Queues an event if the audit topic is enabled. `fields` must return a JSON object.
-pub(super) fn note(shard: &Shard, event: &str, fields: impl FnOnce() -> Value) {
+pub(super) fn record(shard: &Shard, event: &str, fields: impl FnOnce() -> Value) {
     if shard.config.authorization.as_ref().is_some_and(|it| it.audit_topic) {
         push(shard, event, fields());
     }
@@ -110,21 +110,21 @@ fn push(shard: &Shard, event: &str, mut all: Value) {
 /// Writes queued events to the topic until the shard stops.
 pub(crate) async fn write_all(shard: Rc<Shard>) {
     let queue = &shard.audit.queue;
-    let mut complaint = None;
+    let mut last_error = None;
     loop {
         queue.until(|events| !events.is_empty()).await;
         let (batch, count) = queue.batch(shard.world.wall_ms());
         if let Err(code) = write(&shard, batch).await {
-            if complaint.replace(code) != Some(code) {
+            if last_error.replace(code) != Some(code) {
                 tracing::warn!(topic = AUDIT, %code, "the audit log cannot be written; retrying");
             }
-            shard.world.sleep(AGAIN).await;
+            shard.world.sleep(RETRY_BACKOFF).await;
             continue;
         }
-        complaint = None;
+        last_error = None;
         let lost = queue.written(count);
         if lost > 0 {
-            note(&shard, "lost", || json!({ "count": lost }));
+            record(&shard, "lost", || json!({ "count": lost }));
         }
     }
 }
@@ -133,16 +133,20 @@ async fn write(shard: &Rc<Shard>, batch: Bytes) -> Result<(), ErrorCode> {
     audit_topic::create(shard).await?;
     let image = shard.view.image();
     let id = scatter::find(&image, AUDIT, 0).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let leader = image.partition(id.topic, id.index).and_then(|placed| placed.leader);
-    append_own(shard, id, leader, batch).await
+    let leader = image.partition(id.topic, id.index).and_then(|assignment| assignment.leader);
+    append_internal(shard, id, leader, batch).await
 }
 
 /// Waits briefly at shutdown for the queued events to be written.
 pub(crate) async fn drain(shard: &Shard) {
     let queue = &shard.audit.queue;
-    if shard.world.timeout(DRAIN_MAX, queue.until(VecDeque::is_empty)).await.is_err() {
+    if shard.world.timeout(DRAIN_TIMEOUT, queue.until(VecDeque::is_empty)).await.is_err() {
         let events = queue.events.borrow().len();
-        tracing::warn!(topic = AUDIT, events, "audit events were not written to the topic before shutdown; they are in this log only");
+        tracing::warn!(
+            topic = AUDIT,
+            events,
+            "audit events were not written to the topic before shutdown; they are in this log only"
+        );
     }
 }
 
@@ -153,10 +157,10 @@ mod tests {
     #[test]
     fn a_full_queue_keeps_the_oldest_events_and_counts_the_others() {
         let queue = Queue::default();
-        let room = QUEUE_BYTES_MAX / 1_024;
-        let taken =
-            (0..room + 7).filter(|number| queue.push(format!("{number:1024}"), QUEUE_BYTES_MAX));
-        assert!(taken.eq(0..room));
+        let capacity = QUEUE_BYTES_MAX / 1_024;
+        let taken = (0..capacity + 7)
+            .filter(|number| queue.push(format!("{number:1024}"), QUEUE_BYTES_MAX));
+        assert!(taken.eq(0..capacity));
         let (batch, count) = queue.batch(0);
         assert!((BATCH_BYTES..BATCH_BYTES + 2_048).contains(&batch.len()));
         assert_eq!(queue.batch(0), (batch, count), "events stay queued until they are written");

@@ -5,41 +5,46 @@ use std::rc::Rc;
 
 use runtime::Stream;
 use security::names;
-use security::nodes::Nodes;
+use security::nodes::AllowedNodes;
 use security::stream::{Receiver, Sender};
 use security::tls::{self, HandshakeError, Identity};
 
 use crate::server::audit;
 use crate::server::caller::Principal;
 use crate::shard::Shard;
-use crate::shard::listener::Listener;
+use crate::shard::listener::ListenerState;
 
 /// Why a connection was closed before its first request.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotAdmitted {
+pub(crate) enum AdmissionError {
     #[error("the TLS handshake failed: {0}")]
     Handshake(#[from] HandshakeError),
     #[error("the subject of the client certificate cannot be parsed")]
-    Nameless,
+    InvalidSubject,
     #[error("no mapping rule matches the client certificate {0}")]
     Unmapped(String),
 }
 
 /// An established connection, ready for requests.
-pub(crate) struct Open {
+pub(crate) struct OpenConnection {
     pub(crate) receiver: Receiver,
     pub(crate) sender: Sender,
     /// The principal derived from the client certificate, or the anonymous principal.
     pub(crate) principal: Principal,
     /// The broker ids that the peer may claim once it authenticates as a broker.
-    pub(crate) nodes: Nodes,
+    pub(crate) nodes: AllowedNodes,
 }
 
 /// Opens a connection without TLS.
-pub(crate) fn plain(stream: Stream) -> Open {
+pub(crate) fn plain(stream: Stream) -> OpenConnection {
     let (receiver, sender) = stream.split();
     let (receiver, sender) = (Receiver::Plain(receiver), Sender::Plain(sender));
-    Open { receiver, sender, principal: Principal::anonymous(), nodes: Nodes::default() }
+    OpenConnection {
+        receiver,
+        sender,
+        principal: Principal::anonymous(),
+        nodes: AllowedNodes::default(),
+    }
 }
 
 /// Performs the TLS handshake if the listener has a certificate. The connection registry closes
@@ -47,18 +52,20 @@ pub(crate) fn plain(stream: Stream) -> Open {
 pub(crate) async fn secured(
     shard: &Rc<Shard>,
     stream: Stream,
-    listener: &Listener,
-) -> Result<Open, NotAdmitted> {
+    listener: &ListenerState,
+) -> Result<OpenConnection, AdmissionError> {
     let identity = listener.identity.borrow().clone();
     let Some(identity) = identity else { return Ok(plain(stream)) };
     let peer = stream.peer_addr();
     let opened = accept(shard, stream, listener, &identity).await;
     match &opened {
-        Ok(Open { principal, .. }) if *principal == Principal::anonymous() => {}
-        Ok(Open { principal, .. }) => audit::logged_in(shard, peer, &principal.name, "SSL"),
+        Ok(OpenConnection { principal, .. }) if *principal == Principal::anonymous() => {}
+        Ok(OpenConnection { principal, .. }) => {
+            audit::authenticated(shard, peer, &principal.name, "SSL")
+        }
         // Not audited: health probes connect and disconnect immediately.
-        Err(NotAdmitted::Handshake(HandshakeError::Lost(_))) => {}
-        Err(reason) => audit::login_failed(shard, peer, "", &reason.to_string()),
+        Err(AdmissionError::Handshake(HandshakeError::Lost(_))) => {}
+        Err(reason) => audit::authentication_failed(shard, peer, "", &reason.to_string()),
     }
     opened
 }
@@ -66,24 +73,24 @@ pub(crate) async fn secured(
 async fn accept(
     shard: &Shard,
     stream: Stream,
-    listener: &Listener,
+    listener: &ListenerState,
     identity: &Identity,
-) -> Result<Open, NotAdmitted> {
+) -> Result<OpenConnection, AdmissionError> {
     let accepted = tls::accept(&shard.world, stream, identity, &shard.network.handshakes).await?;
     let principal = match &accepted.certificate {
         None => Principal::anonymous(),
         Some(certificate) => {
-            let name = names::subject(certificate).ok_or(NotAdmitted::Nameless)?;
+            let name = names::subject(certificate).ok_or(AdmissionError::InvalidSubject)?;
             match listener.mapping.apply(&name) {
                 Some(user) => Principal::user(&user),
-                None => return Err(NotAdmitted::Unmapped(name)),
+                None => return Err(AdmissionError::Unmapped(name)),
             }
         }
     };
-    Ok(Open {
+    Ok(OpenConnection {
         receiver: Receiver::Tls(Box::new(accepted.receiver)),
         sender: Sender::Tls(Box::new(accepted.sender)),
         principal,
-        nodes: Nodes::of(accepted.certificate.as_ref()),
+        nodes: AllowedNodes::of(accepted.certificate.as_ref()),
     })
 }

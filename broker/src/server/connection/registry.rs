@@ -11,9 +11,9 @@ use metadata::image::ScramCredentials;
 use runtime::sync::Notify;
 use runtime::{Closer, Map, Nanos, Stream};
 
-use super::census::Census;
+use super::counts::ConnectionCounts;
 use crate::config::Limits;
-use crate::server::login::Login;
+use crate::server::sasl_session::SaslSession;
 use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
 use crate::shard::metrics::Count;
@@ -27,51 +27,51 @@ const TRICKLE_BYTES_PER_MS: u128 = 4;
 /// The rate, 1 MB per second, used to extend [`Limits::frame`] for large frames.
 const PACE_BYTES_PER_US: usize = 1;
 /// Unauthenticated connections may use at most one in this many of a shard's connection slots.
-const STRANGERS_PART: usize = 4;
+const UNAUTHENTICATED_DIVISOR: usize = 4;
 
 /// The connections of one shard.
-pub(crate) struct Registry {
+pub(crate) struct ConnectionRegistry {
     entries: RefCell<Map<u64, Rc<Entry>>>,
     /// Ids of the connections that still have to authenticate, oldest first.
-    strangers: RefCell<BTreeSet<u64>>,
+    unauthenticated: RefCell<BTreeSet<u64>>,
     next_id: Cell<u64>,
     /// The SCRAM credentials that the sessions were last checked against.
     credentials: RefCell<Rc<ScramCredentials>>,
     /// Notified when the last connection closes.
     empty: Notify,
     /// Connection counts across all shards.
-    pub(super) census: Arc<Census>,
+    pub(super) counts: Arc<ConnectionCounts>,
 }
 
 struct Entry {
     closer: Closer,
-    last_beat: Cell<Nanos>,
+    last_activity: Cell<Nanos>,
     /// For an incomplete frame: when it started, the bytes received, and its total size.
     frame: Cell<Option<(Nanos, usize, usize)>>,
     /// Since when the connection has been waiting to authenticate.
-    stranger_since: Cell<Option<Nanos>>,
+    unauthenticated_since: Cell<Option<Nanos>>,
     /// The connection's SASL session, if the listener requires SASL.
-    login: OnceCell<Rc<Login>>,
+    sasl_session: OnceCell<Rc<SaslSession>>,
 }
 
 /// A connection's entry in the registry, removed on drop.
-pub(crate) struct Pulse {
+pub(crate) struct ConnectionHandle {
     shard: Rc<Shard>,
     id: u64,
     ip: IpAddr,
     entry: Rc<Entry>,
 }
 
-impl Registry {
+impl ConnectionRegistry {
     /// Creates an empty registry. `counts` is shared by the registries of all shards.
-    pub(crate) fn new(census: Arc<Census>) -> Self {
+    pub(crate) fn new(counts: Arc<ConnectionCounts>) -> Self {
         Self {
             entries: RefCell::new(Map::default()),
-            strangers: RefCell::default(),
+            unauthenticated: RefCell::default(),
             next_id: Cell::new(0),
             credentials: RefCell::default(),
             empty: Notify::new(),
-            census,
+            counts,
         }
     }
 
@@ -84,52 +84,53 @@ impl Registry {
         &self,
         shard: &Rc<Shard>,
         stream: &Stream,
-        is_stranger: bool,
-    ) -> Option<Pulse> {
+        is_unauthenticated: bool,
+    ) -> Option<ConnectionHandle> {
         let ip = stream.peer_addr().ip();
         let (max, max_per_ip) = settings::connections_max(shard, ip);
-        if !self.census.enter(ip, (max, max_per_ip)) {
-            let is_per_ip = self.census.of_address(ip) >= max_per_ip;
+        if !self.counts.enter(ip, (max, max_per_ip)) {
+            let is_per_ip = self.counts.of_address(ip) >= max_per_ip;
             limits::reached(
                 shard,
                 if is_per_ip { Limit::ConnectionsPerIp } else { Limit::Connections },
             );
             return None;
         }
-        limits::observe(shard, Limit::ConnectionsPerIp, self.census.of_address(ip), max_per_ip);
+        limits::observe(shard, Limit::ConnectionsPerIp, self.counts.of_address(ip), max_per_ip);
         let entry = Rc::new(Entry {
             closer: stream.closer(),
-            last_beat: Cell::new(shard.world.now()),
+            last_activity: Cell::new(shard.world.now()),
             frame: Cell::new(None),
-            stranger_since: Cell::new(is_stranger.then(|| shard.world.now())),
-            login: OnceCell::new(),
+            unauthenticated_since: Cell::new(is_unauthenticated.then(|| shard.world.now())),
+            sasl_session: OnceCell::new(),
         });
         let id = self.next_id.get();
         self.next_id.set(id + 1);
-        if is_stranger {
-            self.make_room_for(shard, id);
+        if is_unauthenticated {
+            self.track_unauthenticated(shard, id);
         }
         self.entries.borrow_mut().insert(id, Rc::clone(&entry));
-        Some(Pulse { shard: Rc::clone(shard), id, ip, entry })
+        Some(ConnectionHandle { shard: Rc::clone(shard), id, ip, entry })
     }
 
-    fn make_room_for(&self, shard: &Shard, stranger: u64) {
-        let mut strangers = self.strangers.borrow_mut();
-        strangers.insert(stranger);
-        let most = (shard.config.limits.connections_max / shard.count() / STRANGERS_PART).max(1);
-        if strangers.len() > most
-            && let Some(slowest) = strangers.pop_first()
+    fn track_unauthenticated(&self, shard: &Shard, id: u64) {
+        let mut unauthenticated = self.unauthenticated.borrow_mut();
+        unauthenticated.insert(id);
+        let limit =
+            (shard.config.limits.connections_max / shard.count() / UNAUTHENTICATED_DIVISOR).max(1);
+        if unauthenticated.len() > limit
+            && let Some(slowest) = unauthenticated.pop_first()
             && let Some(entry) = self.entries.borrow().get(&slowest)
         {
-            shard.metrics.add(Count::SlowLogin, 1);
+            shard.metrics.add(Count::AuthenticationTimedOut, 1);
             entry.closer.shutdown(Shutdown::Both);
         }
     }
 
     fn leave(&self, id: u64, ip: IpAddr) {
-        self.strangers.borrow_mut().remove(&id);
+        self.unauthenticated.borrow_mut().remove(&id);
         self.entries.borrow_mut().remove(&id);
-        self.census.leave(ip);
+        self.counts.leave(ip);
         if self.entries.borrow().is_empty() {
             self.empty.notify_all();
         }
@@ -144,7 +145,7 @@ impl Registry {
 
     /// How many connections all shards have together.
     pub(crate) fn broker_connections(&self) -> usize {
-        self.census.total()
+        self.counts.total()
     }
 
     /// The number of open connections.
@@ -160,8 +161,12 @@ impl Registry {
         let credentials = image.scram_credentials();
         if !Rc::ptr_eq(&self.credentials.replace(Rc::clone(credentials)), credentials) {
             for entry in self.entries.borrow().values() {
-                if entry.login.get().is_some_and(|login| !login.rests_on(credentials)) {
-                    shard.metrics.add(Count::LoggedOut, 1);
+                if entry
+                    .sasl_session
+                    .get()
+                    .is_some_and(|sasl_session| !sasl_session.is_credential_current(credentials))
+                {
+                    shard.metrics.add(Count::SessionRevoked, 1);
                     entry.closer.shutdown(Shutdown::Both);
                 }
             }
@@ -202,29 +207,33 @@ impl Entry {
                 return Some(Count::SlowFrame);
             }
         }
-        if self.stranger_since.get().is_some_and(|since| now.since(since) > limits.login()) {
-            return Some(Count::SlowLogin);
+        if self
+            .unauthenticated_since
+            .get()
+            .is_some_and(|since| now.since(since) > limits.authentication_timeout())
+        {
+            return Some(Count::AuthenticationTimedOut);
         }
-        (now.since(self.last_beat.get()) > limits.idle()).then_some(Count::IdleClosed)
+        (now.since(self.last_activity.get()) > limits.idle()).then_some(Count::IdleClosed)
     }
 }
 
-impl Pulse {
+impl ConnectionHandle {
     /// Resets the idle timer after bytes were received or sent.
-    pub(crate) fn beat(&self, now: Nanos) {
-        self.entry.last_beat.set(now);
+    pub(crate) fn touch(&self, now: Nanos) {
+        self.entry.last_activity.set(now);
     }
 
     /// Attaches the SASL session, so that the connection is closed if its credential is revoked.
-    pub(crate) fn expect_login(&self, login: Rc<Login>) {
+    pub(crate) fn set_sasl_session(&self, sasl_session: Rc<SaslSession>) {
         // Set only once, before the first request.
-        let _first = self.entry.login.set(login);
+        let _first = self.entry.sasl_session.set(sasl_session);
     }
 
     /// Marks the connection as authenticated.
     pub(crate) fn admit(&self) {
-        if self.entry.stranger_since.take().is_some() {
-            self.shard.network.connections.strangers.borrow_mut().remove(&self.id);
+        if self.entry.unauthenticated_since.take().is_some() {
+            self.shard.network.connections.unauthenticated.borrow_mut().remove(&self.id);
         }
     }
 
@@ -241,7 +250,7 @@ impl Pulse {
     }
 }
 
-impl Drop for Pulse {
+impl Drop for ConnectionHandle {
     fn drop(&mut self) {
         self.shard.network.connections.leave(self.id, self.ip);
     }

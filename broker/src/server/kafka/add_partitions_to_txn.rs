@@ -17,51 +17,57 @@ use protocol::kafka::add_partitions_to_txn::{
 };
 use runtime::Nanos;
 
-use super::{Broken, Request};
-use crate::coordinators::transactions::{self, EPOCH_EACH, Joining, Producer, belongs};
-use crate::partitions::answer::Answer;
+use super::{Request, RequestError};
+use crate::coordinators::transactions::{
+    self, AddPartitionsParams, ProducerIdAndEpoch, TRANSACTION_V2, verification_result,
+};
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
 use crate::shard::Shard;
 
 /// Adds the partitions, or verifies that they are in the transaction.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<AddPartitionsToTxnRequest<'_>>()?;
     let version = request.version.number;
     if version >= 4 {
         // Only brokers send these versions.
-        if !rights.cluster(Operation::ClusterAction) {
-            return request.answer(&AddPartitionsToTxnResponse {
+        if !authorizer.authorize_cluster(Operation::ClusterAction) {
+            return request.encode_response(&AddPartitionsToTxnResponse {
                 error_code: ErrorCode::ClusterAuthorizationFailed,
                 ..AddPartitionsToTxnResponse::default()
             });
         }
-        return request.answer(&respond(&request.shard, &body, version, Nanos::ZERO).await);
+        return request
+            .encode_response(&respond(&request.shard, &body, version, Nanos::ZERO).await);
     }
     let topics = &body.v3_and_below_topics;
     let id = body.v3_and_below_transactional_id;
-    let refused = if rights.may(Operation::Write, ResourceType::TransactionalId, id) {
+    let rejected = if authorizer.authorize(Operation::Write, ResourceType::TransactionalId, id) {
         let image = request.shard.view.image();
         let names = topics.iter().map(|topic| topic.name);
-        let refused = rights.refused(Operation::Write, &image, names);
+        let rejected = authorizer.unauthorized_topics(Operation::Write, &image, names);
         // Either all partitions are added or none.
-        let code = |topic: &AddPartitionsToTxnTopic<'_>| match refused.contains(topic.name) {
+        let code = |topic: &AddPartitionsToTxnTopic<'_>| match rejected.contains(topic.name) {
             true => ErrorCode::TopicAuthorizationFailed,
             false => ErrorCode::OperationNotAttempted,
         };
         let each = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |_| topic));
-        (!refused.is_empty()).then(|| each.map(code).collect())
+        (!rejected.is_empty()).then(|| each.map(code).collect())
     } else {
         Some(vec![ErrorCode::TransactionalIdAuthorizationFailed; partition_count(topics)])
     };
-    match refused {
-        Some(codes) => request.answer(&AddPartitionsToTxnResponse {
+    match rejected {
+        Some(codes) => request.encode_response(&AddPartitionsToTxnResponse {
             results_by_topic_v3_and_below: results(topics, codes),
             ..AddPartitionsToTxnResponse::default()
         }),
         None => {
             let connected = request.caller.connected;
-            request.answer(&respond(&request.shard, &body, version, connected).await)
+            request.encode_response(&respond(&request.shard, &body, version, connected).await)
         }
     }
 }
@@ -79,7 +85,7 @@ pub(in crate::server) async fn respond<'a>(
         for transaction in &body.transactions {
             results.push(AddPartitionsToTxnResult {
                 transactional_id: transaction.transactional_id,
-                topic_results: of_broker(shard, transaction).await,
+                topic_results: handle_from_broker(shard, transaction).await,
             });
         }
         return AddPartitionsToTxnResponse {
@@ -87,13 +93,15 @@ pub(in crate::server) async fn respond<'a>(
             ..AddPartitionsToTxnResponse::default()
         };
     }
-    let producer =
-        Producer { id: body.v3_and_below_producer_id, epoch: body.v3_and_below_producer_epoch };
+    let producer = ProducerIdAndEpoch {
+        id: body.v3_and_below_producer_id,
+        epoch: body.v3_and_below_producer_epoch,
+    };
     let (id, topics) = (body.v3_and_below_transactional_id, &body.v3_and_below_topics);
     let codes = match check(shard, topics, true) {
         Some(codes) => codes,
         None => {
-            let joining = Joining { producer, version: 0, connected };
+            let joining = AddPartitionsParams { producer, version: 0, connected };
             let added = transactions::add(shard, id, joining, named(topics), true).await;
             let code = match added {
                 Err(ErrorCode::ProducerFenced) if version < 2 => ErrorCode::InvalidProducerEpoch,
@@ -109,23 +117,27 @@ pub(in crate::server) async fn respond<'a>(
 }
 
 /// Handles one transaction of a request that a partition leader sent on behalf of a producer.
-async fn of_broker<'a>(
+async fn handle_from_broker<'a>(
     shard: &Rc<Shard>,
     transaction: &AddPartitionsToTxnTransaction<'a>,
 ) -> Vec<AddPartitionsToTxnTopicResult<'a>> {
     let topics = &transaction.topics;
-    let producer = Producer { id: transaction.producer_id, epoch: transaction.producer_epoch };
+    let producer =
+        ProducerIdAndEpoch { id: transaction.producer_id, epoch: transaction.producer_epoch };
     let (id, count) = (transaction.transactional_id, partition_count(topics));
     let code = |outcome: Result<(), ErrorCode>| outcome.err().unwrap_or(ErrorCode::None);
     let codes = if transaction.verify_only {
         match transactions::verify(shard, id, producer, named(topics)).await {
-            Ok(found) => found.into_iter().map(|is_there| code(belongs(is_there))).collect(),
-            Err(refusal) => vec![refusal; count],
+            Ok(found) => {
+                found.into_iter().map(|is_there| code(verification_result(is_there))).collect()
+            }
+            Err(error_code) => vec![error_code; count],
         }
     } else if let Some(codes) = check(shard, topics, false) {
         codes
     } else {
-        let joining = Joining { producer, version: EPOCH_EACH, connected: Nanos::ZERO };
+        let joining =
+            AddPartitionsParams { producer, version: TRANSACTION_V2, connected: Nanos::ZERO };
         let added = transactions::add(shard, id, joining, named(topics), false).await;
         vec![code(added.map(drop)); count]
     };

@@ -10,18 +10,21 @@ use metadata::control::Refusal;
 use protocol::ErrorCode;
 use protocol::kafka::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 
-use super::{Broken, Request};
+use super::{Request, RequestError};
 use crate::cluster::quorum::{self, Change};
-use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, words};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, denied_message};
 
 /// Forwards the request to the controller.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<AddRaftVoterRequest<'_>>()?;
-    if !rights.cluster(Operation::Alter) {
-        return request.answer(&AddRaftVoterResponse {
+    if !authorizer.authorize_cluster(Operation::Alter) {
+        return request.encode_response(&AddRaftVoterResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed,
-            error_message: Some(words(ResourceType::Cluster)),
+            error_message: Some(denied_message(ResourceType::Cluster)),
             ..AddRaftVoterResponse::default()
         });
     }
@@ -38,11 +41,11 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             message: "Add voter request didn't include the endpoints".to_owned(),
         }),
     };
-    request.note(std::iter::once(body.voter_id.to_string().as_str()), [&outcome]);
-    let refusal = outcome.err();
-    request.answer(&AddRaftVoterResponse {
+    request.audit(std::iter::once(body.voter_id.to_string().as_str()), [&outcome]);
+    let api_error = outcome.err();
+    request.encode_response(&AddRaftVoterResponse {
         throttle_time_ms: 0,
-        error_code: refusal.as_ref().map_or(ErrorCode::None, |it| it.code),
-        error_message: refusal.as_ref().map(|it| &*it.message),
+        error_code: api_error.as_ref().map_or(ErrorCode::None, |it| it.code),
+        error_message: api_error.as_ref().map(|it| &*it.message),
     })
 }

@@ -9,36 +9,39 @@ use protocol::kafka::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryResult,
 };
 
-use super::{Broken, Request};
-use crate::controller::decide::{carry_out, decide, unexpected};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::controller_client::decide::{decide, run_valid, unexpected};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Alters the quotas. Responds once they are in effect on every shard of this broker.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<AlterClientQuotasRequest<'_>>()?;
     let mode = if body.validate_only { Mode::Validate } else { Mode::Apply };
-    let may = rights.check(Operation::AlterConfigs, ResourceType::Cluster, CLUSTER);
-    let items = body.entries.iter().map(|entry| may.clone().map(|()| command(entry)));
+    let authorized = authorizer.check(Operation::AlterConfigs, ResourceType::Cluster, CLUSTER);
+    let items = body.entries.iter().map(|entry| authorized.clone().map(|()| command(entry)));
     let alter = async |entries: Vec<AlterQuotas>| {
         let count = entries.len();
         match decide(&request.shard, Command::AlterQuotas(entries, mode)).await {
             Ok(Reply::AlteredQuotas(results)) => results,
             Ok(_) => vec![Err(unexpected()); count],
-            Err(refusal) => vec![Err(refusal); count],
+            Err(api_error) => vec![Err(api_error); count],
         }
     };
-    let results = carry_out(items, alter).await;
+    let results = run_valid(items, alter).await;
     if !body.validate_only {
         let names: Vec<String> = body.entries.iter().map(name).collect();
-        request.note(names.iter().map(String::as_str), &results);
+        request.audit(names.iter().map(String::as_str), &results);
     }
     let entries = body.entries.iter().zip(&results).map(|(entry, result)| EntryResult {
-        error_code: result.as_ref().err().map_or(ErrorCode::None, |refusal| refusal.code),
-        error_message: result.as_ref().err().map(|refusal| refusal.message.as_str()),
+        error_code: result.as_ref().err().map_or(ErrorCode::None, |api_error| api_error.code),
+        error_message: result.as_ref().err().map(|api_error| api_error.message.as_str()),
         entity: entry.entity.clone(),
     });
-    request.answer(&AlterClientQuotasResponse {
+    request.encode_response(&AlterClientQuotasResponse {
         entries: entries.collect(),
         ..AlterClientQuotasResponse::default()
     })

@@ -10,28 +10,31 @@ use protocol::kafka::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use super::{Broken, Request};
-use crate::controller::configs::{alter, target};
-use crate::controller::decide::carry_out;
-use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, may_configure};
+use super::{Request, RequestError};
+use crate::controller_client::configs::{alter, target};
+use crate::controller_client::decide::run_valid;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, authorize_configs};
 
 /// Alters the configs. Responds once they are in effect on every shard.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<AlterConfigsRequest<'_>>()?;
     let mode = if body.validate_only { Mode::Validate } else { Mode::Apply };
     let items = body.resources.iter().map(|resource| {
         let (kind, name) = (resource.resource_type, resource.resource_name);
-        may_configure(rights, Operation::AlterConfigs, kind, name)?;
+        authorize_configs(authorizer, Operation::AlterConfigs, kind, name)?;
         Ok(command(resource))
     });
     let change = async |commands| alter(&request.shard, commands, mode).await;
-    let results = carry_out(items, change).await;
+    let results = run_valid(items, change).await;
     if !body.validate_only {
-        request.note(body.resources.iter().map(|resource| resource.resource_name), &results);
+        request.audit(body.resources.iter().map(|resource| resource.resource_name), &results);
     }
     let responses = body.resources.iter().zip(&results).map(|(resource, result)| {
-        let (error_code, error_message) = told(result);
+        let (error_code, error_message) = code_and_message(result);
         AlterConfigsResourceResponse {
             error_code,
             error_message,
@@ -39,7 +42,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             resource_name: resource.resource_name,
         }
     });
-    request.answer(&AlterConfigsResponse {
+    request.encode_response(&AlterConfigsResponse {
         responses: responses.collect(),
         ..AlterConfigsResponse::default()
     })
@@ -59,9 +62,9 @@ fn command(resource: &AlterConfigsResource<'_>) -> AlterConfigs {
 }
 
 /// Converts a result to an error code and message.
-pub(super) fn told(result: &Result<(), Refusal>) -> (ErrorCode, Option<&str>) {
+pub(super) fn code_and_message(result: &Result<(), Refusal>) -> (ErrorCode, Option<&str>) {
     match result {
         Ok(()) => (ErrorCode::None, None),
-        Err(refusal) => (refusal.code, Some(&refusal.message)),
+        Err(api_error) => (api_error.code, Some(&api_error.message)),
     }
 }

@@ -13,31 +13,35 @@ use protocol::kafka::alter_partition_reassignments::{
 use protocol::{BrokerId, ErrorCode};
 
 use super::elect_leaders::unknown;
-use super::{Broken, Request};
-use crate::controller::decide::{decide, image_with, unexpected};
-use crate::partitions::answer::Answer;
+use super::{Request, RequestError};
+use crate::controller_client::decide::{decide, image_with, unexpected};
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
 
 /// Starts or cancels the reassignments.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<AlterPartitionReassignmentsRequest<'_>>()?;
-    let may = rights.check(Operation::Alter, ResourceType::Cluster, CLUSTER);
+    let authorized = authorizer.check(Operation::Alter, ResourceType::Cluster, CLUSTER);
     let named = || body.topics.iter().flat_map(|it| it.partitions.iter().map(|one| (it.name, one)));
     let has = |image: &Image| {
-        may.is_err()
+        authorized.is_err()
             || named().all(|(name, one)| scatter::find(image, name, one.partition_index).is_some())
     };
     let image = image_with(&request.shard, has).await;
     let mut reassignments = Vec::new();
     // The local validation result of each partition, in request order.
-    let mut verdicts: Vec<Result<(), Refusal>> = Vec::new();
+    let mut outcomes: Vec<Result<(), Refusal>> = Vec::new();
     for topic in &body.topics {
         for partition in &topic.partitions {
-            let free = body.allow_replication_factor_change;
-            let reassignment =
-                may.clone().and_then(|()| reassignment(&image, topic.name, partition, free));
-            verdicts.push(reassignment.map(|reassignment| reassignments.push(reassignment)));
+            let allow_factor_change = body.allow_replication_factor_change;
+            let reassignment = authorized
+                .clone()
+                .and_then(|()| reassignment(&image, topic.name, partition, allow_factor_change));
+            outcomes.push(reassignment.map(|reassignment| reassignments.push(reassignment)));
         }
     }
     let count = reassignments.len();
@@ -47,37 +51,39 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         match decide(&request.shard, Command::Reassign(reassignments)).await {
             Ok(Reply::Reassigned(results)) => results,
             Ok(_) => vec![Err(unexpected()); count],
-            Err(refusal) => vec![Err(refusal); count],
+            Err(api_error) => vec![Err(api_error); count],
         }
     };
     let mut decided = decided.into_iter();
-    for verdict in verdicts.iter_mut().filter(|verdict| verdict.is_ok()) {
-        *verdict = decided.next().unwrap_or_else(|| Err(unexpected()));
+    for outcome in outcomes.iter_mut().filter(|outcome| outcome.is_ok()) {
+        *outcome = decided.next().unwrap_or_else(|| Err(unexpected()));
     }
     let names = body.topics.iter().flat_map(|it| it.partitions.iter().map(|_| it.name));
-    request.note(names, &verdicts);
-    let mut verdicts = verdicts.iter();
+    request.audit(names, &outcomes);
+    let mut outcomes = outcomes.iter();
     let responses = body.topics.iter().map(|topic| ReassignableTopicResponse {
         name: topic.name,
         partitions: topic
             .partitions
             .iter()
-            .zip(&mut verdicts)
-            .map(|(partition, verdict)| {
-                let refusal = verdict.as_ref().err();
+            .zip(&mut outcomes)
+            .map(|(partition, outcome)| {
+                let api_error = outcome.as_ref().err();
                 ReassignablePartitionResponse {
                     partition_index: partition.partition_index,
-                    error_code: refusal.map_or(ErrorCode::None, |refusal| refusal.code),
-                    error_message: refusal.map(|refusal| refusal.message.as_str()),
+                    error_code: api_error.map_or(ErrorCode::None, |api_error| api_error.code),
+                    error_message: api_error.map(|api_error| api_error.message.as_str()),
                 }
             })
             .collect(),
     });
-    request.answer(&AlterPartitionReassignmentsResponse {
+    request.encode_response(&AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: body.allow_replication_factor_change,
         responses: responses.collect(),
-        error_code: may.as_ref().map_or_else(|refusal| refusal.code, |()| ErrorCode::None),
-        error_message: may.as_ref().err().map(|refusal| refusal.message.as_str()),
+        error_code: authorized
+            .as_ref()
+            .map_or_else(|api_error| api_error.code, |()| ErrorCode::None),
+        error_message: authorized.as_ref().err().map(|api_error| api_error.message.as_str()),
         ..AlterPartitionReassignmentsResponse::default()
     })
 }
@@ -85,19 +91,19 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
 fn reassignment(
     image: &Image,
     topic: &str,
-    wanted: &ReassignablePartition,
-    free: bool,
+    requested: &ReassignablePartition,
+    allow_factor_change: bool,
 ) -> Result<Reassignment, Refusal> {
-    let partition = scatter::find(image, topic, wanted.partition_index).ok_or_else(unknown)?;
-    let refuse = |message: &str| {
+    let partition = scatter::find(image, topic, requested.partition_index).ok_or_else(unknown)?;
+    let reject = |message: &str| {
         Err(Refusal { code: ErrorCode::InvalidReplicaAssignment, message: message.to_owned() })
     };
-    let Some(replicas) = &wanted.replicas else {
+    let Some(replicas) = &requested.replicas else {
         return Ok(Reassignment { partition, target: None });
     };
-    let held = image.partition(partition.topic, partition.index).ok_or_else(unknown)?;
-    let settled = held.replicas.len() - held.adding.len();
-    if !free && replicas.len() != settled {
+    let current = image.partition(partition.topic, partition.index).ok_or_else(unknown)?;
+    let settled = current.replicas.len() - current.adding.len();
+    if !allow_factor_change && replicas.len() != settled {
         return Err(Refusal {
             code: ErrorCode::InvalidReplicationFactor,
             message: format!(
@@ -109,6 +115,6 @@ fn reassignment(
     let target: Option<Vec<BrokerId>> = replicas.iter().map(|id| BrokerId::new(*id)).collect();
     match target {
         Some(target) => Ok(Reassignment { partition, target: Some(target) }),
-        None => refuse("The replica list contains a negative broker id."),
+        None => reject("The replica list contains a negative broker id."),
     }
 }

@@ -13,32 +13,35 @@ use protocol::kafka::alter_replica_log_dirs::{
     AlterReplicaLogDirsResponse,
 };
 
-use super::{Broken, Request};
-use crate::partitions::answer::Answer;
+use super::{Request, RequestError};
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
 
 /// Reports for each replica whether it is in the requested directory. If a replica is listed twice,
 /// the last entry wins.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<AlterReplicaLogDirsRequest<'_>>()?;
     let shard = &request.shard;
     let image = shard.view.image();
-    let here = shard.config.dir.to_string_lossy();
+    let data_dir = shard.config.dir.to_string_lossy();
     let fenced = shard.store.fenced().is_some();
-    let may = rights.cluster(Operation::Alter);
+    let is_authorized = authorizer.authorize_cluster(Operation::Alter);
     let mut results: BTreeMap<&str, BTreeMap<i32, ErrorCode>> = BTreeMap::new();
     for dir in &body.dirs {
         for topic in &dir.topics {
             let partitions = results.entry(topic.name).or_default();
             for &index in &topic.partitions {
                 let code = match scatter::find(&image, topic.name, index) {
-                    _ if !may => ErrorCode::ClusterAuthorizationFailed,
-                    _ if dir.path != here => ErrorCode::LogDirNotFound,
+                    _ if !is_authorized => ErrorCode::ClusterAuthorizationFailed,
+                    _ if dir.path != data_dir => ErrorCode::LogDirNotFound,
                     _ if fenced => ErrorCode::KafkaStorageError,
                     None => ErrorCode::UnknownTopicOrPartition,
-                    Some(id) if shard.view.home(id).is_some() => ErrorCode::None,
-                    Some(id) => shard.view.absent(id),
+                    Some(id) if shard.view.owner(id).is_some() => ErrorCode::None,
+                    Some(id) => shard.view.not_served_error(id),
                 };
                 partitions.insert(index, code);
             }
@@ -52,7 +55,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         topic_name,
         partitions: partitions.into_iter().map(partition).collect(),
     };
-    request.answer(&AlterReplicaLogDirsResponse {
+    request.encode_response(&AlterReplicaLogDirsResponse {
         results: results.into_iter().map(topic).collect(),
         ..AlterReplicaLogDirsResponse::default()
     })

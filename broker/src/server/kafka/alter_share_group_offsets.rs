@@ -10,20 +10,23 @@ use protocol::kafka::alter_share_group_offsets::{
     AlteredShareTopic,
 };
 
-use super::{Broken, Request};
+use super::{Request, RequestError};
 use crate::coordinators::{groups, shares};
-use crate::partitions::answer::Answer;
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
 
 /// Sets the start offset of each partition.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<AlterShareGroupOffsetsRequest<'_>>()?;
     let (shard, group) = (&request.shard, body.group_id);
     let image = shard.view.image();
     let names = body.topics.iter().map(|topic| topic.topic_name);
-    let refused = rights.refused(Operation::Read, &image, names);
-    let noted = body.topics.iter().filter(|it| !refused.contains(it.topic_name));
+    let rejected = authorizer.unauthorized_topics(Operation::Read, &image, names);
+    let noted = body.topics.iter().filter(|it| !rejected.contains(it.topic_name));
     let noted = noted.filter_map(|topic| {
         let known = image.topic_by_name(topic.topic_name)?;
         let valid = topic.partitions.iter().filter(|it| it.start_offset >= 0);
@@ -34,14 +37,14 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         let partitions = u32::try_from((0..).take_while(|it| valid.contains(it)).count()).ok()?;
         Some((known.id, Some((topic.topic_name.to_owned(), partitions))))
     });
-    let allowed = match rights.may(Operation::Read, ResourceType::Group, group) {
+    let allowed = match authorizer.authorize(Operation::Read, ResourceType::Group, group) {
         true if group.is_empty() => Err(ErrorCode::InvalidGroupId),
-        true => groups::note_topics(shard, group, noted.collect()).await,
+        true => groups::update_initialized_topics(shard, group, noted.collect()).await,
         false => Err(ErrorCode::GroupAuthorizationFailed),
     };
     if let Err(error_code) = allowed {
-        request.note_codes(std::iter::once((group, error_code)));
-        return request.answer(&AlterShareGroupOffsetsResponse {
+        request.audit_codes(std::iter::once((group, error_code)));
+        return request.encode_response(&AlterShareGroupOffsetsResponse {
             error_code,
             ..AlterShareGroupOffsetsResponse::default()
         });
@@ -49,16 +52,18 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let mut responses = Vec::with_capacity(body.topics.len());
     for topic in &body.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for wanted in &topic.partitions {
-            let id = scatter::find(&image, topic.topic_name, wanted.partition_index);
+        for requested in &topic.partitions {
+            let id = scatter::find(&image, topic.topic_name, requested.partition_index);
             let set = match id {
-                _ if refused.contains(topic.topic_name) => Err(ErrorCode::TopicAuthorizationFailed),
+                _ if rejected.contains(topic.topic_name) => {
+                    Err(ErrorCode::TopicAuthorizationFailed)
+                }
                 None => Err(ErrorCode::UnknownTopicOrPartition),
-                Some(_) if wanted.start_offset < 0 => Err(ErrorCode::InvalidRequest),
-                Some(id) => shares::set_start(shard, group, id, wanted.start_offset).await,
+                Some(_) if requested.start_offset < 0 => Err(ErrorCode::InvalidRequest),
+                Some(id) => shares::set_start(shard, group, id, requested.start_offset).await,
             };
             partitions.push(AlteredSharePartition {
-                partition_index: wanted.partition_index,
+                partition_index: requested.partition_index,
                 error_code: set.err().unwrap_or(ErrorCode::None),
                 ..AlteredSharePartition::default()
             });
@@ -67,8 +72,8 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         responses.push(AlteredShareTopic { topic_name: topic.topic_name, topic_id, partitions });
     }
     let codes = responses.iter().flat_map(|it| it.partitions.iter().map(|one| one.error_code));
-    request.note_codes(codes.map(|code| (group, code)));
-    request.answer(&AlterShareGroupOffsetsResponse {
+    request.audit_codes(codes.map(|code| (group, code)));
+    request.encode_response(&AlterShareGroupOffsetsResponse {
         responses,
         ..AlterShareGroupOffsetsResponse::default()
     })

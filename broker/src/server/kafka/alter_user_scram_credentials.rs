@@ -16,25 +16,28 @@ use protocol::kafka::alter_user_scram_credentials::{
 };
 use security::scram;
 
-use super::{Broken, Request};
-use crate::controller::decide::{decide, unexpected};
-use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, words};
+use super::{Request, RequestError};
+use crate::controller_client::decide::{decide, unexpected};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, denied_message};
 
 /// Forwards the changes to the controller.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<AlterUserScramCredentialsRequest<'_>>()?;
-    if !rights.cluster(Operation::Alter) {
+    if !authorizer.authorize_cluster(Operation::Alter) {
         let deleted = body.deletions.iter().map(|it| it.name);
         let names: BTreeSet<&str> =
             deleted.chain(body.upsertions.iter().map(|it| it.name)).collect();
-        let refused = names.into_iter().map(|user| AlterUserScramCredentialsResult {
+        let rejected = names.into_iter().map(|user| AlterUserScramCredentialsResult {
             user,
             error_code: ErrorCode::ClusterAuthorizationFailed,
-            error_message: Some(words(ResourceType::Cluster)),
+            error_message: Some(denied_message(ResourceType::Cluster)),
         });
-        return request.answer(&AlterUserScramCredentialsResponse {
-            results: refused.collect(),
+        return request.encode_response(&AlterUserScramCredentialsResponse {
+            results: rejected.collect(),
             ..AlterUserScramCredentialsResponse::default()
         });
     }
@@ -58,24 +61,25 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         users.dedup();
         users
     };
-    let for_all =
-        |refusal: Refusal| users.iter().map(|user| (user.clone(), Err(refusal.clone()))).collect();
+    let for_all = |api_error: Refusal| {
+        users.iter().map(|user| (user.clone(), Err(api_error.clone()))).collect()
+    };
     let results: Vec<(String, Result<(), Refusal>)> =
         match decide(&request.shard, Command::AlterScram(alter)).await {
             Ok(Reply::AlteredScram(results)) => results,
             Ok(_) => for_all(unexpected()),
-            Err(refusal) => for_all(refusal),
+            Err(api_error) => for_all(api_error),
         };
-    request.note(results.iter().map(|(user, _)| user.as_str()), results.iter().map(|(_, it)| it));
+    request.audit(results.iter().map(|(user, _)| user.as_str()), results.iter().map(|(_, it)| it));
     let results = results.iter().map(|(user, result)| match result {
         Ok(()) => AlterUserScramCredentialsResult { user, ..Default::default() },
-        Err(refusal) => AlterUserScramCredentialsResult {
+        Err(api_error) => AlterUserScramCredentialsResult {
             user,
-            error_code: refusal.code,
-            error_message: Some(&refusal.message),
+            error_code: api_error.code,
+            error_message: Some(&api_error.message),
         },
     });
-    request.answer(&AlterUserScramCredentialsResponse {
+    request.encode_response(&AlterUserScramCredentialsResponse {
         results: results.collect(),
         ..AlterUserScramCredentialsResponse::default()
     })

@@ -14,22 +14,25 @@ use protocol::kafka::api_versions::{
 };
 use protocol::wire::{Version, Wire};
 
-use super::{Broken, Request, with_length};
-use crate::partitions::answer::Answer;
-use crate::server::account::Account;
-use crate::shard::view::Node;
+use super::{Request, RequestError, with_length};
+use crate::partitions::response::EncodedResponse;
+use crate::server::client_quotas::ClientQuotas;
+use crate::shard::view::NodeInfo;
 
 /// Lists every supported API and its version range.
-pub(super) async fn handle(request: &Request) -> Result<Answer, Broken> {
+pub(super) async fn handle(request: &Request) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ApiVersionsRequest<'_>>()?;
     let named = request.version.number < 3
         || (is_software_name(body.client_software_name)
             && is_software_name(body.client_software_version));
-    let meant =
-        if named { meant(&body, &request.shard.node) } else { Err(ErrorCode::InvalidRequest) };
-    let throttle_time_ms = request.held_back(Account::held_back);
-    if let Err(error_code) = meant {
-        return request.answer(&ApiVersionsResponse {
+    let checked = if named {
+        check_target(&body, &request.shard.node)
+    } else {
+        Err(ErrorCode::InvalidRequest)
+    };
+    let throttle_time_ms = request.throttle_time_ms(ClientQuotas::throttle_time);
+    if let Err(error_code) = checked {
+        return request.encode_response(&ApiVersionsResponse {
             error_code,
             throttle_time_ms,
             ..ApiVersionsResponse::default()
@@ -49,11 +52,11 @@ pub(super) async fn handle(request: &Request) -> Result<Answer, Broken> {
         FinalizedFeatureKey { name, max_version_level: level, min_version_level: level }
     });
     // Clients before version 4 fail on a minimum feature version of 0 (KAFKA-17011).
-    let knows_zero = request.version.number >= 4;
-    request.answer(&ApiVersionsResponse {
+    let accepts_zero = request.version.number >= 4;
+    request.encode_response(&ApiVersionsResponse {
         api_keys,
         throttle_time_ms,
-        supported_features: if knows_zero { supported.collect() } else { Vec::new() },
+        supported_features: if accepts_zero { supported.collect() } else { Vec::new() },
         finalized_features_epoch: image.version().get(),
         finalized_features: finalized.collect(),
         ..ApiVersionsResponse::default()
@@ -61,7 +64,7 @@ pub(super) async fn handle(request: &Request) -> Result<Answer, Broken> {
 }
 
 /// Checks the cluster id and broker id that the client expects. Both or neither must be given.
-fn meant(body: &ApiVersionsRequest<'_>, node: &Node) -> Result<(), ErrorCode> {
+fn check_target(body: &ApiVersionsRequest<'_>, node: &NodeInfo) -> Result<(), ErrorCode> {
     match (body.cluster_id, body.node_id) {
         (None, -1) => Ok(()),
         (None, _) | (Some(_), -1) => Err(ErrorCode::InvalidRequest),
@@ -73,7 +76,7 @@ fn meant(body: &ApiVersionsRequest<'_>, node: &Node) -> Result<(), ErrorCode> {
 }
 
 /// Responds to an unsupported request version with the supported range.
-pub(super) fn unknown_version(correlation_id: i32) -> Result<Answer, Broken> {
+pub(super) fn unknown_version(correlation_id: i32) -> Result<EncodedResponse, RequestError> {
     let body = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion,
         api_keys: vec![advertised(Api::ApiVersions)],
@@ -82,7 +85,7 @@ pub(super) fn unknown_version(correlation_id: i32) -> Result<Answer, Broken> {
     let mut bytes = vec![0; 4];
     bytes.extend_from_slice(&correlation_id.to_be_bytes());
     body.encode(&mut bytes, Version { number: 0, flexible: false })?;
-    Ok(Answer::new(with_length(bytes, 0)))
+    Ok(EncodedResponse::new(with_length(bytes, 0)))
 }
 
 fn advertised(api: Api) -> ApiVersion {

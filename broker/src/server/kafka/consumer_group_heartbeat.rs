@@ -16,31 +16,39 @@ use protocol::kafka::consumer_group_heartbeat::{
     HeartbeatTopicPartitions,
 };
 
-use super::{Broken, Request};
-use crate::coordinators::groups::{self, AWAY, Assignor, HeartbeatRequest, LEAVE, Refusal, Told};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::coordinators::groups::{
+    self, Assignor, ConsumerHeartbeatResult, GroupError, HeartbeatRequest, LEAVE_GROUP_EPOCH,
+    LEAVE_GROUP_STATIC_EPOCH,
+};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Passes the heartbeat to the group coordinator. The response reflects only persisted state.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ConsumerGroupHeartbeatRequest<'_>>()?;
     let names = body.subscribed_topic_names.iter().flatten().copied();
-    let may = may_be_member(request, rights, body.group_id, names);
-    let told = match may.and_then(|()| check(request, &body)) {
-        Err(refusal) => Told::refused(refusal),
-        Ok(()) => groups::consumer_heartbeat(&request.shard, command(request, rights, &body)).await,
+    let allowed = authorize_member(request, authorizer, body.group_id, names);
+    let outcome = match allowed.and_then(|()| check(request, &body)) {
+        Err(api_error) => ConsumerHeartbeatResult::error(api_error),
+        Ok(()) => {
+            groups::consumer_heartbeat(&request.shard, command(request, authorizer, &body)).await
+        }
     };
-    let assignment = told.assignment.as_ref().map(|partitions| HeartbeatAssignment {
+    let assignment = outcome.assignment.as_ref().map(|partitions| HeartbeatAssignment {
         topic_partitions: groups::by_topic(partitions)
             .map(|(topic_id, partitions)| HeartbeatTopicPartitions { topic_id, partitions })
             .collect(),
     });
-    request.answer(&ConsumerGroupHeartbeatResponse {
-        error_code: told.code,
-        error_message: told.message,
-        member_id: Some(told.member_id.as_str()).filter(|id| !id.is_empty()),
-        member_epoch: told.epoch,
-        heartbeat_interval_ms: i32::try_from(told.interval.as_millis()).unwrap_or(i32::MAX),
+    request.encode_response(&ConsumerGroupHeartbeatResponse {
+        error_code: outcome.code,
+        error_message: outcome.message,
+        member_id: Some(outcome.member_id.as_str()).filter(|id| !id.is_empty()),
+        member_epoch: outcome.epoch,
+        heartbeat_interval_ms: i32::try_from(outcome.interval.as_millis()).unwrap_or(i32::MAX),
         assignment,
         ..ConsumerGroupHeartbeatResponse::default()
     })
@@ -48,28 +56,30 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
 
 /// Checks that the client may read the group and describe the subscribed topics, so that
 /// subscribing does not reveal whether a topic exists.
-pub(super) fn may_be_member<'a>(
+pub(super) fn authorize_member<'a>(
     request: &Request,
-    rights: &Rights,
+    authorizer: &Authorizer,
     group: &str,
     names: impl Iterator<Item = &'a str>,
-) -> Result<(), Refusal> {
-    if !rights.may(Operation::Read, ResourceType::Group, group) {
+) -> Result<(), GroupError> {
+    if !authorizer.authorize(Operation::Read, ResourceType::Group, group) {
         return Err(ErrorCode::GroupAuthorizationFailed.into());
     }
-    let refused = rights.refused(Operation::Describe, &request.shard.view.image(), names);
-    if refused.is_empty() { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed.into()) }
+    let rejected =
+        authorizer.unauthorized_topics(Operation::Describe, &request.shard.view.image(), names);
+    if rejected.is_empty() { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed.into()) }
 }
 
 /// Validates the request without the group's state, in the same order as Kafka.
-fn check(request: &Request, body: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
-    let bad = |message| Err(Refusal { code: ErrorCode::InvalidRequest, message });
+fn check(request: &Request, body: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), GroupError> {
+    let bad = |message| Err(GroupError { code: ErrorCode::InvalidRequest, message });
     let settings = &request.shard.groups.settings;
     if request.shard.view.image().feature(GROUP_VERSION).unwrap_or(0) < 1 {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
-    let needs_id =
-        request.version.number >= 1 || body.member_epoch > 0 || body.member_epoch == LEAVE;
+    let needs_id = request.version.number >= 1
+        || body.member_epoch > 0
+        || body.member_epoch == LEAVE_GROUP_EPOCH;
     if needs_id && body.member_id.is_empty() {
         return bad("MemberId can't be empty.");
     }
@@ -96,14 +106,16 @@ fn check(request: &Request, body: &ConsumerGroupHeartbeatRequest<'_>) -> Result<
                 );
             }
         }
-        AWAY if body.instance_id.is_none() => return bad("InstanceId can't be null."),
-        LEAVE | AWAY | 1.. => {}
+        LEAVE_GROUP_STATIC_EPOCH if body.instance_id.is_none() => {
+            return bad("InstanceId can't be null.");
+        }
+        LEAVE_GROUP_EPOCH | LEAVE_GROUP_STATIC_EPOCH | 1.. => {}
         _ => return bad("MemberEpoch is invalid."),
     }
     if let Some(name) = body.server_assignor {
         let known = Assignor::new(name);
-        if !known.is_some_and(|one| settings.consumer_rules.assignors.contains(&one)) {
-            return Err(Refusal {
+        if !known.is_some_and(|one| settings.consumer_config.assignors.contains(&one)) {
+            return Err(GroupError {
                 code: ErrorCode::UnsupportedAssignor,
                 message: "ServerAssignor is not supported. Supported assignors: uniform, range.",
             });
@@ -125,7 +137,7 @@ fn names_bytes(body: &ConsumerGroupHeartbeatRequest<'_>) -> usize {
 
 fn command(
     request: &Request,
-    rights: &Rights,
+    authorizer: &Authorizer,
     body: &ConsumerGroupHeartbeatRequest<'_>,
 ) -> HeartbeatRequest {
     let text = |text: Option<&str>| text.map(str::to_owned);
@@ -142,10 +154,10 @@ fn command(
         client_id: request.client_id().to_owned(),
         client_host: request.client_host(),
         rebalance_timeout: u64::try_from(body.rebalance_timeout_ms).ok().map(Duration::from_millis),
-        names: names.map(|names| names.iter().map(|name| (*name).to_owned()).collect()),
-        expression: text(body.subscribed_topic_regex),
+        topic_names: names.map(|names| names.iter().map(|name| (*name).to_owned()).collect()),
+        topic_regex: text(body.subscribed_topic_regex),
         assignor: text(body.server_assignor),
         owned,
-        who: rights.who(),
+        who: authorizer.subject(),
     }
 }

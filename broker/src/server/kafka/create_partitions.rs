@@ -8,26 +8,29 @@ use protocol::kafka::create_partitions::{
     CreatePartitionsTopicResult,
 };
 
-use super::{Broken, Request};
-use crate::controller::topics;
-use crate::partitions::answer::Answer;
-use crate::server::account::mutations::{Enforcement, apply_within_quota};
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::controller_client::topics;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
+use crate::server::client_quotas::mutations::{Enforcement, apply_within_quota};
 
 /// Adds the partitions. Responds once they are visible on every shard.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<CreatePartitionsRequest<'_>>()?;
     let mode = if body.validate_only { Mode::Validate } else { Mode::Apply };
     let items = body.topics.iter().map(|topic| {
-        rights.check(Operation::Alter, ResourceType::Topic, topic.name)?;
+        authorizer.check(Operation::Alter, ResourceType::Topic, topic.name)?;
         Ok(command(topic))
     });
-    let grow = async |commands| topics::grow(&request.shard, commands, mode).await;
+    let grow = async |commands| topics::add_partitions(&request.shard, commands, mode).await;
     let enforcement = Enforcement::for_version(request.version.number, 3);
-    let (shard, account) = (&request.shard, request.account.as_deref());
-    let results = apply_within_quota(shard, account, mode, enforcement, items, grow).await;
+    let (shard, client_quotas) = (&request.shard, request.client_quotas.as_deref());
+    let results = apply_within_quota(shard, client_quotas, mode, enforcement, items, grow).await;
     if !body.validate_only {
-        request.note(body.topics.iter().map(|topic| topic.name), &results);
+        request.audit(body.topics.iter().map(|topic| topic.name), &results);
     }
     let results = body.topics.iter().zip(&results).map(|(topic, result)| match result {
         Ok(()) => CreatePartitionsTopicResult {
@@ -35,21 +38,21 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             error_code: ErrorCode::None,
             error_message: None,
         },
-        Err(refusal) => CreatePartitionsTopicResult {
+        Err(api_error) => CreatePartitionsTopicResult {
             name: topic.name,
-            error_code: refusal.code,
-            error_message: Some(&refusal.message),
+            error_code: api_error.code,
+            error_message: Some(&api_error.message),
         },
     });
-    request.answer(&CreatePartitionsResponse {
+    request.encode_response(&CreatePartitionsResponse {
         results: results.collect(),
         ..CreatePartitionsResponse::default()
     })
 }
 
 fn command(topic: &CreatePartitionsTopic<'_>) -> AddPartitions {
-    let by_hand = topic.assignments.as_ref().map(|assignments| {
+    let manual = topic.assignments.as_ref().map(|assignments| {
         assignments.iter().map(|assignment| assignment.broker_ids.clone()).collect()
     });
-    AddPartitions { topic: topic.name.to_owned(), count: topic.count, assignments: by_hand }
+    AddPartitions { topic: topic.name.to_owned(), count: topic.count, assignments: manual }
 }

@@ -1,7 +1,7 @@
 //! CreateTopics (key 19), versions 0 to 7: create topics, or say what would come of it.
 
 use metadata::acl::{CLUSTER, Operation, ResourceType};
-use metadata::config::Described;
+use metadata::config::DescribedConfig;
 use metadata::control::{CreatedTopic, Mode, NewTopic, Refusal};
 use protocol::ErrorCode;
 use protocol::kafka::create_topics::{
@@ -9,30 +9,34 @@ use protocol::kafka::create_topics::{
     CreateTopicsResponse,
 };
 
-use super::{Broken, Request};
-use crate::controller::topics;
-use crate::partitions::answer::Answer;
-use crate::server::account::mutations::{Enforcement, apply_within_quota};
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::controller_client::topics;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
+use crate::server::client_quotas::mutations::{Enforcement, apply_within_quota};
 use crate::shard::settings;
 
 /// Creates the topics. Responds once they are visible on every shard.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<CreateTopicsRequest<'_>>()?;
     let mode = if body.validate_only { Mode::Validate } else { Mode::Apply };
-    let may_all = rights.sees(Operation::Create, ResourceType::Cluster, CLUSTER);
+    let has_cluster_permission =
+        authorizer.is_allowed(Operation::Create, ResourceType::Cluster, CLUSTER);
     let items = body.topics.iter().map(|topic| {
-        if !may_all {
-            rights.check(Operation::Create, ResourceType::Topic, topic.name)?;
+        if !has_cluster_permission {
+            authorizer.check(Operation::Create, ResourceType::Topic, topic.name)?;
         }
         Ok(command(topic))
     });
     let create = async |commands| topics::create(&request.shard, commands, mode).await;
     let enforcement = Enforcement::for_version(request.version.number, 6);
-    let (shard, account) = (&request.shard, request.account.as_deref());
-    let results = apply_within_quota(shard, account, mode, enforcement, items, create).await;
+    let (shard, client_quotas) = (&request.shard, request.client_quotas.as_deref());
+    let results = apply_within_quota(shard, client_quotas, mode, enforcement, items, create).await;
     if !body.validate_only {
-        request.note(body.topics.iter().map(|topic| topic.name), &results);
+        request.audit(body.topics.iter().map(|topic| topic.name), &results);
     }
     let image = request.shard.view.image();
     let layers = settings::layers(&request.shard, &image);
@@ -40,12 +44,13 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         result.as_ref().map(|created| (created, layers.describe_topic(Some(&created.configs))))
     });
     let described: Vec<_> = described.collect();
-    let answers = body.topics.iter().zip(&described).map(|(topic, result)| {
-        let may_know = rights.sees(Operation::DescribeConfigs, ResourceType::Topic, topic.name);
-        answer(topic.name, result, may_know)
+    let responses = body.topics.iter().zip(&described).map(|(topic, result)| {
+        let may_describe_configs =
+            authorizer.is_allowed(Operation::DescribeConfigs, ResourceType::Topic, topic.name);
+        topic_result(topic.name, result, may_describe_configs)
     });
-    request.answer(&CreateTopicsResponse {
-        topics: answers.collect(),
+    request.encode_response(&CreateTopicsResponse {
+        topics: responses.collect(),
         ..CreateTopicsResponse::default()
     })
 }
@@ -68,24 +73,24 @@ fn command(topic: &CreatableTopic<'_>) -> NewTopic {
     }
 }
 
-fn answer<'a>(
+fn topic_result<'a>(
     name: &'a str,
-    result: &'a Result<(&'a CreatedTopic, Vec<Described>), &'a Refusal>,
-    may_know: bool,
+    result: &'a Result<(&'a CreatedTopic, Vec<DescribedConfig>), &'a Refusal>,
+    may_describe_configs: bool,
 ) -> CreatableTopicResult<'a> {
     let (created, configs) = match result {
         Ok(created) => created,
-        Err(refusal) => {
+        Err(api_error) => {
             return CreatableTopicResult {
                 name,
-                error_code: refusal.code,
-                error_message: Some(&refusal.message),
+                error_code: api_error.code,
+                error_message: Some(&api_error.message),
                 configs: Some(Vec::new()),
                 ..CreatableTopicResult::default()
             };
         }
     };
-    if !may_know {
+    if !may_describe_configs {
         return CreatableTopicResult {
             name,
             topic_id: created.id,

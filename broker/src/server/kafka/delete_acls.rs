@@ -8,61 +8,65 @@ use protocol::kafka::delete_acls::{
     DeleteAclsResponse,
 };
 
-use super::describe_acls::{Asked, filter};
-use super::{Broken, Request};
-use crate::controller::decide::{carry_out, decide, unexpected};
-use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, disabled};
+use super::describe_acls::{RawAclFilter, filter};
+use super::{Request, RequestError};
+use crate::controller_client::decide::{decide, run_valid, unexpected};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, disabled};
 
 /// Removes the ACLs. Responds once they are gone from every shard of this broker.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DeleteAclsRequest<'_>>()?;
-    let may = if rights.are_checked() {
-        rights.check(Operation::Alter, ResourceType::Cluster, CLUSTER)
+    let allowed = if authorizer.is_enabled() {
+        authorizer.check(Operation::Alter, ResourceType::Cluster, CLUSTER)
     } else {
         Err(disabled())
     };
-    let items = body.filters.iter().map(|one| may.clone().and_then(|()| filter(&asked(one))));
+    let items =
+        body.filters.iter().map(|one| allowed.clone().and_then(|()| filter(&raw_filter(one))));
     let delete = async |filters: Vec<AclFilter>| {
         let count = filters.len();
         match decide(&request.shard, Command::DeleteAcls(filters)).await {
             Ok(Reply::DeletedAcls(results)) => results,
             Ok(_) => vec![Err(unexpected()); count],
-            Err(refusal) => vec![Err(refusal); count],
+            Err(api_error) => vec![Err(api_error); count],
         }
     };
-    let results: Vec<Result<Vec<Acl>, Refusal>> = carry_out(items, delete).await;
-    let mut noted = Vec::new();
+    let results: Vec<Result<Vec<Acl>, Refusal>> = run_valid(items, delete).await;
+    let mut audited = Vec::new();
     for (one, result) in body.filters.iter().zip(&results) {
         let name = one.resource_name_filter.unwrap_or("*");
         match result {
             Ok(rules) if rules.is_empty() => {
-                noted.push((format!("no ACL matches {name}"), ErrorCode::None));
+                audited.push((format!("no ACL matches {name}"), ErrorCode::None));
             }
-            Ok(rules) => noted.extend(rules.iter().map(|it| (it.to_string(), ErrorCode::None))),
-            Err(refusal) => noted.push((name.to_owned(), refusal.code)),
+            Ok(rules) => audited.extend(rules.iter().map(|it| (it.to_string(), ErrorCode::None))),
+            Err(api_error) => audited.push((name.to_owned(), api_error.code)),
         }
     }
-    request.note_codes(noted.iter().map(|(words, code)| (words.as_str(), *code)));
+    request.audit_codes(audited.iter().map(|(text, code)| (text.as_str(), *code)));
     let filter_results = results.iter().map(|result| match result {
         Ok(removed) => DeleteAclsFilterResult {
             matching_acls: removed.iter().map(matching).collect(),
             ..DeleteAclsFilterResult::default()
         },
-        Err(refusal) => DeleteAclsFilterResult {
-            error_code: refusal.code,
-            error_message: Some(&refusal.message),
+        Err(api_error) => DeleteAclsFilterResult {
+            error_code: api_error.code,
+            error_message: Some(&api_error.message),
             matching_acls: Vec::new(),
         },
     });
-    request.answer(&DeleteAclsResponse {
+    request.encode_response(&DeleteAclsResponse {
         filter_results: filter_results.collect(),
         ..DeleteAclsResponse::default()
     })
 }
 
-fn asked<'a>(one: &DeleteAclsFilter<'a>) -> Asked<'a> {
-    Asked {
+fn raw_filter<'a>(one: &DeleteAclsFilter<'a>) -> RawAclFilter<'a> {
+    RawAclFilter {
         resource: one.resource_type_filter,
         name: one.resource_name_filter,
         pattern: one.pattern_type_filter,

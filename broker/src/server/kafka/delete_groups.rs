@@ -6,17 +6,20 @@ use protocol::kafka::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
 
-use super::{Broken, Request};
+use super::{Request, RequestError};
 use crate::coordinators::groups;
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Deletes each group.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DeleteGroupsRequest<'_>>()?;
     let mut results = Vec::with_capacity(body.groups_names.len());
     for group_id in body.groups_names {
-        let deleted = match rights.may(Operation::Delete, ResourceType::Group, group_id) {
+        let deleted = match authorizer.authorize(Operation::Delete, ResourceType::Group, group_id) {
             true => groups::delete(&request.shard, group_id).await,
             false => Err(ErrorCode::GroupAuthorizationFailed),
         };
@@ -24,6 +27,6 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         // These error codes are self-explanatory, so no message is sent.
         results.push(DeletableGroupResult { group_id, error_code, error_message: None });
     }
-    request.note_codes(results.iter().map(|it| (it.group_id, it.error_code)));
-    request.answer(&DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() })
+    request.audit_codes(results.iter().map(|it| (it.group_id, it.error_code)));
+    request.encode_response(&DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() })
 }

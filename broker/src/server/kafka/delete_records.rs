@@ -8,45 +8,48 @@ use protocol::kafka::delete_records::{
     DeleteRecordsTopicResult,
 };
 
-use super::{Broken, Request};
-use crate::partitions::answer::Answer;
+use super::{Request, RequestError};
 use crate::partitions::list_offsets::trim;
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
 
 /// Trims each partition. Responds once the new log start offsets are durable.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DeleteRecordsRequest<'_>>()?;
     let image = request.shard.view.image();
     let names = body.topics.iter().map(|topic| topic.name);
-    let refused = rights.refused(Operation::Delete, &image, names);
-    let mut questions = Vec::new();
+    let rejected = authorizer.unauthorized_topics(Operation::Delete, &image, names);
+    let mut queries = Vec::new();
     for topic in &body.topics {
         for partition in &topic.partitions {
             let id = scatter::find(&image, topic.name, partition.partition_index);
-            questions.push((id.filter(|_| !refused.contains(topic.name)), partition.offset));
+            queries.push((id.filter(|_| !rejected.contains(topic.name)), partition.offset));
         }
     }
-    let mut answers = scatter::each(&request.shard, questions, trim).await.into_iter();
+    let mut results = scatter::each(&request.shard, queries, trim).await.into_iter();
     let topics = body.topics.iter().map(|topic| DeleteRecordsTopicResult {
         name: topic.name,
         partitions: topic
             .partitions
             .iter()
-            .zip(answers.by_ref())
-            .map(|(partition, answer)| DeleteRecordsPartitionResult {
+            .zip(results.by_ref())
+            .map(|(partition, result)| DeleteRecordsPartitionResult {
                 partition_index: partition.partition_index,
-                low_watermark: answer.unwrap_or(-1),
-                error_code: match answer {
-                    _ if refused.contains(topic.name) => ErrorCode::TopicAuthorizationFailed,
-                    answer => answer.err().unwrap_or(ErrorCode::None),
+                low_watermark: result.unwrap_or(-1),
+                error_code: match result {
+                    _ if rejected.contains(topic.name) => ErrorCode::TopicAuthorizationFailed,
+                    result => result.err().unwrap_or(ErrorCode::None),
                 },
             })
             .collect(),
     });
     let topics: Vec<_> = topics.collect();
-    request.note_codes(
+    request.audit_codes(
         topics.iter().flat_map(|it| it.partitions.iter().map(|one| (it.name, one.error_code))),
     );
-    request.answer(&DeleteRecordsResponse { topics, ..DeleteRecordsResponse::default() })
+    request.encode_response(&DeleteRecordsResponse { topics, ..DeleteRecordsResponse::default() })
 }

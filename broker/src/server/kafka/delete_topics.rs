@@ -7,57 +7,62 @@ use protocol::kafka::delete_topics::{
 };
 use protocol::{ErrorCode, TopicId};
 
-use super::{Broken, Request};
-use crate::controller::topics;
-use crate::partitions::answer::Answer;
-use crate::server::account::mutations::{Enforcement, apply_within_quota};
-use crate::server::rights::{Rights, refusal};
+use super::{Request, RequestError};
+use crate::controller_client::topics;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, denied_error};
+use crate::server::client_quotas::mutations::{Enforcement, apply_within_quota};
 
 /// Deletes the topics. Responds once they are removed from every shard.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DeleteTopicsRequest<'_>>()?;
     let version = request.version.number;
-    let asked: Vec<(Option<&str>, TopicId)> = if version >= 6 {
+    let requested: Vec<(Option<&str>, TopicId)> = if version >= 6 {
         body.topics.iter().map(|topic| (topic.name, topic.topic_id)).collect()
     } else {
         body.topic_names.iter().map(|name| (Some(*name), TopicId::ZERO)).collect()
     };
     let image = request.shard.view.image();
-    let may_all = rights.sees(Operation::Delete, ResourceType::Cluster, CLUSTER);
-    let may = |name: Option<&str>, id| match (name, image.topic(id)) {
-        _ if may_all => true,
-        (Some(name), _) => rights.may(Operation::Delete, ResourceType::Topic, name),
-        (None, Some(topic)) => rights.topic(Operation::Delete, topic),
+    let has_cluster_permission =
+        authorizer.is_allowed(Operation::Delete, ResourceType::Cluster, CLUSTER);
+    let allowed = |name: Option<&str>, id| match (name, image.topic(id)) {
+        _ if has_cluster_permission => true,
+        (Some(name), _) => authorizer.authorize(Operation::Delete, ResourceType::Topic, name),
+        (None, Some(topic)) => authorizer.authorize_topic(Operation::Delete, topic),
         // No topic has this id, and revealing that needs no permission.
         (None, None) => true,
     };
-    let items = asked.iter().map(|&(name, id)| match may(name, id) {
+    let items = requested.iter().map(|&(name, id)| match allowed(name, id) {
         true => Ok(DeleteTopic { name: name.map(str::to_owned), id }),
-        false => Err(refusal(ResourceType::Topic)),
+        false => Err(denied_error(ResourceType::Topic)),
     });
     let delete = async |commands| topics::delete(&request.shard, commands).await;
     let enforcement = Enforcement::for_version(request.version.number, 5);
-    let (shard, account) = (&request.shard, request.account.as_deref());
-    let results = apply_within_quota(shard, account, Mode::Apply, enforcement, items, delete).await;
+    let (shard, client_quotas) = (&request.shard, request.client_quotas.as_deref());
+    let results =
+        apply_within_quota(shard, client_quotas, Mode::Apply, enforcement, items, delete).await;
     let name = |&(name, id): &(Option<&'_ str>, TopicId)| -> String {
         name.map_or_else(|| id.to_string(), str::to_owned)
     };
-    let names: Vec<String> = asked.iter().map(name).collect();
-    request.note(names.iter().map(String::as_str), &results);
-    let responses = asked.iter().zip(&results).map(|(&(name, id), result)| match result {
+    let names: Vec<String> = requested.iter().map(name).collect();
+    request.audit(names.iter().map(String::as_str), &results);
+    let responses = requested.iter().zip(&results).map(|(&(name, id), result)| match result {
         Ok((id, name)) => DeletableTopicResult {
             name: Some(name),
             topic_id: *id,
             ..DeletableTopicResult::default()
         },
-        Err(refusal) => DeletableTopicResult {
+        Err(api_error) => DeletableTopicResult {
             name: if version >= 6 { name } else { Some(name.unwrap_or_default()) },
             topic_id: id,
-            error_code: code(refusal.code, version),
-            error_message: Some(&refusal.message),
+            error_code: code(api_error.code, version),
+            error_message: Some(&api_error.message),
         },
     });
-    request.answer(&DeleteTopicsResponse {
+    request.encode_response(&DeleteTopicsResponse {
         responses: responses.collect(),
         ..DeleteTopicsResponse::default()
     })

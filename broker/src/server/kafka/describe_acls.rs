@@ -11,25 +11,28 @@ use protocol::kafka::describe_acls::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
 
-use super::{Broken, Request};
-use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, disabled};
+use super::{Request, RequestError};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, disabled};
 
 /// Lists the ACLs that match the filter.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeAclsRequest<'_>>()?;
-    let filter = if rights.are_checked() {
-        let may = rights.check(Operation::Describe, ResourceType::Cluster, CLUSTER);
-        may.and_then(|()| filter(&Asked::from(&body)))
+    let filter = if authorizer.is_enabled() {
+        let allowed = authorizer.check(Operation::Describe, ResourceType::Cluster, CLUSTER);
+        allowed.and_then(|()| filter(&RawAclFilter::from(&body)))
     } else {
         Err(disabled())
     };
     let found: Vec<Acl> = match &filter {
         Ok(filter) => request.shard.view.acls().matching(filter).collect(),
-        Err(refusal) => {
-            return request.answer(&DescribeAclsResponse {
-                error_code: refusal.code,
-                error_message: Some(&refusal.message),
+        Err(api_error) => {
+            return request.encode_response(&DescribeAclsResponse {
+                error_code: api_error.code,
+                error_message: Some(&api_error.message),
                 ..DescribeAclsResponse::default()
             });
         }
@@ -49,14 +52,14 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         let (resource_type, pattern_type) = (resource.code(), pattern.code());
         DescribeAclsResource { resource_type, resource_name, pattern_type, acls }
     });
-    request.answer(&DescribeAclsResponse {
+    request.encode_response(&DescribeAclsResponse {
         resources: resources.collect(),
         ..DescribeAclsResponse::default()
     })
 }
 
 /// An ACL filter with the numeric codes used on the wire.
-pub(super) struct Asked<'a> {
+pub(super) struct RawAclFilter<'a> {
     pub(super) resource: i8,
     pub(super) name: Option<&'a str>,
     pub(super) pattern: i8,
@@ -66,7 +69,7 @@ pub(super) struct Asked<'a> {
     pub(super) permission: i8,
 }
 
-impl<'a> From<&DescribeAclsRequest<'a>> for Asked<'a> {
+impl<'a> From<&DescribeAclsRequest<'a>> for RawAclFilter<'a> {
     fn from(body: &DescribeAclsRequest<'a>) -> Self {
         Self {
             resource: body.resource_type_filter,
@@ -84,7 +87,7 @@ impl<'a> From<&DescribeAclsRequest<'a>> for Asked<'a> {
 const ANY_CODE: i8 = 1;
 
 /// Converts a wire filter to an `AclFilter`, validating its numeric codes.
-pub(super) fn filter(asked: &Asked<'_>) -> Result<AclFilter, Refusal> {
+pub(super) fn filter(raw: &RawAclFilter<'_>) -> Result<AclFilter, Refusal> {
     fn one<T>(
         what: &str,
         code: i8,
@@ -101,12 +104,12 @@ pub(super) fn filter(asked: &Asked<'_>) -> Result<AclFilter, Refusal> {
     }
     let owned = |text: Option<&str>| text.map(str::to_owned);
     Ok(AclFilter {
-        resource: one("resource type", asked.resource, ResourceType::new)?,
-        pattern: one("pattern type", asked.pattern, PatternFilter::new)?.unwrap_or_default(),
-        name: owned(asked.name),
-        principal: owned(asked.principal),
-        host: owned(asked.host),
-        operation: one("operation", asked.operation, Operation::new)?,
-        permission: one("permission type", asked.permission, Permission::new)?,
+        resource: one("resource type", raw.resource, ResourceType::new)?,
+        pattern: one("pattern type", raw.pattern, PatternFilter::new)?.unwrap_or_default(),
+        name: owned(raw.name),
+        principal: owned(raw.principal),
+        host: owned(raw.host),
+        operation: one("operation", raw.operation, Operation::new)?,
+        permission: one("permission type", raw.permission, Permission::new)?,
     })
 }

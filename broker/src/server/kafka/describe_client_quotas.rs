@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 
 use metadata::acl::{CLUSTER, Operation, ResourceType};
 use metadata::control::Refusal;
-use metadata::quota::{CLIENT_ID, Entity, IP, Named, USER, Values};
+use metadata::quota::{CLIENT_ID, EntityName, IP, QuotaEntity, USER, Values};
 use protocol::ErrorCode;
 use protocol::kafka::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse, EntityData,
     EntryData, ValueData,
 };
 
-use super::{Broken, Request};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// The match types of a filter component.
 const EXACTLY: i8 = 0;
@@ -22,36 +22,39 @@ const DEFAULT: i8 = 1;
 const ANY: i8 = 2;
 
 /// Lists the quotas that match the filter.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeClientQuotasRequest<'_>>()?;
-    let may = rights.check(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER);
-    let filter = match may.and_then(|()| filter(&body.components)) {
+    let allowed = authorizer.check(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER);
+    let filter = match allowed.and_then(|()| filter(&body.components)) {
         Ok(filter) => filter,
-        Err(refusal) => {
-            return request.answer(&DescribeClientQuotasResponse {
-                error_code: refusal.code,
-                error_message: Some(&refusal.message),
+        Err(api_error) => {
+            return request.encode_response(&DescribeClientQuotasResponse {
+                error_code: api_error.code,
+                error_message: Some(&api_error.message),
                 ..DescribeClientQuotasResponse::default()
             });
         }
     };
-    let fits = |entity: &Entity| {
-        let names: BTreeMap<&str, &Named> = entity.names().collect();
-        let fits = |(kind, wanted): (&&str, &Option<Named>)| {
+    let is_match = |entity: &QuotaEntity| {
+        let names: BTreeMap<&str, &EntityName> = entity.names().collect();
+        let is_match = |(kind, expected): (&&str, &Option<EntityName>)| {
             let name = names.get(kind);
-            name.is_some_and(|name| wanted.as_ref().is_none_or(|wanted| wanted == *name))
+            name.is_some_and(|name| expected.as_ref().is_none_or(|expected| expected == *name))
         };
-        (!body.strict || names.len() == filter.len()) && filter.iter().all(fits)
+        (!body.strict || names.len() == filter.len()) && filter.iter().all(is_match)
     };
     let image = request.shard.view.image();
-    let entries = image.quotas().iter().filter(|(entity, _)| fits(entity));
-    request.answer(&DescribeClientQuotasResponse {
+    let entries = image.quotas().iter().filter(|(entity, _)| is_match(entity));
+    request.encode_response(&DescribeClientQuotasResponse {
         entries: Some(entries.map(|(entity, values)| entry(entity, values)).collect()),
         ..DescribeClientQuotasResponse::default()
     })
 }
 
-fn entry<'a>(entity: &'a Entity, values: &Values) -> EntryData<'a> {
+fn entry<'a>(entity: &'a QuotaEntity, values: &Values) -> EntryData<'a> {
     let names = entity.names();
     let names =
         names.map(|(entity_type, named)| EntityData { entity_type, entity_name: named.name() });
@@ -64,20 +67,20 @@ fn entry<'a>(entity: &'a Entity, values: &Values) -> EntryData<'a> {
 /// Kafka's messages.
 fn filter<'a>(
     components: &[ComponentData<'a>],
-) -> Result<BTreeMap<&'a str, Option<Named>>, Refusal> {
-    let refuse = |code, message: String| Err(Refusal { code, message });
-    let bad = |message: &str| refuse(ErrorCode::InvalidRequest, message.to_owned());
+) -> Result<BTreeMap<&'a str, Option<EntityName>>, Refusal> {
+    let reject = |code, message: String| Err(Refusal { code, message });
+    let bad = |message: &str| reject(ErrorCode::InvalidRequest, message.to_owned());
     let mut filter = BTreeMap::new();
     for component in components {
         let kind = component.entity_type;
-        let wanted = match (component.match_type, component.match_) {
+        let expected = match (component.match_type, component.match_) {
             _ if kind.is_empty() => return bad("Invalid empty entity type."),
             _ if ![USER, CLIENT_ID, IP].contains(&kind) => {
                 let message = format!("Unsupported entity type {kind}");
-                return refuse(ErrorCode::UnsupportedVersion, message);
+                return reject(ErrorCode::UnsupportedVersion, message);
             }
-            (EXACTLY, Some(name)) => Some(Named::Exactly(name.to_owned())),
-            (DEFAULT, None) => Some(Named::Default),
+            (EXACTLY, Some(name)) => Some(EntityName::Exactly(name.to_owned())),
+            (DEFAULT, None) => Some(EntityName::Default),
             (ANY, None) => None,
             (EXACTLY, None) => {
                 return bad("Request specified MATCH_TYPE_EXACT, but set match string to null.");
@@ -87,7 +90,7 @@ fn filter<'a>(
             }
             (unknown, _) => return bad(&format!("Unknown match type {unknown}")),
         };
-        if filter.insert(kind, wanted).is_some() {
+        if filter.insert(kind, expected).is_some() {
             return bad(&format!("Entity type {kind} cannot appear more than once in the filter."));
         }
     }

@@ -6,10 +6,10 @@ use protocol::kafka::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 
-use super::{Broken, Request};
-use crate::partitions::answer::Answer;
-use crate::server::endpoints::seen;
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
+use crate::server::endpoints::live;
 
 /// The endpoint type for brokers.
 const BROKERS: i8 = 1;
@@ -17,9 +17,12 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 /// Describes the cluster.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeClusterRequest>()?;
-    let refused = match body.endpoint_type {
+    let rejected = match body.endpoint_type {
         BROKERS => None,
         CONTROLLERS => Some((
             ErrorCode::MismatchedEndpointType,
@@ -27,8 +30,8 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         )),
         _ => Some((ErrorCode::UnsupportedEndpointType, "Unsupported endpoint type")),
     };
-    if let Some((error_code, message)) = refused {
-        return request.answer(&DescribeClusterResponse {
+    if let Some((error_code, message)) = rejected {
+        return request.encode_response(&DescribeClusterResponse {
             error_code,
             error_message: Some(message),
             endpoint_type: body.endpoint_type,
@@ -37,12 +40,12 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     }
     let shard = &request.shard;
     let image = shard.view.image();
-    let seen = seen(shard, &image, &request.caller.listener.name);
-    request.answer(&DescribeClusterResponse {
+    let endpoints = live(shard, &image, &request.caller.listener.name);
+    request.encode_response(&DescribeClusterResponse {
         endpoint_type: BROKERS,
         cluster_id: &shard.node.cluster_id,
         controller_id: shard.node.broker_id.get(),
-        brokers: seen
+        brokers: endpoints
             .iter()
             .map(|broker| DescribeClusterBroker {
                 broker_id: broker.id.get(),
@@ -52,7 +55,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
                 is_fenced: false,
             })
             .collect(),
-        cluster_authorized_operations: rights.operations(
+        cluster_authorized_operations: authorizer.authorized_operations(
             body.include_cluster_authorized_operations,
             ResourceType::Cluster,
             CLUSTER,

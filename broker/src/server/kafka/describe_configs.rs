@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use metadata::Image;
 use metadata::acl::Operation;
-use metadata::config::{Described, Source};
+use metadata::config::{DescribedConfig, Source};
 use metadata::control::Refusal;
 use protocol::ErrorCode;
 use protocol::kafka::describe_configs::{
@@ -14,14 +14,17 @@ use protocol::kafka::describe_configs::{
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 
-use super::{Broken, Request};
-use crate::controller::configs::{self, resource};
-use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, may_configure};
+use super::{Request, RequestError};
+use crate::controller_client::configs::{self, resource};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, authorize_configs};
 use crate::shard::Shard;
 
 /// Describes each resource.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeConfigsRequest<'_>>()?;
     let image = request.shard.view.image();
     let mut seen = BTreeSet::new();
@@ -34,8 +37,8 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
                 let message = "Each resource must appear at most once.".to_owned();
                 return Err(Refusal { code: ErrorCode::InvalidRequest, message });
             }
-            may_configure(
-                rights,
+            authorize_configs(
+                authorizer,
                 Operation::DescribeConfigs,
                 resource.resource_type,
                 resource.resource_name,
@@ -57,14 +60,14 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
                     .collect(),
                 ..head
             },
-            Err(refusal) => DescribeConfigsResult {
-                error_code: refusal.code,
-                error_message: Some(&refusal.message),
+            Err(api_error) => DescribeConfigsResult {
+                error_code: api_error.code,
+                error_message: Some(&api_error.message),
                 ..head
             },
         }
     });
-    request.answer(&DescribeConfigsResponse {
+    request.encode_response(&DescribeConfigsResponse {
         results: results.collect(),
         ..DescribeConfigsResponse::default()
     })
@@ -74,7 +77,7 @@ fn describe(
     shard: &Shard,
     image: &Image,
     resource: &DescribeConfigsResource<'_>,
-) -> Result<Vec<Described>, Refusal> {
+) -> Result<Vec<DescribedConfig>, Refusal> {
     let target = configs::target(resource.resource_type, resource.resource_name);
     let mut configs = configs::describe(shard, image, &target)?;
     if let Some(keys) = &resource.configuration_keys
@@ -86,9 +89,9 @@ fn describe(
 }
 
 fn entry<'a>(
-    config: &'a Described,
+    config: &'a DescribedConfig,
     resource_type: i8,
-    asked: &DescribeConfigsRequest<'_>,
+    body: &DescribeConfigsRequest<'_>,
 ) -> DescribeConfigsResourceResult<'a> {
     let synonyms = config.synonyms.iter().map(|synonym| DescribeConfigsSynonym {
         name: synonym.name,
@@ -105,8 +108,8 @@ fn entry<'a>(
         },
         config_source: config.source.code(),
         is_sensitive: config.key.is_sensitive(),
-        synonyms: if asked.include_synonyms { synonyms.collect() } else { Vec::new() },
+        synonyms: if body.include_synonyms { synonyms.collect() } else { Vec::new() },
         config_type: config.key.kind.code(),
-        documentation: asked.include_documentation.then_some(config.key.doc),
+        documentation: body.include_documentation.then_some(config.key.doc),
     }
 }

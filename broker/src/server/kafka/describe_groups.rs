@@ -1,6 +1,6 @@
 //! DescribeGroups (key 15), versions 0 to 6: the state and members of classic groups.
 //!
-//! From version 6 an unknown group is an error (KIP-1043); earlier versions report it as `Dead`.
+//! From version 6 an unknown group is an error (KIP-1043); earlier versions report it as `ArchivingRange`.
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -8,32 +8,37 @@ use protocol::kafka::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
 };
 
-use super::{Broken, Request, once_each};
-use crate::coordinators::groups::{self, Seen};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::{Request, RequestError, dedup_names};
+use crate::coordinators::groups::{self, ClassicGroupDescription};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Describes each group.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeGroupsRequest<'_>>()?;
     let mut found = Vec::with_capacity(body.groups.len());
-    for group in once_each(&body.groups) {
-        let seen = match rights.may(Operation::Describe, ResourceType::Group, group) {
+    for group in dedup_names(&body.groups) {
+        let described = match authorizer.authorize(Operation::Describe, ResourceType::Group, group)
+        {
             true => groups::describe(&request.shard, group).await,
             false => Err(ErrorCode::GroupAuthorizationFailed),
         };
-        let message = match seen {
+        let message = match described {
             Err(ErrorCode::GroupIdNotFound) => Some(format!("Group {group} not found.")),
             Ok(_) | Err(_) => None,
         };
-        found.push((group, seen, message));
+        found.push((group, described, message));
     }
-    let asked = body.include_authorized_operations;
+    let include_operations = body.include_authorized_operations;
     let old = request.version.number < 6;
-    let groups = found.iter().map(|(group_id, seen, message)| match seen {
-        Ok(seen) => {
-            let operations = rights.operations(asked, ResourceType::Group, group_id);
-            describe(group_id, seen, operations)
+    let groups = found.iter().map(|(group_id, described, message)| match described {
+        Ok(described) => {
+            let operations =
+                authorizer.authorized_operations(include_operations, ResourceType::Group, group_id);
+            describe(group_id, described, operations)
         }
         Err(code) => DescribedGroup {
             error_code: match code {
@@ -49,14 +54,18 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             ..DescribedGroup::default()
         },
     });
-    request.answer(&DescribeGroupsResponse {
+    request.encode_response(&DescribeGroupsResponse {
         groups: groups.collect(),
         ..DescribeGroupsResponse::default()
     })
 }
 
-fn describe<'a>(group_id: &'a str, seen: &'a Seen, operations: i32) -> DescribedGroup<'a> {
-    let members = seen.members.iter().map(|member| DescribedGroupMember {
+fn describe<'a>(
+    group_id: &'a str,
+    described: &'a ClassicGroupDescription,
+    operations: i32,
+) -> DescribedGroup<'a> {
+    let members = described.members.iter().map(|member| DescribedGroupMember {
         member_id: &member.member_id,
         group_instance_id: member.instance_id.as_deref(),
         client_id: &member.client_id,
@@ -66,9 +75,9 @@ fn describe<'a>(group_id: &'a str, seen: &'a Seen, operations: i32) -> Described
     });
     DescribedGroup {
         group_id,
-        group_state: seen.state,
-        protocol_type: &seen.protocol_type,
-        protocol_data: &seen.protocol,
+        group_state: described.state,
+        protocol_type: &described.protocol_type,
+        protocol_data: &described.protocol,
         members: members.collect(),
         authorized_operations: operations,
         ..DescribedGroup::default()

@@ -13,23 +13,26 @@ use protocol::kafka::describe_log_dirs::{
 use protocol::{ErrorCode, TopicPartition};
 use runtime::ShardId;
 
-use super::{Broken, Request};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 use crate::shard::Shard;
 
 /// Reports the size of each requested partition.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeLogDirsRequest<'_>>()?;
-    if !rights.cluster(Operation::Describe) {
-        return request.answer(&DescribeLogDirsResponse {
+    if !authorizer.authorize_cluster(Operation::Describe) {
+        return request.encode_response(&DescribeLogDirsResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed,
             ..DescribeLogDirsResponse::default()
         });
     }
     let shard = &request.shard;
     let image = shard.view.image();
-    let asked: Option<BTreeSet<(&str, i32)>> = body.topics.as_ref().map(|topics| {
+    let requested: Option<BTreeSet<(&str, i32)>> = body.topics.as_ref().map(|topics| {
         let pairs = |topic: &protocol::kafka::describe_log_dirs::DescribableLogDirTopic<'_>| {
             topic.partitions.clone()
         };
@@ -42,7 +45,8 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let mut by_topic: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for (id, bytes) in measured {
         let Some(name) = name_of(&image, id) else { continue };
-        if asked.as_ref().is_some_and(|asked| !asked.contains(&(name, id.index.get()))) {
+        if requested.as_ref().is_some_and(|requested| !requested.contains(&(name, id.index.get())))
+        {
             continue;
         }
         by_topic.entry(name).or_default().push(DescribeLogDirsPartition {
@@ -65,7 +69,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         usable_bytes: usable.ok().and_then(|bytes| bytes.try_into().ok()).unwrap_or(-1),
         ..DescribeLogDirsResult::default()
     };
-    request.answer(&DescribeLogDirsResponse {
+    request.encode_response(&DescribeLogDirsResponse {
         results: vec![result],
         ..DescribeLogDirsResponse::default()
     })
@@ -78,12 +82,12 @@ fn name_of(image: &Image, id: TopicPartition) -> Option<&str> {
 /// Returns the size of every partition of this broker, sorted by id. Stopped shards are skipped.
 async fn measure(shard: &Rc<Shard>) -> Vec<(TopicPartition, u64)> {
     let mut measured = Vec::new();
-    for home in ShardId::all(shard.count()) {
-        let sizes = shard.on(home, |there: Rc<Shard>| async move {
+    for owner in ShardId::all(shard.count()) {
+        let sizes = shard.on(owner, |target_shard: Rc<Shard>| async move {
             let size = |partition: &Rc<crate::partitions::partition::Partition>| {
                 (partition.id, partition.log.size_bytes())
             };
-            there.partitions().iter().map(size).collect::<Vec<_>>()
+            target_shard.partitions().iter().map(size).collect::<Vec<_>>()
         });
         measured.extend(sizes.await.unwrap_or_default());
     }

@@ -11,51 +11,54 @@ use protocol::kafka::describe_producers::{
 };
 use protocol::{ErrorCode, TopicPartition};
 
-use super::{Broken, Request};
-use crate::partitions::answer::Answer;
+use super::{Request, RequestError};
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
 use crate::shard::Shard;
 
 /// Lists the active producers of each partition.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeProducersRequest<'_>>()?;
     let image = request.shard.view.image();
     let names = body.topics.iter().map(|topic| topic.name);
-    let refused = rights.refused(Operation::Read, &image, names);
-    let mut questions = Vec::new();
+    let rejected = authorizer.unauthorized_topics(Operation::Read, &image, names);
+    let mut queries = Vec::new();
     let mut seen = BTreeSet::new();
     for topic in &body.topics {
         for index in &topic.partition_indexes {
             // List a repeated partition only once, so that a small request cannot cause a huge
             // response.
-            let first = seen.insert((topic.name, *index)) && !refused.contains(topic.name);
+            let first = seen.insert((topic.name, *index)) && !rejected.contains(topic.name);
             let id = if first { scatter::find(&image, topic.name, *index) } else { None };
-            questions.push((id, ()));
+            queries.push((id, ()));
         }
     }
-    let mut answers = scatter::each_replica(&request.shard, questions, producers).await.into_iter();
+    let mut results = scatter::each_replica(&request.shard, queries, producers).await.into_iter();
     let topics = body.topics.iter().map(|topic| TopicResponse {
         name: topic.name,
         partitions: topic
             .partition_indexes
             .iter()
-            .zip(answers.by_ref())
-            .map(|(index, answer)| {
-                let error_code = match &answer {
-                    _ if refused.contains(topic.name) => ErrorCode::TopicAuthorizationFailed,
-                    answer => answer.as_ref().err().copied().unwrap_or(ErrorCode::None),
+            .zip(results.by_ref())
+            .map(|(index, result)| {
+                let error_code = match &result {
+                    _ if rejected.contains(topic.name) => ErrorCode::TopicAuthorizationFailed,
+                    result => result.as_ref().err().copied().unwrap_or(ErrorCode::None),
                 };
                 PartitionResponse {
                     partition_index: *index,
                     error_code,
                     error_message: (error_code != ErrorCode::None).then(|| error_code.about()),
-                    active_producers: answer.unwrap_or_default(),
+                    active_producers: result.unwrap_or_default(),
                 }
             })
             .collect(),
     });
-    request.answer(&DescribeProducersResponse {
+    request.encode_response(&DescribeProducersResponse {
         topics: topics.collect(),
         ..DescribeProducersResponse::default()
     })
@@ -66,10 +69,10 @@ async fn producers(
     id: TopicPartition,
     (): (),
 ) -> Result<Vec<ProducerState>, ErrorCode> {
-    let known = match (shard.partition(id), shard.copy(id)) {
+    let known = match (shard.partition(id), shard.follower_log(id)) {
         (Some(leader), _) => leader.log.producers(),
         (None, Some(follower)) => follower.log.producers(),
-        (None, None) => return Err(shard.view.absent(id)),
+        (None, None) => return Err(shard.view.not_served_error(id)),
     };
     let state = known.iter().map(|producer| ProducerState {
         producer_id: producer.id,
@@ -77,7 +80,7 @@ async fn producers(
         last_sequence: producer.last_sequence,
         last_timestamp: producer.last_timestamp,
         coordinator_epoch: producer.coordinator_epoch,
-        current_txn_start_offset: producer.open_from,
+        current_txn_start_offset: producer.transaction_start_offset,
     });
     Ok(state.collect())
 }

@@ -8,34 +8,37 @@ use protocol::kafka::describe_quorum::{
 };
 use protocol::{ErrorCode, TopicId};
 
-use super::{Broken, Request};
+use super::{Request, RequestError};
 use crate::cluster::quorum::{self, Voter};
-use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, words};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, denied_message};
 
 /// The only topic that has a quorum.
 const METADATA: &str = "__cluster_metadata";
 const LISTENER: &str = "CONTROLLER";
 
 /// Describes the quorum.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeQuorumRequest<'_>>()?;
     // Error messages and node endpoints exist only from version 2.
     let has_more = request.version.number >= 2;
     let message = |text| has_more.then_some(text);
-    if !rights.cluster(Operation::Describe) {
-        return request.answer(&DescribeQuorumResponse {
+    if !authorizer.authorize_cluster(Operation::Describe) {
+        return request.encode_response(&DescribeQuorumResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed,
-            error_message: message(words(ResourceType::Cluster)),
+            error_message: message(denied_message(ResourceType::Cluster)),
             ..DescribeQuorumResponse::default()
         });
     }
     let quorum = match quorum::describe(&request.shard).await {
         Ok(quorum) => quorum,
-        Err(refusal) => {
-            return request.answer(&DescribeQuorumResponse {
-                error_code: refusal.code,
-                error_message: message(&refusal.message),
+        Err(api_error) => {
+            return request.encode_response(&DescribeQuorumResponse {
+                error_code: api_error.code,
+                error_message: message(&api_error.message),
                 ..DescribeQuorumResponse::default()
             });
         }
@@ -58,11 +61,11 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         }
         QuorumPartitionState {
             partition_index,
-            leader_id: quorum.voters.iter().find(|it| it.leads).map_or(-1, |voter| voter.id),
+            leader_id: quorum.voters.iter().find(|it| it.is_leader).map_or(-1, |voter| voter.id),
             leader_epoch: quorum.epoch,
             high_watermark: quorum.committed,
-            current_voters: quorum.voters.iter().filter(|it| it.votes).map(state).collect(),
-            observers: quorum.voters.iter().filter(|it| !it.votes).map(state).collect(),
+            current_voters: quorum.voters.iter().filter(|it| it.is_voter).map(state).collect(),
+            observers: quorum.voters.iter().filter(|it| !it.is_voter).map(state).collect(),
             ..QuorumPartitionState::default()
         }
     };
@@ -78,7 +81,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         node_id: voter.id,
         listeners: vec![QuorumListener { name: LISTENER, host: &voter.host, port: voter.port }],
     });
-    request.answer(&DescribeQuorumResponse {
+    request.encode_response(&DescribeQuorumResponse {
         topics: topics.collect(),
         nodes: nodes.collect(),
         ..DescribeQuorumResponse::default()

@@ -16,12 +16,12 @@ use protocol::kafka::describe_share_group_offsets::{
 use protocol::kafka::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicId, TopicPartition};
 
-use super::{Broken, Request, list_offsets};
+use super::{Request, RequestError, list_offsets};
 use crate::coordinators::groups;
-use crate::coordinators::shares::{self, Kept, Work};
-use crate::partitions::answer::Answer;
+use crate::coordinators::shares::{self, InFlightStats, ShareSnapshot};
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
 use crate::shard::Shard;
 
 /// A share group's start offset and lag in one partition.
@@ -33,20 +33,23 @@ struct Progress {
 }
 
 /// Describes the offsets of each group.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeShareGroupOffsetsRequest<'_>>()?;
     let image = request.shard.view.image();
     let mut groups = Vec::with_capacity(body.groups.len());
     let mut seen = BTreeSet::new();
     for group in body.groups.iter().filter(|group| seen.insert(group.group_id)) {
-        groups.push(describe(&request.shard, rights, &image, group).await);
+        groups.push(describe(&request.shard, authorizer, &image, group).await);
     }
     if body.with_work {
         for group in &mut groups {
-            add_work(&request.shard, &image, group).await;
+            add_in_flight(&request.shard, &image, group).await;
         }
     }
-    request.answer(&DescribeShareGroupOffsetsResponse {
+    request.encode_response(&DescribeShareGroupOffsetsResponse {
         groups,
         ..DescribeShareGroupOffsetsResponse::default()
     })
@@ -54,17 +57,17 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
 
 async fn describe<'a>(
     shard: &Rc<Shard>,
-    rights: &Rights,
+    authorizer: &Authorizer,
     image: &'a Image,
-    asked: &ShareOffsetsGroup<'a>,
+    requested: &ShareOffsetsGroup<'a>,
 ) -> ShareOffsetsGroupResponse<'a> {
-    let group_id = asked.group_id;
-    let known = match rights.may(Operation::Describe, ResourceType::Group, group_id) {
+    let group_id = requested.group_id;
+    let known = match authorizer.authorize(Operation::Describe, ResourceType::Group, group_id) {
         true => groups::describe_share(shard, group_id).await,
         false => Err(ErrorCode::GroupAuthorizationFailed),
     };
     let (known, added) = match known {
-        Ok(known) => (known.places, known.added),
+        Ok(known) => (known.partitions, known.added),
         // As in Kafka, an unknown group is reported as having no offsets.
         Err(ErrorCode::GroupIdNotFound) => (Vec::new(), Vec::new()),
         Err(error_code) => {
@@ -75,30 +78,34 @@ async fn describe<'a>(
             };
         }
     };
-    let mut wanted: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    match &asked.topics {
+    let mut indexes_by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    match &requested.topics {
         Some(topics) => {
             for topic in topics {
-                wanted.entry(topic.topic_name).or_default().extend(&topic.partitions);
+                indexes_by_topic.entry(topic.topic_name).or_default().extend(&topic.partitions);
             }
         }
         None => {
             for id in known {
                 if let Some(topic) = image.topic(id.topic)
-                    && rights.sees(Operation::Describe, ResourceType::Topic, &topic.name)
+                    && authorizer.is_allowed(Operation::Describe, ResourceType::Topic, &topic.name)
                 {
-                    wanted.entry(&topic.name).or_default().push(id.index.get());
+                    indexes_by_topic.entry(&topic.name).or_default().push(id.index.get());
                 }
             }
         }
     }
-    let refused = rights.refused(Operation::Describe, image, wanted.keys().copied());
-    let mut topics = Vec::with_capacity(wanted.len());
-    for (topic_name, indexes) in wanted {
+    let rejected = authorizer.unauthorized_topics(
+        Operation::Describe,
+        image,
+        indexes_by_topic.keys().copied(),
+    );
+    let mut topics = Vec::with_capacity(indexes_by_topic.len());
+    for (topic_name, indexes) in indexes_by_topic {
         let mut partitions = Vec::with_capacity(indexes.len());
         for partition_index in indexes {
             let progress = match scatter::find(image, topic_name, partition_index) {
-                _ if refused.contains(topic_name) => Err(ErrorCode::TopicAuthorizationFailed),
+                _ if rejected.contains(topic_name) => Err(ErrorCode::TopicAuthorizationFailed),
                 Some(id) => {
                     progress(shard, image, group_id, id, added.binary_search(&id).is_ok()).await
                 }
@@ -135,30 +142,34 @@ async fn progress(
 ) -> Result<Progress, ErrorCode> {
     let leader_epoch = image.partition(id.topic, id.index).map_or(0, |it| it.leader_epoch.get());
     // An added partition has a lag before any member has initialized it.
-    let initial = is_added.then(|| Kept { start: 0, batches: Vec::new() });
-    let Some(kept) = shares::read(shard, group, id).await?.or(initial) else {
+    let initial = is_added.then(|| ShareSnapshot { start: 0, batches: Vec::new() });
+    let Some(state) = shares::read(shard, group, id).await?.or(initial) else {
         // The group has never consumed this partition.
         return Ok(Progress { start: -1, lag: -1, leader_epoch });
     };
-    let end = end(shard, image, id).await?;
-    let lag = (end - kept.start - kept.finished()).max(0);
-    Ok(Progress { start: kept.start, lag, leader_epoch })
+    let end = latest_offset(shard, image, id).await?;
+    let lag = (end - state.start - state.finished()).max(0);
+    Ok(Progress { start: state.start, lag, leader_epoch })
 }
 
 /// Returns a partition's latest offset, querying its leader if that is another broker.
-async fn end(shard: &Rc<Shard>, image: &Image, id: TopicPartition) -> Result<i64, ErrorCode> {
+async fn latest_offset(
+    shard: &Rc<Shard>,
+    image: &Image,
+    id: TopicPartition,
+) -> Result<i64, ErrorCode> {
     const LATEST: i64 = -1;
     let topic = image.topic(id.topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let leader = image.partition(id.topic, id.index).and_then(|placed| placed.leader);
+    let leader = image.partition(id.topic, id.index).and_then(|assignment| assignment.leader);
     let leader = leader.ok_or(ErrorCode::LeaderNotAvailable)?;
-    let asked = ListOffsetsPartition {
+    let requested = ListOffsetsPartition {
         partition_index: id.index.get(),
         timestamp: LATEST,
         ..ListOffsetsPartition::default()
     };
     let request = ListOffsetsRequest {
         replica_id: -1,
-        topics: vec![ListOffsetsTopic { name: &topic.name, partitions: vec![asked] }],
+        topics: vec![ListOffsetsTopic { name: &topic.name, partitions: vec![requested] }],
         ..ListOffsetsRequest::default()
     };
     let read = |response: protocol::kafka::list_offsets::ListOffsetsResponse<'_>| {
@@ -172,18 +183,24 @@ async fn end(shard: &Rc<Shard>, image: &Image, id: TopicPartition) -> Result<i64
         let version = protocol::kafka::Api::ListOffsets.newest().number;
         return read(list_offsets::respond(shard, &request, version, &BTreeSet::new()).await);
     }
-    shard.network.peers.ask(shard, leader, &request, read).await?
+    shard.network.peers.send_request(shard, leader, &request, read).await?
 }
 
 /// Adds the in-flight record counts from the partition leaders. Counts that are unavailable are
 /// omitted.
-async fn add_work(shard: &Rc<Shard>, image: &Image, group: &mut ShareOffsetsGroupResponse<'_>) {
+async fn add_in_flight(
+    shard: &Rc<Shard>,
+    image: &Image,
+    group: &mut ShareOffsetsGroupResponse<'_>,
+) {
     let mut leaders: BTreeMap<BrokerId, Vec<ShareOffsetsTopic<'_>>> = BTreeMap::new();
     for topic in &group.topics {
         for partition in topic.partitions.iter().filter(|it| !it.error_code.is_error()) {
             let index = PartitionIndex::new(partition.partition_index);
-            let placed = index.and_then(|index| image.partition(topic.topic_id, index));
-            let Some(leader) = placed.and_then(|placed| placed.leader) else { continue };
+            let assignment = index.and_then(|index| image.partition(topic.topic_id, index));
+            let Some(leader) = assignment.and_then(|assignment| assignment.leader) else {
+                continue;
+            };
             let topics = leaders.entry(leader).or_default();
             if topics.last().is_none_or(|last| last.topic_name != topic.topic_name) {
                 let topic_name = topic.topic_name;
@@ -197,16 +214,17 @@ async fn add_work(shard: &Rc<Shard>, image: &Image, group: &mut ShareOffsetsGrou
     for (leader, topics) in leaders {
         let groups = vec![ShareOffsetsGroup { group_id: group.group_id, topics: Some(topics) }];
         let request = DescribeShareGroupOffsetsRequest { groups, with_work: true };
-        let found = if leader == shard.node.broker_id {
-            found(&work(shard, &request).await)
+        let in_flight = if leader == shard.node.broker_id {
+            in_flight_by_partition(&describe_in_flight(shard, &request).await)
         } else {
-            let asked =
-                shard.network.peers.ask(shard, leader, &request, |response| found(&response));
-            asked.await.unwrap_or_default()
+            let requested = shard.network.peers.send_request(shard, leader, &request, |response| {
+                in_flight_by_partition(&response)
+            });
+            requested.await.unwrap_or_default()
         };
         for topic in &mut group.topics {
             for partition in &mut topic.partitions {
-                if let Some(work) = found.get(&(topic.topic_id, partition.partition_index)) {
+                if let Some(work) = in_flight.get(&(topic.topic_id, partition.partition_index)) {
                     partition.acquired = work.acquired;
                     partition.acquired_for_ms = work.acquired_for_ms;
                     partition.archiving = work.archiving;
@@ -217,12 +235,17 @@ async fn add_work(shard: &Rc<Shard>, image: &Image, group: &mut ShareOffsetsGrou
 }
 
 /// Extracts each partition's in-flight counts from a response.
-fn found(response: &DescribeShareGroupOffsetsResponse<'_>) -> BTreeMap<(TopicId, i32), Work> {
+fn in_flight_by_partition(
+    response: &DescribeShareGroupOffsetsResponse<'_>,
+) -> BTreeMap<(TopicId, i32), InFlightStats> {
     let topics = response.groups.iter().flat_map(|group| &group.topics);
     let partitions = topics.flat_map(|topic| {
         topic.partitions.iter().filter(|it| !it.error_code.is_error()).map(|it| {
             let Partition { acquired, acquired_for_ms, archiving, .. } = *it;
-            ((topic.topic_id, it.partition_index), Work { acquired, acquired_for_ms, archiving })
+            (
+                (topic.topic_id, it.partition_index),
+                InFlightStats { acquired, acquired_for_ms, archiving },
+            )
         })
     });
     partitions.collect()
@@ -230,7 +253,7 @@ fn found(response: &DescribeShareGroupOffsetsResponse<'_>) -> BTreeMap<(TopicId,
 
 /// Serves the group coordinator's broker: returns only the in-flight counts, for the partitions
 /// that this broker leads.
-pub(in crate::server) async fn work<'a>(
+pub(in crate::server) async fn describe_in_flight<'a>(
     shard: &Rc<Shard>,
     body: &DescribeShareGroupOffsetsRequest<'a>,
 ) -> DescribeShareGroupOffsetsResponse<'a> {
@@ -242,11 +265,12 @@ pub(in crate::server) async fn work<'a>(
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for &partition_index in &topic.partitions {
                 let work = match scatter::find(&image, topic.topic_name, partition_index) {
-                    Some(id) => shares::work(shard, group.group_id, id).await,
+                    Some(id) => shares::in_flight_stats(shard, group.group_id, id).await,
                     None => Err(ErrorCode::UnknownTopicOrPartition),
                 };
                 let error_code = work.err().unwrap_or(ErrorCode::None);
-                let Work { acquired, acquired_for_ms, archiving } = work.unwrap_or_default();
+                let InFlightStats { acquired, acquired_for_ms, archiving } =
+                    work.unwrap_or_default();
                 partitions.push(Partition {
                     partition_index,
                     error_code,

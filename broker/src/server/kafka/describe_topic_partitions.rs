@@ -13,13 +13,16 @@ use protocol::kafka::describe_topic_partitions::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 
-use super::{Broken, Request, brokers};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::{Request, RequestError, brokers};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 use crate::shard::settings;
 
 /// Describes one page.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeTopicPartitionsRequest<'_>>()?;
     let image = request.shard.view.image();
     let names: BTreeSet<&str> = body.topics.iter().map(|topic| topic.name).collect();
@@ -27,14 +30,16 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let limit = usize::try_from(body.response_partition_limit).unwrap_or(0);
     if limit == 0 || start.is_some_and(|(_, index)| index < 0) {
         let topics = names.iter().map(|name| failed(name, ErrorCode::InvalidRequest)).collect();
-        return request.answer(&DescribeTopicPartitionsResponse { topics, ..Default::default() });
+        return request
+            .encode_response(&DescribeTopicPartitionsResponse { topics, ..Default::default() });
     }
     // The broker's page size limit overrides a larger limit in the request.
-    let most = settings::layers(&request.shard, &image).number("max.request.partition.size.limit");
+    let page_limit =
+        settings::layers(&request.shard, &image).number("max.request.partition.size.limit");
     let mut page = Page {
         image: &image,
-        rights,
-        left: limit.min(most.unwrap_or(usize::MAX)),
+        authorizer,
+        left: limit.min(page_limit.unwrap_or(usize::MAX)),
         topics: Vec::new(),
         next: None,
     };
@@ -44,27 +49,27 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         _ => 0,
     };
     if names.is_empty() {
-        let seen = |topic: &&Rc<Topic>| rights.sees_topic(topic);
-        for topic in image.topics_from(Bound::Included(from)).filter(seen) {
+        let is_visible = |topic: &&Rc<Topic>| authorizer.can_describe_topic(topic);
+        for topic in image.topics_from(Bound::Included(from)).filter(is_visible) {
             if !page.add(topic, first_index(&topic.name)) {
                 break;
             }
         }
     } else {
         for name in names.range(from..) {
-            let whole = match image.topic_by_name(name) {
-                known if !rights.named(Operation::Describe, name, known) => {
+            let is_complete = match image.topic_by_name(name) {
+                known if !authorizer.authorize_topic_name(Operation::Describe, name, known) => {
                     page.add_failed(name, ErrorCode::TopicAuthorizationFailed)
                 }
                 Some(topic) => page.add(topic, first_index(name)),
                 None => page.add_missing(name),
             };
-            if !whole {
+            if !is_complete {
                 break;
             }
         }
     }
-    request.answer(&DescribeTopicPartitionsResponse {
+    request.encode_response(&DescribeTopicPartitionsResponse {
         topics: page.topics,
         next_cursor: page.next,
         ..DescribeTopicPartitionsResponse::default()
@@ -74,7 +79,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
 /// A response page under construction.
 struct Page<'a> {
     image: &'a Image,
-    rights: &'a Rights,
+    authorizer: &'a Authorizer,
     /// How many more partitions fit.
     left: usize,
     topics: Vec<DescribeTopicPartitionsResponseTopic<'a>>,
@@ -116,7 +121,7 @@ impl<'a> Page<'a> {
             topic_id: topic.id,
             is_internal: topic_name::is_internal(&topic.name),
             partitions,
-            topic_authorized_operations: self.rights.operations(
+            topic_authorized_operations: self.authorizer.authorized_operations(
                 true,
                 ResourceType::Topic,
                 &topic.name,

@@ -8,21 +8,26 @@ use protocol::kafka::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
 };
 
-use super::{Broken, Request, once_each};
+use super::{Request, RequestError, dedup_names};
 use crate::coordinators::transactions;
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Describes each transactional id.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeTransactionsRequest<'_>>()?;
-    let ids = once_each(&body.transactional_ids);
+    let ids = dedup_names(&body.transactional_ids);
     let mut found = Vec::with_capacity(ids.len());
     for id in &ids {
-        found.push(match rights.may(Operation::Describe, ResourceType::TransactionalId, id) {
-            true => transactions::describe(&request.shard, id).await,
-            false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
-        });
+        found.push(
+            match authorizer.authorize(Operation::Describe, ResourceType::TransactionalId, id) {
+                true => transactions::describe(&request.shard, id).await,
+                false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
+            },
+        );
     }
     let states = ids.iter().zip(&found).map(|(id, found)| match found {
         Err(code) => TransactionState {
@@ -35,8 +40,9 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         },
         Ok(one) => {
             let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-            let seen = |topic| rights.sees(Operation::Describe, ResourceType::Topic, topic);
-            for (topic, index) in one.partitions.iter().filter(|(topic, _)| seen(topic)) {
+            let is_visible =
+                |topic| authorizer.is_allowed(Operation::Describe, ResourceType::Topic, topic);
+            for (topic, index) in one.partitions.iter().filter(|(topic, _)| is_visible(topic)) {
                 topics.entry(topic).or_default().push(*index);
             }
             let topics =
@@ -53,7 +59,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             }
         }
     });
-    request.answer(&DescribeTransactionsResponse {
+    request.encode_response(&DescribeTransactionsResponse {
         transaction_states: states.collect(),
         ..DescribeTransactionsResponse::default()
     })

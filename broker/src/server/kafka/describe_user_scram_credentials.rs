@@ -10,17 +10,20 @@ use protocol::kafka::describe_user_scram_credentials::{
     DescribeUserScramCredentialsResult,
 };
 
-use super::{Broken, Request};
-use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, words};
+use super::{Request, RequestError};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, denied_message};
 
 /// Describes the listed users, or all users if none are listed.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeUserScramCredentialsRequest<'_>>()?;
-    if !rights.cluster(Operation::Describe) {
-        return request.answer(&DescribeUserScramCredentialsResponse {
+    if !authorizer.authorize_cluster(Operation::Describe) {
+        return request.encode_response(&DescribeUserScramCredentialsResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed,
-            error_message: Some(words(ResourceType::Cluster)),
+            error_message: Some(denied_message(ResourceType::Cluster)),
             ..DescribeUserScramCredentialsResponse::default()
         });
     }
@@ -63,7 +66,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             credential_infos: Vec::new(),
         },
     });
-    request.answer(&DescribeUserScramCredentialsResponse {
+    request.encode_response(&DescribeUserScramCredentialsResponse {
         results: results.collect(),
         ..DescribeUserScramCredentialsResponse::default()
     })

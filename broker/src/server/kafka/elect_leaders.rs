@@ -10,11 +10,11 @@ use protocol::kafka::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 
-use super::{Broken, Request};
-use crate::controller::decide::{decide, image_with, unexpected};
-use crate::partitions::answer::Answer;
+use super::{Request, RequestError};
+use crate::controller_client::decide::{decide, image_with, unexpected};
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::rights::{Rights, refusal};
+use crate::server::authorizer::{Authorizer, denied_error};
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
@@ -23,28 +23,34 @@ const UNCLEAN: i8 = 1;
 type Results<'a> = BTreeMap<&'a str, Vec<(i32, Option<Refusal>)>>;
 
 /// Runs the elections. Responds once the new leaders are visible on every shard.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ElectLeadersRequest<'_>>()?;
     let shard = &request.shard;
     let kind = match body.election_type {
         PREFERRED => Election::Preferred,
         UNCLEAN => Election::Unclean,
         _ => {
-            return request.answer(&ElectLeadersResponse {
+            return request.encode_response(&ElectLeadersResponse {
                 error_code: ErrorCode::InvalidRequest,
                 ..ElectLeadersResponse::default()
             });
         }
     };
-    if !rights.cluster(Operation::Alter) {
-        let refused = || Some(refusal(ResourceType::Cluster));
+    if !authorizer.authorize_cluster(Operation::Alter) {
+        let rejected = || Some(denied_error(ResourceType::Cluster));
         let topics = body.topic_partitions.iter().flatten();
         let results: Vec<_> = topics
-            .map(|it| (it.topic, it.partitions.iter().map(|one| (*one, refused())).collect()))
+            .map(|it| (it.topic, it.partitions.iter().map(|one| (*one, rejected())).collect()))
             .collect::<Vec<(&str, Vec<_>)>>();
-        return request.answer(&ElectLeadersResponse {
+        return request.encode_response(&ElectLeadersResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed,
-            replica_election_results: results.iter().map(|(name, all)| told(name, all)).collect(),
+            replica_election_results: results
+                .iter()
+                .map(|(name, all)| topic_result(name, all))
+                .collect(),
             ..ElectLeadersResponse::default()
         });
     }
@@ -72,7 +78,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let elected = match decide(shard, Command::Elect { partitions, kind }).await {
         Ok(Reply::Elected(elected)) => Ok(elected),
         Ok(_) => Err(unexpected()),
-        Err(refusal) => Err(refusal),
+        Err(api_error) => Err(api_error),
     };
     let error_code = match elected {
         Ok(elected) => {
@@ -84,11 +90,12 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             }
             ErrorCode::None
         }
-        Err(refusal) => refusal.code,
+        Err(api_error) => api_error.code,
     };
-    request.note_codes(noted(&body, &results, error_code));
-    let results: Vec<_> = results.iter().map(|(topic, results)| told(topic, results)).collect();
-    request.answer(&ElectLeadersResponse {
+    request.audit_codes(audit_entries(&body, &results, error_code));
+    let results: Vec<_> =
+        results.iter().map(|(topic, results)| topic_result(topic, results)).collect();
+    request.encode_response(&ElectLeadersResponse {
         error_code,
         replica_election_results: results,
         ..ElectLeadersResponse::default()
@@ -97,25 +104,30 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
 
 /// Returns the topics and error codes for the audit log. If the controller rejected the whole
 /// request, `results` lacks the existing topics, so they are taken from the request.
-fn noted<'a>(
+fn audit_entries<'a>(
     body: &'a ElectLeadersRequest<'_>,
     results: &'a Results<'_>,
     error_code: ErrorCode,
 ) -> impl Iterator<Item = (&'a str, ErrorCode)> {
-    let code = |refusal: &Option<Refusal>| refusal.as_ref().map_or(ErrorCode::None, |it| it.code);
-    let told = results.iter();
-    let told = told.flat_map(move |(topic, all)| all.iter().map(move |it| (*topic, code(&it.1))));
-    let asked = body.topic_partitions.iter().flatten().filter(move |_| error_code.is_error());
+    let code =
+        |api_error: &Option<Refusal>| api_error.as_ref().map_or(ErrorCode::None, |it| it.code);
+    let outcome = results.iter();
+    let outcome =
+        outcome.flat_map(move |(topic, all)| all.iter().map(move |it| (*topic, code(&it.1))));
+    let requested = body.topic_partitions.iter().flatten().filter(move |_| error_code.is_error());
     let all = body.topic_partitions.is_none() && error_code.is_error();
     let all = all.then_some(("all topics", error_code));
-    told.chain(asked.map(move |it| (it.topic, error_code))).chain(all)
+    outcome.chain(requested.map(move |it| (it.topic, error_code))).chain(all)
 }
 
-fn told<'a>(topic: &'a str, results: &'a [(i32, Option<Refusal>)]) -> ReplicaElectionResult<'a> {
-    let of_partition = |(index, refusal): &'a (i32, Option<Refusal>)| PartitionResult {
+fn topic_result<'a>(
+    topic: &'a str,
+    results: &'a [(i32, Option<Refusal>)],
+) -> ReplicaElectionResult<'a> {
+    let of_partition = |(index, api_error): &'a (i32, Option<Refusal>)| PartitionResult {
         partition_id: *index,
-        error_code: refusal.as_ref().map_or(ErrorCode::None, |refusal| refusal.code),
-        error_message: refusal.as_ref().map(|refusal| refusal.message.as_str()),
+        error_code: api_error.as_ref().map_or(ErrorCode::None, |api_error| api_error.code),
+        error_message: api_error.as_ref().map(|api_error| api_error.message.as_str()),
     };
     ReplicaElectionResult { topic, partition_result: results.iter().map(of_partition).collect() }
 }
@@ -135,17 +147,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_controller_refuses_has_names() {
-        let asked = |topic| TopicPartitions { topic, partitions: vec![0] };
-        let topic_partitions = Some(vec![asked("gone"), asked("orders")]);
+    fn rejected_election_is_audited_with_topic_names() {
+        let requested = |topic| TopicPartitions { topic, partitions: vec![0] };
+        let topic_partitions = Some(vec![requested("gone"), requested("orders")]);
         let body = ElectLeadersRequest { topic_partitions, ..ElectLeadersRequest::default() };
         let results = Results::from([("gone", vec![(0, Some(unknown()))])]);
-        let refused = noted(&body, &results, ErrorCode::NotController);
-        assert!(refused.eq([
+        let rejected = audit_entries(&body, &results, ErrorCode::NotController);
+        assert!(rejected.eq([
             ("gone", ErrorCode::UnknownTopicOrPartition),
             ("gone", ErrorCode::NotController),
             ("orders", ErrorCode::NotController)
         ]));
-        assert_eq!(noted(&body, &results, ErrorCode::None).count(), 1);
+        assert_eq!(audit_entries(&body, &results, ErrorCode::None).count(), 1);
     }
 }

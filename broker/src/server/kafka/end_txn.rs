@@ -9,35 +9,40 @@ use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::end_txn::{EndTxnRequest, EndTxnResponse};
 
-use super::{Broken, Request};
-use crate::coordinators::transactions::{self, EPOCH_EACH, End, Producer, STALE_CONNECTION};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::coordinators::transactions::{
+    self, EndTxnParams, ProducerIdAndEpoch, STALE_CONNECTION, TRANSACTION_V2,
+};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 use crate::shard::metrics::Count;
 
 /// Commits or aborts the transaction.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<EndTxnRequest<'_>>()?;
     let version = request.version.number;
-    let command = End {
-        producer: Producer { id: body.producer_id, epoch: body.producer_epoch },
+    let command = EndTxnParams {
+        producer: ProducerIdAndEpoch { id: body.producer_id, epoch: body.producer_epoch },
         committed: body.committed,
-        version: if version >= 5 { EPOCH_EACH } else { 0 },
+        version: if version >= 5 { TRANSACTION_V2 } else { 0 },
         connected: request.caller.connected,
     };
     let id = body.transactional_id;
-    let ended = match rights.may(Operation::Write, ResourceType::TransactionalId, id) {
+    let ended = match authorizer.authorize(Operation::Write, ResourceType::TransactionalId, id) {
         true => transactions::end(&request.shard, id, command).await,
         false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
     };
     if ended == Err(STALE_CONNECTION) {
         request.shard.metrics.add(Count::StaleEndTxn, 1);
-        return Err(Broken::StaleConnection);
+        return Err(RequestError::StaleConnection);
     }
     let count =
         if body.committed { Count::TransactionsCommitted } else { Count::TransactionsAborted };
     request.shard.metrics.add(count, u64::from(ended.is_ok()));
-    request.answer(&match ended {
+    request.encode_response(&match ended {
         Ok(next) => EndTxnResponse {
             producer_id: next.id,
             producer_epoch: next.epoch,

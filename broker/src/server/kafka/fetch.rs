@@ -15,21 +15,24 @@ use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
 use runtime::sync::Permit;
 use storage::AbortedTransaction;
 
-use super::{Broken, Request, with_length};
-use crate::partitions::answer::Answer;
-use crate::partitions::closest_replica::{self, Source};
-use crate::partitions::read::{self, Bounds, Found, WAIT_MAX, Wanted};
+use super::{Request, RequestError, with_length};
+use crate::partitions::closest_replica::{self, ReadSource};
+use crate::partitions::read::{self, FetchLimits, PartitionFetch, PartitionFetchResult, WAIT_MAX};
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::account::Account;
-use crate::server::endpoints::{Hints, Seen};
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
+use crate::server::client_quotas::ClientQuotas;
+use crate::server::endpoints::{BrokerEndpoint, LeaderHints};
 use crate::shard::metrics::Count;
 
 /// The wire value of the `read_committed` isolation level.
 const READ_COMMITTED: i8 = 1;
 
 /// Reads the partitions, waits for records if necessary, and builds the response.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let shard = &request.shard;
     shard.metrics.add(Count::FetchRequests, 1);
     let body = request.decode::<FetchRequest<'_>>()?;
@@ -38,52 +41,53 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         (0, _) | (_, -1) => ErrorCode::None,
         _ => ErrorCode::FetchSessionIdNotFound,
     };
-    let Plan { wanted, refused } = plan(request, rights, &body);
-    let (mut found, loan) = if session_error == ErrorCode::None {
-        let is_sent_away = |want: &Wanted| matches!(want.source, Source::Preferred(_));
-        let is_urgent = !refused.is_empty() || wanted.iter().any(is_sent_away);
+    let Plan { fetches, rejected } = plan(request, authorizer, &body);
+    let (mut result, permit) = if session_error == ErrorCode::None {
+        let is_redirected =
+            |fetch_entry: &PartitionFetch| matches!(fetch_entry.source, ReadSource::Preferred(_));
+        let is_urgent = !rejected.is_empty() || fetches.iter().any(is_redirected);
         let mut bounds = bounds(request, &body, is_urgent);
-        if let Some(account) = &request.account {
-            account.limit_fetch(shard.world.now(), &mut bounds);
+        if let Some(client_quotas) = &request.client_quotas {
+            client_quotas.limit_fetch(shard.world.now(), &mut bounds);
         }
-        read::read(shard, &wanted, bounds, &request.client).await
+        read::read(shard, &fetches, bounds, &request.client).await
     } else {
         (Vec::new(), None)
     };
-    if let Some(account) = &request.account {
-        account.charge_fetch(shard.world.now(), &mut found);
+    if let Some(client_quotas) = &request.client_quotas {
+        client_quotas.charge_fetch(shard.world.now(), &mut result);
     }
-    respond(request, &body, session_error, Records { found, refused, loan })
+    respond(request, &body, session_error, Records { results: result, rejected, permit })
 }
 
 /// The partitions of a request, in request order.
 struct Plan {
     /// The partitions that can be read.
-    wanted: Vec<Wanted>,
+    fetches: Vec<PartitionFetch>,
     /// The request position and error code of each other partition.
-    refused: Vec<(usize, ErrorCode)>,
+    rejected: Vec<(usize, ErrorCode)>,
 }
 
-fn plan(request: &Request, rights: &Rights, body: &FetchRequest<'_>) -> Plan {
+fn plan(request: &Request, authorizer: &Authorizer, body: &FetchRequest<'_>) -> Plan {
     let image = request.shard.view.image();
     let by_id = request.version.number >= 13;
     let broker = request.shard.node.broker_id;
     // A replica may read every topic, so a client that claims to be one needs ClusterAction.
     let is_replica = body.replica_id >= 0 || body.replica_state.replica_id >= 0;
-    let may_copy = !is_replica || rights.cluster(Operation::ClusterAction);
-    let places = body.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let mut plan = Plan { wanted: Vec::with_capacity(places), refused: Vec::new() };
+    let may_replicate = !is_replica || authorizer.authorize_cluster(Operation::ClusterAction);
+    let slots = body.topics.iter().map(|topic| topic.partitions.len()).sum();
+    let mut plan = Plan { fetches: Vec::with_capacity(slots), rejected: Vec::new() };
     for topic in &body.topics {
         let known =
             if by_id { image.topic(topic.topic_id) } else { image.topic_by_name(topic.topic) };
-        let may = match is_replica {
-            true => may_copy,
-            false => rights.named(Operation::Read, topic.topic, known),
+        let allowed = match is_replica {
+            true => may_replicate,
+            false => authorizer.authorize_topic_name(Operation::Read, topic.topic, known),
         };
-        if !may {
-            let first = plan.wanted.len() + plan.refused.len();
-            let places = first..first + topic.partitions.len();
-            plan.refused.extend(places.map(|at| (at, ErrorCode::TopicAuthorizationFailed)));
+        if !allowed {
+            let first = plan.fetches.len() + plan.rejected.len();
+            let slots = first..first + topic.partitions.len();
+            plan.rejected.extend(slots.map(|at| (at, ErrorCode::TopicAuthorizationFailed)));
             continue;
         }
         for partition in &topic.partitions {
@@ -94,11 +98,11 @@ fn plan(request: &Request, rights: &Rights, body: &FetchRequest<'_>) -> Plan {
                 } else {
                     ErrorCode::UnknownTopicOrPartition
                 };
-                plan.refused.push((plan.wanted.len() + plan.refused.len(), code));
+                plan.rejected.push((plan.fetches.len() + plan.rejected.len(), code));
                 continue;
             };
             let id = TopicPartition { topic: topic.id, index };
-            plan.wanted.push(Wanted {
+            plan.fetches.push(PartitionFetch {
                 partition: id,
                 offset: partition.fetch_offset,
                 max_bytes: u32::try_from(partition.partition_max_bytes).unwrap_or(0),
@@ -111,10 +115,10 @@ fn plan(request: &Request, rights: &Rights, body: &FetchRequest<'_>) -> Plan {
     plan
 }
 
-fn bounds(request: &Request, body: &FetchRequest<'_>, is_urgent: bool) -> Bounds {
+fn bounds(request: &Request, body: &FetchRequest<'_>, is_urgent: bool) -> FetchLimits {
     let limit = request.shard.config.limits.fetch_max_bytes;
     let wait = Duration::from_millis(u64::try_from(body.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
-    Bounds {
+    FetchLimits {
         max_bytes: u32::try_from(body.max_bytes).unwrap_or(0).min(limit),
         min_bytes: u32::try_from(body.min_bytes).unwrap_or(0),
         max_wait: if is_urgent { Duration::ZERO } else { wait },
@@ -124,9 +128,9 @@ fn bounds(request: &Request, body: &FetchRequest<'_>, is_urgent: bool) -> Bounds
 /// The fetch results, the rejected partitions (see [`Plan`]), and the memory permit for the
 /// records.
 struct Records {
-    found: Vec<Found>,
-    refused: Vec<(usize, ErrorCode)>,
-    loan: Option<Permit>,
+    results: Vec<PartitionFetchResult>,
+    rejected: Vec<(usize, ErrorCode)>,
+    permit: Option<Permit>,
 }
 
 fn respond(
@@ -134,23 +138,23 @@ fn respond(
     body: &FetchRequest<'_>,
     session_error: ErrorCode,
     records: Records,
-) -> Result<Answer, Broken> {
+) -> Result<EncodedResponse, RequestError> {
     let topics = if session_error == ErrorCode::None { &body.topics[..] } else { &[] };
-    let mut bytes = request.answer_head();
+    let mut bytes = request.response_header();
     let head = FetchHead {
-        throttle_time_ms: request.held_back(Account::held_back),
+        throttle_time_ms: request.throttle_time_ms(ClientQuotas::throttle_time),
         error_code: session_error,
         topic_count: topics.len(),
         ..FetchHead::default()
     };
     let mut writer = FetchWriter::begin(&mut bytes, request.version, head)?;
     let mut pieces = Vec::new();
-    let mut found = records.found.into_iter();
-    let mut refused = records.refused.into_iter().peekable();
-    let mut place = 0;
+    let mut results = records.results.into_iter();
+    let mut rejected = records.rejected.into_iter().peekable();
+    let mut slot = 0;
     let shard = &request.shard;
     let image = shard.view.image();
-    let mut hints = Hints::new(&image, &request.caller.listener.name);
+    let mut hints = LeaderHints::new(&image, &request.caller.listener.name);
     for topic in topics {
         let by_id = request.version.number >= 13;
         let name = match image.topic(topic.topic_id) {
@@ -159,11 +163,11 @@ fn respond(
         };
         writer.topic(topic.topic, topic.topic_id, topic.partitions.len())?;
         for partition in &topic.partitions {
-            let part = match refused.next_if(|(at, _)| *at == place) {
-                Some((_, code)) => Found::error(code),
-                None => found.next().expect("every partition that was not rejected has a result"),
+            let part = match rejected.next_if(|(at, _)| *at == slot) {
+                Some((_, code)) => PartitionFetchResult::error(code),
+                None => results.next().expect("every partition that was not rejected has a result"),
             };
-            place += 1;
+            slot += 1;
             let leader = if part.error == ErrorCode::None {
                 None
             } else {
@@ -196,10 +200,10 @@ fn respond(
     }
     let more_bytes = writer.end(&hints.endpoints().map(endpoint).collect::<Vec<_>>())?;
     shard.metrics.add(Count::FetchBytes, more_bytes as u64);
-    Ok(Answer::with_pieces(with_length(bytes, more_bytes), pieces, records.loan))
+    Ok(EncodedResponse::with_pieces(with_length(bytes, more_bytes), pieces, records.permit))
 }
 
-fn endpoint<'a>(broker: &Seen<'a>) -> NodeEndpoint<'a> {
+fn endpoint<'a>(broker: &BrokerEndpoint<'a>) -> NodeEndpoint<'a> {
     NodeEndpoint {
         node_id: broker.id.get(),
         host: broker.host,

@@ -10,11 +10,11 @@ use protocol::kafka::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
 
-use super::{Broken, Request};
+use super::{Request, RequestError};
 use crate::coordinators::{groups, shares, transactions};
-use crate::partitions::answer::Answer;
-use crate::server::endpoints::seen;
-use crate::server::rights::Rights;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
+use crate::server::endpoints::live;
 
 /// The coordinator key types.
 const GROUPS: i8 = 0;
@@ -22,15 +22,19 @@ const TRANSACTIONS: i8 = 1;
 const SHARES: i8 = 2;
 
 /// Returns the coordinating broker of each key.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<FindCoordinatorRequest<'_>>()?;
     let shard = &request.shard;
-    let refusal = |key: &str| {
-        let describe = |kind| rights.check(Operation::Describe, kind, key).err().map(|it| it.code);
+    let authorize = |key: &str| {
+        let describe =
+            |kind| authorizer.check(Operation::Describe, kind, key).err().map(|it| it.code);
         match body.key_type {
             GROUPS => describe(ResourceType::Group),
             TRANSACTIONS => describe(ResourceType::TransactionalId),
-            SHARES if !rights.cluster(Operation::ClusterAction) => {
+            SHARES if !authorizer.authorize_cluster(Operation::ClusterAction) => {
                 Some(ErrorCode::ClusterAuthorizationFailed)
             }
             _ => None,
@@ -38,18 +42,18 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     };
     let many = request.version.number >= 4;
     let keys = if many { body.coordinator_keys } else { vec![body.key] };
-    let keys: Vec<_> = keys.into_iter().map(|key| (key, refusal(key))).collect();
+    let keys: Vec<_> = keys.into_iter().map(|key| (key, authorize(key))).collect();
     // An unauthorized client must not trigger the creation of internal topics.
-    let is_wanted = keys.iter().any(|(_, refused)| refused.is_none());
+    let any_authorized = keys.iter().any(|(_, rejected)| rejected.is_none());
     let failed = match body.key_type {
-        _ if !is_wanted => None,
+        _ if !any_authorized => None,
         GROUPS => groups::create_topic(shard).await.err().map(|code| (code, None)),
         TRANSACTIONS => transactions::create_topic(shard).await.err().map(|code| (code, None)),
         SHARES => shares::create_topic(shard).await.err().map(|code| (code, None)),
         _ => Some((ErrorCode::InvalidRequest, Some("unknown coordinator key type"))),
     };
     let image = shard.view.image();
-    let brokers = seen(shard, &image, &request.caller.listener.name);
+    let brokers = live(shard, &image, &request.caller.listener.name);
     let find = |key: &str| {
         let partition = match body.key_type {
             TRANSACTIONS => transactions::partition_of(shard, key)?,
@@ -61,10 +65,10 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     };
     let coordinators: Vec<Coordinator<'_>> = keys
         .into_iter()
-        .map(|(key, refused)| {
-            let refused = refused.map(|code| (code, None)).or(failed);
-            let found = if refused.is_some() { None } else { find(key) };
-            let (code, message) = refused.unwrap_or((ErrorCode::CoordinatorNotAvailable, None));
+        .map(|(key, rejected)| {
+            let rejected = rejected.map(|code| (code, None)).or(failed);
+            let found = if rejected.is_some() { None } else { find(key) };
+            let (code, message) = rejected.unwrap_or((ErrorCode::CoordinatorNotAvailable, None));
             match found {
                 Some(broker) => Coordinator {
                     key,
@@ -85,13 +89,13 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         })
         .collect();
     if many {
-        return request.answer(&FindCoordinatorResponse {
+        return request.encode_response(&FindCoordinatorResponse {
             coordinators,
             ..FindCoordinatorResponse::default()
         });
     }
     let one = coordinators.first();
-    request.answer(&FindCoordinatorResponse {
+    request.encode_response(&FindCoordinatorResponse {
         error_code: one.map_or(ErrorCode::CoordinatorNotAvailable, |one| one.error_code),
         error_message: one.and_then(|one| one.error_message),
         node_id: one.map_or(-1, |one| one.node_id),

@@ -5,17 +5,21 @@ use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
-use super::{Broken, Request};
+use super::{Request, RequestError};
 use crate::coordinators::groups;
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Renews the member's session.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<HeartbeatRequest<'_>>()?;
-    if !rights.may(Operation::Read, ResourceType::Group, body.group_id) {
+    if !authorizer.authorize(Operation::Read, ResourceType::Group, body.group_id) {
         let error_code = ErrorCode::GroupAuthorizationFailed;
-        return request.answer(&HeartbeatResponse { error_code, ..HeartbeatResponse::default() });
+        return request
+            .encode_response(&HeartbeatResponse { error_code, ..HeartbeatResponse::default() });
     }
     let error_code = groups::heartbeat(
         &request.shard,
@@ -25,5 +29,5 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         body.generation_id,
     )
     .await;
-    request.answer(&HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
+    request.encode_response(&HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
 }

@@ -10,23 +10,29 @@ use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
-use super::{Broken, Request};
-use crate::coordinators::transactions::{self, Init, Producer};
-use crate::partitions::answer::Answer;
+use super::{Request, RequestError};
+use crate::coordinators::transactions::{self, InitProducerParams, ProducerIdAndEpoch};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 use crate::server::caller::Principal;
-use crate::server::rights::Rights;
 
 /// Assigns the producer id and epoch.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<InitProducerIdRequest<'_>>()?;
-    let given = match body.transactional_id {
-        Some(id) if !rights.may(Operation::Write, ResourceType::TransactionalId, id) => {
+    let assigned = match body.transactional_id {
+        Some(id) if !authorizer.authorize(Operation::Write, ResourceType::TransactionalId, id) => {
             Err(ErrorCode::TransactionalIdAuthorizationFailed)
         }
-        None if !rights.idempotent() => Err(ErrorCode::ClusterAuthorizationFailed),
-        Some(id) => match known(&body) {
-            Ok(known) => {
-                let command = Init { timeout_ms: body.transaction_timeout_ms, known };
+        None if !authorizer.authorize_idempotent_write() => {
+            Err(ErrorCode::ClusterAuthorizationFailed)
+        }
+        Some(id) => match previous_producer(&body) {
+            Ok(expected) => {
+                let command =
+                    InitProducerParams { timeout_ms: body.transaction_timeout_ms, expected };
                 let principal = &request.caller.principal;
                 // Anonymous clients do not share one per-user limit.
                 let user = (*principal != Principal::anonymous()).then(|| principal.name.clone());
@@ -35,12 +41,14 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             Err(code) => Err(code),
         },
         None => {
-            let drawn = request.shard.producer_ids.next(&request.shard).await;
-            drawn.map(|id| Producer { id: id.get(), epoch: 0 }).map_err(|refusal| refusal.code)
+            let allocated = request.shard.producer_ids.next(&request.shard).await;
+            allocated
+                .map(|id| ProducerIdAndEpoch { id: id.get(), epoch: 0 })
+                .map_err(|api_error| api_error.code)
         }
     };
-    request.answer(&match given {
-        Ok(Producer { id, epoch }) => InitProducerIdResponse {
+    request.encode_response(&match assigned {
+        Ok(ProducerIdAndEpoch { id, epoch }) => InitProducerIdResponse {
             producer_id: id,
             producer_epoch: epoch,
             ..InitProducerIdResponse::default()
@@ -59,10 +67,12 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
 }
 
 /// Returns the producer's previous id and epoch. Both or neither must be set.
-fn known(body: &InitProducerIdRequest<'_>) -> Result<Option<Producer>, ErrorCode> {
+fn previous_producer(
+    body: &InitProducerIdRequest<'_>,
+) -> Result<Option<ProducerIdAndEpoch>, ErrorCode> {
     match (body.producer_id, body.producer_epoch) {
         (-1, -1) => Ok(None),
-        (id, epoch) if id >= 0 && epoch >= 0 => Ok(Some(Producer { id, epoch })),
+        (id, epoch) if id >= 0 && epoch >= 0 => Ok(Some(ProducerIdAndEpoch { id, epoch })),
         _ => Err(ErrorCode::InvalidRequest),
     }
 }

@@ -8,16 +8,19 @@ use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
 
-use super::{Broken, Request};
+use super::{Request, RequestError};
 use crate::coordinators::groups::{self, JoinRequest};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Joins the group. The response may be delayed until the rebalance completes.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<JoinGroupRequest<'_>>()?;
-    if !rights.may(Operation::Read, ResourceType::Group, body.group_id) {
-        return request.answer(&JoinGroupResponse {
+    if !authorizer.authorize(Operation::Read, ResourceType::Group, body.group_id) {
+        return request.encode_response(&JoinGroupResponse {
             error_code: ErrorCode::GroupAuthorizationFailed,
             generation_id: -1,
             protocol_name: (request.version.number < 7).then_some(""),
@@ -39,8 +42,8 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         rebalance_ms: body.rebalance_timeout_ms,
         protocol_type: body.protocol_type.to_owned(),
         protocols: protocols.collect(),
-        must_know_id: request.version.number >= 4,
-        can_skip: request.version.number >= 9,
+        require_known_member_id: request.version.number >= 4,
+        supports_skip_assignment: request.version.number >= 9,
     };
     let joined = groups::join(&request.shard, command).await;
     let members = joined.members.iter().map(|(id, instance, metadata)| JoinGroupResponseMember {
@@ -49,7 +52,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         metadata,
     });
     let no_name = (request.version.number < 7).then_some("");
-    request.answer(&JoinGroupResponse {
+    request.encode_response(&JoinGroupResponse {
         error_code: joined.code,
         generation_id: joined.generation,
         protocol_type: joined.protocol_type.as_deref(),

@@ -8,10 +8,10 @@ use protocol::kafka::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 
-use super::{Broken, Request};
-use crate::controller::configs::resource;
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::controller_client::configs::resource;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// The resource types listed if the request names none.
 const ALL: [i8; 5] = [
@@ -23,22 +23,25 @@ const ALL: [i8; 5] = [
 ];
 
 /// Lists the resources of the requested types.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ListConfigResourcesRequest>()?;
-    if !rights.cluster(Operation::DescribeConfigs) {
-        return request.answer(&ListConfigResourcesResponse {
+    if !authorizer.authorize_cluster(Operation::DescribeConfigs) {
+        return request.encode_response(&ListConfigResourcesResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed,
             ..ListConfigResourcesResponse::default()
         });
     }
-    let asked = match (request.version.number, body.resource_types.as_slice()) {
+    let requested = match (request.version.number, body.resource_types.as_slice()) {
         // Version 0 lists only client metrics subscriptions.
         (0, _) => &[resource::CLIENT_METRICS][..],
         (_, []) => &ALL,
         (_, types) => types,
     };
-    if asked.iter().any(|kind| !ALL.contains(kind)) {
-        return request.answer(&ListConfigResourcesResponse {
+    if requested.iter().any(|kind| !ALL.contains(kind)) {
+        return request.encode_response(&ListConfigResourcesResponse {
             error_code: ErrorCode::UnsupportedVersion,
             ..ListConfigResourcesResponse::default()
         });
@@ -53,7 +56,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         })
         .collect();
     let mut resources = Vec::new();
-    for kind in ALL.into_iter().filter(|kind| asked.contains(kind)) {
+    for kind in ALL.into_iter().filter(|kind| requested.contains(kind)) {
         let named = |resource_name| ConfigResource { resource_name, resource_type: kind };
         match kind {
             resource::TOPIC => resources.extend(image.topics().map(|topic| named(&topic.name))),
@@ -65,7 +68,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             _ => {}
         }
     }
-    request.answer(&ListConfigResourcesResponse {
+    request.encode_response(&ListConfigResourcesResponse {
         config_resources: resources,
         ..ListConfigResourcesResponse::default()
     })

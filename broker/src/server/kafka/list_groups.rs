@@ -8,13 +8,16 @@ use metadata::acl::{CLUSTER, Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
-use super::{Broken, Request};
-use crate::coordinators::groups::{self, Listed};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::coordinators::groups::{self, GroupListing};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Lists the groups that match the filters.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ListGroupsRequest<'_>>()?;
     let (error_code, all) = match groups::list(&request.shard).await {
         Ok(all) => (ErrorCode::None, all),
@@ -22,13 +25,17 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     };
     let set = |filter: &[&str]| filter.iter().map(|it| it.to_ascii_lowercase()).collect();
     let (states, types) = (set(&body.states_filter), set(&body.types_filter));
-    let wanted = |filter: &BTreeSet<String>, word: &str| {
+    let matches_filter = |filter: &BTreeSet<String>, word: &str| {
         filter.is_empty() || filter.contains(&word.to_ascii_lowercase())
     };
-    let sees_all = rights.sees(Operation::Describe, ResourceType::Cluster, CLUSTER);
-    let passes = |group: &&Listed| {
-        let sees = || rights.sees(Operation::Describe, ResourceType::Group, &group.id);
-        wanted(&states, group.state) && wanted(&types, group.kind) && (sees_all || sees())
+    let may_describe_all =
+        authorizer.is_allowed(Operation::Describe, ResourceType::Cluster, CLUSTER);
+    let passes = |group: &&GroupListing| {
+        let may_describe =
+            || authorizer.is_allowed(Operation::Describe, ResourceType::Group, &group.id);
+        matches_filter(&states, group.state)
+            && matches_filter(&types, group.kind)
+            && (may_describe_all || may_describe())
     };
     let groups = all.iter().filter(passes).map(|group| ListedGroup {
         group_id: &group.id,
@@ -36,7 +43,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         group_state: group.state,
         group_type: group.kind,
     });
-    request.answer(&ListGroupsResponse {
+    request.encode_response(&ListGroupsResponse {
         error_code,
         groups: groups.collect(),
         ..ListGroupsResponse::default()

@@ -12,11 +12,11 @@ use protocol::kafka::list_offsets::{
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 
-use super::{Broken, Request};
-use crate::partitions::answer::Answer;
-use crate::partitions::list_offsets::{Place, Question, Sought, look_up};
+use super::{Request, RequestError};
+use crate::partitions::list_offsets::{OffsetAndTimestamp, OffsetQuery, OffsetSpec, look_up};
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
 use crate::shard::Shard;
 
 /// The next offset that a consumer would read.
@@ -33,11 +33,17 @@ const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// Looks up the requested offset of each partition.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ListOffsetsRequest<'_>>()?;
     let names = body.topics.iter().map(|topic| topic.name);
-    let refused = rights.refused(Operation::Describe, &request.shard.view.image(), names);
-    request.answer(&respond(&request.shard, &body, request.version.number, &refused).await)
+    let unauthorized =
+        authorizer.unauthorized_topics(Operation::Describe, &request.shard.view.image(), names);
+    request.encode_response(
+        &respond(&request.shard, &body, request.version.number, &unauthorized).await,
+    )
 }
 
 /// Builds the response for a client or another broker. `unauthorized` lists the topics that the
@@ -46,11 +52,11 @@ pub(in crate::server) async fn respond<'a>(
     shard: &Rc<Shard>,
     body: &ListOffsetsRequest<'a>,
     version: i16,
-    refused: &BTreeSet<&str>,
+    unauthorized: &BTreeSet<&str>,
 ) -> ListOffsetsResponse<'a> {
     let image = shard.view.image();
     let (mut seen, mut twice) = (BTreeSet::new(), BTreeSet::new());
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     for topic in &body.topics {
         for partition in &topic.partitions {
             let key = (topic.name, partition.partition_index);
@@ -58,39 +64,41 @@ pub(in crate::server) async fn respond<'a>(
                 twice.insert(key);
             }
             let id = scatter::find(&image, topic.name, partition.partition_index);
-            let id = id.filter(|_| !refused.contains(topic.name));
-            let sought = sought(partition.timestamp, version);
+            let id = id.filter(|_| !unauthorized.contains(topic.name));
+            let spec = offset_spec(partition.timestamp, version);
             let (epoch, committed) = (partition.current_leader_epoch, body.isolation_level == 1);
-            questions.push((id, Question { epoch, sought, committed }));
+            queries.push((id, OffsetQuery { epoch, spec, committed }));
         }
     }
-    let mut answers = scatter::each(shard, questions, look_up).await.into_iter();
+    let mut results = scatter::each(shard, queries, look_up).await.into_iter();
     let topics = body.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: topic.name,
         partitions: topic
             .partitions
             .iter()
-            .zip(answers.by_ref())
-            .map(|(partition, answer)| {
+            .zip(results.by_ref())
+            .map(|(partition, result)| {
                 let named_twice = twice.contains(&(topic.name, partition.partition_index));
-                let answer = match answer {
-                    _ if refused.contains(topic.name) => Err(ErrorCode::TopicAuthorizationFailed),
+                let result = match result {
+                    _ if unauthorized.contains(topic.name) => {
+                        Err(ErrorCode::TopicAuthorizationFailed)
+                    }
                     _ if named_twice => Err(ErrorCode::InvalidRequest),
                     // The code was introduced with version 5 (KIP-207).
                     Err(ErrorCode::OffsetNotAvailable) if version < 5 => {
                         Err(ErrorCode::LeaderNotAvailable)
                     }
-                    answer => answer,
+                    result => result,
                 };
-                let place = answer.unwrap_or(Place::NONE);
-                let is_listed = version == 0 && answer.is_ok() && partition.max_num_offsets > 0;
+                let found = result.unwrap_or(OffsetAndTimestamp::NONE);
+                let is_listed = version == 0 && result.is_ok() && partition.max_num_offsets > 0;
                 ListOffsetsPartitionResponse {
                     partition_index: partition.partition_index,
-                    error_code: answer.err().unwrap_or(ErrorCode::None),
-                    old_style_offsets: if is_listed { vec![place.offset] } else { Vec::new() },
-                    timestamp: place.timestamp,
-                    offset: place.offset,
-                    leader_epoch: place.epoch,
+                    error_code: result.err().unwrap_or(ErrorCode::None),
+                    old_style_offsets: if is_listed { vec![found.offset] } else { Vec::new() },
+                    timestamp: found.timestamp,
+                    offset: found.offset,
+                    leader_epoch: found.epoch,
                 }
             })
             .collect(),
@@ -99,18 +107,18 @@ pub(in crate::server) async fn respond<'a>(
 }
 
 /// Converts a timestamp or sentinel value to an offset spec, if this request version supports it.
-fn sought(timestamp: i64, version: i16) -> Result<Sought, ErrorCode> {
-    let (since, sought) = match timestamp {
-        LATEST => (0, Sought::Latest),
-        EARLIEST => (0, Sought::Earliest),
-        MAX_TIMESTAMP => (7, Sought::LargestTimestamp),
+fn offset_spec(timestamp: i64, version: i16) -> Result<OffsetSpec, ErrorCode> {
+    let (since, spec) = match timestamp {
+        LATEST => (0, OffsetSpec::Latest),
+        EARLIEST => (0, OffsetSpec::Earliest),
+        MAX_TIMESTAMP => (7, OffsetSpec::LargestTimestamp),
         // Without tiered storage, the whole log is local.
-        EARLIEST_LOCAL => (8, Sought::Earliest),
-        LATEST_TIERED => (9, Sought::Remote),
-        EARLIEST_PENDING_UPLOAD => (11, Sought::Remote),
-        timestamp if timestamp >= 0 && version == 0 => (0, Sought::FromOrLatest(timestamp)),
-        timestamp if timestamp >= 0 => (1, Sought::From(timestamp)),
-        _ => (i16::MAX, Sought::Remote),
+        EARLIEST_LOCAL => (8, OffsetSpec::Earliest),
+        LATEST_TIERED => (9, OffsetSpec::Remote),
+        EARLIEST_PENDING_UPLOAD => (11, OffsetSpec::Remote),
+        timestamp if timestamp >= 0 && version == 0 => (0, OffsetSpec::FromOrLatest(timestamp)),
+        timestamp if timestamp >= 0 => (1, OffsetSpec::From(timestamp)),
+        _ => (i16::MAX, OffsetSpec::Remote),
     };
-    if version >= since { Ok(sought) } else { Err(ErrorCode::UnsupportedVersion) }
+    if version >= since { Ok(spec) } else { Err(ErrorCode::UnsupportedVersion) }
 }

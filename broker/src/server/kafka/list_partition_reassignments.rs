@@ -11,25 +11,28 @@ use protocol::kafka::list_partition_reassignments::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 
-use super::{Broken, Request, brokers};
-use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, words};
+use super::{Request, RequestError, brokers};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, denied_message};
 
 /// Lists the ongoing reassignments of the requested partitions.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ListPartitionReassignmentsRequest<'_>>()?;
-    if !rights.cluster(Operation::Describe) {
-        return request.answer(&ListPartitionReassignmentsResponse {
+    if !authorizer.authorize_cluster(Operation::Describe) {
+        return request.encode_response(&ListPartitionReassignmentsResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed,
-            error_message: Some(words(ResourceType::Cluster)),
+            error_message: Some(denied_message(ResourceType::Cluster)),
             ..ListPartitionReassignmentsResponse::default()
         });
     }
     let image = request.shard.view.image();
-    let of_topic = |topic: &Rc<Topic>, wanted: Option<&[i32]>| {
+    let of_topic = |topic: &Rc<Topic>, indexes: Option<&[i32]>| {
         topic
             .indexed()
-            .filter(|(index, _)| wanted.is_none_or(|wanted| wanted.contains(&index.get())))
+            .filter(|(index, _)| indexes.is_none_or(|indexes| indexes.contains(&index.get())))
             .filter(|(_, partition)| !partition.target.is_empty())
             .map(|(index, partition)| moving(index.get(), partition))
             .collect::<Vec<_>>()
@@ -38,14 +41,14 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         None => image.topics().map(|topic| (Rc::clone(topic), of_topic(topic, None))).collect(),
         Some(topics) => topics
             .iter()
-            .filter_map(|asked| {
-                let topic = image.topic_by_name(asked.name)?;
-                Some((Rc::clone(topic), of_topic(topic, Some(&asked.partition_indexes))))
+            .filter_map(|requested| {
+                let topic = image.topic_by_name(requested.name)?;
+                Some((Rc::clone(topic), of_topic(topic, Some(&requested.partition_indexes))))
             })
             .collect(),
     };
     let topics = found.iter().filter(|(_, partitions)| !partitions.is_empty());
-    request.answer(&ListPartitionReassignmentsResponse {
+    request.encode_response(&ListPartitionReassignmentsResponse {
         topics: topics
             .map(|(topic, partitions)| OngoingTopicReassignment {
                 name: &topic.name,

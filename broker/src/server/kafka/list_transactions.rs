@@ -12,48 +12,51 @@ use protocol::kafka::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
 
-use super::{Broken, Request};
-use crate::coordinators::groups::compile_expression;
-use crate::coordinators::transactions::{self, Listed, State};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::coordinators::groups::compile_topic_regex;
+use crate::coordinators::transactions::{self, TransactionListing, TxnState};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Lists the transactions that match all filters.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ListTransactionsRequest<'_>>()?;
     let pattern = body.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
-    let pattern = match pattern.map(compile_expression) {
+    let pattern = match pattern.map(compile_topic_regex) {
         Some(Err(_)) => {
-            return request.answer(&ListTransactionsResponse {
+            return request.encode_response(&ListTransactionsResponse {
                 error_code: ErrorCode::InvalidRegularExpression,
                 ..ListTransactionsResponse::default()
             });
         }
         pattern => pattern.and_then(Result::ok),
     };
-    let is_state = |name: &&&str| State::ALL.iter().any(|state| state.name() == **name);
+    let is_state = |name: &&&str| TxnState::ALL.iter().any(|state| state.name() == **name);
     let unknown_state_filters: Vec<&str> =
         body.state_filters.iter().filter(|name| !is_state(name)).copied().collect();
     let now_ms = request.shard.world.wall_ms();
     let states: BTreeSet<_> = body.state_filters.iter().copied().collect();
     let producers: BTreeSet<_> = body.producer_id_filters.iter().copied().collect();
-    let wanted = |one: &Listed| {
+    let is_match = |one: &TransactionListing| {
         let is_old = one.started_ms >= 0 && now_ms - one.started_ms > body.duration_filter;
         (states.is_empty() || states.contains(one.state.name()))
             && (producers.is_empty() || producers.contains(&one.producer))
             && (body.duration_filter < 0 || is_old)
-            && rights.sees(Operation::Describe, ResourceType::TransactionalId, &one.id)
+            && authorizer.is_allowed(Operation::Describe, ResourceType::TransactionalId, &one.id)
             && pattern.as_ref().is_none_or(|pattern| pattern.is_match(&one.id))
     };
     let listed = transactions::list(&request.shard).await;
     let error_code = listed.as_ref().err().copied().unwrap_or(ErrorCode::None);
     let listed = listed.unwrap_or_default();
-    let states = listed.iter().filter(|one| wanted(one)).map(|one| TransactionState {
+    let states = listed.iter().filter(|one| is_match(one)).map(|one| TransactionState {
         transactional_id: &one.id,
         producer_id: one.producer,
         transaction_state: one.state.name(),
     });
-    request.answer(&ListTransactionsResponse {
+    request.encode_response(&ListTransactionsResponse {
         error_code,
         unknown_state_filters,
         transaction_states: states.collect(),

@@ -13,56 +13,65 @@ use protocol::kafka::metadata::{
 };
 use protocol::{ErrorCode, TopicId};
 
-use super::{Broken, Request, brokers};
-use crate::controller::topics::{Failed, missing_code};
-use crate::partitions::answer::Answer;
+use super::{Request, RequestError, brokers};
+use crate::controller_client::topics::{AutoCreateErrors, missing_code};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, create_allowed};
 use crate::server::endpoints::listed;
-use crate::server::rights::{Rights, create_allowed};
 
 /// A topic in the request. Ordered, so that a set removes duplicates.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Asked<'a> {
+enum RequestedTopic<'a> {
     Name(&'a str),
     Id(TopicId),
     /// Neither a name nor an id, or an id in a version that does not support ids.
-    Nothing,
+    Invalid,
 }
 
 /// Describes the brokers and the requested topics.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<MetadataRequest<'_>>()?;
     if request.shard.view.is_outdated(request.shard.node.broker_id) {
         // Some clients refresh metadata only over an existing connection. Closing it makes them try
         // other brokers.
-        return Err(Broken::CutOff);
+        return Err(RequestError::Isolated);
     }
-    let asked = asked(&body, request.version.number);
-    let mut failed = Failed::new();
-    if let Some(asked) = &asked
+    let requested = requested_topics(&body, request.version.number);
+    let mut failed = AutoCreateErrors::new();
+    if let Some(requested) = &requested
         && body.allow_auto_topic_creation
     {
         let image = request.shard.view.image();
-        let names = asked.iter().filter_map(|asked| match asked {
-            Asked::Name(name) if image.topic_id(name).is_none() => Some(*name),
-            Asked::Name(_) | Asked::Id(_) | Asked::Nothing => None,
+        let names = requested.iter().filter_map(|requested| match requested {
+            RequestedTopic::Name(name) if image.topic_id(name).is_none() => Some(*name),
+            RequestedTopic::Name(_) | RequestedTopic::Id(_) | RequestedTopic::Invalid => None,
         });
         let missing = names.collect();
-        failed = create_allowed(&request.shard, rights, request.account.as_deref(), missing).await;
+        failed =
+            create_allowed(&request.shard, authorizer, request.client_quotas.as_deref(), missing)
+                .await;
     }
 
     let shard = &request.shard;
     let image = shard.view.image();
-    let told = Told { rights, operations: body.include_topic_authorized_operations };
-    let topics = match &asked {
+    let describer =
+        TopicDescriber { authorizer, operations: body.include_topic_authorized_operations };
+    let topics = match &requested {
         None => {
             // Omit topics that the client may not describe.
-            let seen = image.topics().filter(|topic| rights.sees_topic(topic));
-            seen.map(|topic| told.describe(&image, topic)).collect()
+            let visible = image.topics().filter(|topic| authorizer.can_describe_topic(topic));
+            visible.map(|topic| describer.describe(&image, topic)).collect()
         }
-        Some(asked) => asked.iter().map(|asked| told.answer_one(&image, asked, &failed)).collect(),
+        Some(requested) => requested
+            .iter()
+            .map(|requested| describer.describe_requested(&image, requested, &failed))
+            .collect(),
     };
     let listed = listed(shard, &image, &request.caller.listener.name);
-    request.answer(&MetadataResponse {
+    request.encode_response(&MetadataResponse {
         brokers: listed
             .iter()
             .map(|broker| MetadataResponseBroker {
@@ -75,7 +84,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         cluster_id: Some(&shard.node.cluster_id),
         controller_id: shard.node.broker_id.get(),
         topics,
-        cluster_authorized_operations: rights.operations(
+        cluster_authorized_operations: authorizer.authorized_operations(
             body.include_cluster_authorized_operations,
             ResourceType::Cluster,
             CLUSTER,
@@ -85,38 +94,43 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
 }
 
 /// Returns the requested topics without duplicates, or `None` for all topics.
-fn asked<'a>(body: &MetadataRequest<'a>, version: i16) -> Option<BTreeSet<Asked<'a>>> {
+fn requested_topics<'a>(
+    body: &MetadataRequest<'a>,
+    version: i16,
+) -> Option<BTreeSet<RequestedTopic<'a>>> {
     let topics = body.topics.as_ref()?;
     if version == 0 && topics.is_empty() {
         return None;
     }
     let one = |name: Option<&'a str>, id: TopicId| match name {
-        _ if !id.is_zero() && version < 12 => Asked::Nothing,
-        Some(name) if id.is_zero() => Asked::Name(name),
-        Some(_) | None if !id.is_zero() => Asked::Id(id),
-        Some(_) | None => Asked::Nothing,
+        _ if !id.is_zero() && version < 12 => RequestedTopic::Invalid,
+        Some(name) if id.is_zero() => RequestedTopic::Name(name),
+        Some(_) | None if !id.is_zero() => RequestedTopic::Id(id),
+        Some(_) | None => RequestedTopic::Invalid,
     };
     Some(topics.iter().map(|topic| one(topic.name, topic.topic_id)).collect())
 }
 
 /// Builds topic entries subject to the client's ACLs.
-struct Told<'r> {
-    rights: &'r Rights,
+struct TopicDescriber<'r> {
+    authorizer: &'r Authorizer,
     /// Whether the client requested its authorized operations on each topic.
     operations: bool,
 }
 
-impl Told<'_> {
-    fn answer_one<'a>(
+impl TopicDescriber<'_> {
+    fn describe_requested<'a>(
         &self,
         image: &'a Image,
-        asked: &Asked<'a>,
-        failed: &Failed,
+        requested: &RequestedTopic<'a>,
+        failed: &AutoCreateErrors,
     ) -> MetadataResponseTopic<'a> {
-        match *asked {
-            Asked::Name(name) => match image.topic_by_name(name) {
-                known if !self.rights.named(Operation::Describe, name, known) => {
-                    refused(Some(name), TopicId::ZERO)
+        match *requested {
+            RequestedTopic::Name(name) => match image.topic_by_name(name) {
+                known
+                    if !self.authorizer.authorize_topic_name(Operation::Describe, name, known) =>
+                {
+                    unauthorized(Some(name), TopicId::ZERO)
                 }
                 Some(topic) => self.describe(image, topic),
                 None => MetadataResponseTopic {
@@ -126,9 +140,11 @@ impl Told<'_> {
                     ..MetadataResponseTopic::default()
                 },
             },
-            Asked::Id(id) => match image.topic(id) {
+            RequestedTopic::Id(id) => match image.topic(id) {
                 // Revealing that the id exists is harmless, but the topic's name must stay hidden.
-                Some(topic) if !self.rights.topic(Operation::Describe, topic) => refused(None, id),
+                Some(topic) if !self.authorizer.authorize_topic(Operation::Describe, topic) => {
+                    unauthorized(None, id)
+                }
                 Some(topic) => self.describe(image, topic),
                 None => MetadataResponseTopic {
                     error_code: ErrorCode::UnknownTopicId,
@@ -136,7 +152,7 @@ impl Told<'_> {
                     ..MetadataResponseTopic::default()
                 },
             },
-            Asked::Nothing => MetadataResponseTopic {
+            RequestedTopic::Invalid => MetadataResponseTopic {
                 error_code: ErrorCode::InvalidRequest,
                 name: Some(""),
                 ..MetadataResponseTopic::default()
@@ -162,7 +178,7 @@ impl Told<'_> {
             topic_id: topic.id,
             is_internal: topic_name::is_internal(&topic.name),
             partitions: partitions.collect(),
-            topic_authorized_operations: self.rights.operations(
+            topic_authorized_operations: self.authorizer.authorized_operations(
                 self.operations,
                 ResourceType::Topic,
                 &topic.name,
@@ -172,7 +188,7 @@ impl Told<'_> {
     }
 }
 
-fn refused(name: Option<&str>, topic_id: TopicId) -> MetadataResponseTopic<'_> {
+fn unauthorized(name: Option<&str>, topic_id: TopicId) -> MetadataResponseTopic<'_> {
     MetadataResponseTopic {
         error_code: ErrorCode::TopicAuthorizationFailed,
         name,

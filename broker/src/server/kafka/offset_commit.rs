@@ -14,12 +14,12 @@ use protocol::kafka::offset_commit::{
 };
 
 use super::{Request, close};
-use crate::coordinators::groups::{self, Commit, TopicOffsets};
-use crate::partitions::answer::Answer;
-use crate::server::account::Account;
-use crate::server::connection::Handled;
-use crate::server::pending::{Later, Pending};
-use crate::server::rights::Rights;
+use crate::coordinators::groups::{self, CommitOffsets, TopicOffsets};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
+use crate::server::client_quotas::ClientQuotas;
+use crate::server::connection::RequestOutcome;
+use crate::server::pending::{DeferredResponse, PendingResponse};
 use crate::shard::metrics::{Count, Stage};
 
 /// Estimated memory of a pending commit, in addition to its request bytes.
@@ -27,20 +27,24 @@ const WAITING_BYTES: usize = 1024;
 
 /// Commits the valid offsets and rejects the others individually. The next request may start before
 /// the commit is durable.
-pub(super) fn handle(request: Request, rights: Rights) -> Handled {
+pub(super) fn handle(request: Request, authorizer: Authorizer) -> RequestOutcome {
     request.shard.metrics.add(Count::OffsetCommits, 1);
     // Decode now, because a malformed request must close the connection immediately.
     if let Err(error) = request.decode::<OffsetCommitRequest<'_>>() {
         return close(&error.into());
     }
     let bytes = request.frame.len() + WAITING_BYTES;
-    Handled::Owe(Pending::Later(Later::begin(commit(request, rights), bytes)), Stage::OtherTotal)
+    RequestOutcome::Respond(
+        PendingResponse::Deferred(DeferredResponse::begin(commit(request, authorizer), bytes)),
+        Stage::OtherTotal,
+    )
 }
 
-async fn commit(request: Request, rights: Rights) -> Answer {
-    let body = request.decode::<OffsetCommitRequest<'_>>().expect("the request was already decoded once");
+async fn commit(request: Request, authorizer: Authorizer) -> EncodedResponse {
+    let body =
+        request.decode::<OffsetCommitRequest<'_>>().expect("the request was already decoded once");
     let shard = &request.shard;
-    let may_group = rights.may(Operation::Read, ResourceType::Group, body.group_id);
+    let may_group = authorizer.authorize(Operation::Read, ResourceType::Group, body.group_id);
     let image = shard.view.image();
     let by_id = request.version.number >= 10;
     let metadata_max = shard.groups.settings.metadata_bytes_max;
@@ -53,12 +57,13 @@ async fn commit(request: Request, rights: Rights) -> Answer {
             if by_id { image.topic(topic.topic_id) } else { image.topic_by_name(topic.name) };
         let unknown =
             if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
-        let may = !may_group || rights.named(Operation::Read, topic.name, known);
+        let allowed =
+            !may_group || authorizer.authorize_topic_name(Operation::Read, topic.name, known);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
             let code = match known {
                 _ if !may_group => ErrorCode::GroupAuthorizationFailed,
-                _ if !may => ErrorCode::TopicAuthorizationFailed,
+                _ if !allowed => ErrorCode::TopicAuthorizationFailed,
                 None => unknown,
                 Some(known) => {
                     let text = partition.committed_metadata;
@@ -85,27 +90,27 @@ async fn commit(request: Request, rights: Rights) -> Answer {
             });
         }
     }
-    let commit = Commit {
+    let commit = CommitOffsets {
         group: body.group_id.to_owned(),
         member_id: body.member_id.to_owned(),
         instance_id: body.group_instance_id.map(str::to_owned),
         generation: body.generation_id_or_member_epoch,
-        knows_epochs: request.version.number >= 9,
+        supports_member_epochs: request.version.number >= 9,
         retention_ms: (body.retention_time_ms >= 0).then_some(body.retention_time_ms),
         transaction: None,
         topics,
     };
     // Read the throttle time now: by the time the response is built, the connection may have
     // applied and reset it.
-    let for_request_ms = request.held_back(Account::held_back);
+    let for_request_ms = request.throttle_time_ms(ClientQuotas::throttle_time);
     let committed =
         if may_group { groups::commit(shard, commit).await } else { Ok(Duration::ZERO) };
-    let (failed, held_back) = match committed {
-        Ok(held_back) => (None, held_back),
+    let (failed, throttle_time) = match committed {
+        Ok(throttle_time) => (None, throttle_time),
         Err(code) => (Some(code), Duration::ZERO),
     };
     let mut codes = codes.into_iter();
-    let answered = body.topics.iter().map(|topic| OffsetCommitResponseTopic {
+    let topic_responses = body.topics.iter().map(|topic| OffsetCommitResponseTopic {
         name: topic.name,
         topic_id: topic.topic_id,
         partitions: topic
@@ -119,11 +124,11 @@ async fn commit(request: Request, rights: Rights) -> Answer {
             .collect(),
     });
     let response = OffsetCommitResponse {
-        topics: answered.collect(),
+        topics: topic_responses.collect(),
         throttle_time_ms: for_request_ms
-            .max(i32::try_from(held_back.as_millis()).unwrap_or(i32::MAX)),
+            .max(i32::try_from(throttle_time.as_millis()).unwrap_or(i32::MAX)),
     };
-    request.answer(&response).expect("names came from a request and fit in a response")
+    request.encode_response(&response).expect("names came from a request and fit in a response")
 }
 
 /// Validates the partition and the metadata size of an offset to commit.

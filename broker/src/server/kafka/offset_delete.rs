@@ -8,47 +8,51 @@ use protocol::kafka::offset_delete::{
     OffsetDeleteResponseTopic,
 };
 
-use super::{Broken, Request};
+use super::{Request, RequestError};
 use crate::coordinators::groups;
-use crate::partitions::answer::Answer;
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::account::Account;
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
+use crate::server::client_quotas::ClientQuotas;
 
 /// Deletes the offsets of topics that no member is subscribed to.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<OffsetDeleteRequest<'_>>()?;
-    let (error_code, topics) = match delete(request, rights, &body).await {
+    let (error_code, topics) = match delete(request, authorizer, &body).await {
         Ok(topics) => (ErrorCode::None, topics),
         Err(code) => (code, Vec::new()),
     };
     let codes = topics.iter().flat_map(|it| it.partitions.iter().map(|one| one.error_code));
     let failed = std::iter::once(error_code).filter(|code| code.is_error());
-    request.note_codes(codes.chain(failed).map(|code| (body.group_id, code)));
-    let throttle_time_ms = request.held_back(Account::held_back);
-    request.answer(&OffsetDeleteResponse { error_code, throttle_time_ms, topics })
+    request.audit_codes(codes.chain(failed).map(|code| (body.group_id, code)));
+    let throttle_time_ms = request.throttle_time_ms(ClientQuotas::throttle_time);
+    request.encode_response(&OffsetDeleteResponse { error_code, throttle_time_ms, topics })
 }
 
 /// Deletes the offsets and returns the result of each partition.
 async fn delete<'a>(
     request: &Request,
-    rights: &Rights,
+    authorizer: &Authorizer,
     body: &OffsetDeleteRequest<'a>,
 ) -> Result<Vec<OffsetDeleteResponseTopic<'a>>, ErrorCode> {
-    if !rights.may(Operation::Delete, ResourceType::Group, body.group_id) {
+    if !authorizer.authorize(Operation::Delete, ResourceType::Group, body.group_id) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
     let image = request.shard.view.image();
     let names = body.topics.iter().map(|topic| topic.name);
-    let refused = rights.refused(Operation::Read, &image, names);
-    let wanted = body.topics.iter().filter(|topic| !refused.contains(topic.name)).map(|topic| {
-        let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
-        (topic.name.to_owned(), indexes.collect())
-    });
-    let codes = groups::delete_offsets(&request.shard, body.group_id, wanted.collect()).await?;
+    let rejected = authorizer.unauthorized_topics(Operation::Read, &image, names);
+    let authorized =
+        body.topics.iter().filter(|topic| !rejected.contains(topic.name)).map(|topic| {
+            let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
+            (topic.name.to_owned(), indexes.collect())
+        });
+    let codes = groups::delete_offsets(&request.shard, body.group_id, authorized.collect()).await?;
     let mut codes = codes.into_iter();
     let topics = body.topics.iter().map(|topic| {
-        let code = match refused.contains(topic.name) {
+        let code = match rejected.contains(topic.name) {
             true => ErrorCode::TopicAuthorizationFailed,
             false => codes.next().unwrap_or(ErrorCode::UnknownServerError),
         };
@@ -62,8 +66,8 @@ async fn delete<'a>(
             .map(|partition| {
                 let partition_index = partition.partition_index;
                 let known = scatter::find(&image, topic.name, partition_index).is_some();
-                let is_told = known || refused.contains(topic.name);
-                let error_code = if is_told { code } else { ErrorCode::UnknownTopicOrPartition };
+                let keeps_code = known || rejected.contains(topic.name);
+                let error_code = if keeps_code { code } else { ErrorCode::UnknownTopicOrPartition };
                 OffsetDeleteResponsePartition { partition_index, error_code }
             })
             .collect(),

@@ -13,47 +13,50 @@ use protocol::kafka::offset_fetch::{
 };
 use protocol::{ErrorCode, TopicId};
 
-use super::{Broken, Request};
-use crate::coordinators::groups::{self, Fetch, Fetched, Found};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::coordinators::groups::{self, FetchOffsets, FetchedOffset, FetchedOffsets};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Returns the committed offsets.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<OffsetFetchRequest<'_>>()?;
     if request.version.number >= 8 {
-        many(request, rights, &body).await
+        fetch_multiple_groups(request, authorizer, &body).await
     } else {
-        one(request, rights, &body).await
+        fetch_single_group(request, authorizer, &body).await
     }
 }
 
-async fn one(
+async fn fetch_single_group(
     request: &Request,
-    rights: &Rights,
+    authorizer: &Authorizer,
     body: &OffsetFetchRequest<'_>,
-) -> Result<Answer, Broken> {
-    let wanted = body.topics.as_ref().map(|topics| {
+) -> Result<EncodedResponse, RequestError> {
+    let requested = body.topics.as_ref().map(|topics| {
         topics
             .iter()
             .map(|topic| (topic.name.to_owned(), topic.partition_indexes.clone()))
             .collect()
     });
-    let (group, must_be_stable) = (body.group_id.to_owned(), body.require_stable);
-    let fetch = Fetch { group, topics: wanted, member: None, must_be_stable };
-    let fetched = fetch_allowed(request, rights, fetch.clone()).await;
+    let (group, require_stable) = (body.group_id.to_owned(), body.require_stable);
+    let fetch = FetchOffsets { group, topics: requested, member: None, require_stable };
+    let fetched = fetch_allowed(request, authorizer, fetch.clone()).await;
     let code = fetched.as_ref().err().copied().unwrap_or(ErrorCode::None);
     let found = match fetched {
         Ok(found) => found,
         // Version 1 has no group-level error field.
-        Err(_code) if request.version.number < 2 => nothing(&fetch),
+        Err(_code) if request.version.number < 2 => without_offsets(&fetch),
         Err(_code) => Vec::new(),
     };
     let topics = found.iter().map(|(name, partitions)| OffsetFetchResponseTopic {
         name,
         partitions: partitions.iter().map(|one| partition(one, code)).collect(),
     });
-    request.answer(&OffsetFetchResponse {
+    request.encode_response(&OffsetFetchResponse {
         topics: topics.collect(),
         error_code: code,
         ..OffsetFetchResponse::default()
@@ -64,10 +67,10 @@ async fn one(
 /// silently omits the others.
 async fn fetch_allowed(
     request: &Request,
-    rights: &Rights,
-    mut fetch: Fetch,
-) -> Result<Fetched, ErrorCode> {
-    if !rights.may(Operation::Describe, ResourceType::Group, &fetch.group) {
+    authorizer: &Authorizer,
+    mut fetch: FetchOffsets,
+) -> Result<FetchedOffsets, ErrorCode> {
+    if !authorizer.authorize(Operation::Describe, ResourceType::Group, &fetch.group) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
     let image = request.shard.view.image();
@@ -77,70 +80,76 @@ async fn fetch_allowed(
         let seen = seen.entry(name).or_default();
         indexes.retain(|index| seen.insert(*index));
     }
-    let mut refused = Fetched::new();
+    let mut rejected = FetchedOffsets::new();
     if let Some(topics) = &mut fetch.topics
-        && rights.are_checked()
+        && authorizer.is_enabled()
     {
         topics.retain(|(name, indexes)| {
-            let may = rights.named(Operation::Describe, name, image.topic_by_name(name));
-            if !may {
+            let allowed = authorizer.authorize_topic_name(
+                Operation::Describe,
+                name,
+                image.topic_by_name(name),
+            );
+            if !allowed {
                 let codes =
                     indexes.iter().map(|it| (*it, Err(ErrorCode::TopicAuthorizationFailed)));
-                refused.push((name.clone(), codes.collect()));
+                rejected.push((name.clone(), codes.collect()));
             }
-            may
+            allowed
         });
     }
     let wants_all = fetch.topics.is_none();
     let mut found = groups::fetch(&request.shard, fetch).await?;
-    if wants_all && rights.are_checked() {
-        found.retain(|(name, _)| rights.sees(Operation::Describe, ResourceType::Topic, name));
+    if wants_all && authorizer.is_enabled() {
+        found.retain(|(name, _)| {
+            authorizer.is_allowed(Operation::Describe, ResourceType::Topic, name)
+        });
     }
-    found.extend(refused);
+    found.extend(rejected);
     Ok(found)
 }
 
 /// Returns the requested partitions without offsets.
-fn nothing(fetch: &Fetch) -> Fetched {
+fn without_offsets(fetch: &FetchOffsets) -> FetchedOffsets {
     let topics = fetch.topics.iter().flatten();
     let none = |indexes: &[i32]| indexes.iter().map(|index| (*index, Ok(None))).collect();
     topics.map(|(name, indexes)| (name.clone(), none(indexes))).collect()
 }
 
 /// The result for one group: offsets by topic name and id, and an error code.
-struct Told {
-    topics: Vec<(String, TopicId, Vec<Found>)>,
+struct GroupOffsets {
+    topics: Vec<(String, TopicId, Vec<FetchedOffset>)>,
     /// Unknown topic ids, with their requested partitions.
     unknown: Vec<(TopicId, Vec<i32>)>,
     code: ErrorCode,
 }
 
-impl Told {
+impl GroupOffsets {
     const fn error(code: ErrorCode) -> Self {
         Self { topics: Vec::new(), unknown: Vec::new(), code }
     }
 }
 
-async fn many(
+async fn fetch_multiple_groups(
     request: &Request,
-    rights: &Rights,
+    authorizer: &Authorizer,
     body: &OffsetFetchRequest<'_>,
-) -> Result<Answer, Broken> {
-    let mut told = Vec::with_capacity(body.groups.len());
+) -> Result<EncodedResponse, RequestError> {
+    let mut results = Vec::with_capacity(body.groups.len());
     let mut seen = BTreeSet::new();
     for group in &body.groups {
-        told.push(match seen.insert(group.group_id) {
-            true => ask(request, rights, group, body.require_stable).await,
-            false => Told::error(ErrorCode::InvalidRequest),
+        results.push(match seen.insert(group.group_id) {
+            true => fetch_group(request, authorizer, group, body.require_stable).await,
+            false => GroupOffsets::error(ErrorCode::InvalidRequest),
         });
     }
-    let groups = body.groups.iter().zip(&told).map(|(group, told)| {
-        let known = told.topics.iter().map(|(name, id, partitions)| OffsetFetchResponseTopics {
+    let groups = body.groups.iter().zip(&results).map(|(group, results)| {
+        let known = results.topics.iter().map(|(name, id, partitions)| OffsetFetchResponseTopics {
             name,
             topic_id: *id,
             partitions: partitions.iter().map(|one| partition(one, ErrorCode::None)).collect(),
         });
-        let unknown = told.unknown.iter().map(|(id, indexes)| OffsetFetchResponseTopics {
+        let unknown = results.unknown.iter().map(|(id, indexes)| OffsetFetchResponseTopics {
             name: "",
             topic_id: *id,
             partitions: indexes
@@ -151,23 +160,25 @@ async fn many(
         OffsetFetchResponseGroup {
             group_id: group.group_id,
             topics: known.chain(unknown).collect(),
-            error_code: told.code,
+            error_code: results.code,
         }
     });
-    request
-        .answer(&OffsetFetchResponse { groups: groups.collect(), ..OffsetFetchResponse::default() })
+    request.encode_response(&OffsetFetchResponse {
+        groups: groups.collect(),
+        ..OffsetFetchResponse::default()
+    })
 }
 
-async fn ask(
+async fn fetch_group(
     request: &Request,
-    rights: &Rights,
+    authorizer: &Authorizer,
     group: &OffsetFetchRequestGroup<'_>,
-    must_be_stable: bool,
-) -> Told {
+    require_stable: bool,
+) -> GroupOffsets {
     let image = request.shard.view.image();
     let by_id = request.version.number >= 10;
     let mut unknown = Vec::new();
-    let wanted = group.topics.as_ref().map(|topics| {
+    let requested = group.topics.as_ref().map(|topics| {
         let mut named = Vec::with_capacity(topics.len());
         for topic in topics {
             let indexes = topic.partition_indexes.clone();
@@ -183,9 +194,14 @@ async fn ask(
     });
     let member = (group.member_id.map(str::to_owned), group.member_epoch);
     let member = (request.version.number >= 9).then_some(member);
-    let fetch = Fetch { group: group.group_id.to_owned(), topics: wanted, member, must_be_stable };
-    match fetch_allowed(request, rights, fetch).await {
-        Err(code) => Told::error(code),
+    let fetch = FetchOffsets {
+        group: group.group_id.to_owned(),
+        topics: requested,
+        member,
+        require_stable,
+    };
+    match fetch_allowed(request, authorizer, fetch).await {
+        Err(code) => GroupOffsets::error(code),
         Ok(found) => {
             let id = |name: &str| image.topic_id(name);
             let topics = found.into_iter().filter_map(|(name, partitions)| {
@@ -193,13 +209,13 @@ async fn ask(
                 let id = if by_id { id(&name)? } else { TopicId::ZERO };
                 Some((name, id, partitions))
             });
-            Told { topics: topics.collect(), unknown, code: ErrorCode::None }
+            GroupOffsets { topics: topics.collect(), unknown, code: ErrorCode::None }
         }
     }
 }
 
 fn partition(
-    (index, committed): &Found,
+    (index, committed): &FetchedOffset,
     error_code: ErrorCode,
 ) -> OffsetFetchResponsePartition<'_> {
     match committed {

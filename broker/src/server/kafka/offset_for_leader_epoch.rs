@@ -10,42 +10,45 @@ use protocol::kafka::offset_for_leader_epoch::{
 };
 use protocol::{ErrorCode, LeaderEpoch};
 
-use super::{Broken, Request};
-use crate::partitions::answer::Answer;
+use super::{Request, RequestError};
 use crate::partitions::partition::Partition;
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
 use crate::shard::Shard;
 
 /// Looks up the end offset of each requested epoch.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<OffsetForLeaderEpochRequest<'_>>()?;
     let image = request.shard.view.image();
     let names = body.topics.iter().map(|topic| topic.topic);
-    let refused = rights.refused(Operation::Describe, &image, names);
-    let mut questions = Vec::new();
+    let rejected = authorizer.unauthorized_topics(Operation::Describe, &image, names);
+    let mut queries = Vec::new();
     for topic in &body.topics {
         for partition in &topic.partitions {
             let id = scatter::find(&image, topic.topic, partition.partition);
-            let id = id.filter(|_| !refused.contains(topic.topic));
-            questions.push((id, (partition.current_leader_epoch, partition.leader_epoch)));
+            let id = id.filter(|_| !rejected.contains(topic.topic));
+            queries.push((id, (partition.current_leader_epoch, partition.leader_epoch)));
         }
     }
-    let mut answers = scatter::each(&request.shard, questions, end_of).await.into_iter();
+    let mut results = scatter::each(&request.shard, queries, end_of).await.into_iter();
     let topics = body.topics.iter().map(|topic| OffsetForLeaderTopicResult {
         topic: topic.topic,
         partitions: topic
             .partitions
             .iter()
-            .zip(answers.by_ref())
-            .map(|(partition, answer)| {
-                let answer = match answer {
-                    _ if refused.contains(topic.topic) => Err(ErrorCode::TopicAuthorizationFailed),
-                    answer => answer,
+            .zip(results.by_ref())
+            .map(|(partition, result)| {
+                let result = match result {
+                    _ if rejected.contains(topic.topic) => Err(ErrorCode::TopicAuthorizationFailed),
+                    result => result,
                 };
-                let (leader_epoch, end_offset) = answer.unwrap_or((-1, -1));
+                let (leader_epoch, end_offset) = result.unwrap_or((-1, -1));
                 EpochEndOffset {
-                    error_code: answer.err().unwrap_or(ErrorCode::None),
+                    error_code: result.err().unwrap_or(ErrorCode::None),
                     partition: partition.partition,
                     leader_epoch,
                     end_offset,
@@ -53,7 +56,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             })
             .collect(),
     });
-    request.answer(&OffsetForLeaderEpochResponse {
+    request.encode_response(&OffsetForLeaderEpochResponse {
         topics: topics.collect(),
         ..OffsetForLeaderEpochResponse::default()
     })
@@ -64,9 +67,9 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
 async fn end_of(
     _shard: Rc<Shard>,
     partition: Rc<Partition>,
-    (current, asked): (i32, i32),
+    (current, requested): (i32, i32),
 ) -> Result<(i32, i64), ErrorCode> {
     partition.check_epoch(current)?;
-    let Some(asked) = LeaderEpoch::new(asked) else { return Ok((-1, -1)) };
-    Ok(partition.epoch_end(asked).map_or((-1, -1), |(epoch, end)| (epoch.get(), end.get())))
+    let Some(requested) = LeaderEpoch::new(requested) else { return Ok((-1, -1)) };
+    Ok(partition.epoch_end(requested).map_or((-1, -1), |(epoch, end)| (epoch.get(), end.get())))
 }

@@ -20,15 +20,15 @@ use protocol::wire::Wire;
 use protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 
 use super::{Request, with_length};
-use crate::coordinators::transactions::{self, Batch, EPOCH_EACH};
-use crate::partitions::answer::Answer;
-use crate::partitions::append::Appending;
-use crate::partitions::partition::{Acks, Author, Landed, Refusal};
+use crate::coordinators::transactions::{self, TRANSACTION_V2, TransactionalBatch};
+use crate::partitions::append::PendingProduce;
+use crate::partitions::partition::{Acks, BatchOrigin, LogAppendInfo, ProduceError};
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::connection::Handled;
-use crate::server::endpoints::{Hints, Seen};
-use crate::server::pending::{AppendReply, Pending};
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
+use crate::server::connection::RequestOutcome;
+use crate::server::endpoints::{BrokerEndpoint, LeaderHints};
+use crate::server::pending::{AppendReply, PendingResponse};
 use crate::shard::Shard;
 use crate::shard::metrics::{Count, Stage};
 
@@ -36,9 +36,12 @@ use crate::shard::metrics::{Count, Stage};
 const RECORD_BATCH_VERSION: i16 = 3;
 
 /// Assigns offsets to the request's batches. The response is sent once they are durable.
-#[expect(clippy::needless_pass_by_value, reason = "queued handlers all take their arguments by value")]
-pub(super) fn handle(request: Request, rights: Rights) -> Handled {
-    append(request, &rights, Author::Client, &[])
+#[expect(
+    clippy::needless_pass_by_value,
+    reason = "queued handlers all take their arguments by value"
+)]
+pub(super) fn handle(request: Request, authorizer: Authorizer) -> RequestOutcome {
+    append(request, &authorizer, BatchOrigin::Client, &[])
 }
 
 /// Returns true if the request has a transactional id, that is, its first field is not null.
@@ -50,23 +53,28 @@ pub(super) fn is_transactional(request: &Request) -> bool {
 
 /// Like [`handle`], for a transactional producer: partitions that the transaction has not written
 /// to yet are first verified or added.
-pub(super) async fn handle_transactional(request: Request, rights: Rights) -> Handled {
-    let refused = join(&request, &rights).await;
-    append(request, &rights, Author::Transaction, &refused)
+pub(super) async fn handle_transactional(
+    request: Request,
+    authorizer: Authorizer,
+) -> RequestOutcome {
+    let txn_errors = verify_transaction(&request, &authorizer).await;
+    append(request, &authorizer, BatchOrigin::Transaction, &txn_errors)
 }
 
 /// Verifies the request's partitions against the producer's transaction and returns each
 /// partition's error, if any.
-async fn join(request: &Request, rights: &Rights) -> Vec<Option<ErrorCode>> {
+async fn verify_transaction(request: &Request, authorizer: &Authorizer) -> Vec<Option<ErrorCode>> {
     let version = request.version.number;
-    let mut refused = Vec::new();
-    let Ok(body) = ProduceWalk::new(&mut request.body(), request.version) else { return refused };
+    let mut txn_errors = Vec::new();
+    let Ok(body) = ProduceWalk::new(&mut request.body(), request.version) else {
+        return txn_errors;
+    };
     let id = body.transactional_id.unwrap_or_default();
-    if !rights.may(Operation::Write, ResourceType::TransactionalId, id) {
+    if !authorizer.authorize(Operation::Write, ResourceType::TransactionalId, id) {
         let partitions = body.topics().flat_map(|topic| topic.partitions());
         let code = Some(ErrorCode::TransactionalIdAuthorizationFailed);
-        refused.extend(partitions.map(|_| code));
-        return refused;
+        txn_errors.extend(partitions.map(|_| code));
+        return txn_errors;
     }
     let image = request.shard.view.image();
     let partitions = body.topics().flat_map(|topic| {
@@ -74,35 +82,35 @@ async fn join(request: &Request, rights: &Rights) -> Vec<Option<ErrorCode>> {
         let known =
             if by_id { image.topic(topic.topic_id) } else { image.topic_by_name(topic.name) };
         // Unauthorized partitions must not be added to the transaction.
-        let known = known.filter(|known| rights.topic(Operation::Write, known));
+        let known = known.filter(|known| authorizer.authorize_topic(Operation::Write, known));
         topic.partitions().map(move |partition| {
-            let place = known.zip(PartitionIndex::new(partition.index));
-            (partition.records, place)
+            let target = known.zip(PartitionIndex::new(partition.index));
+            (partition.records, target)
         })
     });
-    join_all(&request.shard, (id, version), partitions).await
+    verify_partitions(&request.shard, (id, version), partitions).await
 }
 
 /// Adds the partitions to the transaction of `id`, or verifies them, as this Produce version
 /// requires. Each item holds a batch and, if authorized, its topic and partition. Returns each
 /// partition's error, if any.
-pub(in crate::server) async fn join_all<'a>(
+pub(in crate::server) async fn verify_partitions<'a>(
     shard: &Rc<Shard>,
     (id, version): (&str, i16),
     partitions: impl Iterator<Item = (Option<&'a [u8]>, Option<(&'a Rc<Topic>, PartitionIndex)>)>,
 ) -> Vec<Option<ErrorCode>> {
     let (mut slots, mut batches, mut producers) = (Vec::new(), Vec::new(), BTreeSet::new());
-    let mut refused = Vec::new();
-    for (records, place) in partitions {
-        refused.push(None);
+    let mut txn_errors = Vec::new();
+    for (records, target) in partitions {
+        txn_errors.push(None);
         let header = records.and_then(BatchHeader::peek);
         let header = header.filter(|it| it.attributes().has(Attributes::TRANSACTIONAL));
         // Skip the other batches; the append reports their errors.
-        let Some((header, (topic, index))) = header.zip(place) else { continue };
+        let Some((header, (topic, index))) = header.zip(target) else { continue };
         let producer = ProducerId::new(header.producer_id());
         producers.extend(producer.zip(ProducerEpoch::new(header.producer_epoch())));
-        slots.push(refused.len() - 1);
-        batches.push(Batch {
+        slots.push(txn_errors.len() - 1);
+        batches.push(TransactionalBatch {
             partition: TopicPartition { topic: topic.id, index },
             topic: Rc::clone(&topic.name),
             sequence: header.base_sequence(),
@@ -111,21 +119,21 @@ pub(in crate::server) async fn join_all<'a>(
     let outcomes = match (producers.pop_first(), producers.is_empty()) {
         (Some(producer), true) => {
             // From version 12 the broker adds partitions on the client's behalf.
-            let rules = if version >= 12 { EPOCH_EACH } else { 0 };
-            transactions::join(shard, id, producer, rules, &batches).await
+            let rules = if version >= 12 { TRANSACTION_V2 } else { 0 };
+            transactions::verify_or_add_partitions(shard, id, producer, rules, &batches).await
         }
         (None, _) => Vec::new(),
         // All batches of a request must come from one producer.
         (Some(_), false) => vec![Err(ErrorCode::InvalidProducerIdMapping); batches.len()],
     };
     for (slot, outcome) in slots.into_iter().zip(outcomes) {
-        refused[slot] = outcome.err().map(|code| told(code, version));
+        txn_errors[slot] = outcome.err().map(|code| error_for_version(code, version));
     }
-    refused
+    txn_errors
 }
 
 /// Maps a transaction coordinator error to a code that producers of this version handle correctly.
-fn told(code: ErrorCode, version: i16) -> ErrorCode {
+fn error_for_version(code: ErrorCode, version: i16) -> ErrorCode {
     match code {
         ErrorCode::TransactionAbortable if version < 11 => ErrorCode::InvalidTxnState,
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
@@ -141,7 +149,7 @@ fn told(code: ErrorCode, version: i16) -> ErrorCode {
 
 /// Adds a message to the codes whose default client messages mislead. Produce is the only
 /// transactional response with a field for one.
-pub(in crate::server) fn explained(code: ErrorCode) -> Refusal {
+pub(in crate::server) fn with_message(code: ErrorCode) -> ProduceError {
     let why = match code {
         ErrorCode::InvalidProducerEpoch => {
             "the transaction was aborted: it was open for longer than transaction.timeout.ms, unless another producer has \
@@ -150,59 +158,60 @@ pub(in crate::server) fn explained(code: ErrorCode) -> Refusal {
         ErrorCode::ThrottlingQuotaExceeded => "too many transactions are open",
         _ => return code.into(),
     };
-    Refusal::new(code, why)
+    ProduceError::new(code, why)
 }
 
 /// Appends the request's batches. `txn_errors` holds each partition's verification error, if any.
 fn append(
     request: Request,
-    rights: &Rights,
-    author: Author,
-    refused: &[Option<ErrorCode>],
-) -> Handled {
+    authorizer: &Authorizer,
+    author: BatchOrigin,
+    txn_errors: &[Option<ErrorCode>],
+) -> RequestOutcome {
     let shard = Rc::clone(&request.shard);
     shard.metrics.add(Count::ProduceRequests, 1);
     let Ok(body) = ProduceWalk::new(&mut request.body(), request.version) else {
-        return Handled::Close("the produce request cannot be decoded");
+        return RequestOutcome::Close("the produce request cannot be decoded");
     };
     let acks = Acks::from_wire(body.acks);
-    let wrong = acks.is_none().then_some(ErrorCode::InvalidRequiredAcks);
-    let mut appending = Appending::new(acks.unwrap_or(Acks::Leader), author);
-    appending.wait_at_most(body.timeout_ms);
+    let request_error = acks.is_none().then_some(ErrorCode::InvalidRequiredAcks);
+    let mut produce = PendingProduce::new(acks.unwrap_or(Acks::Leader), author);
+    produce.set_timeout(body.timeout_ms);
     let mut topics = Vec::with_capacity(body.topic_count);
     let mut decompress_budget = None;
     for topic in body.topics() {
         let budget = &mut decompress_budget;
         topics.push(append_topic(
             &request,
-            rights,
+            authorizer,
             &topic,
-            (wrong, refused),
-            &mut appending,
+            (request_error, txn_errors),
+            &mut produce,
             budget,
         ));
     }
-    appending.dispatch(&shard);
-    shard.metrics.time(Stage::ProduceOrdered, appending.ordered_at().since(request.arrived));
+    produce.dispatch(&shard);
+    shard.metrics.time(Stage::ProduceOrdered, produce.ordered_at().since(request.arrived));
 
     let frame_bytes = request.frame.len();
-    let held_back_ms = request.held_back(|account, now| account.produced(now, frame_bytes));
+    let throttle_time_ms =
+        request.throttle_time_ms(|client_quotas, now| client_quotas.produced(now, frame_bytes));
     if acks == Some(Acks::None) {
-        return Handled::Unacknowledged(Box::new(appending));
+        return RequestOutcome::Unacknowledged(Box::new(produce));
     }
-    let reply = Reply { topics, held_back_ms, request: request.without_body() };
-    Handled::Owe(
-        Pending::Append { appending: Box::new(appending), reply: Box::new(reply) },
+    let reply = Reply { topics, throttle_time_ms, request: request.without_body() };
+    RequestOutcome::Respond(
+        PendingResponse::Append { produce: Box::new(produce), reply: Box::new(reply) },
         Stage::ProduceTotal,
     )
 }
 
 fn append_topic(
     request: &Request,
-    rights: &Rights,
+    authorizer: &Authorizer,
     topic: &TopicWalk<'_>,
-    (wrong, refused): (Option<ErrorCode>, &[Option<ErrorCode>]),
-    appending: &mut Appending,
+    (request_error, txn_errors): (Option<ErrorCode>, &[Option<ErrorCode>]),
+    produce: &mut PendingProduce,
     decompress_budget: &mut Option<usize>,
 ) -> TopicReply {
     let shard = &request.shard;
@@ -212,33 +221,35 @@ fn append_topic(
     let unknown =
         if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
 
-    let wrong = match rights.named(Operation::Write, topic.name, known) {
-        false => wrong.or(Some(ErrorCode::TopicAuthorizationFailed)),
-        true => wrong,
+    let request_error = match authorizer.authorize_topic_name(Operation::Write, topic.name, known) {
+        false => request_error.or(Some(ErrorCode::TopicAuthorizationFailed)),
+        true => request_error,
     };
 
     let mut indexes = Vec::with_capacity(topic.partition_count);
     for partition in topic.partitions() {
         indexes.push(partition.index);
-        let slot = appending.outcomes().len();
-        if let Some(code) = wrong.or_else(|| refused.get(slot).copied().flatten()) {
-            appending.refuse(explained(code));
+        let slot = produce.outcomes().len();
+        if let Some(code) = request_error.or_else(|| txn_errors.get(slot).copied().flatten()) {
+            produce.reject(with_message(code));
             continue;
         }
         let id = known.zip(PartitionIndex::new(partition.index));
         match (id, partition.records) {
-            (None, _) => appending.refuse(unknown.into()),
+            (None, _) => produce.reject(unknown.into()),
             (Some(_), None) => {
-                appending
-                    .refuse(Refusal::new(ErrorCode::InvalidRecord, "there is no record batch"));
+                produce.reject(ProduceError::new(
+                    ErrorCode::InvalidRecord,
+                    "there is no record batch",
+                ));
             }
             (Some((topic, index)), Some(records)) => {
                 let id = TopicPartition { topic: topic.id, index };
                 if request.version.number < RECORD_BATCH_VERSION && legacy::is_message_set(records)
                 {
-                    append_message_set(request, id, records, appending, decompress_budget);
+                    append_message_set(request, id, records, produce, decompress_budget);
                 } else {
-                    appending.append(shard, id, &request.frame, records);
+                    produce.append(shard, id, &request.frame, records);
                 }
             }
         }
@@ -254,7 +265,7 @@ fn append_message_set(
     request: &Request,
     partition: TopicPartition,
     message_set: &[u8],
-    appending: &mut Appending,
+    produce: &mut PendingProduce,
     decompress_budget: &mut Option<usize>,
 ) {
     let budget = decompress_budget.get_or_insert_with(|| output_limit(request.frame.len()));
@@ -262,9 +273,9 @@ fn append_message_set(
         Ok(batch) => {
             request.shard.metrics.add(Count::ProduceConversions, 1);
             let batch = Bytes::from(batch.into_boxed_slice());
-            appending.append(&request.shard, partition, &batch, &batch);
+            produce.append(&request.shard, partition, &batch, &batch);
         }
-        Err(error) => appending.refuse(Refusal::new(error.code(), error.to_string())),
+        Err(error) => produce.reject(ProduceError::new(error.code(), error.to_string())),
     }
 }
 
@@ -279,30 +290,30 @@ struct TopicReply {
 struct Reply {
     request: Request,
     /// The client's quota throttle time.
-    held_back_ms: i32,
+    throttle_time_ms: i32,
     topics: Vec<TopicReply>,
 }
 
 impl AppendReply for Reply {
-    fn answer(&self, appending: &Appending) -> Answer {
-        let mut outcomes = appending.outcomes().iter();
+    fn encode_response(&self, produce: &PendingProduce) -> EncodedResponse {
+        let mut outcomes = produce.outcomes().iter();
         let shard = &self.request.shard;
         let image = shard.view.image();
-        let mut hints = Hints::new(&image, &self.request.caller.listener.name);
+        let mut hints = LeaderHints::new(&image, &self.request.caller.listener.name);
         let mut responses = Vec::with_capacity(self.topics.len());
         for topic in &self.topics {
             let mut partition_responses = Vec::with_capacity(topic.indexes.len());
             for (index, outcome) in topic.indexes.iter().zip(outcomes.by_ref()) {
                 let mut response = partition_response(*index, outcome);
-                if let Err(refusal) = outcome {
+                if let Err(api_error) = outcome {
                     // Clients of these versions would not retry a code that is newer than they are.
-                    if refusal.code == ErrorCode::KafkaStorageError
+                    if api_error.code == ErrorCode::KafkaStorageError
                         && self.request.version.number < RECORD_BATCH_VERSION
                     {
                         response.error_code = ErrorCode::NotLeaderOrFollower;
                     }
                     let partition = scatter::find(&image, &topic.name, *index);
-                    if let Some(hint) = hints.leader(shard, partition, refusal.code) {
+                    if let Some(hint) = hints.leader(shard, partition, api_error.code) {
                         let (leader_id, leader_epoch) = hint;
                         response.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
                     }
@@ -313,22 +324,22 @@ impl AppendReply for Reply {
             responses.push(TopicProduceResponse { name, topic_id, partition_responses });
         }
         let node_endpoints = hints.endpoints().map(endpoint).collect();
-        let throttle_time_ms = self.held_back_ms;
+        let throttle_time_ms = self.throttle_time_ms;
         let body = ProduceResponse { responses, throttle_time_ms, node_endpoints };
-        let mut bytes = self.request.answer_head();
+        let mut bytes = self.request.response_header();
         match body.encode(&mut bytes, self.request.version) {
-            Ok(()) => Answer::new(with_length(bytes, 0)),
+            Ok(()) => EncodedResponse::new(with_length(bytes, 0)),
             // Not expected: every field was set for the request's version.
             Err(error) => {
                 tracing::error!(%error, "failed to encode a produce response");
-                Answer::default()
+                EncodedResponse::default()
             }
         }
     }
 }
 
-fn record_errors(refusal: &Refusal) -> Vec<BatchIndexAndErrorMessage<'_>> {
-    let errors = refusal.records.iter().map(|(index, message)| BatchIndexAndErrorMessage {
+fn record_errors(api_error: &ProduceError) -> Vec<BatchIndexAndErrorMessage<'_>> {
+    let errors = api_error.records.iter().map(|(index, message)| BatchIndexAndErrorMessage {
         batch_index: index.cast_signed(),
         batch_index_error_message: Some(message),
     });
@@ -337,28 +348,28 @@ fn record_errors(refusal: &Refusal) -> Vec<BatchIndexAndErrorMessage<'_>> {
 
 fn partition_response<'a>(
     index: i32,
-    outcome: &'a Result<Landed, Refusal>,
+    outcome: &'a Result<LogAppendInfo, ProduceError>,
 ) -> PartitionProduceResponse<'a> {
     match outcome {
-        Ok(landed) => PartitionProduceResponse {
+        Ok(info) => PartitionProduceResponse {
             index,
-            base_offset: landed.base_offset,
-            log_append_time_ms: landed.log_append_time_ms,
-            log_start_offset: landed.log_start_offset,
+            base_offset: info.base_offset,
+            log_append_time_ms: info.log_append_time_ms,
+            log_start_offset: info.log_start_offset,
             ..PartitionProduceResponse::default()
         },
-        Err(refusal) => PartitionProduceResponse {
+        Err(api_error) => PartitionProduceResponse {
             index,
-            error_code: refusal.code,
+            error_code: api_error.code,
             base_offset: -1,
-            record_errors: record_errors(refusal),
-            error_message: refusal.message.as_deref(),
+            record_errors: record_errors(api_error),
+            error_message: api_error.message.as_deref(),
             ..PartitionProduceResponse::default()
         },
     }
 }
 
-fn endpoint<'a>(broker: &Seen<'a>) -> NodeEndpoint<'a> {
+fn endpoint<'a>(broker: &BrokerEndpoint<'a>) -> NodeEndpoint<'a> {
     NodeEndpoint {
         node_id: broker.id.get(),
         host: broker.host,

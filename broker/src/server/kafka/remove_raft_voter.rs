@@ -7,29 +7,32 @@ use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 
-use super::{Broken, Request};
+use super::{Request, RequestError};
 use crate::cluster::quorum::{self, Change};
-use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, words};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, denied_message};
 
 /// Forwards the request to the controller.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<RemoveRaftVoterRequest<'_>>()?;
-    if !rights.cluster(Operation::Alter) {
-        return request.answer(&RemoveRaftVoterResponse {
+    if !authorizer.authorize_cluster(Operation::Alter) {
+        return request.encode_response(&RemoveRaftVoterResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed,
-            error_message: Some(words(ResourceType::Cluster)),
+            error_message: Some(denied_message(ResourceType::Cluster)),
             ..RemoveRaftVoterResponse::default()
         });
     }
     // Map a negative id to one that matches no coordinator.
     let leaving = Change::Leave(u32::try_from(body.voter_id).unwrap_or(u32::MAX));
     let outcome = quorum::change(&request.shard, body.cluster_id, leaving).await;
-    request.note(std::iter::once(body.voter_id.to_string().as_str()), [&outcome]);
-    let refusal = outcome.err();
-    request.answer(&RemoveRaftVoterResponse {
+    request.audit(std::iter::once(body.voter_id.to_string().as_str()), [&outcome]);
+    let api_error = outcome.err();
+    request.encode_response(&RemoveRaftVoterResponse {
         throttle_time_ms: 0,
-        error_code: refusal.as_ref().map_or(ErrorCode::None, |it| it.code),
-        error_message: refusal.as_ref().map(|it| &*it.message),
+        error_code: api_error.as_ref().map_or(ErrorCode::None, |it| it.code),
+        error_message: api_error.as_ref().map(|it| &*it.message),
     })
 }

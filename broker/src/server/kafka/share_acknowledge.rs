@@ -12,11 +12,14 @@ use protocol::kafka::share_acknowledge::{
 use protocol::kafka::share_fetch::{ShareLeader, ShareNodeEndpoint};
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 
-use super::{Broken, Request};
-use crate::coordinators::shares::{self, Acks, Changes, FIRST, LAST, Outcome, Who};
-use crate::partitions::answer::Answer;
-use crate::server::endpoints::{Hints, Seen};
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::coordinators::shares::{
+    self, AckOutcome, FINAL_SESSION_EPOCH, INITIAL_SESSION_EPOCH, PartitionAcks, SessionChanges,
+    ShareMemberKey,
+};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
+use crate::server::endpoints::{BrokerEndpoint, LeaderHints};
 use crate::shard::Shard;
 
 /// Maximum length of a member id, which the client generates as a UUID string.
@@ -26,19 +29,19 @@ const RENEW: i8 = 4;
 
 /// An error that applies to a whole share request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Refused {
+pub(super) struct ShareRequestError {
     pub(super) code: ErrorCode,
     pub(super) message: Option<&'static str>,
 }
 
-impl Refused {
+impl ShareRequestError {
     /// Creates an `INVALID_REQUEST` error with a message.
-    pub(super) const fn bad(message: &'static str) -> Self {
+    pub(super) const fn invalid(message: &'static str) -> Self {
         Self { code: ErrorCode::InvalidRequest, message: Some(message) }
     }
 }
 
-impl From<ErrorCode> for Refused {
+impl From<ErrorCode> for ShareRequestError {
     fn from(code: ErrorCode) -> Self {
         Self { code, message: None }
     }
@@ -46,21 +49,24 @@ impl From<ErrorCode> for Refused {
 
 /// The partition data of a share request: session changes and acknowledgements.
 #[derive(Debug, Default)]
-pub(super) struct Asked {
-    pub(super) changes: Changes,
-    pub(super) acks: Vec<Acks>,
+pub(super) struct RequestedPartitions {
+    pub(super) changes: SessionChanges,
+    pub(super) acks: Vec<PartitionAcks>,
     /// Unknown or unauthorized partitions, each with its error code.
     pub(super) unknown: Vec<(TopicId, i32, ErrorCode)>,
 }
 
 /// Applies the acknowledgements. They are persisted before the response is sent.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ShareAcknowledgeRequest<'_>>()?;
-    match serve(request, rights, &body).await {
-        Ok((who, outcomes)) => respond(request, &who, outcomes),
-        Err(refused) => request.answer(&ShareAcknowledgeResponse {
-            error_code: refused.code,
-            error_message: refused.message,
+    match serve(request, authorizer, &body).await {
+        Ok((member_key, outcomes)) => respond(request, &member_key, outcomes),
+        Err(rejected) => request.encode_response(&ShareAcknowledgeResponse {
+            error_code: rejected.code,
+            error_message: rejected.message,
             ..ShareAcknowledgeResponse::default()
         }),
     }
@@ -68,56 +74,66 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
 
 async fn serve(
     request: &Request,
-    rights: &Rights,
+    authorizer: &Authorizer,
     body: &ShareAcknowledgeRequest<'_>,
-) -> Result<(Who, Vec<Outcome>), Refused> {
+) -> Result<(ShareMemberKey, Vec<AckOutcome>), ShareRequestError> {
     let shard = &request.shard;
-    let who = who(request, rights, body.group_id, body.member_id)?;
+    let member_key = validate_member(request, authorizer, body.group_id, body.member_id)?;
     let epoch = body.share_session_epoch;
-    if epoch == FIRST {
+    if epoch == INITIAL_SESSION_EPOCH {
         return Err(ErrorCode::InvalidShareSessionEpoch.into());
     }
-    let asked = asked(&shard.view.image(), rights, body);
-    check_renewals(&asked.acks, body.is_renew_ack)?;
-    let turn = shares::turn(shard, &who, epoch, None).await?;
-    let outcomes = shares::acknowledge(shard, &who, asked.acks).await;
-    if epoch == LAST {
-        request.client.forget(&super::share_fetch::about(&who));
-        shares::leave(shard, &who, turn.left).await;
+    let requested = requested_partitions(&shard.view.image(), authorizer, body);
+    check_renewals(&requested.acks, body.is_renew_ack)?;
+    let turn = shares::advance_session(shard, &member_key, epoch, None).await?;
+    let outcomes = shares::acknowledge(shard, &member_key, requested.acks).await;
+    if epoch == FINAL_SESSION_EPOCH {
+        request.client.remove_callback(&super::share_fetch::session_key(&member_key));
+        shares::release_acquired(shard, &member_key, turn.to_release).await;
     }
-    let unknown = asked.unknown.into_iter().filter_map(|(topic, index, code)| {
+    let unknown = requested.unknown.into_iter().filter_map(|(topic, index, code)| {
         let id = TopicPartition { topic, index: PartitionIndex::new(index)? };
         Some((id, Err(code.into())))
     });
-    Ok((who, outcomes.into_iter().chain(unknown).collect()))
+    Ok((member_key, outcomes.into_iter().chain(unknown).collect()))
 }
 
-fn asked(image: &Image, rights: &Rights, body: &ShareAcknowledgeRequest<'_>) -> Asked {
-    let mut asked = Asked::default();
+fn requested_partitions(
+    image: &Image,
+    authorizer: &Authorizer,
+    body: &ShareAcknowledgeRequest<'_>,
+) -> RequestedPartitions {
+    let mut requested = RequestedPartitions::default();
     for topic in &body.topics {
         for partition in &topic.partitions {
-            match find_allowed(image, rights, topic.topic_id, partition.partition_index) {
+            match find_allowed(image, authorizer, topic.topic_id, partition.partition_index) {
                 Ok(id) => {
                     let batches = partition.acknowledgement_batches.clone();
-                    asked.acks.push(Acks { partition: id, batches });
+                    requested.acks.push(PartitionAcks { partition: id, batches });
                 }
-                Err(code) => asked.unknown.push((topic.topic_id, partition.partition_index, code)),
+                Err(code) => {
+                    requested.unknown.push((topic.topic_id, partition.partition_index, code))
+                }
             }
         }
     }
-    asked
+    requested
 }
 
-fn respond(request: &Request, who: &Who, mut outcomes: Vec<Outcome>) -> Result<Answer, Broken> {
+fn respond(
+    request: &Request,
+    member_key: &ShareMemberKey,
+    mut outcomes: Vec<AckOutcome>,
+) -> Result<EncodedResponse, RequestError> {
     let shard = &request.shard;
     let image = shard.view.image();
-    let mut hints = Hints::new(&image, &request.caller.listener.name);
+    let mut hints = LeaderHints::new(&image, &request.caller.listener.name);
     outcomes.sort_by_key(|(id, _)| *id);
     let mut responses: Vec<ShareAcknowledgeTopicResponse<'_>> = Vec::new();
     for (id, outcome) in outcomes {
         let (error_code, message) = match outcome {
             Ok(()) => (ErrorCode::None, ""),
-            Err(wrong) => (wrong.code, wrong.message),
+            Err(error) => (error.code, error.message),
         };
         let partition = AcknowledgedPartition {
             partition_index: id.index.get(),
@@ -133,8 +149,8 @@ fn respond(request: &Request, who: &Who, mut outcomes: Vec<Outcome>) -> Result<A
             }),
         }
     }
-    request.answer(&ShareAcknowledgeResponse {
-        acquisition_lock_timeout_ms: lock_ms(shard, who),
+    request.encode_response(&ShareAcknowledgeResponse {
+        acquisition_lock_timeout_ms: lock_ms(shard, member_key),
         responses,
         node_endpoints: hints.endpoints().map(endpoint).collect(),
         ..ShareAcknowledgeResponse::default()
@@ -142,29 +158,35 @@ fn respond(request: &Request, who: &Who, mut outcomes: Vec<Outcome>) -> Result<A
 }
 
 /// Validates and authorizes the request's group and member id.
-pub(super) fn who(
+pub(super) fn validate_member(
     request: &Request,
-    rights: &Rights,
+    authorizer: &Authorizer,
     group: Option<&str>,
     member: Option<&str>,
-) -> Result<Who, Refused> {
+) -> Result<ShareMemberKey, ShareRequestError> {
     if request.shard.view.image().feature(SHARE_VERSION).unwrap_or(0) < 1 {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
     let group = group.filter(|group| !group.is_empty()).ok_or(ErrorCode::InvalidGroupId)?;
-    if !rights.may(Operation::Read, ResourceType::Group, group) {
+    if !authorizer.authorize(Operation::Read, ResourceType::Group, group) {
         return Err(ErrorCode::GroupAuthorizationFailed.into());
     }
-    let fits = |member: &&str| !member.is_empty() && member.len() <= MEMBER_BYTES_MAX;
-    let member = member.filter(fits).ok_or(Refused::bad("MemberId is invalid."))?;
-    Ok(Who { group: group.into(), member: member.into() })
+    let is_valid = |member: &&str| !member.is_empty() && member.len() <= MEMBER_BYTES_MAX;
+    let member =
+        member.filter(is_valid).ok_or(ShareRequestError::invalid("MemberId is invalid."))?;
+    Ok(ShareMemberKey { group: group.into(), member: member.into() })
 }
 
 /// Rejects renewals in a request that does not set `is_renew_ack`.
-pub(super) fn check_renewals(acks: &[Acks], is_renewal: bool) -> Result<(), Refused> {
+pub(super) fn check_renewals(
+    acks: &[PartitionAcks],
+    is_renewal: bool,
+) -> Result<(), ShareRequestError> {
     let mut types = acks.iter().flat_map(|one| &one.batches).flat_map(|one| &one.acknowledge_types);
     if !is_renewal && types.any(|one| *one == RENEW) {
-        return Err(Refused::bad("The request renews locks but IsRenewAck is not set."));
+        return Err(ShareRequestError::invalid(
+            "The request renews locks but IsRenewAck is not set.",
+        ));
     }
     Ok(())
 }
@@ -172,11 +194,11 @@ pub(super) fn check_renewals(acks: &[Acks], is_renewal: bool) -> Result<(), Refu
 /// Resolves a topic id and partition index, if the client may read the topic.
 pub(super) fn find_allowed(
     image: &Image,
-    rights: &Rights,
+    authorizer: &Authorizer,
     topic: TopicId,
     index: i32,
 ) -> Result<TopicPartition, ErrorCode> {
-    match rights.id(Operation::Read, image, topic) {
+    match authorizer.authorize_topic_id(Operation::Read, image, topic) {
         true => find(image, topic, index),
         false => Err(ErrorCode::TopicAuthorizationFailed),
     }
@@ -191,15 +213,15 @@ pub(super) fn find(image: &Image, topic: TopicId, index: i32) -> Result<TopicPar
 }
 
 /// The group's acquisition lock timeout, in milliseconds.
-pub(super) fn lock_ms(shard: &Shard, who: &Who) -> i32 {
-    let lock = shard.shares.settings_of(shard, &who.group).rules.lock;
+pub(super) fn lock_ms(shard: &Shard, member_key: &ShareMemberKey) -> i32 {
+    let lock = shard.shares.settings_of(shard, &member_key.group).window_config.lock_duration;
     i32::try_from(lock.as_millis()).unwrap_or(i32::MAX)
 }
 
 /// Returns the current leader of a partition that was requested from the wrong broker.
 pub(super) fn leader<'a>(
     shard: &'a Shard,
-    hints: &mut Hints<'a>,
+    hints: &mut LeaderHints<'a>,
     id: TopicPartition,
     code: ErrorCode,
 ) -> ShareLeader {
@@ -208,7 +230,7 @@ pub(super) fn leader<'a>(
 }
 
 /// Converts a broker endpoint to its wire form.
-pub(super) fn endpoint<'a>(broker: &Seen<'a>) -> ShareNodeEndpoint<'a> {
+pub(super) fn endpoint<'a>(broker: &BrokerEndpoint<'a>) -> ShareNodeEndpoint<'a> {
     ShareNodeEndpoint {
         node_id: broker.id.get(),
         host: broker.host,

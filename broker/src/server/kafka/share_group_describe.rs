@@ -7,33 +7,41 @@ use protocol::kafka::share_group_describe::{
     ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupDescribed, ShareGroupMember,
 };
 
-use super::consumer_group_describe::{Look, assignment};
-use super::{Broken, Request};
-use crate::coordinators::groups::{self, SharePerson};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::consumer_group_describe::{GroupDescriber, assignment};
+use super::{Request, RequestError};
+use crate::coordinators::groups::{self, ShareMemberDescription};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Describes each group.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ShareGroupDescribeRequest<'_>>()?;
-    let look = Look { request, rights, feature: SHARE_VERSION };
+    let describer = GroupDescriber { request, authorizer, feature: SHARE_VERSION };
     let describe = async |group: &str| groups::describe_share(&request.shard, group).await;
-    let is_hidden = |name: &String| !rights.sees(Operation::Describe, ResourceType::Topic, name);
-    let found = look.at(&body.group_ids, describe, |seen| {
-        seen.members.iter().any(|member| member.names.iter().any(is_hidden))
+    let is_hidden =
+        |name: &String| !authorizer.is_allowed(Operation::Describe, ResourceType::Topic, name);
+    let found = describer.describe_all(&body.group_ids, describe, |described| {
+        described.members.iter().any(|member| member.topic_names.iter().any(is_hidden))
     });
     let found = found.await;
     let image = request.shard.view.image();
-    let asked = body.include_authorized_operations;
-    let groups = found.iter().map(|(group_id, seen, message)| match seen {
-        Ok(seen) => ShareGroupDescribed {
+    let include_operations = body.include_authorized_operations;
+    let groups = found.iter().map(|(group_id, described, message)| match described {
+        Ok(described) => ShareGroupDescribed {
             group_id,
-            group_state: seen.state,
-            group_epoch: seen.epoch,
-            assignment_epoch: seen.epoch,
+            group_state: described.state,
+            group_epoch: described.epoch,
+            assignment_epoch: described.epoch,
             assignor_name: "simple",
-            members: seen.members.iter().map(|one| member(&image, one)).collect(),
-            authorized_operations: rights.operations(asked, ResourceType::Group, group_id),
+            members: described.members.iter().map(|one| member(&image, one)).collect(),
+            authorized_operations: authorizer.authorized_operations(
+                include_operations,
+                ResourceType::Group,
+                group_id,
+            ),
             ..ShareGroupDescribed::default()
         },
         Err(code) => ShareGroupDescribed {
@@ -43,20 +51,20 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             ..ShareGroupDescribed::default()
         },
     });
-    request.answer(&ShareGroupDescribeResponse {
+    request.encode_response(&ShareGroupDescribeResponse {
         groups: groups.collect(),
         ..ShareGroupDescribeResponse::default()
     })
 }
 
-fn member<'a>(image: &'a Image, member: &'a SharePerson) -> ShareGroupMember<'a> {
+fn member<'a>(image: &'a Image, member: &'a ShareMemberDescription) -> ShareGroupMember<'a> {
     ShareGroupMember {
         member_id: &member.id,
         rack_id: member.rack_id.as_deref(),
         member_epoch: member.epoch,
         client_id: &member.client_id,
         client_host: &member.client_host,
-        subscribed_topic_names: member.names.iter().map(String::as_str).collect(),
+        subscribed_topic_names: member.topic_names.iter().map(String::as_str).collect(),
         assignment: assignment(image, &member.assigned),
     }
 }

@@ -19,7 +19,7 @@ use protocol::kafka::write_share_group_state::{
 };
 
 use super::share_acknowledge::find;
-use crate::coordinators::shares::{self, Kept};
+use crate::coordinators::shares::{self, ShareSnapshot};
 use crate::shard::Shard;
 
 /// Returns the persisted state of share partitions.
@@ -30,16 +30,18 @@ pub(in crate::server) async fn read(
     let mut results = Vec::with_capacity(body.topics.len());
     for topic in &body.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
-            let read = match find(&shard.view.image(), topic.topic_id, asked.partition) {
-                Ok(id) => shares::read_here(shard, body.group_id, id, asked.leader_epoch).await,
+        for requested in &topic.partitions {
+            let read = match find(&shard.view.image(), topic.topic_id, requested.partition) {
+                Ok(id) => {
+                    shares::read_local_state(shard, body.group_id, id, requested.leader_epoch).await
+                }
                 Err(code) => Err(code),
             };
-            let partition = asked.partition;
+            let partition = requested.partition;
             partitions.push(match read {
-                Ok((kept, state_epoch)) => {
-                    let Kept { start, batches } =
-                        kept.unwrap_or(Kept { start: -1, batches: Vec::new() });
+                Ok((state, state_epoch)) => {
+                    let ShareSnapshot { start, batches } =
+                        state.unwrap_or(ShareSnapshot { start: -1, batches: Vec::new() });
                     ReadStatePartitionResult {
                         partition,
                         state_epoch,
@@ -68,15 +70,16 @@ pub(in crate::server) async fn write(
     let mut results = Vec::with_capacity(body.topics.len());
     for topic in &body.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for told in &topic.partitions {
-            let kept = Kept { start: told.start_offset, batches: told.state_batches.clone() };
-            let epochs = (told.leader_epoch, told.state_epoch);
-            let written = match find(&shard.view.image(), topic.topic_id, told.partition) {
-                Ok(id) => shares::write_here(shard, body.group_id, id, epochs, kept).await,
+        for update in &topic.partitions {
+            let state =
+                ShareSnapshot { start: update.start_offset, batches: update.state_batches.clone() };
+            let epochs = (update.leader_epoch, update.state_epoch);
+            let written = match find(&shard.view.image(), topic.topic_id, update.partition) {
+                Ok(id) => shares::write_local_state(shard, body.group_id, id, epochs, state).await,
                 Err(code) => Err(code),
             };
             partitions.push(WriteStatePartitionResult {
-                partition: told.partition,
+                partition: update.partition,
                 error_code: written.err().unwrap_or(ErrorCode::None),
                 ..WriteStatePartitionResult::default()
             });
@@ -95,13 +98,13 @@ pub(in crate::server) async fn delete(
     for topic in &body.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for named in &topic.partitions {
-            let forgotten = match find(&shard.view.image(), topic.topic_id, named.partition) {
-                Ok(id) => shares::forget_here(shard, body.group_id, id).await,
+            let deleted = match find(&shard.view.image(), topic.topic_id, named.partition) {
+                Ok(id) => shares::delete_local_state(shard, body.group_id, id).await,
                 Err(code) => Err(code),
             };
             partitions.push(DeleteStatePartitionResult {
                 partition: named.partition,
-                error_code: forgotten.err().unwrap_or(ErrorCode::None),
+                error_code: deleted.err().unwrap_or(ErrorCode::None),
                 ..DeleteStatePartitionResult::default()
             });
         }

@@ -10,11 +10,13 @@ use protocol::kafka::streams_group_describe::{
 };
 use protocol::kafka::streams_group_heartbeat::{KeyValue, StreamsTopic};
 
-use super::consumer_group_describe::Look;
-use super::{Broken, Request};
-use crate::coordinators::groups::{self, StreamsGroupDescription, StreamsMemberDescription, Tasks, to_ids};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::consumer_group_describe::GroupDescriber;
+use super::{Request, RequestError};
+use crate::coordinators::groups::{
+    self, StreamsGroupDescription, StreamsMemberDescription, Tasks, to_ids,
+};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// The only assignor.
 const STICKY: &str = "sticky";
@@ -22,25 +24,34 @@ const STICKY: &str = "sticky";
 const NOT_STORED: i8 = 1;
 
 /// Describes each group.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<StreamsGroupDescribeRequest<'_>>()?;
-    let look = Look { request, rights, feature: STREAMS_VERSION };
+    let describer = GroupDescriber { request, authorizer, feature: STREAMS_VERSION };
     let describe = async |group: &str| groups::describe_streams(&request.shard, group).await;
-    let is_hidden = |name: &&str| !rights.sees(Operation::Describe, ResourceType::Topic, name);
-    let hidden =
-        |seen: &StreamsGroupDescription| rights.are_checked() && seen.topics().iter().any(is_hidden);
-    let found = look.at(&body.group_ids, describe, hidden).await;
-    let asked = body.include_authorized_operations;
+    let is_hidden =
+        |name: &&str| !authorizer.is_allowed(Operation::Describe, ResourceType::Topic, name);
+    let hidden = |described: &StreamsGroupDescription| {
+        authorizer.is_enabled() && described.topics().iter().any(is_hidden)
+    };
+    let found = describer.describe_all(&body.group_ids, describe, hidden).await;
+    let include_operations = body.include_authorized_operations;
     let topology_description_status = i8::from(body.include_topology_description) * NOT_STORED;
-    let groups = found.iter().map(|(group_id, seen, message)| match seen {
-        Ok(seen) => StreamsGroupDescribed {
+    let groups = found.iter().map(|(group_id, described, message)| match described {
+        Ok(described) => StreamsGroupDescribed {
             group_id,
-            group_state: seen.state,
-            group_epoch: seen.epoch,
-            assignment_epoch: seen.target_epoch,
-            topology: topology(seen),
-            members: seen.members.iter().map(member).collect(),
-            authorized_operations: rights.operations(asked, ResourceType::Group, group_id),
+            group_state: described.state,
+            group_epoch: described.epoch,
+            assignment_epoch: described.target_epoch,
+            topology: topology(described),
+            members: described.members.iter().map(member).collect(),
+            authorized_operations: authorizer.authorized_operations(
+                include_operations,
+                ResourceType::Group,
+                group_id,
+            ),
             topology_description_status,
             assignor_name: Some(STICKY),
             ..StreamsGroupDescribed::default()
@@ -52,27 +63,30 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             ..StreamsGroupDescribed::default()
         },
     });
-    request.answer(&StreamsGroupDescribeResponse {
+    request.encode_response(&StreamsGroupDescribeResponse {
         groups: groups.collect(),
         ..StreamsGroupDescribeResponse::default()
     })
 }
 
-fn topology(seen: &StreamsGroupDescription) -> Option<DescribedTopology<'_>> {
-    let told = seen.topology.as_ref()?.told();
-    let parts = told.subtopologies.into_iter().map(|part| DescribedSubtopology {
+fn topology(described: &StreamsGroupDescription) -> Option<DescribedTopology<'_>> {
+    let wire = described.topology.as_ref()?.decode();
+    let parts = wire.subtopologies.into_iter().map(|part| DescribedSubtopology {
         subtopology_id: part.subtopology_id,
         source_topics: part.source_topics,
         repartition_sink_topics: part.repartition_sink_topics,
-        state_changelog_topics: counted(seen, part.state_changelog_topics),
-        repartition_source_topics: counted(seen, part.repartition_source_topics),
+        state_changelog_topics: with_partition_counts(described, part.state_changelog_topics),
+        repartition_source_topics: with_partition_counts(described, part.repartition_source_topics),
     });
-    Some(DescribedTopology { epoch: told.epoch, subtopologies: Some(parts.collect()) })
+    Some(DescribedTopology { epoch: wire.epoch, subtopologies: Some(parts.collect()) })
 }
 
 /// Fills in the actual or required partition count of the application's internal topics.
-fn counted<'a>(seen: &StreamsGroupDescription, topics: Vec<StreamsTopic<'a>>) -> Vec<StreamsTopic<'a>> {
-    let count = |topic: &StreamsTopic<'a>| seen.own.get(topic.name).copied();
+fn with_partition_counts<'a>(
+    described: &StreamsGroupDescription,
+    topics: Vec<StreamsTopic<'a>>,
+) -> Vec<StreamsTopic<'a>> {
+    let count = |topic: &StreamsTopic<'a>| described.internal_topics.get(topic.name).copied();
     let counted = topics.into_iter().map(|topic| StreamsTopic {
         partitions: count(&topic).unwrap_or(topic.partitions),
         ..topic
@@ -81,20 +95,20 @@ fn counted<'a>(seen: &StreamsGroupDescription, topics: Vec<StreamsTopic<'a>>) ->
 }
 
 fn member(member: &StreamsMemberDescription) -> StreamsGroupMember<'_> {
-    let who = &member.who;
-    let tags = who.tags.iter().map(|(key, value)| KeyValue { key, value });
+    let metadata = &member.profile;
+    let tags = metadata.tags.iter().map(|(key, value)| KeyValue { key, value });
     StreamsGroupMember {
         member_id: &member.id,
         member_epoch: member.epoch,
-        instance_id: who.instance_id.as_deref(),
-        rack_id: who.rack_id.as_deref(),
-        client_id: &who.client_id,
-        client_host: &who.client_host,
-        topology_epoch: who.topology_epoch,
-        process_id: &who.process_id,
-        user_endpoint: who.endpoint(),
+        instance_id: metadata.instance_id.as_deref(),
+        rack_id: metadata.rack_id.as_deref(),
+        client_id: &metadata.client_id,
+        client_host: &metadata.client_host,
+        topology_epoch: metadata.topology_epoch,
+        process_id: &metadata.process_id,
+        user_endpoint: metadata.endpoint(),
         client_tags: tags.collect(),
-        assignment: assignment(&member.held),
+        assignment: assignment(&member.assigned),
         target_assignment: assignment(&member.target),
         ..StreamsGroupMember::default()
     }

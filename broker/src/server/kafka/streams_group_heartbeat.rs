@@ -17,15 +17,16 @@ use protocol::kafka::streams_group_heartbeat::{
 };
 use protocol::wire::Wire as _;
 
-use super::consumer_group_heartbeat::may_be_member;
-use super::{Broken, Request};
-use crate::controller::decide::carry_out;
-use crate::controller::topics;
+use super::consumer_group_heartbeat::authorize_member;
+use super::{Request, RequestError};
+use crate::controller_client::decide::run_valid;
+use crate::controller_client::topics;
 use crate::coordinators::groups::{
-    self, AWAY, Refusal, StreamsHeartbeat, StreamsHeartbeatResult, Tasks, Topology, from_ids, to_ids,
+    self, GroupError, LEAVE_GROUP_STATIC_EPOCH, StreamsHeartbeat, StreamsHeartbeatResult, Tasks,
+    Topology, from_ids, to_ids,
 };
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Maximum size of a member's metadata, excluding its topology.
 const MEMBER_BYTES_MAX: usize = 16 * 1024;
@@ -37,66 +38,74 @@ const TAG_BYTES: usize = 8;
 const FAILED_MAX: usize = 3;
 
 /// Passes the heartbeat to the group coordinator and creates the missing internal topics.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     // Use relaxed decoding limits, because an application may have hundreds of small subtopologies.
-    let mut from = request.body().roomy();
+    let mut from = request.body().with_relaxed_budget();
     let body = StreamsGroupHeartbeatRequest::decode(&mut from, request.version)?;
-    let beat = match may(request, rights, &body).and_then(|()| check(request, &body)) {
-        Err(refusal) => Err(refusal),
-        Ok(()) => may_join(request, rights, &body).await.and_then(|()| command(request, &body)),
+    let heartbeat = match authorize(request, authorizer, &body).and_then(|()| check(request, &body))
+    {
+        Err(api_error) => Err(api_error),
+        Ok(()) => authorize_group_topics(request, authorizer, &body)
+            .await
+            .and_then(|()| command(request, &body)),
     };
-    let mut told = match beat {
-        Err(refusal) => StreamsHeartbeatResult::refused(refusal),
-        Ok(beat) => groups::streams_heartbeat(&request.shard, body.group_id, beat).await,
+    let mut outcome = match heartbeat {
+        Err(api_error) => StreamsHeartbeatResult::error(api_error),
+        Ok(heartbeat) => groups::streams_heartbeat(&request.shard, body.group_id, heartbeat).await,
     };
-    let missing = std::mem::take(&mut told.missing);
+    let missing = std::mem::take(&mut outcome.missing);
     if !missing.is_empty()
-        && let Some(failed) = make(request, rights, missing).await
-        && let Some(status) = told.statuses.iter_mut().find(|it| it.is_about_missing_topics())
+        && let Some(failed) = create_topics(request, authorizer, missing).await
+        && let Some(status) = outcome.statuses.iter_mut().find(|it| it.is_missing_internal_topics())
     {
         status.detail = format!("{}; {failed}", status.detail);
     }
-    request.answer(&answer(&told))
+    request.encode_response(&build_response(&outcome))
 }
 
 /// Checks that the client may join the group and describe every topic in the topology.
-fn may(
+fn authorize(
     request: &Request,
-    rights: &Rights,
+    authorizer: &Authorizer,
     body: &StreamsGroupHeartbeatRequest<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), GroupError> {
     let parts = body.topology.iter().flat_map(|topology| &topology.subtopologies);
     let names: Vec<&str> = parts.flat_map(Subtopology::topics).collect();
     if names.iter().any(|name| topic_name::is_internal(name) || topic_name::check(name).is_err()) {
-        return Err(Refusal {
+        return Err(GroupError {
             code: ErrorCode::StreamsInvalidTopology,
             message: "The topology uses an internal or invalid topic name.",
         });
     }
-    may_be_member(request, rights, body.group_id, names.into_iter())
+    authorize_member(request, authorizer, body.group_id, names.into_iter())
 }
 
 /// A member with an outdated topology is assigned tasks of the group's topology, so it must be
 /// authorized to describe those topics too.
-async fn may_join(
+async fn authorize_group_topics(
     request: &Request,
-    rights: &Rights,
+    authorizer: &Authorizer,
     body: &StreamsGroupHeartbeatRequest<'_>,
-) -> Result<(), Refusal> {
-    let Some(told) = body.topology.as_ref().filter(|_| rights.are_checked()) else { return Ok(()) };
+) -> Result<(), GroupError> {
+    let Some(topology) = body.topology.as_ref().filter(|_| authorizer.is_enabled()) else {
+        return Ok(());
+    };
     let group = match groups::describe_streams(&request.shard, body.group_id).await {
         Err(ErrorCode::GroupIdNotFound) => return Ok(()),
         described => described?,
     };
-    if group.topology.as_ref().is_some_and(|known| told.epoch < known.told().epoch) {
-        may_be_member(request, rights, body.group_id, group.topics().into_iter())?;
+    if group.topology.as_ref().is_some_and(|known| topology.epoch < known.decode().epoch) {
+        authorize_member(request, authorizer, body.group_id, group.topics().into_iter())?;
     }
     Ok(())
 }
 
 /// Validates the request without the group's state, in the same order as Kafka.
-fn check(request: &Request, body: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
-    let bad = |message| Err(Refusal { code: ErrorCode::InvalidRequest, message });
+fn check(request: &Request, body: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), GroupError> {
+    let bad = |message| Err(GroupError { code: ErrorCode::InvalidRequest, message });
     if request.shard.view.image().feature(STREAMS_VERSION).unwrap_or(0) < 1 {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
@@ -129,8 +138,10 @@ fn check(request: &Request, body: &StreamsGroupHeartbeatRequest<'_>) -> Result<(
                 return bad("Topology must be non-null when (re-)joining.");
             }
         }
-        AWAY if body.instance_id.is_none() => return bad("InstanceId can't be null."),
-        AWAY.. => {}
+        LEAVE_GROUP_STATIC_EPOCH if body.instance_id.is_none() => {
+            return bad("InstanceId can't be null.");
+        }
+        LEAVE_GROUP_STATIC_EPOCH.. => {}
         _ => return bad("MemberEpoch is invalid."),
     }
     if owned.iter().any(|tasks| tasks.is_some()) && owned.iter().any(|tasks| tasks.is_none()) {
@@ -158,7 +169,7 @@ fn check(request: &Request, body: &StreamsGroupHeartbeatRequest<'_>) -> Result<(
 fn command(
     request: &Request,
     body: &StreamsGroupHeartbeatRequest<'_>,
-) -> Result<StreamsHeartbeat, Refusal> {
+) -> Result<StreamsHeartbeat, GroupError> {
     let text = |text: Option<&str>| text.map(str::to_owned);
     let tasks = |ids: &Option<Vec<TaskIds<'_>>>| ids.as_deref().map(from_ids);
     let owned = tasks(&body.active_tasks).zip(tasks(&body.standby_tasks));
@@ -180,70 +191,79 @@ fn command(
             tags.iter().map(|tag| (tag.key.to_owned(), tag.value.to_owned())).collect()
         }),
         endpoints_epoch: body.endpoint_information_epoch,
-        stops_all: body.shutdown_application,
+        shutdown_application: body.shutdown_application,
     })
 }
 
 /// Creates the topics if the client is authorized for all of them. Returns a description of the
 /// failure, if any.
-async fn make(request: &Request, rights: &Rights, missing: Vec<NewTopic>) -> Option<String> {
-    let may_all = rights.sees(Operation::Create, ResourceType::Cluster, CLUSTER);
-    let refused = |topic: &&NewTopic| {
-        !may_all && !rights.may(Operation::Create, ResourceType::Topic, &topic.name)
+async fn create_topics(
+    request: &Request,
+    authorizer: &Authorizer,
+    missing: Vec<NewTopic>,
+) -> Option<String> {
+    let has_cluster_permission =
+        authorizer.is_allowed(Operation::Create, ResourceType::Cluster, CLUSTER);
+    let rejected = |topic: &&NewTopic| {
+        !has_cluster_permission
+            && !authorizer.authorize(Operation::Create, ResourceType::Topic, &topic.name)
     };
-    let refused = missing.iter().filter(refused).map(|topic| topic.name.as_str());
-    let refused: Vec<&str> = refused.collect();
-    if !refused.is_empty() {
-        return Some(format!("Unauthorized to CREATE on topics {}.", refused.join(", ")));
+    let rejected = missing.iter().filter(rejected).map(|topic| topic.name.as_str());
+    let rejected: Vec<&str> = rejected.collect();
+    if !rejected.is_empty() {
+        return Some(format!("Unauthorized to CREATE on topics {}.", rejected.join(", ")));
     }
     let names: Vec<String> = missing.iter().map(|topic| topic.name.clone()).collect();
     let create = async |commands| topics::create(&request.shard, commands, Mode::Apply).await;
-    let results =
-        carry_out(missing.into_iter().map(|it| request.may_change().map(|()| it)), create).await;
-    request.changed(
+    let results = run_valid(
+        missing.into_iter().map(|it| request.check_mutation_quota().map(|()| it)),
+        create,
+    )
+    .await;
+    request.charge_mutations(
         results.iter().flatten().map(|it| usize::try_from(it.partitions).unwrap_or(0)).sum(),
     );
-    request.note(names.iter().map(String::as_str), &results);
+    request.audit(names.iter().map(String::as_str), &results);
     let failed = names.iter().zip(&results).filter_map(|(name, result)| {
         // Ignore topics that another member created first.
-        let refusal = result.as_ref().err()?;
-        let is_there = refusal.code == ErrorCode::TopicAlreadyExists;
-        (!is_there).then(|| format!("{name} ({})", refusal.message))
+        let api_error = result.as_ref().err()?;
+        let is_there = api_error.code == ErrorCode::TopicAlreadyExists;
+        (!is_there).then(|| format!("{name} ({})", api_error.message))
     });
     let failed: Vec<String> = failed.take(FAILED_MAX).collect();
     (!failed.is_empty()).then(|| format!("Creation failed: {}.", failed.join(", ")))
 }
 
-fn answer(told: &StreamsHeartbeatResult) -> StreamsGroupHeartbeatResponse<'_> {
-    let tasks = told.tasks.as_ref();
-    let statuses = told.statuses.iter();
+fn build_response(outcome: &StreamsHeartbeatResult) -> StreamsGroupHeartbeatResponse<'_> {
+    let tasks = outcome.tasks.as_ref();
+    let statuses = outcome.statuses.iter();
     let statuses = statuses
         .map(|it| StreamsStatus { status_code: it.code as i8, status_detail: &it.detail })
         .collect();
-    let endpoints = told.endpoints.as_ref().map(|all| {
+    let endpoints = outcome.endpoints.as_ref().map(|all| {
         let one = all.iter().map(|it| EndpointToPartitions {
             user_endpoint: StreamsEndpoint { host: &it.address.0, port: it.address.1 },
-            active_partitions: it.active.iter().map(places).collect(),
-            standby_partitions: it.standby.iter().map(places).collect(),
+            active_partitions: it.active.iter().map(endpoint_partitions).collect(),
+            standby_partitions: it.standby.iter().map(endpoint_partitions).collect(),
         });
         one.collect()
     });
     StreamsGroupHeartbeatResponse {
-        error_code: told.code,
-        error_message: told.message,
-        member_id: &told.member_id,
-        member_epoch: told.epoch,
-        heartbeat_interval_ms: i32::try_from(told.interval.as_millis()).unwrap_or(i32::MAX),
+        error_code: outcome.code,
+        error_message: outcome.message,
+        member_id: &outcome.member_id,
+        member_epoch: outcome.epoch,
+        heartbeat_interval_ms: i32::try_from(outcome.interval.as_millis()).unwrap_or(i32::MAX),
         status: Some(statuses),
         active_tasks: tasks.map(|tasks| to_ids(&tasks.active)),
         standby_tasks: tasks.map(|tasks| to_ids(&tasks.standby)),
         warmup_tasks: tasks.map(|tasks| to_ids(&tasks.warmup)),
-        endpoint_information_epoch: told.endpoints_epoch,
+        endpoint_information_epoch: outcome.endpoints_epoch,
         partitions_by_user_endpoint: endpoints,
         ..StreamsGroupHeartbeatResponse::default()
     }
 }
 
-fn places((topic, partitions): &(Arc<str>, Vec<i32>)) -> EndpointPartitions<'_> {
+fn endpoint_partitions((topic, partitions): &(Arc<str>, Vec<i32>)) -> EndpointPartitions<'_> {
     EndpointPartitions { topic, partitions: partitions.clone() }
 }

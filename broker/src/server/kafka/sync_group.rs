@@ -8,24 +8,26 @@ use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
-use super::{Broken, Request};
+use super::{Request, RequestError};
 use crate::coordinators::groups::{self, SyncRequest};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Returns the member's assignment once the group leader has submitted it and it is durable.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<SyncGroupRequest<'_>>()?;
-    if !rights.may(Operation::Read, ResourceType::Group, body.group_id) {
-        return request.answer(&SyncGroupResponse {
+    if !authorizer.authorize(Operation::Read, ResourceType::Group, body.group_id) {
+        return request.encode_response(&SyncGroupResponse {
             error_code: ErrorCode::GroupAuthorizationFailed,
             ..SyncGroupResponse::default()
         });
     }
-    let shares = body
-        .assignments
-        .iter()
-        .map(|share| (share.member_id.to_owned(), Bytes::copy_from_slice(share.assignment)));
+    let assignments = body.assignments.iter().map(|assignment| {
+        (assignment.member_id.to_owned(), Bytes::copy_from_slice(assignment.assignment))
+    });
     let command = SyncRequest {
         group: body.group_id.to_owned(),
         member_id: body.member_id.to_owned(),
@@ -33,14 +35,14 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         generation: body.generation_id,
         protocol_type: body.protocol_type.map(str::to_owned),
         protocol: body.protocol_name.map(str::to_owned),
-        shares: shares.collect(),
+        assignments: assignments.collect(),
     };
     let synced = groups::sync(&request.shard, command).await;
-    request.answer(&SyncGroupResponse {
+    request.encode_response(&SyncGroupResponse {
         error_code: synced.code,
         protocol_type: synced.protocol_type.as_deref(),
         protocol_name: synced.protocol.as_deref(),
-        assignment: &synced.share,
+        assignment: &synced.assignment,
         ..SyncGroupResponse::default()
     })
 }

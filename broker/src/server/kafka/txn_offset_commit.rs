@@ -15,33 +15,39 @@ use protocol::kafka::txn_offset_commit::{
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 
 use super::offset_commit::check;
-use super::{Broken, Request};
-use crate::coordinators::groups::{self, Commit, TopicOffsets};
-use crate::coordinators::transactions::{self, Batch, EPOCH_EACH};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use super::{Request, RequestError};
+use crate::coordinators::groups::{self, CommitOffsets, TopicOffsets};
+use crate::coordinators::transactions::{self, TRANSACTION_V2, TransactionalBatch};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 use crate::shard::metrics::Count;
 
 /// Stores the valid offsets and rejects the others individually.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     request.shard.metrics.add(Count::OffsetCommits, 1);
     let body = request.decode::<TxnOffsetCommitRequest<'_>>()?;
-    let refused =
-        if !rights.may(Operation::Write, ResourceType::TransactionalId, body.transactional_id) {
-            Some(ErrorCode::TransactionalIdAuthorizationFailed)
-        } else if !rights.may(Operation::Read, ResourceType::Group, body.group_id) {
-            Some(ErrorCode::GroupAuthorizationFailed)
-        } else {
-            None
-        };
-    let (codes, topics) = sort(request, rights, refused, &body);
-    let committed = match refused {
+    let rejected = if !authorizer.authorize(
+        Operation::Write,
+        ResourceType::TransactionalId,
+        body.transactional_id,
+    ) {
+        Some(ErrorCode::TransactionalIdAuthorizationFailed)
+    } else if !authorizer.authorize(Operation::Read, ResourceType::Group, body.group_id) {
+        Some(ErrorCode::GroupAuthorizationFailed)
+    } else {
+        None
+    };
+    let (codes, topics) = validate(request, authorizer, rejected, &body);
+    let committed = match rejected {
         Some(code) => Err(code),
         None => commit(request, &body, topics).await,
     };
-    let failed = committed.err().map(|code| told(code, request.version.number));
+    let failed = committed.err().map(|code| error_for_version(code, request.version.number));
     let mut codes = codes.into_iter();
-    let answered = body.topics.iter().map(|topic| TxnOffsetCommitResponseTopic {
+    let topic_responses = body.topics.iter().map(|topic| TxnOffsetCommitResponseTopic {
         name: topic.name,
         topic_id: topic.topic_id,
         partitions: topic
@@ -55,17 +61,17 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             .collect(),
     });
     let response = TxnOffsetCommitResponse {
-        topics: answered.collect(),
+        topics: topic_responses.collect(),
         ..TxnOffsetCommitResponse::default()
     };
-    request.answer(&response)
+    request.encode_response(&response)
 }
 
 /// Returns each partition's error code, in request order, and the offsets that are valid.
-fn sort(
+fn validate(
     request: &Request,
-    rights: &Rights,
-    refused: Option<ErrorCode>,
+    authorizer: &Authorizer,
+    rejected: Option<ErrorCode>,
     body: &TxnOffsetCommitRequest<'_>,
 ) -> (Vec<ErrorCode>, Vec<TopicOffsets>) {
     let image = request.shard.view.image();
@@ -77,14 +83,14 @@ fn sort(
     for topic in &body.topics {
         let known =
             if by_id { image.topic(topic.topic_id) } else { image.topic_by_name(topic.name) };
-        let refused = refused.or_else(|| {
-            let may = rights.named(Operation::Read, topic.name, known);
-            (!may).then_some(ErrorCode::TopicAuthorizationFailed)
+        let rejected = rejected.or_else(|| {
+            let allowed = authorizer.authorize_topic_name(Operation::Read, topic.name, known);
+            (!allowed).then_some(ErrorCode::TopicAuthorizationFailed)
         });
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
             let (index, text) = (partition.partition_index, partition.committed_metadata);
-            let code = refused.unwrap_or_else(|| {
+            let code = rejected.unwrap_or_else(|| {
                 known.map_or(unknown, |known| check(known, index, text, metadata_max))
             });
             codes.push(code);
@@ -114,21 +120,26 @@ async fn commit(
     let version = request.version.number;
     let producer = ProducerId::new(body.producer_id).zip(ProducerEpoch::new(body.producer_epoch));
     let producer = producer.ok_or(ErrorCode::InvalidProducerIdMapping)?;
-    let home = groups::partition_of(shard, body.group_id).ok_or(ErrorCode::NotCoordinator)?;
-    if shard.view.home(home).is_none() {
+    let group_partition =
+        groups::partition_of(shard, body.group_id).ok_or(ErrorCode::NotCoordinator)?;
+    if shard.view.owner(group_partition).is_none() {
         return Err(ErrorCode::NotCoordinator);
     }
-    let batch = Batch { partition: home, topic: Rc::from(groups::TOPIC), sequence: -1 };
-    let rules = if version >= 5 { EPOCH_EACH } else { 0 };
+    let batch = TransactionalBatch {
+        partition: group_partition,
+        topic: Rc::from(groups::TOPIC),
+        sequence: -1,
+    };
+    let rules = if version >= 5 { TRANSACTION_V2 } else { 0 };
     let id = body.transactional_id;
-    let joined = transactions::join(shard, id, producer, rules, &[batch]).await;
+    let joined = transactions::verify_or_add_partitions(shard, id, producer, rules, &[batch]).await;
     joined.into_iter().collect::<Result<(), ErrorCode>>()?;
-    let commit = Commit {
+    let commit = CommitOffsets {
         group: body.group_id.to_owned(),
         member_id: body.member_id.to_owned(),
         instance_id: body.group_instance_id.map(str::to_owned),
         generation: body.generation_id_or_member_epoch,
-        knows_epochs: version >= 6,
+        supports_member_epochs: version >= 6,
         retention_ms: None,
         transaction: Some(producer),
         topics,
@@ -138,7 +149,7 @@ async fn commit(
 }
 
 /// Maps an error to a code that clients of this version handle correctly.
-fn told(code: ErrorCode, version: i16) -> ErrorCode {
+fn error_for_version(code: ErrorCode, version: i16) -> ErrorCode {
     match code {
         // The group coordinator is on this broker; the transaction coordinator is the one that is
         // unreachable.

@@ -5,18 +5,21 @@ use metadata::control::{Command, Refusal, Reply};
 use protocol::kafka::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use protocol::{BrokerId, ErrorCode};
 
-use super::{Broken, Request};
-use crate::controller::decide::{decide, unexpected};
-use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, words};
+use super::{Request, RequestError};
+use crate::controller_client::decide::{decide, unexpected};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, denied_message};
 
 /// Forwards the request to the controller.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<UnregisterBrokerRequest>()?;
-    if !rights.cluster(Operation::Alter) {
-        return request.answer(&UnregisterBrokerResponse {
+    if !authorizer.authorize_cluster(Operation::Alter) {
+        return request.encode_response(&UnregisterBrokerResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed,
-            error_message: Some(words(ResourceType::Cluster)),
+            error_message: Some(denied_message(ResourceType::Cluster)),
             ..UnregisterBrokerResponse::default()
         });
     }
@@ -28,15 +31,15 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         Some(broker) => match decide(&request.shard, Command::RemoveBroker(broker)).await {
             Ok(Reply::Removed(result)) => result,
             Ok(_) => Err(unexpected()),
-            Err(refusal) => Err(refusal),
+            Err(api_error) => Err(api_error),
         },
     };
     let name = body.broker_id.to_string();
-    request.note(std::iter::once(name.as_str()), [&removed]);
-    let refusal = removed.as_ref().err();
-    request.answer(&UnregisterBrokerResponse {
-        error_code: refusal.map_or(ErrorCode::None, |refusal| refusal.code),
-        error_message: refusal.map(|refusal| refusal.message.as_str()),
+    request.audit(std::iter::once(name.as_str()), [&removed]);
+    let api_error = removed.as_ref().err();
+    request.encode_response(&UnregisterBrokerResponse {
+        error_code: api_error.map_or(ErrorCode::None, |api_error| api_error.code),
+        error_message: api_error.map(|api_error| api_error.message.as_str()),
         ..UnregisterBrokerResponse::default()
     })
 }

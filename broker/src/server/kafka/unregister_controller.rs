@@ -10,21 +10,24 @@ use protocol::kafka::unregister_controller::{
     UnregisterControllerRequest, UnregisterControllerResponse,
 };
 
-use super::{Broken, Request};
+use super::{Request, RequestError};
 use crate::cluster::quorum::{self, Change};
-use crate::partitions::answer::Answer;
-use crate::server::rights::Rights;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
 
 /// Needs `ALTER` on the cluster.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let id = request.decode::<UnregisterControllerRequest>()?.controller_id;
-    let mut result = rights.check(Operation::Alter, ResourceType::Cluster, CLUSTER);
+    let mut result = authorizer.check(Operation::Alter, ResourceType::Cluster, CLUSTER);
     if result.is_ok() {
         result = unregister(request, id).await;
-        request.note(std::iter::once(id.to_string().as_str()), [&result]);
+        request.audit(std::iter::once(id.to_string().as_str()), [&result]);
     }
     let error = result.err();
-    request.answer(&UnregisterControllerResponse {
+    request.encode_response(&UnregisterControllerResponse {
         throttle_time_ms: 0,
         error_code: error.as_ref().map_or(ErrorCode::None, |it| it.code),
         error_message: error.as_ref().map(|it| &*it.message),
@@ -37,7 +40,7 @@ async fn unregister(request: &Request, id: i32) -> Result<(), Refusal> {
         let message = format!("Coordinator {id} is not registered.");
         return Err(Refusal { code: ErrorCode::ControllerIdNotRegistered, message });
     }
-    if members.iter().any(|member| member.id == id && member.votes) {
+    if members.iter().any(|member| member.id == id && member.is_voter) {
         let message = format!(
             "Coordinator {id} is a voter. Remove it from the quorum, which also unregisters it."
         );

@@ -7,18 +7,21 @@ use protocol::kafka::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 
-use super::{Broken, Request};
-use crate::controller::decide::{decide, unexpected};
-use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, words};
+use super::{Request, RequestError};
+use crate::controller_client::decide::{decide, unexpected};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, denied_message};
 
 /// Forwards the updates to the controller, which applies all of them or none.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<UpdateFeaturesRequest<'_>>()?;
-    if !rights.cluster(Operation::Alter) {
-        return request.answer(&UpdateFeaturesResponse {
+    if !authorizer.authorize_cluster(Operation::Alter) {
+        return request.encode_response(&UpdateFeaturesResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed,
-            error_message: Some(words(ResourceType::Cluster)),
+            error_message: Some(denied_message(ResourceType::Cluster)),
             ..UpdateFeaturesResponse::default()
         });
     }
@@ -38,10 +41,11 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let updated = match decide(&request.shard, Command::UpdateFeatures(updates, mode)).await {
         Ok(Reply::UpdatedFeatures(result)) => result,
         Ok(_) => Err(unexpected()),
-        Err(refusal) => Err(refusal),
+        Err(api_error) => Err(api_error),
     };
     if !body.validate_only {
-        request.note(body.feature_updates.iter().map(|it| it.feature), std::iter::repeat(&updated));
+        request
+            .audit(body.feature_updates.iter().map(|it| it.feature), std::iter::repeat(&updated));
     }
     match &updated {
         Ok(()) => {
@@ -49,14 +53,14 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
                 feature: update.feature,
                 ..UpdatableFeatureResult::default()
             });
-            request.answer(&UpdateFeaturesResponse {
+            request.encode_response(&UpdateFeaturesResponse {
                 results: done.collect(),
                 ..UpdateFeaturesResponse::default()
             })
         }
-        Err(refusal) => request.answer(&UpdateFeaturesResponse {
-            error_code: refusal.code,
-            error_message: Some(&refusal.message),
+        Err(api_error) => request.encode_response(&UpdateFeaturesResponse {
+            error_code: api_error.code,
+            error_message: Some(&api_error.message),
             ..UpdateFeaturesResponse::default()
         }),
     }

@@ -14,32 +14,35 @@ use protocol::kafka::write_txn_markers::{
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 use storage::TransactionEnd;
 
-use super::{Broken, Request};
-use crate::coordinators::transactions::write_here;
-use crate::partitions::answer::Answer;
+use super::{Request, RequestError};
+use crate::coordinators::transactions::write_local_markers;
+use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::rights::Rights;
+use crate::server::authorizer::Authorizer;
 use crate::shard::Shard;
 
 /// Writes the markers. A partition succeeds once its marker is on every in-sync replica.
-pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<WriteTxnMarkersRequest<'_>>()?;
-    let may = rights.sees(Operation::Alter, ResourceType::Cluster, CLUSTER)
-        || rights.cluster(Operation::ClusterAction);
-    if !may {
-        return request.answer(&refused(&body));
+    let allowed = authorizer.is_allowed(Operation::Alter, ResourceType::Cluster, CLUSTER)
+        || authorizer.authorize_cluster(Operation::ClusterAction);
+    if !allowed {
+        return request.encode_response(&unauthorized(&body));
     }
     let response = respond(&request.shard, &body).await;
     // Brokers send this request over the native protocol, so the sender is an operator: audit it.
     let topics = response.markers.iter().flat_map(|marker| &marker.topics);
-    request.note_codes(
+    request.audit_codes(
         topics.flat_map(|topic| topic.partitions.iter().map(|it| (topic.name, it.error_code))),
     );
-    request.answer(&response)
+    request.encode_response(&response)
 }
 
 /// Builds the response for an unauthorized sender.
-fn refused<'a>(body: &WriteTxnMarkersRequest<'a>) -> WriteTxnMarkersResponse<'a> {
+fn unauthorized<'a>(body: &WriteTxnMarkersRequest<'a>) -> WriteTxnMarkersResponse<'a> {
     let partition = |index: &i32| WritableTxnMarkerPartitionResult {
         partition_index: *index,
         error_code: ErrorCode::ClusterAuthorizationFailed,
@@ -87,27 +90,27 @@ pub(in crate::server) async fn respond<'a>(
 /// Writes one transaction's markers and returns an error code per partition, in order.
 async fn write(shard: &Rc<Shard>, marker: &WritableTxnMarker<'_>) -> Vec<ErrorCode> {
     let image = shard.view.image();
-    let places = marker.topics.iter().flat_map(|topic| {
+    let partitions = marker.topics.iter().flat_map(|topic| {
         topic.partition_indexes.iter().map(|index| scatter::find(&image, topic.name, *index))
     });
-    let places: Vec<_> = places.collect();
+    let partitions: Vec<_> = partitions.collect();
     let producer =
         ProducerId::new(marker.producer_id).zip(ProducerEpoch::new(marker.producer_epoch));
     let Some((producer, epoch)) = producer else {
-        return vec![ErrorCode::InvalidRequest; places.len()];
+        return vec![ErrorCode::InvalidRequest; partitions.len()];
     };
     let end = TransactionEnd {
         producer,
         epoch,
         committed: marker.transaction_result,
         coordinator_epoch: marker.coordinator_epoch,
-        raises_epoch: marker.transaction_version >= 2,
+        bumps_epoch: marker.transaction_version >= 2,
     };
-    let known = places.iter().copied().flatten().collect();
-    let mut outcomes = write_here(shard, end, known).await.into_iter();
-    let code = |place: Option<_>| match place.and_then(|_known| outcomes.next()) {
+    let known = partitions.iter().copied().flatten().collect();
+    let mut outcomes = write_local_markers(shard, end, known).await.into_iter();
+    let code = |partition: Option<_>| match partition.and_then(|_known| outcomes.next()) {
         None => ErrorCode::UnknownTopicOrPartition,
         Some(outcome) => outcome.err().unwrap_or(ErrorCode::None),
     };
-    places.into_iter().map(code).collect()
+    partitions.into_iter().map(code).collect()
 }

@@ -16,44 +16,44 @@ use protocol::kafka::list_offsets::ListOffsetsRequest;
 use protocol::kafka::read_share_group_state::ReadShareGroupStateRequest;
 use protocol::kafka::write_share_group_state::WriteShareGroupStateRequest;
 use protocol::kafka::write_txn_markers::WriteTxnMarkersRequest;
-use protocol::native::kafka_call::{Answer as Head, Call};
+use protocol::native::kafka_call::{KafkaCallRequest, KafkaCallResponse as Head};
 use protocol::reader::{DecodeError, Reader};
 use protocol::wire::{EncodeError, Version, Wire};
 use runtime::Nanos;
 
-use super::{Fault, Request};
-use crate::partitions::answer::Answer;
+use super::{NativeError, Request};
+use crate::partitions::response::EncodedResponse;
 use crate::server::kafka::{
-    Broken, add_partitions_to_txn, describe_share_group_offsets, is_carried, list_offsets,
-    serve_carried, share_group_state, write_txn_markers,
+    RequestError, add_partitions_to_txn, describe_share_group_offsets, is_tunneled, list_offsets,
+    serve_tunneled, share_group_state, write_txn_markers,
 };
 use crate::shard::membership;
-use crate::shard::peers::STILL_AWAITED;
+use crate::shard::peers::FRESH_CALL_WINDOW;
 
 /// Serves a tunneled request. The Kafka response body is the frame's payload.
-pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
-    let call = Call::read(&request.frame)?;
+pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, NativeError> {
+    let call = KafkaCallRequest::read(&request.frame)?;
     let now = request.shard.world.now();
-    let quiet = now.since(request.connection.last_call.replace(now));
+    let idle = now.since(request.connection.last_call.replace(now));
     if call.api == membership::PROVE {
-        return prove(request, call);
+        return authenticate_broker(request, call);
     }
     let api = Api::new(call.api);
     let version = api.and_then(|api| api.version(call.version));
     let Some((api, version)) = api.zip(version) else { return Err(unknown(call)) };
     let (shard, body) = (request.shard, request.frame.payload());
-    if is_carried(api) {
+    if is_tunneled(api) {
         let body = request.bytes.slice_ref(body);
-        let answered =
-            serve_carried(request.connection, (api, version), body, request.arrived).await;
-        let wrong = |error: Broken| {
-            if matches!(error, Broken::StaleConnection) {
-                request.connection.client.leave();
-                return Fault::refused(ErrorCode::NetworkException, error.to_string());
+        let result =
+            serve_tunneled(request.connection, (api, version), body, request.arrived).await;
+        let to_error = |error: RequestError| {
+            if matches!(error, RequestError::StaleConnection) {
+                request.connection.client.cancel();
+                return NativeError::rejected(ErrorCode::NetworkException, error.to_string());
             }
-            Fault::refused(ErrorCode::InvalidRequest, error.to_string())
+            NativeError::rejected(ErrorCode::InvalidRequest, error.to_string())
         };
-        return answer(request, version, &answered.map_err(wrong)?);
+        return wrap_response(request, version, &result.map_err(to_error)?);
     }
     let response = match api {
         Api::AddPartitionsToTxn => {
@@ -67,10 +67,11 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
             let body: WriteTxnMarkersRequest<'_> = decode(body, version)?;
             // Before transaction version 2, a delayed marker that its sender has already timed out
             // and resent would end the producer's next transaction.
-            if quiet > STILL_AWAITED && body.markers.iter().any(|it| it.transaction_version < 2) {
+            if idle > FRESH_CALL_WINDOW && body.markers.iter().any(|it| it.transaction_version < 2)
+            {
                 let message =
                     "this marker may have been delayed; send it again if it still applies";
-                return Err(Fault::refused(ErrorCode::RequestTimedOut, message));
+                return Err(NativeError::rejected(ErrorCode::RequestTimedOut, message));
             }
             encode(&write_txn_markers::respond(shard, &body).await, version)?
         }
@@ -91,7 +92,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
         }
         Api::DescribeShareGroupOffsets => {
             let body: DescribeShareGroupOffsetsRequest<'_> = decode(body, version)?;
-            encode(&describe_share_group_offsets::work(shard, &body).await, version)?
+            encode(&describe_share_group_offsets::describe_in_flight(shard, &body).await, version)?
         }
         Api::DeleteShareGroupState => {
             let body: DeleteShareGroupStateRequest<'_> = decode(body, version)?;
@@ -99,30 +100,38 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
         }
         _ => return Err(unknown(call)),
     };
-    answer(request, version, &response)
+    wrap_response(request, version, &response)
 }
 
-fn answer(request: &Request<'_>, version: Version, response: &[u8]) -> Result<Answer, Fault> {
+fn wrap_response(
+    request: &Request<'_>,
+    version: Version,
+    response: &[u8],
+) -> Result<EncodedResponse, NativeError> {
     let head = Head { version: version.number };
     let mut bytes =
         request.encode(|correlation, encoder| head.encode(response.len(), correlation, encoder))?;
     bytes.extend_from_slice(response);
-    Ok(Answer::new(bytes))
+    Ok(EncodedResponse::new(bytes))
 }
 
 /// Returns true if the call is allowed without authenticating as a broker.
-pub(super) fn is_for_clients(request: &Request<'_>) -> Result<bool, Fault> {
-    let call = Call::read(&request.frame)?;
-    Ok(call.api == membership::PROVE || Api::new(call.api).is_some_and(is_carried))
+pub(super) fn is_for_clients(request: &Request<'_>) -> Result<bool, NativeError> {
+    let call = KafkaCallRequest::read(&request.frame)?;
+    Ok(call.api == membership::PROVE || Api::new(call.api).is_some_and(is_tunneled))
 }
 
 /// Authenticates the peer as a broker: issues a challenge, then verifies the peer's proof.
-fn prove(request: &Request<'_>, call: Call) -> Result<Answer, Fault> {
+fn authenticate_broker(
+    request: &Request<'_>,
+    call: KafkaCallRequest,
+) -> Result<EncodedResponse, NativeError> {
     let connection = request.connection;
     let payload = match call.version {
         membership::CHALLENGE => {
-            let none =
-                |error: io::Error| Fault::refused(ErrorCode::UnknownServerError, error.to_string());
+            let none = |error: io::Error| {
+                NativeError::rejected(ErrorCode::UnknownServerError, error.to_string())
+            };
             let challenge = request.shard.world.secret().map_err(none)?;
             connection.challenge.set(Some(challenge));
             challenge.to_vec()
@@ -131,15 +140,15 @@ fn prove(request: &Request<'_>, call: Call) -> Result<Answer, Fault> {
             let key = request.shard.view.image().member_key();
             let broker = request.shard.node.broker_id;
             // Each challenge can be used only once.
-            let asked = key.zip(connection.challenge.take());
-            let is_proven = asked.is_some_and(|(key, challenge)| {
+            let expected = key.zip(connection.challenge.take());
+            let is_proven = expected.is_some_and(|(key, challenge)| {
                 membership::is_proven(key, broker, &challenge, request.frame.payload())
             });
             if !is_proven {
-                connection.client.leave();
+                connection.client.cancel();
                 tracing::warn!(peer = %connection.peer, "inter-broker authentication failed");
                 let message = "this is not the cluster's key";
-                return Err(Fault::refused(ErrorCode::ClusterAuthorizationFailed, message));
+                return Err(NativeError::rejected(ErrorCode::ClusterAuthorizationFailed, message));
             }
             connection.is_broker.set(true);
             Vec::new()
@@ -150,23 +159,25 @@ fn prove(request: &Request<'_>, call: Call) -> Result<Answer, Fault> {
     let mut bytes =
         request.encode(|correlation, encoder| head.encode(payload.len(), correlation, encoder))?;
     bytes.extend_from_slice(&payload);
-    Ok(Answer::new(bytes))
+    Ok(EncodedResponse::new(bytes))
 }
 
-fn unknown(call: Call) -> Fault {
+fn unknown(call: KafkaCallRequest) -> NativeError {
     let message = format!("version {} of API {} is not served here", call.version, call.api);
-    Fault::refused(ErrorCode::UnsupportedVersion, message)
+    NativeError::rejected(ErrorCode::UnsupportedVersion, message)
 }
 
-fn decode<'a, T: Wire<'a>>(body: &'a [u8], version: Version) -> Result<T, Fault> {
-    let wrong = |error: DecodeError| Fault::refused(ErrorCode::InvalidRequest, error.to_string());
-    T::decode(&mut Reader::request(body), version).map_err(wrong)
+fn decode<'a, T: Wire<'a>>(body: &'a [u8], version: Version) -> Result<T, NativeError> {
+    let to_error =
+        |error: DecodeError| NativeError::rejected(ErrorCode::InvalidRequest, error.to_string());
+    T::decode(&mut Reader::request(body), version).map_err(to_error)
 }
 
-fn encode<'a, T: Wire<'a>>(response: &T, version: Version) -> Result<Vec<u8>, Fault> {
+fn encode<'a, T: Wire<'a>>(response: &T, version: Version) -> Result<Vec<u8>, NativeError> {
     let mut bytes = Vec::new();
-    let wrong =
-        |error: EncodeError| Fault::refused(ErrorCode::UnknownServerError, error.to_string());
-    response.encode(&mut bytes, version).map_err(wrong)?;
+    let to_error = |error: EncodeError| {
+        NativeError::rejected(ErrorCode::UnknownServerError, error.to_string())
+    };
+    response.encode(&mut bytes, version).map_err(to_error)?;
     Ok(bytes)
 }

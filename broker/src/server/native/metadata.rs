@@ -6,16 +6,16 @@ use std::ops::Bound;
 use metadata::acl::Operation;
 use metadata::{Image, Topic, topic_name};
 use protocol::native::TABLES_MAX;
-use protocol::native::metadata::{self as wire, RequestView};
+use protocol::native::metadata::{self as wire, MetadataRequestView};
 use protocol::native::topics::TopicRef;
 use protocol::{BrokerId, ErrorCode, TopicId, TopicPartition};
 
-use super::hello::lane;
-use super::{Fault, Request};
-use crate::controller::topics::{Failed, missing_code};
-use crate::partitions::answer::Answer;
-use crate::server::endpoints::seen;
-use crate::server::rights::{Rights, create_allowed};
+use super::handshake::lane;
+use super::{NativeError, Request};
+use crate::controller_client::topics::{AutoCreateErrors, missing_code};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::{Authorizer, create_allowed};
+use crate::server::endpoints::live;
 use crate::shard::view::View;
 
 /// Maximum number of topics in one page.
@@ -32,16 +32,19 @@ enum Listed<'a> {
 }
 
 /// Describes the brokers and the requested topics.
-pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
+pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, NativeError> {
     let shard = request.shard;
-    let body = RequestView::read(&request.frame)?;
+    let body = MetadataRequestView::read(&request.frame)?;
     let before = shard.view.image();
     // The response has one FlatBuffers table for itself and one per broker and topic.
     if !body.all() && 1 + before.brokers().count() + body.topics().len() > TABLES_MAX {
-        return Err(Fault::refused(ErrorCode::InvalidRequest, "too many topics for one response"));
+        return Err(NativeError::rejected(
+            ErrorCode::InvalidRequest,
+            "too many topics for one response",
+        ));
     }
     drop(before);
-    let mut failed = Failed::new();
+    let mut failed = AutoCreateErrors::new();
     if body.create() && !body.all() {
         let names: BTreeSet<&str> = body
             .topics()
@@ -52,13 +55,18 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
             .collect();
         let image = shard.view.image();
         let missing = names.into_iter().filter(|name| image.topic_id(name).is_none()).collect();
-        failed = create_allowed(shard, &request.rights, request.account.as_deref(), missing).await;
+        failed =
+            create_allowed(shard, &request.authorizer, request.client_quotas.as_deref(), missing)
+                .await;
     }
     let image = shard.view.image();
     let (listed, next_after) = if body.all() {
-        page(&image, &request.rights, body.after(), body.partitions())
+        page(&image, &request.authorizer, body.after(), body.partitions())
     } else {
-        (body.topics().map(|topic| find(&image, &request.rights, topic, &failed)).collect(), None)
+        (
+            body.topics().map(|topic| find(&image, &request.authorizer, topic, &failed)).collect(),
+            None,
+        )
     };
     let mut seen_ids = BTreeSet::new();
     let mut repeated = 0;
@@ -69,11 +77,11 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
             repeated += bytes_of(topic, body.partitions());
         }
         if repeated > PAGE_BYTES_MAX {
-            return Err(Fault::refused(ErrorCode::InvalidRequest, "name each topic once"));
+            return Err(NativeError::rejected(ErrorCode::InvalidRequest, "name each topic once"));
         }
     }
     let caller = request.connection.caller();
-    let brokers: Vec<wire::Broker<'_>> = seen(shard, &image, &caller.listener.name)
+    let brokers: Vec<wire::Broker<'_>> = live(shard, &image, &caller.listener.name)
         .into_iter()
         .map(|broker| wire::Broker {
             id: broker.id.get(),
@@ -88,23 +96,30 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
     let ids = replica_ids(&listed, body.partitions());
     let partitions = partitions(&listed, body.partitions(), &ids, &shard.view);
     let topics = topics(&listed, &partitions);
-    let answer = wire::Answer {
+    let response = wire::MetadataResponse {
         cluster_id: &shard.node.cluster_id,
         controller: shard.node.broker_id.get(),
         brokers: &brokers,
         topics: &topics,
         next_after,
     };
-    request.answer(|correlation, encoder| answer.encode(correlation, encoder))
+    request.encode_response(|correlation, encoder| response.encode(correlation, encoder))
 }
 
-fn find<'a>(image: &'a Image, rights: &Rights, topic: TopicRef<'a>, failed: &Failed) -> Listed<'a> {
-    let may = match topic {
-        TopicRef::Name(name) => rights.named(Operation::Describe, name, image.topic_by_name(name)),
-        TopicRef::Id(id) => rights.id(Operation::Describe, image, id),
+fn find<'a>(
+    image: &'a Image,
+    authorizer: &Authorizer,
+    topic: TopicRef<'a>,
+    failed: &AutoCreateErrors,
+) -> Listed<'a> {
+    let allowed = match topic {
+        TopicRef::Name(name) => {
+            authorizer.authorize_topic_name(Operation::Describe, name, image.topic_by_name(name))
+        }
+        TopicRef::Id(id) => authorizer.authorize_topic_id(Operation::Describe, image, id),
     };
     match topic {
-        _ if !may => Listed::Missing(ErrorCode::TopicAuthorizationFailed, topic),
+        _ if !allowed => Listed::Missing(ErrorCode::TopicAuthorizationFailed, topic),
         TopicRef::Name(name) => match image.topic_by_name(name) {
             Some(topic) => Listed::Known(topic),
             None => Listed::Missing(missing_code(name, failed), TopicRef::Name(name)),
@@ -120,14 +135,14 @@ fn find<'a>(image: &'a Image, rights: &Rights, topic: TopicRef<'a>, failed: &Fai
 /// follow. A page has at least one topic, if any remain, so that the client makes progress.
 fn page<'a>(
     image: &'a Image,
-    rights: &Rights,
+    authorizer: &Authorizer,
     after: &str,
     with_partitions: bool,
 ) -> (Vec<Listed<'a>>, Option<&'a str>) {
     let start = if after.is_empty() { Bound::Unbounded } else { Bound::Excluded(after) };
     let (mut listed, mut bytes) = (Vec::new(), 0);
     let mut last = None;
-    for topic in image.topics_from(start).filter(|topic| rights.sees_topic(topic)) {
+    for topic in image.topics_from(start).filter(|topic| authorizer.can_describe_topic(topic)) {
         bytes += bytes_of(topic, with_partitions);
         if !listed.is_empty() && (listed.len() == PAGE_TOPICS_MAX || bytes > PAGE_BYTES_MAX) {
             return (listed, last);
@@ -183,12 +198,12 @@ fn partitions<'a>(
     let mut partitions = Vec::new();
     for topic in listed.iter().filter_map(|it| it.detailed(with_partitions)) {
         for (index, partition) in topic.indexed() {
-            let home = view.home(TopicPartition { topic: topic.id, index });
+            let owner = view.owner(TopicPartition { topic: topic.id, index });
             partitions.push(wire::Partition {
                 index: index.get(),
                 leader: partition.leader.map_or(-1, BrokerId::get),
                 leader_epoch: partition.leader_epoch.get(),
-                lane: home.map_or(0, |home| lane(home.index())),
+                lane: owner.map_or(0, |owner| lane(owner.index())),
                 replicas: take(partition.replicas.len()),
                 in_sync: take(partition.in_sync.len()),
             });
@@ -219,8 +234,8 @@ fn topics<'a>(
                 partitions: own,
             }
         }
-        Listed::Missing(error, asked) => {
-            let (name, id) = match asked {
+        Listed::Missing(error, requested) => {
+            let (name, id) = match requested {
                 TopicRef::Name(name) => (name, TopicId::ZERO),
                 TopicRef::Id(id) => ("", id),
             };

@@ -6,16 +6,18 @@
 use std::rc::Rc;
 
 use metadata::acl::{Operation, ResourceType};
-use protocol::native::produce::{Answer as Body, Outcome, Problem, RequestView};
+use protocol::native::produce::{
+    ProduceOutcome, ProduceRequestView, ProduceResponse as Body, RecordProblem,
+};
 use protocol::{ErrorCode, TopicPartition};
 
-use super::{Fault, Request, brief, encode_answer, not_found, refusal};
-use crate::partitions::answer::Answer;
-use crate::partitions::append::Appending;
-use crate::partitions::partition::{Acks, Author};
-use crate::server::connection::Handled;
-use crate::server::kafka::produce::{explained, join_all};
-use crate::server::pending::{AppendReply, Pending};
+use super::{NativeError, Request, encode_head, error_response, not_found, truncate_message};
+use crate::partitions::append::PendingProduce;
+use crate::partitions::partition::{Acks, BatchOrigin};
+use crate::partitions::response::EncodedResponse;
+use crate::server::connection::RequestOutcome;
+use crate::server::kafka::produce::{verify_partitions, with_message};
+use crate::server::pending::{AppendReply, PendingResponse};
 use crate::shard::Shard;
 use crate::shard::metrics::{Count, Stage};
 
@@ -23,66 +25,72 @@ use crate::shard::metrics::{Count, Stage};
 const PROBLEMS_MAX: usize = 1_000;
 
 /// The Kafka Produce version whose transaction rules apply.
-const JOINS_AS: i16 = 13;
+const KAFKA_PRODUCE_VERSION: i16 = 13;
 
 /// Assigns offsets to the request's batches. The response is sent once they are durable.
-pub(super) async fn handle(request: &Request<'_>) -> Result<Handled, Fault> {
+pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
     let shard = request.shard;
     shard.metrics.add(Count::ProduceRequests, 1);
-    let body = RequestView::read(&request.frame)?;
-    let unjoined = match body.transactional_id() {
-        Some(id) => Box::pin(join(request, &body, id)).await,
+    let body = ProduceRequestView::read(&request.frame)?;
+    let txn_errors = match body.transactional_id() {
+        Some(id) => Box::pin(verify_transaction(request, &body, id)).await,
         None => Vec::new(),
     };
     let acks = Acks::from_wire(body.acks());
-    let refused = acks.is_none().then_some(ErrorCode::InvalidRequiredAcks);
+    let rejected = acks.is_none().then_some(ErrorCode::InvalidRequiredAcks);
     let author = match body.transactional_id() {
-        Some(_) => Author::Transaction,
-        None if request.connection.is_broker.get() => Author::Broker,
-        None => Author::Client,
+        Some(_) => BatchOrigin::Transaction,
+        None if request.connection.is_broker.get() => BatchOrigin::Broker,
+        None => BatchOrigin::Client,
     };
-    let mut appending = Appending::new(acks.unwrap_or(Acks::Leader), author);
-    appending.wait_at_most(body.timeout_ms());
+    let mut produce = PendingProduce::new(acks.unwrap_or(Acks::Leader), author);
+    produce.set_timeout(body.timeout_ms());
     let mut partitions = Vec::with_capacity(body.len());
     let image = shard.view.image();
     for (partition, batch) in body.batches() {
         partitions.push(partition);
-        let may = request.rights.id(Operation::Write, &image, partition.topic);
-        let refused = refused.or((!may).then_some(ErrorCode::TopicAuthorizationFailed));
-        match refused.or(unjoined.get(partitions.len() - 1).copied().flatten()) {
-            Some(code) => appending.refuse(explained(code)),
-            None => appending.append(shard, partition, request.bytes, batch),
+        let allowed =
+            request.authorizer.authorize_topic_id(Operation::Write, &image, partition.topic);
+        let rejected = rejected.or((!allowed).then_some(ErrorCode::TopicAuthorizationFailed));
+        match rejected.or(txn_errors.get(partitions.len() - 1).copied().flatten()) {
+            Some(code) => produce.reject(with_message(code)),
+            None => produce.append(shard, partition, request.bytes, batch),
         }
     }
-    appending.dispatch(shard);
-    shard.metrics.time(Stage::ProduceOrdered, appending.ordered_at().since(request.arrived));
+    produce.dispatch(shard);
+    shard.metrics.time(Stage::ProduceOrdered, produce.ordered_at().since(request.arrived));
 
-    if let Some(account) = &request.account {
-        account.produced(shard.world.now(), request.bytes.len());
+    if let Some(client_quotas) = &request.client_quotas {
+        client_quotas.produced(shard.world.now(), request.bytes.len());
     }
     if acks == Some(Acks::None) {
-        return Ok(Handled::Unacknowledged(Box::new(appending)));
+        return Ok(RequestOutcome::Unacknowledged(Box::new(produce)));
     }
     let correlation = request.frame.correlation();
     let reply = Reply { shard: Rc::clone(shard), correlation, partitions };
-    Ok(Handled::Owe(
-        Pending::Append { appending: Box::new(appending), reply: Box::new(reply) },
+    Ok(RequestOutcome::Respond(
+        PendingResponse::Append { produce: Box::new(produce), reply: Box::new(reply) },
         Stage::ProduceTotal,
     ))
 }
 
 /// Verifies each entry against the transaction of `id` and returns its error, if any.
-async fn join(request: &Request<'_>, body: &RequestView<'_>, id: &str) -> Vec<Option<ErrorCode>> {
-    if !request.rights.may(Operation::Write, ResourceType::TransactionalId, id) {
+async fn verify_transaction(
+    request: &Request<'_>,
+    body: &ProduceRequestView<'_>,
+    id: &str,
+) -> Vec<Option<ErrorCode>> {
+    if !request.authorizer.authorize(Operation::Write, ResourceType::TransactionalId, id) {
         return vec![Some(ErrorCode::TransactionalIdAuthorizationFailed); body.len()];
     }
     let image = request.shard.view.image();
     let partitions = body.batches().map(|(partition, batch)| {
         let topic = image.topic(partition.topic);
-        let topic = topic.filter(|topic| request.rights.topic(Operation::Write, topic));
+        let topic =
+            topic.filter(|topic| request.authorizer.authorize_topic(Operation::Write, topic));
         (Some(batch), topic.map(|topic| (topic, partition.index)))
     });
-    join_all(request.shard, (id, JOINS_AS), partitions).await
+    verify_partitions(request.shard, (id, KAFKA_PRODUCE_VERSION), partitions).await
 }
 
 /// The data needed to build the response once the results are final.
@@ -94,33 +102,41 @@ struct Reply {
 }
 
 impl AppendReply for Reply {
-    fn answer(&self, appending: &Appending) -> Answer {
+    fn encode_response(&self, produce: &PendingProduce) -> EncodedResponse {
         let image = self.shard.view.image();
         let mut outcomes = Vec::with_capacity(self.partitions.len());
         let mut problems = Vec::new();
-        for (partition, outcome) in self.partitions.iter().zip(appending.outcomes()) {
+        for (partition, outcome) in self.partitions.iter().zip(produce.outcomes()) {
             outcomes.push(match outcome {
-                Ok(landed) => Outcome {
+                Ok(info) => ProduceOutcome {
                     partition: *partition,
                     error: ErrorCode::None,
-                    base_offset: landed.base_offset,
-                    log_append_time_ms: landed.log_append_time_ms,
-                    log_start_offset: landed.log_start_offset,
+                    base_offset: info.base_offset,
+                    log_append_time_ms: info.log_append_time_ms,
+                    log_start_offset: info.log_start_offset,
                 },
-                Err(refusal) => {
-                    if let Some(message) = &refusal.message
+                Err(api_error) => {
+                    if let Some(message) = &api_error.message
                         && problems.len() < PROBLEMS_MAX
                     {
                         let entry = u32::try_from(outcomes.len()).unwrap_or(u32::MAX);
-                        problems.push(Problem { entry, record: None, message: brief(message) });
-                        let room = PROBLEMS_MAX - problems.len();
-                        problems.extend(refusal.records.iter().take(room).map(|(at, message)| {
-                            Problem { entry, record: Some(*at), message: brief(message) }
-                        }));
+                        problems.push(RecordProblem {
+                            entry,
+                            record: None,
+                            message: truncate_message(message),
+                        });
+                        let remaining = PROBLEMS_MAX - problems.len();
+                        problems.extend(api_error.records.iter().take(remaining).map(
+                            |(at, message)| RecordProblem {
+                                entry,
+                                record: Some(*at),
+                                message: truncate_message(message),
+                            },
+                        ));
                     }
-                    Outcome {
+                    ProduceOutcome {
                         partition: *partition,
-                        error: not_found(&image, *partition, refusal.code),
+                        error: not_found(&image, *partition, api_error.code),
                         base_offset: -1,
                         log_append_time_ms: -1,
                         log_start_offset: -1,
@@ -129,12 +145,12 @@ impl AppendReply for Reply {
             });
         }
         let body = Body { outcomes: &outcomes, problems: &problems };
-        let head = encode_answer(&self.shard, self.correlation, |correlation, encoder| {
+        let head = encode_head(&self.shard, self.correlation, |correlation, encoder| {
             body.encode(correlation, encoder)
         });
         match head {
-            Ok(head) => Answer::new(head),
-            Err(error) => refusal(&self.shard, self.correlation, &Fault::Frame(error)),
+            Ok(head) => EncodedResponse::new(head),
+            Err(error) => error_response(&self.shard, self.correlation, &NativeError::Frame(error)),
         }
     }
 }

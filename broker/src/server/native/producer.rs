@@ -5,30 +5,32 @@
 
 use metadata::acl::ResourceType;
 use protocol::ErrorCode;
-use protocol::native::producer::{Answer as Body, Request as InitRequest};
+use protocol::native::producer::{
+    InitProducerRequest as InitRequest, InitProducerResponse as Body,
+};
 
-use super::{Fault, Request};
-use crate::partitions::answer::Answer;
-use crate::server::rights::refusal;
+use super::{NativeError, Request};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::denied_error;
 
 /// Assigns a producer id that has never been used.
-pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
+pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, NativeError> {
     let command = InitRequest::read(&request.frame)?;
     match command.transactional_id {
         None => {}
         Some("") => {
             let message = "a transactional id must not be empty";
-            return Err(Fault::refused(ErrorCode::InvalidRequest, message));
+            return Err(NativeError::rejected(ErrorCode::InvalidRequest, message));
         }
         Some(_) => {
             let message = "with a transactional id, send a tunneled InitProducerId request instead";
-            return Err(Fault::refused(ErrorCode::UnsupportedVersion, message));
+            return Err(NativeError::rejected(ErrorCode::UnsupportedVersion, message));
         }
     }
-    if !request.rights.idempotent() {
-        return Err(refusal(ResourceType::Cluster).into());
+    if !request.authorizer.authorize_idempotent_write() {
+        return Err(denied_error(ResourceType::Cluster).into());
     }
     let id = request.shard.producer_ids.next(request.shard).await?;
     let body = Body { producer_id: id.get(), producer_epoch: 0 };
-    request.answer(|correlation, encoder| body.encode(correlation, encoder))
+    request.encode_response(|correlation, encoder| body.encode(correlation, encoder))
 }

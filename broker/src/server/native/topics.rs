@@ -4,26 +4,27 @@ use metadata::acl::{CLUSTER, Operation, ResourceType};
 use metadata::control::{AddPartitions, DeleteTopic, Mode, NewTopic, Refusal};
 use protocol::TopicId;
 use protocol::native::Kind;
-use protocol::native::outcomes::{Answer as Body, Outcome};
+use protocol::native::outcomes::{AdminResponse as Body, Outcome};
 use protocol::native::topics::{
     CreatePartitionsView, CreateTopicsView, DeleteTopicsView, NewTopicView, TopicRef,
 };
 
-use super::{Fault, Request, brief};
-use crate::controller::topics;
-use crate::partitions::answer::Answer;
-use crate::server::account::mutations::{Enforcement, Mutation, apply_within_quota};
-use crate::server::rights::refusal;
+use super::{NativeError, Request, truncate_message};
+use crate::controller_client::topics;
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::denied_error;
+use crate::server::client_quotas::mutations::{Enforcement, Mutation, apply_within_quota};
 
 /// Creates topics. Responds once they are visible on every shard.
-pub(super) async fn create(request: &Request<'_>) -> Result<Answer, Fault> {
+pub(super) async fn create(request: &Request<'_>) -> Result<EncodedResponse, NativeError> {
     let body = CreateTopicsView::read(&request.frame)?;
-    let rights = &request.rights;
-    let may_all = rights.sees(Operation::Create, ResourceType::Cluster, CLUSTER);
+    let authorizer = &request.authorizer;
+    let has_cluster_permission =
+        authorizer.is_allowed(Operation::Create, ResourceType::Cluster, CLUSTER);
     let mode = mode(body.dry_run());
     let items = body.topics().map(|topic| {
-        if !may_all {
-            rights.check(Operation::Create, ResourceType::Topic, topic.name())?;
+        if !has_cluster_permission {
+            authorizer.check(Operation::Create, ResourceType::Topic, topic.name())?;
         }
         Ok(new_topic(&topic))
     });
@@ -33,10 +34,10 @@ pub(super) async fn create(request: &Request<'_>) -> Result<Answer, Fault> {
     let id = |id: TopicId| (!body.dry_run()).then_some(id);
     let outcomes = results.iter().map(|result| match result {
         Ok(created) => Outcome { topic: id(created.id), ..Outcome::DONE },
-        Err(refusal) => refused(refusal),
+        Err(api_error) => error_outcome(api_error),
     });
     let names = body.topics().map(|topic| topic.name());
-    answer(request, mode, names, &outcomes.collect::<Vec<_>>())
+    admin_response(request, mode, names, &outcomes.collect::<Vec<_>>())
 }
 
 fn new_topic(topic: &NewTopicView<'_>) -> NewTopic {
@@ -51,38 +52,44 @@ fn new_topic(topic: &NewTopicView<'_>) -> NewTopic {
 }
 
 /// Deletes topics. Responds once they are removed from every shard.
-pub(super) async fn delete(request: &Request<'_>) -> Result<Answer, Fault> {
+pub(super) async fn delete(request: &Request<'_>) -> Result<EncodedResponse, NativeError> {
     let body = DeleteTopicsView::read(&request.frame)?;
-    let (rights, image) = (&request.rights, request.shard.view.image());
-    let may_all = rights.sees(Operation::Delete, ResourceType::Cluster, CLUSTER);
+    let (authorizer, image) = (&request.authorizer, request.shard.view.image());
+    let has_cluster_permission =
+        authorizer.is_allowed(Operation::Delete, ResourceType::Cluster, CLUSTER);
     let items = body.topics().map(|topic| match topic {
         TopicRef::Name(name) => {
-            if !may_all {
-                rights.check(Operation::Delete, ResourceType::Topic, name)?;
+            if !has_cluster_permission {
+                authorizer.check(Operation::Delete, ResourceType::Topic, name)?;
             }
             Ok(DeleteTopic { name: Some(name.to_owned()), id: TopicId::ZERO })
         }
-        TopicRef::Id(id) if may_all || rights.id(Operation::Delete, &image, id) => {
+        TopicRef::Id(id)
+            if has_cluster_permission
+                || authorizer.authorize_topic_id(Operation::Delete, &image, id) =>
+        {
             Ok(DeleteTopic { name: None, id })
         }
-        TopicRef::Id(_) => Err(refusal(ResourceType::Topic)),
+        TopicRef::Id(_) => Err(denied_error(ResourceType::Topic)),
     });
     let delete = async |commands| topics::delete(request.shard, commands).await;
     let results = within_quota(request, Mode::Apply, items, delete).await;
     let outcomes = results.iter().map(|result| match result {
         Ok((id, _name)) => Outcome { topic: Some(*id), ..Outcome::DONE },
-        Err(refusal) => refused(refusal),
+        Err(api_error) => error_outcome(api_error),
     });
     let names = body.topics().zip(&results).map(|named| match named {
         (_, Ok((_id, name))) => name,
         (TopicRef::Name(name), Err(_)) => name,
         (TopicRef::Id(_), Err(_)) => "a topic named by its id",
     });
-    answer(request, Mode::Apply, names, &outcomes.collect::<Vec<_>>())
+    admin_response(request, Mode::Apply, names, &outcomes.collect::<Vec<_>>())
 }
 
 /// Adds partitions to topics. Responds once they are visible on every shard.
-pub(super) async fn grow(request: &Request<'_>) -> Result<Answer, Fault> {
+pub(super) async fn create_partitions(
+    request: &Request<'_>,
+) -> Result<EncodedResponse, NativeError> {
     let body = CreatePartitionsView::read(&request.frame)?;
     let command = |(topic, count): (&str, i32)| AddPartitions {
         topic: topic.to_owned(),
@@ -91,13 +98,13 @@ pub(super) async fn grow(request: &Request<'_>) -> Result<Answer, Fault> {
     };
     let mode = mode(body.dry_run());
     let items = body.topics().map(|(topic, count)| {
-        request.rights.check(Operation::Alter, ResourceType::Topic, topic)?;
+        request.authorizer.check(Operation::Alter, ResourceType::Topic, topic)?;
         Ok(command((topic, count)))
     });
-    let grow = async |commands| topics::grow(request.shard, commands, mode).await;
+    let grow = async |commands| topics::add_partitions(request.shard, commands, mode).await;
     let results = within_quota(request, mode, items, grow).await;
     let names = body.topics().map(|(topic, _count)| topic);
-    answer(request, mode, names, &results.iter().map(outcome).collect::<Vec<_>>())
+    admin_response(request, mode, names, &results.iter().map(outcome).collect::<Vec<_>>())
 }
 
 /// Applies the changes that fit the client's `controller_mutation_rate`.
@@ -107,8 +114,8 @@ async fn within_quota<M: Mutation, T>(
     items: impl Iterator<Item = Result<M, Refusal>>,
     apply: impl AsyncFn(Vec<M>) -> Vec<Result<T, Refusal>>,
 ) -> Vec<Result<T, Refusal>> {
-    let account = request.account.as_deref();
-    apply_within_quota(request.shard, account, mode, Enforcement::Strict, items, apply).await
+    let client_quotas = request.client_quotas.as_deref();
+    apply_within_quota(request.shard, client_quotas, mode, Enforcement::Strict, items, apply).await
 }
 
 pub(super) fn mode(dry_run: bool) -> Mode {
@@ -119,25 +126,29 @@ pub(super) fn mode(dry_run: bool) -> Mode {
 pub(super) fn outcome(result: &Result<(), Refusal>) -> Outcome<'_> {
     match result {
         Ok(()) => Outcome::DONE,
-        Err(refusal) => refused(refusal),
+        Err(api_error) => error_outcome(api_error),
     }
 }
 
-fn refused(refusal: &Refusal) -> Outcome<'_> {
-    Outcome { error: refusal.code, message: brief(&refusal.message), ..Outcome::DONE }
+fn error_outcome(api_error: &Refusal) -> Outcome<'_> {
+    Outcome {
+        error: api_error.code,
+        message: truncate_message(&api_error.message),
+        ..Outcome::DONE
+    }
 }
 
 /// Audits and encodes the results of an admin request. `names` and `outcomes` are in request order.
-pub(super) fn answer<'n>(
+pub(super) fn admin_response<'n>(
     request: &Request<'_>,
     mode: Mode,
     names: impl Iterator<Item = &'n str>,
     outcomes: &[Outcome<'_>],
-) -> Result<Answer, Fault> {
+) -> Result<EncodedResponse, NativeError> {
     if mode == Mode::Apply {
-        request.note(names, outcomes);
+        request.audit(names, outcomes);
     }
     let kind: Kind = request.frame.kind();
     let body = Body { kind, outcomes };
-    request.answer(|correlation, encoder| body.encode(correlation, encoder))
+    request.encode_response(|correlation, encoder| body.encode(correlation, encoder))
 }

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_page_names_every_counter_once_and_every_shard_under_it() {
+fn exposition_declares_each_counter_once_with_a_sample_per_shard() {
     let shards = [ShardMetrics::new(ShardId(0)), ShardMetrics::new(ShardId(1))];
     shards[0].add(Count::ProduceRecords, 7);
     shards[1].add(Count::ProduceRecords, 5);
@@ -19,7 +19,7 @@ fn a_page_names_every_counter_once_and_every_shard_under_it() {
 }
 
 #[test]
-fn a_stage_is_a_histogram_that_prometheus_can_add_up() {
+fn stages_are_exposed_as_cumulative_histograms() {
     let shards = [ShardMetrics::new(ShardId(0)), ShardMetrics::new(ShardId(1))];
     for (shard, millis) in [(0, 2), (1, 2), (1, 40), (1, 70_000)] {
         shards[shard].time(Stage::ProduceTotal, Duration::from_millis(millis));

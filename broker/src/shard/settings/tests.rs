@@ -13,8 +13,8 @@ fn configured(settings: &[(&str, &str)]) -> BrokerConfig {
         broker_id: protocol::BrokerId::new(7).unwrap(),
         membership: crate::config::Membership {
             coordinators: vec![],
-            has_companion: true,
-            members: None,
+            has_embedded_coordinator: true,
+            cluster_tls: None,
         },
         cluster_id: None,
         dir: "/data".into(),
@@ -40,7 +40,7 @@ fn configured(settings: &[(&str, &str)]) -> BrokerConfig {
 }
 
 fn completed(mut config: BrokerConfig) -> BrokerConfig {
-    let serving = Serving {
+    let serving = ServingInfo {
         kafka: addr(9092),
         native: addr(9192),
         admin: addr(9644),
@@ -54,7 +54,7 @@ fn completed(mut config: BrokerConfig) -> BrokerConfig {
 }
 
 #[test]
-fn facts_about_the_broker_are_settings_too() {
+fn broker_properties_are_reported_as_settings() {
     let config = completed(configured(&[("num.partitions", "3")]));
     let expected = [
         ("node.id", "7"),
@@ -73,7 +73,7 @@ fn facts_about_the_broker_are_settings_too() {
 }
 
 #[test]
-fn kafkas_names_for_limits_count() {
+fn kafka_setting_names_override_limits() {
     let mut config = configured(&[
         ("fetch.max.bytes", "2048"),
         ("socket.request.max.bytes", "4096"),
@@ -90,15 +90,15 @@ fn kafkas_names_for_limits_count() {
 }
 
 #[test]
-fn others_are_told_an_address_that_they_can_connect_to() {
+fn advertised_addresses_are_never_wildcards() {
     let on_all = |port| std::net::SocketAddr::from(([0, 0, 0, 0], port));
     let named = configured(&[]);
-    let told = |config: &BrokerConfig, kafka, native| {
+    let advertised = |config: &BrokerConfig, kafka, native| {
         let ((kafka, kafka_port), (native, native_port)) = config.advertised(kafka, native);
         [format!("{kafka}:{kafka_port}"), format!("{native}:{native_port}")]
     };
-    assert_eq!(told(&named, on_all(1), on_all(2)), ["example.com:19092", "example.com:2"]);
-    assert_eq!(told(&named, on_all(1), addr(2)), ["example.com:19092", "example.com:2"]);
+    assert_eq!(advertised(&named, on_all(1), on_all(2)), ["example.com:19092", "example.com:2"]);
+    assert_eq!(advertised(&named, on_all(1), addr(2)), ["example.com:19092", "example.com:2"]);
     let unnamed = BrokerConfig { advertise: None, ..named };
-    assert_eq!(told(&unnamed, on_all(1), addr(2)), ["localhost:1", "127.0.0.1:2"]);
+    assert_eq!(advertised(&unnamed, on_all(1), addr(2)), ["localhost:1", "127.0.0.1:2"]);
 }

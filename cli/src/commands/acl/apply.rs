@@ -8,18 +8,18 @@ use std::path::PathBuf;
 use clap::Args;
 use client::Admin;
 use client::acl::{
-    ANY, Acl, AclFilter, CLUSTER, Entry, Pattern, PatternFilter, Permission, ResourceType,
+    ANY, Acl, AclEntry, AclFilter, CLUSTER, Pattern, PatternFilter, Permission, ResourceType,
 };
 use serde::{Deserialize, Serialize};
 
-use super::{ResourceArgs, RuleArgs, operation, rules};
+use super::{ResourceArgs, RuleArgs, build_acls, parse_operation};
 use crate::support::args::ClusterArgs;
 use crate::support::error::CliError;
-use crate::support::print::say;
-use crate::support::settings::in_one_line;
+use crate::support::print::print_line;
+use crate::support::settings::format_toml_error;
 
 /// Maximum number of ACLs per request.
-const AT_ONCE: usize = 1_000;
+const ACLS_PER_REQUEST: usize = 1_000;
 
 /// Arguments of `corelog acl apply`.
 #[derive(Debug, Args)]
@@ -40,7 +40,7 @@ pub(crate) struct ApplyArgs {
 /// The contents of an ACL file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct AclFile {
     #[serde(default)]
     rule: Vec<Rule>,
 }
@@ -70,7 +70,8 @@ struct Rule {
 
 impl Rule {
     fn acls(&self) -> Result<Vec<Acl>, CliError> {
-        let parse = |text: &String| operation(text).map_err(|known| format!("{text:?}: {known}"));
+        let parse =
+            |text: &String| parse_operation(text).map_err(|known| format!("{text:?}: {known}"));
         let operations = self.operations.iter().map(parse).collect::<Result<_, _>>();
         let rule = RuleArgs {
             allow: self.allow.clone(),
@@ -85,13 +86,13 @@ impl Rule {
             cluster_wide: self.cluster,
             prefixed: self.prefixed,
         };
-        rules(&rule, &resource)
+        build_acls(&rule, &resource)
     }
 }
 
 /// Parses the text of an ACL file into individual ACLs.
 fn parse(text: &str) -> Result<BTreeSet<Acl>, String> {
-    let file: File = toml::from_str(text).map_err(|error| in_one_line(&error, text))?;
+    let file: AclFile = toml::from_str(text).map_err(|error| format_toml_error(&error, text))?;
     let mut acls = BTreeSet::new();
     for (number, rule) in (1..).zip(&file.rule) {
         let found = rule.acls().map_err(|error| format!("rule {number}: {error}"))?;
@@ -101,21 +102,21 @@ fn parse(text: &str) -> Result<BTreeSet<Acl>, String> {
 }
 
 /// An ACL without its operation: resource type, name, pattern type, permission, principal and host.
-type Head<'a> = (ResourceType, &'a str, Pattern, Permission, &'a str, &'a str);
+type AclKey<'a> = (ResourceType, &'a str, Pattern, Permission, &'a str, &'a str);
 
 /// Serializes `acls` in the ACL file format.
 pub(super) fn to_toml(acls: &[Acl]) -> Result<String, CliError> {
     // Merge ACLs that differ only in their operation into one `[[rule]]`.
-    let mut grouped: BTreeMap<Head<'_>, Vec<String>> = BTreeMap::new();
+    let mut grouped: BTreeMap<AclKey<'_>, Vec<String>> = BTreeMap::new();
     for Acl { resource, pattern, name, entry } in acls {
         let key =
             (*resource, name.as_str(), *pattern, entry.permission, &*entry.principal, &*entry.host);
         grouped.entry(key).or_default().push(entry.operation.to_string());
     }
-    let mut file = File::default();
+    let mut file = AclFile::default();
     for ((resource, name, pattern, permission, principal, host), operations) in grouped {
         let named = |kind| (resource == kind).then(|| name.to_owned());
-        let whom =
+        let principals_for =
             |which| if permission == which { vec![principal.to_owned()] } else { Vec::new() };
         if matches!(resource, ResourceType::DelegationToken | ResourceType::User) {
             return Err(CliError::Usage(format!(
@@ -123,8 +124,8 @@ pub(super) fn to_toml(acls: &[Acl]) -> Result<String, CliError> {
             )));
         }
         file.rule.push(Rule {
-            allow: whom(Permission::Allow),
-            deny: whom(Permission::Deny),
+            allow: principals_for(Permission::Allow),
+            deny: principals_for(Permission::Deny),
             operations,
             topic: named(ResourceType::Topic),
             group: named(ResourceType::Group),
@@ -146,35 +147,40 @@ pub(super) async fn run(
 ) -> Result<(), CliError> {
     let text = std::fs::read_to_string(&args.file)
         .map_err(|error| CliError::File { path: args.file.clone(), error })?;
-    let wanted = parse(&text).map_err(|what| CliError::Config { path: args.file.clone(), what })?;
-    let there: BTreeSet<Acl> = admin.list_acls(&AclFilter::default()).await?.into_iter().collect();
-    let new: Vec<Acl> = wanted.difference(&there).cloned().collect();
+    let desired =
+        parse(&text).map_err(|what| CliError::Config { path: args.file.clone(), what })?;
+    let existing: BTreeSet<Acl> =
+        admin.list_acls(&AclFilter::default()).await?.into_iter().collect();
+    let new: Vec<Acl> = desired.difference(&existing).cloned().collect();
     let old: Vec<Acl> =
-        if args.keep { Vec::new() } else { there.difference(&wanted).cloned().collect() };
+        if args.keep { Vec::new() } else { existing.difference(&desired).cloned().collect() };
     for acl in &new {
-        say(out, &format!("+ {acl}"))?;
+        print_line(out, &format!("+ {acl}"))?;
     }
     for acl in &old {
-        say(out, &format!("- {acl}"))?;
+        print_line(out, &format!("- {acl}"))?;
     }
     let (added, removed) = (new.len(), old.len());
     if args.dry_run {
-        return say(out, &format!("would add {added} and remove {removed}; nothing was changed"));
+        return print_line(
+            out,
+            &format!("would add {added} and remove {removed}; nothing was changed"),
+        );
     }
-    for some in new.chunks(AT_ONCE) {
-        admin.create_acls(some).await?;
+    for chunk in new.chunks(ACLS_PER_REQUEST) {
+        admin.create_acls(chunk).await?;
     }
-    let filters: Vec<AclFilter> = old.into_iter().map(exactly).collect();
-    for some in filters.chunks(AT_ONCE) {
-        admin.delete_acls(some).await?;
+    let filters: Vec<AclFilter> = old.into_iter().map(exact_filter).collect();
+    for chunk in filters.chunks(ACLS_PER_REQUEST) {
+        admin.delete_acls(chunk).await?;
     }
-    say(out, &format!("added {added}, removed {removed}"))
+    print_line(out, &format!("added {added}, removed {removed}"))
 }
 
 /// Returns a filter that matches only `acl`.
-fn exactly(acl: Acl) -> AclFilter {
+fn exact_filter(acl: Acl) -> AclFilter {
     let Acl { resource, pattern, name, entry } = acl;
-    let Entry { principal, host, operation, permission } = entry;
+    let AclEntry { principal, host, operation, permission } = entry;
     AclFilter {
         resource: Some(resource),
         pattern: PatternFilter::Only(pattern),
@@ -205,16 +211,17 @@ host = "10.0.0.7"
 "#;
 
     #[test]
-    fn a_file_survives_being_written() {
+    fn acl_file_round_trips() {
         let acls = parse(RULES).expect("valid ACLs");
         assert_eq!(acls.len(), 5);
-        let text = to_toml(&acls.iter().cloned().collect::<Vec<_>>()).expect("all ACLs are representable");
+        let text =
+            to_toml(&acls.iter().cloned().collect::<Vec<_>>()).expect("all ACLs are representable");
         assert_eq!(parse(&text), Ok(acls), "{text}");
     }
 
     #[test]
-    fn mistakes_are_named() {
-        let wrong = [
+    fn parse_errors_name_the_problem() {
+        let invalid = [
             ("[[rule]]\nallow = [\"a\"]\noperations = [\"read\"]\ntopc = \"x\"", "topc"),
             ("[[rule]]\nallow = [\"a\"]\noperations = [\"fly\"]\ntopic = \"x\"", "rule 1: \"fly\""),
             ("[[rule]]\nallow = [\"a\"]\noperations = [\"read\"]", "specify a resource"),
@@ -225,9 +232,9 @@ host = "10.0.0.7"
             ),
             ("[[rule]]\nallow = [\"a\"]\noperations = [\"create\"]\ngroup = \"x\"", "create"),
         ];
-        for (text, expected) in wrong {
-            let told = parse(text).expect_err(text);
-            assert!(told.contains(expected), "{told}");
+        for (text, expected) in invalid {
+            let error = parse(text).expect_err(text);
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

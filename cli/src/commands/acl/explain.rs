@@ -5,23 +5,23 @@ use std::io::Write;
 use clap::Args;
 use client::Admin;
 use client::acl::{
-    ANY, Acl, AclFilter, Acls, CLUSTER, Entry, Operation, Pattern, Permission, ResourceType,
-    Subject, Verdict,
+    ANY, Acl, AclDecision, AclEntry, AclFilter, Acls, CLUSTER, Operation, Pattern, Permission,
+    ResourceType, Subject,
 };
 
-use super::{makes_sense, operation, principal};
+use super::{is_valid_operation, parse_operation, principal};
 use crate::support::args::ClusterArgs;
 use crate::support::error::CliError;
-use crate::support::print::say;
+use crate::support::print::print_line;
 
 /// Arguments of `corelog acl explain`.
 #[derive(Debug, Args)]
 pub(crate) struct ExplainArgs {
     /// User name, or a full principal such as User:alice.
     #[arg(value_name = "USER")]
-    who: String,
+    principal: String,
     /// Operation: read, write, create, ...
-    #[arg(value_name = "OPERATION", value_parser = operation)]
+    #[arg(value_name = "OPERATION", value_parser = parse_operation)]
     operation: Operation,
     /// Resource: topic:NAME, group:NAME, transactional-id:ID or cluster.
     #[arg(value_name = "RESOURCE", value_parser = resource)]
@@ -41,7 +41,8 @@ fn resource(text: &str) -> Result<(ResourceType, String), String> {
         let kind = ResourceType::ALL.iter().find(|one| one.word() == kind)?;
         (!name.is_empty() && *kind != ResourceType::Cluster).then(|| (*kind, name.to_owned()))
     });
-    found.ok_or_else(|| "expected topic:NAME, group:NAME, transactional-id:ID or cluster".to_owned())
+    found
+        .ok_or_else(|| "expected topic:NAME, group:NAME, transactional-id:ID or cluster".to_owned())
 }
 
 /// Fetches all ACLs and evaluates them with the same logic as the broker.
@@ -53,72 +54,74 @@ pub(super) async fn run(
     let mut acls = Acls::default();
     admin.list_acls(&AclFilter::default()).await?.iter().for_each(|acl| acls.insert(acl));
     for line in explain(&acls, args)? {
-        say(out, &line)?;
+        print_line(out, &line)?;
     }
     Ok(())
 }
 
 /// Returns three lines: the decision, the reason, and the command that would change the decision.
 fn explain(acls: &Acls, args: &ExplainArgs) -> Result<Vec<String>, CliError> {
-    let principal = principal(&args.who);
+    let principal = principal(&args.principal);
     let host = args.host.as_deref().unwrap_or("");
     let (operation, (resource, name)) = (args.operation, &args.resource);
     let rule = Acl {
         resource: *resource,
         pattern: Pattern::Literal,
         name: name.clone(),
-        entry: Entry {
+        entry: AclEntry {
             principal: principal.clone(),
             host: ANY.to_owned(),
             operation,
             permission: Permission::Allow,
         },
     };
-    if !makes_sense(&rule) {
+    if !is_valid_operation(&rule) {
         return Err(CliError::Usage(format!(
             "{operation} is not a valid operation on a {resource}"
         )));
     }
     let subject = Subject { principal: &principal, host };
-    let place = if *resource == ResourceType::Cluster {
+    let target = if *resource == ResourceType::Cluster {
         "the cluster".to_owned()
     } else {
         format!("{resource} {name}")
     };
     // CREATE or DELETE on the cluster grants that operation on every topic.
-    let is_of_all = *resource == ResourceType::Topic
+    let cluster_acl_applies = *resource == ResourceType::Topic
         && matches!(operation, Operation::Create | Operation::Delete);
-    let (verdict, resource) = match acls.decide(subject, operation, ResourceType::Cluster, CLUSTER)
+    let (decision, resource) = match acls.decide(subject, operation, ResourceType::Cluster, CLUSTER)
     {
-        allowed @ Verdict::Allowed(_) if is_of_all => (allowed, &ResourceType::Cluster),
+        allowed @ AclDecision::Allowed(_) if cluster_acl_applies => {
+            (allowed, &ResourceType::Cluster)
+        }
         _ => (acls.decide(subject, operation, *resource, name), resource),
     };
-    let may = |may: &str| format!("{principal} {may} {operation} on {place}");
+    let may = |may: &str| format!("{principal} {may} {operation} on {target}");
     let add = || format!("to allow it: {}", command("add", &rule));
     let super_users = "unless listed in super-users in the broker configuration";
-    let mut lines = match verdict {
-        Verdict::Allowed(found) => {
+    let mut lines = match decision {
+        AclDecision::Allowed(found) => {
             let rule = found.to_acl(*resource);
             let undo = format!("to revoke it: {}", command("remove", &rule));
             vec![may("may"), format!("because: {rule}"), undo]
         }
-        Verdict::Denied(found) => {
+        AclDecision::Denied(found) => {
             let rule = found.to_acl(*resource);
             let undo = format!("to remove the deny ACL: {}", command("remove", &rule));
             vec![may("may not"), format!("because: {rule}"), undo]
         }
-        Verdict::NoneFits => {
-            let why = format!("because: no ACL on {place} allows it");
+        AclDecision::NoMatch => {
+            let why = format!("because: no ACL on {target} allows it");
             vec![may("may not"), why, add()]
         }
-        Verdict::NoRule => {
+        AclDecision::NoRule => {
             let why = format!(
-                "because: no ACL exists for {place}, so access is denied unless allow-everyone-if-no-acl-found is set"
+                "because: no ACL exists for {target}, so access is denied unless allow-everyone-if-no-acl-found is set"
             );
             vec![may("may not"), why, add()]
         }
     };
-    if !matches!(verdict, Verdict::Allowed(_)) {
+    if !matches!(decision, AclDecision::Allowed(_)) {
         lines[0].push_str(", ");
         lines[0].push_str(super_users);
     }
@@ -126,22 +129,23 @@ fn explain(acls: &Acls, args: &ExplainArgs) -> Result<Vec<String>, CliError> {
 }
 
 /// Returns the shell command that adds or removes exactly `acl`.
-fn command(what: &str, acl: &Acl) -> String {
+fn command(subcommand: &str, acl: &Acl) -> String {
     let Acl { resource, pattern, name, entry } = acl;
     let quoted = |text: &str| {
-        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-:/@".contains(letter);
+        let is_plain =
+            |character: char| character.is_ascii_alphanumeric() || "._-:/@".contains(character);
         if text.chars().all(is_plain) {
             text.to_owned()
         } else {
             format!("'{}'", text.replace('\'', "'\\''"))
         }
     };
-    let place = match resource {
+    let target = match resource {
         ResourceType::Cluster => "--cluster".to_owned(),
         resource => format!("--{resource} {}", quoted(name)),
     };
     let mut command = format!(
-        "corelog acl {what} --{} {} --operation {} {place}",
+        "corelog acl {subcommand} --{} {} --operation {} {target}",
         entry.permission,
         quoted(&entry.principal),
         entry.operation
@@ -159,14 +163,14 @@ fn command(what: &str, acl: &Acl) -> String {
 mod tests {
     use super::*;
 
-    fn told(rules: &[(&str, Permission, &str, Pattern)], user: &str) -> String {
+    fn explanation(rules: &[(&str, Permission, &str, Pattern)], user: &str) -> String {
         let mut acls = Acls::default();
         for (principal, permission, name, pattern) in rules {
             acls.insert(&Acl {
                 resource: ResourceType::Topic,
                 pattern: *pattern,
                 name: (*name).to_owned(),
-                entry: Entry {
+                entry: AclEntry {
                     principal: (*principal).to_owned(),
                     host: ANY.to_owned(),
                     operation: Operation::Write,
@@ -175,7 +179,7 @@ mod tests {
             });
         }
         let args = ExplainArgs {
-            who: user.to_owned(),
+            principal: user.to_owned(),
             operation: Operation::Write,
             resource: resource("topic:orders").expect("a resource"),
             host: None,
@@ -185,43 +189,43 @@ mod tests {
     }
 
     #[test]
-    fn the_rule_that_decides_is_named_and_what_would_change_it() {
+    fn explanation_names_deciding_acl_and_command_to_change_it() {
         let alice = ("User:alice", Permission::Allow, "orders", Pattern::Literal);
-        let nobody = ("User:*", Permission::Deny, "ord", Pattern::Prefixed);
+        let deny_all = ("User:*", Permission::Deny, "ord", Pattern::Prefixed);
         assert_eq!(
-            told(&[alice], "alice"),
+            explanation(&[alice], "alice"),
             "User:alice may write on topic orders\n\
              because: allow User:alice write on topic orders\n\
              to revoke it: corelog acl remove --allow User:alice --operation write --topic orders"
         );
         assert_eq!(
-            told(&[alice, nobody], "alice"),
+            explanation(&[alice, deny_all], "alice"),
             "User:alice may not write on topic orders, unless listed in super-users in the broker configuration\n\
              because: deny User:* write on topics that begin with ord\n\
              to remove the deny ACL: corelog acl remove --deny 'User:*' --operation write --topic ord --prefixed"
         );
-        let bob = told(&[alice], "bob");
+        let bob = explanation(&[alice], "bob");
         assert!(bob.contains("no ACL on topic orders allows it"), "{bob}");
         assert!(bob.ends_with("corelog acl add --allow User:bob --operation write --topic orders"));
-        assert!(told(&[], "bob").contains("no ACL exists for topic orders"));
+        assert!(explanation(&[], "bob").contains("no ACL exists for topic orders"));
     }
 
     #[test]
-    fn a_rule_about_the_cluster_decides_who_creates_and_deletes_topics() {
+    fn cluster_acl_grants_topic_create_and_delete() {
         let mut acls = Acls::default();
         for (resource, name, permission) in [
             (ResourceType::Cluster, CLUSTER, Permission::Allow),
             (ResourceType::Topic, "orders", Permission::Deny),
         ] {
             let (principal, host) = ("User:alice".to_owned(), ANY.to_owned());
-            let entry = Entry { principal, host, operation: Operation::All, permission };
+            let entry = AclEntry { principal, host, operation: Operation::All, permission };
             acls.insert(&Acl { resource, pattern: Pattern::Literal, name: name.to_owned(), entry });
         }
         for (operation, may) in
             [(Operation::Create, true), (Operation::Delete, true), (Operation::Alter, false)]
         {
             let args = ExplainArgs {
-                who: "alice".to_owned(),
+                principal: "alice".to_owned(),
                 operation,
                 resource: resource("topic:orders").expect("a resource"),
                 host: None,
@@ -238,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_are_named_by_their_kind() {
+    fn resource_argument_requires_type_prefix() {
         assert_eq!(resource("cluster"), Ok((ResourceType::Cluster, CLUSTER.to_owned())));
         assert_eq!(resource("group:a:b"), Ok((ResourceType::Group, "a:b".to_owned())));
         for wrong in ["orders", "topic:", "cluster:x", "nope:x"] {

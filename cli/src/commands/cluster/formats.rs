@@ -3,64 +3,66 @@
 use std::fmt;
 use std::io::Write;
 
-use client::{Admin, ClientError, Formats};
+use client::{Admin, ClientError, FormatLevels};
 use protocol::formats::LEVELS;
 
 use crate::support::error::CliError;
-use crate::support::print::say;
+use crate::support::print::print_line;
 
 /// The cluster's format level and whether it can be raised.
-pub(super) enum View {
+pub(super) enum FormatStatus {
     /// The queried broker runs a release that predates format levels.
     Unknown,
     /// The cluster already uses the highest level that the broker supports.
-    Newest(Formats),
+    Newest(FormatLevels),
     /// A higher level can be finalized now.
-    Possible(Formats),
+    Upgradable(FormatLevels),
     /// A higher level cannot be finalized yet, for the given reason.
-    Hindered(Formats, String),
+    Blocked(FormatLevels, String),
 }
 
 /// Queries the current format level and checks whether it can be raised.
-pub(super) async fn look(admin: &Admin) -> Result<View, CliError> {
-    let Some(formats) = admin.formats().await? else { return Ok(View::Unknown) };
-    if formats.level >= formats.known {
-        return Ok(View::Newest(formats));
+pub(super) async fn status(admin: &Admin) -> Result<FormatStatus, CliError> {
+    let Some(formats) = admin.formats().await? else { return Ok(FormatStatus::Unknown) };
+    if formats.level >= formats.supported {
+        return Ok(FormatStatus::Newest(formats));
     }
-    Ok(match admin.formats_hindered(formats.known).await {
-        Ok(None) => View::Possible(formats),
-        Ok(Some(reason)) => View::Hindered(formats, reason),
+    Ok(match admin.finalize_blocker(formats.supported).await {
+        Ok(None) => FormatStatus::Upgradable(formats),
+        Ok(Some(reason)) => FormatStatus::Blocked(formats, reason),
         // A principal with only DESCRIBE permission is not authorized to run the check.
-        Err(ClientError::Refused { code, .. }) => View::Hindered(formats, code.to_string()),
+        Err(ClientError::Rejected { code, .. }) => FormatStatus::Blocked(formats, code.to_string()),
         Err(error) => return Err(error.into()),
     })
 }
 
-impl fmt::Display for View {
+impl fmt::Display for FormatStatus {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unknown => write!(out, "formats: unknown (the broker's release has no format levels)"),
+            Self::Unknown => {
+                write!(out, "formats: unknown (the broker's release has no format levels)")
+            }
             Self::Newest(it) => write!(out, "formats: level {}", it.level),
-            Self::Possible(it) => write!(
+            Self::Upgradable(it) => write!(
                 out,
                 "formats: level {}, {} possible after 'corelog cluster finalize'",
-                it.level, it.known
+                it.level, it.supported
             ),
-            Self::Hindered(it, reason) => {
-                write!(out, "formats: level {}, {} blocked: {reason}", it.level, it.known)
+            Self::Blocked(it, reason) => {
+                write!(out, "formats: level {}, {} blocked: {reason}", it.level, it.supported)
             }
         }
     }
 }
 
-impl View {
+impl FormatStatus {
     pub(super) fn json(&self) -> serde_json::Value {
         match self {
             Self::Unknown => serde_json::Value::Null,
-            Self::Newest(it) | Self::Possible(it) => {
-                serde_json::json!({"level": it.level, "possible": it.known})
+            Self::Newest(it) | Self::Upgradable(it) => {
+                serde_json::json!({"level": it.level, "possible": it.supported})
             }
-            Self::Hindered(it, reason) => {
+            Self::Blocked(it, reason) => {
                 serde_json::json!({"level": it.level, "possible": it.level, "hindered": reason})
             }
         }
@@ -73,32 +75,32 @@ pub(super) async fn finalize(
     dry_run: bool,
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
-    let view = look(admin).await?;
+    let view = status(admin).await?;
     let formats = match view {
-        View::Unknown => {
+        FormatStatus::Unknown => {
             let why = "the broker runs a release without format levels; upgrade it first";
             return Err(CliError::Unfinished(why.to_owned()));
         }
-        View::Newest(_) => return say(out, &view.to_string()),
-        View::Hindered(formats, reason) => {
+        FormatStatus::Newest(_) => return print_line(out, &view.to_string()),
+        FormatStatus::Blocked(formats, reason) => {
             let stays = format!("formats stay at level {}: {reason}", formats.level);
             return Err(CliError::Unfinished(stays));
         }
-        View::Possible(formats) => formats,
+        FormatStatus::Upgradable(formats) => formats,
     };
     for (level, brings) in LEVELS {
-        if (formats.level + 1..=formats.known).contains(level) {
-            say(out, &format!("level {level}: {brings}"))?;
+        if (formats.level + 1..=formats.supported).contains(level) {
+            print_line(out, &format!("level {level}: {brings}"))?;
         }
     }
     let warning = format!(
         "this cannot be undone: releases that support only level {} will reject this cluster's data directories",
         formats.level
     );
-    say(out, &warning)?;
+    print_line(out, &warning)?;
     if dry_run {
-        return say(out, "nothing was changed");
+        return print_line(out, "nothing was changed");
     }
-    admin.finalize_formats(formats.known).await?;
-    say(out, &format!("formats: level {} from now on", formats.known))
+    admin.finalize_formats(formats.supported).await?;
+    print_line(out, &format!("formats: level {} from now on", formats.supported))
 }

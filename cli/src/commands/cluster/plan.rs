@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::{Broker, Place};
+use client::{Broker, NamedPartition};
 
 #[cfg(test)]
 mod tests;
 
 /// A partition with its replica assignment and size.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Held {
-    pub(super) place: Place,
+pub(super) struct Assignment {
+    pub(super) partition: NamedPartition,
     /// Broker ids, with the preferred leader first.
     pub(super) replicas: Vec<i32>,
     pub(super) bytes: u64,
@@ -20,15 +20,15 @@ pub(super) struct Held {
 /// A planned change to one partition's replica assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Move {
-    pub(super) held: Held,
+    pub(super) current: Assignment,
     pub(super) to: Vec<i32>,
 }
 
 impl Move {
     /// Returns the total number of bytes that the new replicas must copy.
     pub(super) fn copied_bytes(&self) -> u64 {
-        let new = self.to.iter().filter(|broker| !self.held.replicas.contains(broker)).count();
-        self.held.bytes * new as u64
+        let new = self.to.iter().filter(|broker| !self.current.replicas.contains(broker)).count();
+        self.current.bytes * new as u64
     }
 }
 
@@ -42,7 +42,7 @@ struct Load {
 struct Planner<'a> {
     loads: BTreeMap<i32, Load>,
     racks: BTreeMap<i32, Option<&'a str>>,
-    target: Vec<Held>,
+    target: Vec<Assignment>,
 }
 
 /// Returns the moves that empty the brokers in `draining`, give every partition `factor` replicas
@@ -52,7 +52,7 @@ struct Planner<'a> {
 /// # Errors
 /// Fails if `factor` is 0 or too few brokers remain to hold the replicas.
 pub(super) fn plan(
-    partitions: &[Held],
+    partitions: &[Assignment],
     brokers: &[Broker],
     draining: &BTreeSet<i32>,
     factor: Option<usize>,
@@ -65,19 +65,23 @@ pub(super) fn plan(
         racks,
         target: partitions.to_vec(),
     };
-    for held in partitions {
-        for load in held.replicas.iter().copied() {
-            planner.add(load, held.bytes);
+    for assignment in partitions {
+        for load in assignment.replicas.iter().copied() {
+            planner.add(load, assignment.bytes);
         }
     }
     if let Some(factor) = factor {
         planner.resize(factor, draining)?;
     }
-    planner.empty(draining)?;
-    planner.level();
-    let moved =
-        partitions.iter().zip(planner.target).filter(|(held, to)| held.replicas != to.replicas);
-    Ok(moved.map(|(held, to)| Move { held: held.clone(), to: to.replicas }).collect())
+    planner.drain(draining)?;
+    planner.balance();
+    let moved = partitions
+        .iter()
+        .zip(planner.target)
+        .filter(|(assignment, to)| assignment.replicas != to.replicas);
+    Ok(moved
+        .map(|(assignment, to)| Move { current: assignment.clone(), to: to.replicas })
+        .collect())
 }
 
 impl Planner<'_> {
@@ -98,9 +102,9 @@ impl Planner<'_> {
 
     /// Counts the partition's replicas in the same rack as `broker`, excluding the replica at index
     /// `slot`.
-    fn neighbours(&self, held: &Held, slot: usize, broker: i32) -> usize {
+    fn replicas_in_same_rack(&self, assignment: &Assignment, slot: usize, broker: i32) -> usize {
         let Some(Some(rack)) = self.racks.get(&broker) else { return 0 };
-        let others = held.replicas.iter().enumerate().filter(|(at, _)| *at != slot);
+        let others = assignment.replicas.iter().enumerate().filter(|(at, _)| *at != slot);
         others.filter(|(_, other)| self.racks.get(other) == Some(&Some(rack))).count()
     }
 
@@ -117,14 +121,16 @@ impl Planner<'_> {
     fn resize(&mut self, factor: usize, draining: &BTreeSet<i32>) -> Result<(), String> {
         let most = self.loads.len();
         if factor == 0 || factor > most {
-            return Err(format!("replication factor {factor} must be between 1 and the number of available brokers ({most})"));
+            return Err(format!(
+                "replication factor {factor} must be between 1 and the number of available brokers ({most})"
+            ));
         }
         for at in 0..self.target.len() {
             while self.target[at].replicas.len() > factor {
-                let held = &self.target[at];
+                let assignment = &self.target[at];
                 // Remove replicas on draining brokers first, then those on the most loaded broker.
                 // Keep the preferred leader unless its broker is draining.
-                let may_go = held.replicas.iter().enumerate();
+                let may_go = assignment.replicas.iter().enumerate();
                 let may_go = may_go.filter(|(slot, id)| *slot > 0 || draining.contains(id));
                 let least_wanted = may_go.max_by_key(|(_, id)| {
                     let load = self.loads.get(id).map(|load| (load.replicas, load.bytes));
@@ -135,14 +141,14 @@ impl Planner<'_> {
                 self.remove(gone, bytes);
             }
             while self.target[at].replicas.len() < factor {
-                let held = &self.target[at];
-                let free = self.loads.iter().filter(|(id, _)| !held.replicas.contains(id));
-                let slot = held.replicas.len();
+                let assignment = &self.target[at];
+                let free = self.loads.iter().filter(|(id, _)| !assignment.replicas.contains(id));
+                let slot = assignment.replicas.len();
                 let least = free.min_by_key(|(id, load)| {
-                    (self.neighbours(held, slot, **id), load.replicas, load.bytes)
+                    (self.replicas_in_same_rack(assignment, slot, **id), load.replicas, load.bytes)
                 });
                 let Some((&to, _)) = least else { break };
-                let bytes = held.bytes;
+                let bytes = assignment.bytes;
                 self.target[at].replicas.push(to);
                 self.add(to, bytes);
             }
@@ -150,19 +156,20 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn empty(&mut self, draining: &BTreeSet<i32>) -> Result<(), String> {
+    fn drain(&mut self, draining: &BTreeSet<i32>) -> Result<(), String> {
         for partition in 0..self.target.len() {
             for slot in 0..self.target[partition].replicas.len() {
-                let held = &self.target[partition];
-                if !draining.contains(&held.replicas[slot]) {
+                let assignment = &self.target[partition];
+                if !draining.contains(&assignment.replicas[slot]) {
                     continue;
                 }
-                let free = self.loads.iter().filter(|(id, _)| !held.replicas.contains(id));
+                let free = self.loads.iter().filter(|(id, _)| !assignment.replicas.contains(id));
                 let least = free.min_by_key(|(id, load)| {
-                    (self.neighbours(held, slot, **id), load.replicas, load.bytes)
+                    (self.replicas_in_same_rack(assignment, slot, **id), load.replicas, load.bytes)
                 });
                 let Some((&to, _)) = least else {
-                    let ((topic, index), count) = (&held.place, held.replicas.len());
+                    let ((topic, index), count) =
+                        (&assignment.partition, assignment.replicas.len());
                     return Err(format!(
                         "partition {index} of topic {topic:?} has {count} replicas, but too few brokers remain to hold them"
                     ));
@@ -174,7 +181,7 @@ impl Planner<'_> {
     }
 
     /// Moves replicas one at a time from brokers with more replicas to brokers with fewer.
-    fn level(&mut self) {
+    fn balance(&mut self) {
         while let Some((at, slot, to)) = self.next_move() {
             self.replace(at, slot, to);
         }
@@ -191,11 +198,15 @@ impl Planner<'_> {
             {
                 // Prefer the replica that best evens out the two brokers' sizes in bytes.
                 let wanted = most.bytes.saturating_sub(fewest.bytes) / 2;
-                let fitting = self.target.iter().enumerate().filter_map(|(at, held)| {
-                    let slot = held.replicas.iter().position(|broker| broker == from)?;
-                    let crowds =
-                        self.neighbours(held, slot, *to) > self.neighbours(held, slot, *from);
-                    (!held.replicas.contains(to) && !crowds).then_some((at, slot, held.bytes))
+                let fitting = self.target.iter().enumerate().filter_map(|(at, assignment)| {
+                    let slot = assignment.replicas.iter().position(|broker| broker == from)?;
+                    let crowds = self.replicas_in_same_rack(assignment, slot, *to)
+                        > self.replicas_in_same_rack(assignment, slot, *from);
+                    (!assignment.replicas.contains(to) && !crowds).then_some((
+                        at,
+                        slot,
+                        assignment.bytes,
+                    ))
                 });
                 let closest = fitting.min_by_key(|(.., bytes)| bytes.abs_diff(wanted));
                 if let Some((at, slot, _)) = closest {

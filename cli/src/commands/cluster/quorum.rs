@@ -6,47 +6,50 @@ use std::time::Duration;
 use client::{Admin, Cluster, QuorumMember};
 
 use crate::support::error::CliError;
-use crate::support::print::say;
+use crate::support::print::print_line;
 
 /// How long to wait for a quorum change, including a new coordinator's replication of the metadata
 /// log.
-const PATIENCE: Duration = Duration::from_secs(120);
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The id and address of a coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Member {
+pub(crate) struct CoordinatorEndpoint {
     id: i32,
     host: String,
     port: u16,
 }
 
 /// Parses `ID@HOST:PORT`.
-pub(crate) fn member(text: &str) -> Result<Member, String> {
-    let wrong =
-        || format!("{text:?} is not a coordinator; expected ID@HOST:PORT, such as 2@c2.example.com:9292");
+pub(crate) fn parse_endpoint(text: &str) -> Result<CoordinatorEndpoint, String> {
+    let wrong = || {
+        format!(
+            "{text:?} is not a coordinator; expected ID@HOST:PORT, such as 2@c2.example.com:9292"
+        )
+    };
     let (id, address) = text.split_once('@').ok_or_else(wrong)?;
     let id = id.parse().ok().filter(|id| *id > 0).ok_or_else(wrong)?;
     let (host, port) = broker::config::parse_advertised(address).map_err(|_wrong| wrong())?;
-    Ok(Member { id, host, port })
+    Ok(CoordinatorEndpoint { id, host, port })
 }
 
 /// Adds the coordinator to the quorum and waits until it is a voter.
 pub(crate) async fn add(
     cluster: &Cluster,
-    member: &Member,
+    member: &CoordinatorEndpoint,
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
     admin.add_coordinator(member.id, (&member.host, member.port)).await?;
-    let votes = |quorum: &[QuorumMember]| quorum.iter().any(|it| it.id == member.id && it.votes);
-    if !until(cluster, &admin, votes).await? {
+    let votes = |quorum: &[QuorumMember]| quorum.iter().any(|it| it.id == member.id && it.is_voter);
+    if !wait_for_quorum(cluster, &admin, votes).await? {
         return Err(CliError::Unfinished(format!(
             "coordinator {} is not a voter yet; check that it is running at {}:{}",
             member.id, member.host, member.port
         )));
     }
-    say(out, &format!("coordinator {} is now a voter", member.id))
+    print_line(out, &format!("coordinator {} is now a voter", member.id))
 }
 
 /// Removes the coordinator from the quorum and waits until it has left.
@@ -57,25 +60,25 @@ pub(crate) async fn remove(
 ) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
     admin.remove_coordinator(id).await?;
-    if !until(cluster, &admin, |quorum| quorum.iter().all(|it| it.id != id)).await? {
+    if !wait_for_quorum(cluster, &admin, |quorum| quorum.iter().all(|it| it.id != id)).await? {
         return Err(CliError::Unfinished(format!("coordinator {id} still belongs to the quorum")));
     }
-    say(out, &format!("coordinator {id} has left"))
+    print_line(out, &format!("coordinator {id} has left"))
 }
 
 /// Polls the quorum until `condition` holds. Returns `false` on timeout.
-async fn until(
+async fn wait_for_quorum(
     cluster: &Cluster,
     admin: &Admin,
-    wanted: impl Fn(&[QuorumMember]) -> bool,
+    condition: impl Fn(&[QuorumMember]) -> bool,
 ) -> Result<bool, CliError> {
     let world = cluster.world();
-    let deadline = world.now() + PATIENCE;
+    let deadline = world.now() + TIMEOUT;
     loop {
         // Retry on errors: a controller failover may be in progress.
         match admin.describe_quorum().await {
-            Ok(quorum) if wanted(&quorum) => return Ok(true),
-            Ok(_) | Err(_) if world.now() < deadline => world.sleep(ASK_AGAIN).await,
+            Ok(quorum) if condition(&quorum) => return Ok(true),
+            Ok(_) | Err(_) if world.now() < deadline => world.sleep(POLL_INTERVAL).await,
             Ok(_) => return Ok(false),
             Err(error) => return Err(error.into()),
         }

@@ -4,20 +4,23 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
-use client::{Admin, ClientError, Cluster, PartitionView, Place};
+use client::{Admin, ClientError, Cluster, NamedPartition, PartitionView};
 
-use super::throttle::Throttled;
-use super::{COPY_BYTES_PER_SECOND, MovesFile, ReassignArgs, held, make_plan, tell_moves};
+use super::throttle::ThrottleScope;
+use super::{
+    COPY_BYTES_PER_SECOND, ReassignArgs, ReassignmentFile, current_assignments, make_plan,
+    print_moves,
+};
 use crate::support::error::CliError;
-use crate::support::print::say;
+use crate::support::print::print_line;
 use crate::support::progress::Progress;
 use crate::support::size::human_bytes;
 
 /// How often the progress of the reassignment is polled.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How many polls may find partitions off target, with no reassignment in progress, before the
 /// command fails.
-const IDLE_LOOKS: u32 = 10;
+const IDLE_POLLS_MAX: u32 = 10;
 
 pub(super) async fn reassign(
     cluster: &Cluster,
@@ -25,11 +28,11 @@ pub(super) async fn reassign(
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
-    let moves: Vec<(Place, Option<Vec<i32>>)> = match &args.plan {
+    let moves: Vec<(NamedPartition, Option<Vec<i32>>)> = match &args.plan {
         Some(path) => {
             let wrong = |what: String| CliError::Config { path: path.clone(), what };
             let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
-            let file: MovesFile =
+            let file: ReassignmentFile =
                 serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
             let partitions = file.partitions.into_iter();
             partitions.map(|it| ((it.topic, it.partition), Some(it.replicas))).collect()
@@ -37,8 +40,8 @@ pub(super) async fn reassign(
         None => {
             let moves = make_plan(&admin, &args.options).await?;
             let rate = args.throttle.map_or(COPY_BYTES_PER_SECOND, |rate| rate.0);
-            tell_moves(&moves, rate.clamp(1, COPY_BYTES_PER_SECOND), out)?;
-            moves.into_iter().map(|it| (it.held.place, Some(it.to))).collect()
+            print_moves(&moves, rate.clamp(1, COPY_BYTES_PER_SECOND), out)?;
+            moves.into_iter().map(|it| (it.current.partition, Some(it.to))).collect()
         }
     };
     if moves.is_empty() {
@@ -46,56 +49,59 @@ pub(super) async fn reassign(
     }
     let throttled = match args.throttle {
         Some(rate) => {
-            let throttled = Throttled::by(&moves, &held(&admin).await?);
-            throttled.hold(&admin, rate.0).await?;
+            let throttled = ThrottleScope::for_moves(&moves, &current_assignments(&admin).await?);
+            throttled.apply(&admin, rate.0).await?;
             let limit = human_bytes(rate.0);
             let how = "if this is interrupted, 'corelog cluster unthrottle' removes the throttle";
-            say(out, &format!("replication is throttled to {limit}/s; {how}"))?;
+            print_line(out, &format!("replication is throttled to {limit}/s; {how}"))?;
             Some(throttled)
         }
         None => None,
     };
     admin.reassign(&moves).await?;
     if args.no_wait {
-        return say(out, "reassignment started");
+        return print_line(out, "reassignment started");
     }
     let progress = Progress::steps("moved", moves.len() as u64);
-    let mut idle_looks = 0;
-    let astray = loop {
-        let left = admin.moving().await?.len();
-        progress.at(moves.len().saturating_sub(left) as u64);
+    let mut idle_polls = 0;
+    let off_target = loop {
+        let left = admin.list_reassignments().await?.len();
+        progress.set_position(moves.len().saturating_sub(left) as u64);
         if left == 0 {
             // The queried broker's metadata may not include the reassignment yet.
-            let astray = astray(&admin, &moves).await?;
-            if astray == 0 || idle_looks == IDLE_LOOKS {
-                break astray;
+            let off_target = count_off_target(&admin, &moves).await?;
+            if off_target == 0 || idle_polls == IDLE_POLLS_MAX {
+                break off_target;
             }
-            idle_looks += 1;
+            idle_polls += 1;
         }
-        cluster.world().sleep(LOOK_EVERY).await;
+        cluster.world().sleep(POLL_INTERVAL).await;
     };
     progress.clear();
     if let Some(throttled) = throttled {
-        throttled.lift(&admin).await?;
+        throttled.remove(&admin).await?;
     }
-    if astray > 0 {
+    if off_target > 0 {
         let what = format!(
-            "{astray} partitions did not reach their target: the reassignment was cancelled or changed"
+            "{off_target} partitions did not reach their target: the reassignment was cancelled or changed"
         );
         return Err(CliError::Unfinished(what));
     }
-    say(out, &format!("{} partitions have moved", moves.len()))
+    print_line(out, &format!("{} partitions have moved", moves.len()))
 }
 
 /// Counts the partitions whose replicas differ from their target assignment.
-async fn astray(admin: &Admin, moves: &[(Place, Option<Vec<i32>>)]) -> Result<usize, ClientError> {
+async fn count_off_target(
+    admin: &Admin,
+    moves: &[(NamedPartition, Option<Vec<i32>>)],
+) -> Result<usize, ClientError> {
     let mut wanted: BTreeMap<&str, BTreeMap<i32, &[i32]>> = BTreeMap::new();
     for ((topic, partition), to) in moves {
         if let Some(to) = to {
             wanted.entry(topic).or_default().insert(*partition, to);
         }
     }
-    let mut astray = 0;
+    let mut off_target = 0;
     for (topic, wanted) in wanted {
         let view = match admin.describe_topic(topic).await {
             Ok(view) => view,
@@ -106,7 +112,7 @@ async fn astray(admin: &Admin, moves: &[(Place, Option<Vec<i32>>)]) -> Result<us
         let has_moved = |it: &&PartitionView| {
             wanted.get(&it.index).is_none_or(|replicas| it.replicas[..] == **replicas)
         };
-        astray += view.partitions.iter().filter(|it| !has_moved(it)).count();
+        off_target += view.partitions.iter().filter(|it| !has_moved(it)).count();
     }
-    Ok(astray)
+    Ok(off_target)
 }

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::{Admin, ClientError, ConfigChange, Place};
+use client::{Admin, ClientError, ConfigChange, NamedPartition};
 
-use super::plan::Held;
+use super::plan::Assignment;
 
 const RATES: [&str; 2] =
     ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
@@ -13,23 +13,26 @@ const REPLICAS: [&str; 2] =
 
 /// The topics and brokers that a replication throttle covers.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Throttled {
+pub(super) struct ThrottleScope {
     /// Per topic, the throttled leader and follower replicas, each as `partition:broker`.
     topics: BTreeMap<String, [BTreeSet<String>; 2]>,
     brokers: BTreeSet<i32>,
 }
 
-impl Throttled {
+impl ThrottleScope {
     /// Returns the replicas and brokers that send or receive data for `moves`.
-    pub(super) fn by(moves: &[(Place, Option<Vec<i32>>)], held: &[Held]) -> Self {
+    pub(super) fn for_moves(
+        moves: &[(NamedPartition, Option<Vec<i32>>)],
+        assignments: &[Assignment],
+    ) -> Self {
         let mut all = Self::default();
-        let replicas: BTreeMap<&Place, &[i32]> =
-            held.iter().map(|it| (&it.place, &it.replicas[..])).collect();
-        for (place, to) in moves {
-            let from = replicas.get(place).copied().unwrap_or_default();
+        let replicas: BTreeMap<&NamedPartition, &[i32]> =
+            assignments.iter().map(|it| (&it.partition, &it.replicas[..])).collect();
+        for (partition, to) in moves {
+            let from = replicas.get(partition).copied().unwrap_or_default();
             let to = to.iter().flatten().filter(|broker| !from.contains(broker));
-            let [sending, receiving] = all.topics.entry(place.0.clone()).or_default();
-            let name = |broker: &i32| format!("{}:{broker}", place.1);
+            let [sending, receiving] = all.topics.entry(partition.0.clone()).or_default();
+            let name = |broker: &i32| format!("{}:{broker}", partition.1);
             sending.extend(from.iter().map(name));
             receiving.extend(to.clone().map(name));
             all.brokers.extend(from.iter().chain(to));
@@ -45,7 +48,7 @@ impl Throttled {
     }
 
     /// Limits replication to `rate` bytes per second, into and out of each broker.
-    pub(super) async fn hold(&self, admin: &Admin, rate: u64) -> Result<(), ClientError> {
+    pub(super) async fn apply(&self, admin: &Admin, rate: u64) -> Result<(), ClientError> {
         let rates = RATES.map(|name| ConfigChange::Set(name.to_owned(), rate.to_string()));
         for broker in &self.brokers {
             admin.alter_broker_configs(*broker, &rates).await?;
@@ -65,7 +68,7 @@ impl Throttled {
     }
 
     /// Removes the throttle settings from the topics and brokers.
-    pub(super) async fn lift(&self, admin: &Admin) -> Result<(), ClientError> {
+    pub(super) async fn remove(&self, admin: &Admin) -> Result<(), ClientError> {
         for topic in self.topics.keys() {
             let changes = REPLICAS.map(|name| ConfigChange::Reset(name.to_owned()));
             match admin.alter_configs(topic, &changes).await {
@@ -87,10 +90,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_replicas_send_and_new_ones_receive() {
-        let place = ("orders".to_owned(), 3);
-        let held = [Held { place: place.clone(), replicas: vec![1, 2], bytes: 7 }];
-        let throttled = Throttled::by(&[(place, Some(vec![2, 4]))], &held);
+    fn old_replicas_are_throttled_as_leaders_and_new_ones_as_followers() {
+        let partition = ("orders".to_owned(), 3);
+        let assignments =
+            [Assignment { partition: partition.clone(), replicas: vec![1, 2], bytes: 7 }];
+        let throttled = ThrottleScope::for_moves(&[(partition, Some(vec![2, 4]))], &assignments);
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let replicas = [names(&["3:1", "3:2"]), names(&["3:4"])];
         assert_eq!(throttled.topics, [("orders".to_owned(), replicas)].into());

@@ -7,11 +7,11 @@ use client::{Admin, Cluster, Fetched, GroupConfig, GroupConsumer, OffsetQuery, S
 use runtime::{Nanos, World};
 
 use super::output::Output;
-use super::{ConsumeArgs, LOOK_EVERY, Start};
+use super::{ConsumeArgs, POLL_INTERVAL, Start};
 use crate::support::error::CliError;
 
 /// With `--exit`: how often to check the committed offsets of partitions assigned to other members.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const OFFSET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the start position for partitions without a committed offset.
 pub(super) fn start(args: &ConsumeArgs, now_ms: i64) -> Result<Seek, CliError> {
@@ -47,7 +47,7 @@ struct Run {
     consumer: GroupConsumer,
     /// With `--exit`: the end offset of each non-empty partition when the command started.
     ends: BTreeMap<i32, i64>,
-    ask_at: Nanos,
+    next_offset_check: Nanos,
 }
 
 impl Run {
@@ -74,12 +74,13 @@ impl Run {
         };
         let consumer = GroupConsumer::join(cluster, &group, &[&args.topic], config).await?;
         let output = Output::new(args, &world);
-        Ok(Self { output, group, world, admin, consumer, ends, ask_at: Nanos::ZERO })
+        Ok(Self { output, group, world, admin, consumer, ends, next_offset_check: Nanos::ZERO })
     }
 
     async fn read(&mut self) -> Result<(), CliError> {
-        while !self.output.is_over() && !self.is_done().await? {
-            if let Some(fetched) = self.output.hear(self.consumer.poll(LOOK_EVERY)).await? {
+        while !self.output.should_stop() && !self.is_done().await? {
+            if let Some(fetched) = self.output.await_poll(self.consumer.poll(POLL_INTERVAL)).await?
+            {
                 self.print(&fetched).await?;
             }
         }
@@ -91,10 +92,10 @@ impl Run {
         let Some(printed) = self.output.print(fetched.records(), end).await? else {
             return Ok(());
         };
-        match printed.beyond {
-            None => self.consumer.dealt_with(fetched),
+        match printed.first_unprinted {
+            None => self.consumer.mark_processed(fetched),
             Some(offset) => {
-                self.consumer.dealt_with_until(fetched.topic(), fetched.partition(), offset);
+                self.consumer.mark_processed_until(fetched.topic(), fetched.partition(), offset);
             }
         }
         Ok(())
@@ -116,10 +117,10 @@ impl Run {
         if others.is_empty() {
             return Ok(true);
         }
-        if self.world.now() < self.ask_at {
+        if self.world.now() < self.next_offset_check {
             return Ok(false);
         }
-        self.ask_at = self.world.now() + ASK_EVERY;
+        self.next_offset_check = self.world.now() + OFFSET_CHECK_INTERVAL;
         let offsets = self.admin.group_offsets(&self.group).await?;
         let is_read = |(partition, end): (&i32, &i64)| {
             offsets.iter().any(|one| {

@@ -8,15 +8,15 @@ use client::{ClientError, ConsumeError, RecordView};
 use futures_lite::future::or;
 use runtime::World;
 
-use super::{ConsumeArgs, LOOK_EVERY};
+use super::{ConsumeArgs, POLL_INTERVAL};
 use crate::support::error::CliError;
 use crate::support::output::write;
 use crate::support::progress::Progress;
 
 /// How long a pending write to standard output may take after a stop signal.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+const FINAL_WRITE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long committing and leaving the group may take after a stop signal.
-const GOODBYE: Duration = Duration::from_secs(3);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Writes a group member's records to standard output and tracks the stop conditions.
 pub(super) struct Output {
@@ -34,7 +34,7 @@ pub(super) struct Output {
 /// The result of printing the records of one fetch.
 pub(super) struct Printed {
     /// Offset of the first record that was not printed because of `--count` or `--exit`, if any.
-    pub(super) beyond: Option<i64>,
+    pub(super) first_unprinted: Option<i64>,
 }
 
 impl Output {
@@ -54,19 +54,19 @@ impl Output {
 
     /// Returns whether to stop: output is blocked, the idle timeout or `--count` was reached, or a
     /// stop signal arrived.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn should_stop(&self) -> bool {
         let is_idle = self.args.idle_timeout.is_some_and(|limit| self.idle >= limit);
-        self.is_blocked || is_idle || self.world.is_stopping() || self.left() == Some(0)
+        self.is_blocked || is_idle || self.world.is_stopping() || self.remaining() == Some(0)
     }
 
     /// Returns how many records remain until `--count`, if it is set.
-    pub(super) fn left(&self) -> Option<u64> {
+    pub(super) fn remaining(&self) -> Option<u64> {
         self.args.count.map(|count| count.saturating_sub(self.records))
     }
 
     /// Awaits a poll whose timeout is [`POLL_INTERVAL`] and tracks idle time. Returns `None` on a
     /// stop signal.
-    pub(super) async fn hear<T>(
+    pub(super) async fn await_poll<T>(
         &mut self,
         polled: impl Future<Output = Result<Option<T>, ConsumeError>>,
     ) -> Result<Option<T>, ConsumeError> {
@@ -74,9 +74,9 @@ impl Output {
             self.world.stopping().await;
             Ok(None)
         };
-        let heard = or(polled, stopping).await?;
-        self.idle = if heard.is_some() { Duration::ZERO } else { self.idle + LOOK_EVERY };
-        Ok(heard)
+        let received = or(polled, stopping).await?;
+        self.idle = if received.is_some() { Duration::ZERO } else { self.idle + POLL_INTERVAL };
+        Ok(received)
     }
 
     /// Prints the records below offset `end`, up to `--count`. Returns `None` if even the first
@@ -88,11 +88,11 @@ impl Output {
     ) -> Result<Option<Printed>, CliError> {
         let separator = self.args.key_separator.as_deref();
         let (mut text, mut records, mut bytes) = (Vec::new(), 0, 0);
-        let mut beyond = None;
+        let mut first_unprinted = None;
         for record in fetched {
             let is_beyond = end.is_some_and(|end| record.offset >= end);
-            if is_beyond || self.left().is_some_and(|left| records >= left) {
-                beyond = Some(record.offset);
+            if is_beyond || self.remaining().is_some_and(|left| records >= left) {
+                first_unprinted = Some(record.offset);
                 break;
             }
             write(&mut text, &record, &self.args.format, separator).map_err(CliError::Stdout)?;
@@ -100,7 +100,7 @@ impl Output {
             let field = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len) as u64;
             bytes += field(record.key) + field(record.value);
         }
-        if beyond.is_some() && records == 0 {
+        if first_unprinted.is_some() && records == 0 {
             return Ok(None);
         }
         let written = async {
@@ -110,12 +110,12 @@ impl Output {
             });
             Some(written.await.map_err(std::io::Error::from).flatten())
         };
-        let too_late = async {
+        let timeout = async {
             self.world.stopping().await;
-            self.world.sleep(LAST_WORDS).await;
+            self.world.sleep(FINAL_WRITE_TIMEOUT).await;
             None
         };
-        let Some(written) = or(written, too_late).await else {
+        let Some(written) = or(written, timeout).await else {
             self.is_blocked = true;
             return Ok(None);
         };
@@ -123,7 +123,7 @@ impl Output {
         self.records += records;
         self.bytes += bytes;
         self.progress.set(self.records, self.bytes);
-        Ok(Some(Printed { beyond }))
+        Ok(Some(Printed { first_unprinted }))
     }
 
     /// Waits for the member to leave the group, with a timeout after a stop signal, and prints the
@@ -134,13 +134,15 @@ impl Output {
         leaving: impl Future<Output = Result<(), ClientError>>,
     ) -> Result<(), CliError> {
         let left = async { Some(leaving.await) };
-        let too_late = async {
+        let timeout = async {
             self.world.stopping().await;
-            self.world.sleep(GOODBYE).await;
+            self.world.sleep(LEAVE_TIMEOUT).await;
             None
         };
-        let left = or(left, too_late).await.unwrap_or_else(|| {
-            tracing::warn!("the group coordinator did not respond; some records may be consumed again");
+        let left = or(left, timeout).await.unwrap_or_else(|| {
+            tracing::warn!(
+                "the group coordinator did not respond; some records may be consumed again"
+            );
             Ok(())
         });
         if !self.args.quiet {

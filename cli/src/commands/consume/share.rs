@@ -3,17 +3,17 @@
 use std::future::pending;
 
 use client::{
-    Admin, ClientError, Cluster, ConfigChange, ErrorCode, Outcome, ShareConfig, ShareConsumer,
-    Taken,
+    AcknowledgeType, AcquiredRecords, Admin, ClientError, Cluster, ConfigChange, ErrorCode,
+    ShareConfig, ShareConsumer,
 };
 use futures_lite::future::or;
 
 use super::output::Output;
-use super::{ConsumeArgs, LOOK_EVERY, Start};
+use super::{ConsumeArgs, POLL_INTERVAL, Start};
 use crate::support::error::CliError;
 
 /// The group setting that selects the start offset of partitions that the group has not read yet.
-const RESET: &str = "share.auto.offset.reset";
+const AUTO_OFFSET_RESET: &str = "share.auto.offset.reset";
 
 /// Consumes until a stop condition is met or the process receives a stop signal.
 pub(super) async fn run(
@@ -22,7 +22,7 @@ pub(super) async fn run(
     cluster: Cluster,
 ) -> Result<(), CliError> {
     if let Some(start) = args.offset {
-        begin_at(&Admin::new(&cluster), &group, start).await?;
+        set_offset_reset(&Admin::new(&cluster), &group, start).await?;
     }
     let config = ShareConfig {
         // Do not acquire more than `--count` records, so that other members can have the rest.
@@ -36,7 +36,7 @@ pub(super) async fn run(
 }
 
 /// Sets the group's `share.auto.offset.reset` to match `start`.
-async fn begin_at(admin: &Admin, group: &str, start: Start) -> Result<(), CliError> {
+async fn set_offset_reset(admin: &Admin, group: &str, start: Start) -> Result<(), CliError> {
     let wanted = match start {
         Start::Earliest => "earliest",
         Start::Latest => "latest",
@@ -49,18 +49,20 @@ async fn begin_at(admin: &Admin, group: &str, start: Start) -> Result<(), CliErr
         }
     };
     let configs = admin.describe_group_configs(group).await?;
-    let is_so = configs.iter().any(|it| it.name == RESET && it.value.as_deref() == Some(wanted));
-    if !is_so {
-        let change = ConfigChange::Set(RESET.to_owned(), wanted.to_owned());
+    let already_set = configs
+        .iter()
+        .any(|it| it.name == AUTO_OFFSET_RESET && it.value.as_deref() == Some(wanted));
+    if !already_set {
+        let change = ConfigChange::Set(AUTO_OFFSET_RESET.to_owned(), wanted.to_owned());
         admin.alter_group_configs(group, &[change]).await?;
     }
     Ok(())
 }
 
 async fn read(consumer: &ShareConsumer, output: &mut Output) -> Result<(), CliError> {
-    while !output.is_over() {
-        if let Some(taken) = output.hear(consumer.poll(LOOK_EVERY)).await? {
-            print(consumer, output, &taken).await?;
+    while !output.should_stop() {
+        if let Some(acquired) = output.await_poll(consumer.poll(POLL_INTERVAL)).await? {
+            print(consumer, output, &acquired).await?;
         }
     }
     Ok(())
@@ -70,29 +72,32 @@ async fn read(consumer: &ShareConsumer, output: &mut Output) -> Result<(), CliEr
 async fn print(
     consumer: &ShareConsumer,
     output: &mut Output,
-    taken: &Taken,
+    acquired: &AcquiredRecords,
 ) -> Result<(), CliError> {
-    let outcome = if output.args.reject { Outcome::Reject } else { Outcome::Accept };
-    let printed = output.print(taken.records().map(|(record, _)| record), None);
+    let outcome =
+        if output.args.reject { AcknowledgeType::Reject } else { AcknowledgeType::Accept };
+    let printed = output.print(acquired.records().map(|(record, _)| record), None);
     // Renew the acquisition locks for as long as the write to standard output takes.
-    let kept = async {
-        consumer.keep(taken).await;
+    let renew_locks = async {
+        consumer.renew_locks(acquired).await;
         // The membership has ended, but let the write finish.
         pending().await
     };
-    let Some(printed) = or(printed, kept).await? else { return Ok(()) };
-    let before = printed.beyond.unwrap_or(i64::MAX);
-    match consumer.acknowledge_until(taken, before, outcome).await {
-        Err(ClientError::Refused { code, .. }) if is_late(code) => {
-            tracing::warn!("some records were acknowledged too late and may be redelivered to other members");
+    let Some(printed) = or(printed, renew_locks).await? else { return Ok(()) };
+    let before = printed.first_unprinted.unwrap_or(i64::MAX);
+    match consumer.acknowledge_until(acquired, before, outcome).await {
+        Err(ClientError::Rejected { code, .. }) if is_lock_lost(code) => {
+            tracing::warn!(
+                "some records were acknowledged too late and may be redelivered to other members"
+            );
             Ok(())
         }
-        said => Ok(said?),
+        result => Ok(result?),
     }
 }
 
 /// Returns whether `code` means that this member no longer holds the records' locks.
-fn is_late(code: ErrorCode) -> bool {
+fn is_lock_lost(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::InvalidRecordState

@@ -3,10 +3,10 @@
 use std::fs;
 use std::io;
 
-use runtime::{Allowance, Io, ShardsConfig};
+use runtime::{IoBackend, ResourceLimits, ShardsConfig};
 
 use super::Finding;
-use crate::support::serve::share;
+use crate::support::serve::resources;
 use crate::support::size::human_bytes;
 
 /// The first kernel version in which io_uring can avoid interrupting the shard threads.
@@ -26,11 +26,11 @@ const CLOCKS_GOOD: [&str; 6] = [
 ];
 
 /// Runs all checks except those of the disk.
-pub(super) fn look() -> Vec<Finding> {
+pub(super) fn check() -> Vec<Finding> {
     let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let allowance = Allowance::of_this_process();
+    let allowance = ResourceLimits::of_this_process();
     let clock = text("/sys/devices/system/clocksource/clocksource0/current_clocksource");
-    let by_io_uring = ShardsConfig { io: Some(Io::Uring), ..ShardsConfig::default() };
+    let by_io_uring = ShardsConfig { io: Some(IoBackend::Uring), ..ShardsConfig::default() };
     vec![
         kernel(text("/proc/sys/kernel/osrelease").trim()),
         io_uring(runtime::block_on_with(&by_io_uring, async |_world| ())),
@@ -56,23 +56,25 @@ fn kernel(release: &str) -> Finding {
 fn io_uring(tried: io::Result<()>) -> Finding {
     match tried {
         Ok(()) => Finding::ok("io_uring", "allowed"),
-        Err(error) => {
-            Finding::slow("io_uring", "unavailable; epoll is used, which needs more CPU", error.to_string())
-        }
+        Err(error) => Finding::slow(
+            "io_uring",
+            "unavailable; epoll is used, which needs more CPU",
+            error.to_string(),
+        ),
     }
 }
 
-fn cpus(allowance: &Allowance) -> Finding {
+fn cpus(allowance: &ResourceLimits) -> Finding {
     let found = format!("{} of {} for shards", allowance.whole_cpus(), allowance.cpus);
-    match share::advice(allowance) {
+    match resources::advice(allowance) {
         Some(advice) => Finding::slow("cpu", found, advice),
         None => Finding::ok("cpu", found),
     }
 }
 
-fn memory(allowance: &Allowance) -> Finding {
-    let whose = if allowance.is_memory_limited { "cgroup limit" } else { "physical memory" };
-    let found = format!("{}, {whose}", human_bytes(allowance.memory_bytes));
+fn memory(allowance: &ResourceLimits) -> Finding {
+    let source = if allowance.is_memory_limited { "cgroup limit" } else { "physical memory" };
+    let found = format!("{}, {source}", human_bytes(allowance.memory_bytes));
     if allowance.memory_bytes < MEMORY_MIN {
         return Finding::slow("memory", found, "provide 256 MiB or more");
     }
@@ -113,7 +115,7 @@ mod tests {
     use crate::commands::doctor::State;
 
     #[test]
-    fn what_costs_speed_is_told() {
+    fn suboptimal_machine_settings_are_reported_as_slow() {
         for (release, state) in [
             ("5.15.0-91-generic", State::Slow),
             ("6.1.0", State::Ok),
@@ -137,7 +139,7 @@ mod tests {
         assert_eq!(open_files("").state, State::Ok);
         let memory_bytes = 128 << 20;
         let small =
-            Allowance { cpus: 4, cpu_quota: Some(500), memory_bytes, is_memory_limited: true };
+            ResourceLimits { cpus: 4, cpu_quota: Some(500), memory_bytes, is_memory_limited: true };
         assert_eq!((memory(&small).state, cpus(&small).state), (State::Slow, State::Slow));
     }
 }

@@ -5,32 +5,32 @@ use client::{Admin, ClientError, Cluster, ConfigEntry, GroupView, OffsetQuery, S
 use super::{members_json, members_text};
 use crate::support::error::CliError;
 use crate::support::print::new_table;
-use crate::support::unread::{self, Oldest, human_span};
+use crate::support::unread::{self, OldestUnread, human_duration};
 
 /// The group setting that names the dead-letter topic.
-pub(super) const QUEUE: &str = "errors.deadletterqueue.topic.name";
+pub(super) const DLQ_TOPIC_SETTING: &str = "errors.deadletterqueue.topic.name";
 /// The topic setting that allows use as a dead-letter topic, and the name prefix that brokers
 /// require by default.
-const ALLOWS: &str = "errors.deadletterqueue.group.enable";
-const PREFIX: &str = "dlq.";
+const DLQ_ENABLE_SETTING: &str = "errors.deadletterqueue.group.enable";
+const DLQ_DEFAULT_PREFIX: &str = "dlq.";
 
 /// A share group's progress in one partition.
 struct Progress {
-    told: ShareOffset,
+    state: ShareOffset,
     end: Option<i64>,
-    oldest: Oldest,
+    oldest: OldestUnread,
 }
 
 impl Progress {
     /// Returns the age of the oldest unfinished record in milliseconds, or 0 if there is no lag.
-    fn behind_ms(&self, now_ms: i64) -> Option<i64> {
-        let is_done = || (self.told.lag? == 0).then_some(0);
+    fn time_lag_ms(&self, now_ms: i64) -> Option<i64> {
+        let is_done = || (self.state.lag? == 0).then_some(0);
         self.oldest.age_ms(now_ms).or_else(is_done)
     }
 }
 
 /// A share group's dead-letter topic.
-struct Queue {
+struct DeadLetterQueue {
     topic: String,
     /// Number of records in the topic, from all groups. `None` if the topic does not exist or
     /// access is denied.
@@ -46,7 +46,7 @@ pub(super) async fn describe(
 ) -> Result<(serde_json::Value, String), CliError> {
     let admin = Admin::new(cluster);
     let progress = progress(cluster, &admin, &view.id).await?;
-    let queue = queue(&admin, configs).await?;
+    let queue = describe_dead_letter_queue(&admin, configs).await?;
     let (queue, now_ms) = (queue.as_ref(), cluster.world().wall_ms());
     Ok((json(view, &progress, queue, now_ms), text(view, &progress, queue, now_ms)))
 }
@@ -59,28 +59,34 @@ async fn progress(
     let offsets = admin.share_offsets(group).await?;
     let behind = offsets.iter().filter(|one| one.lag.is_some_and(|lag| lag > 0));
     let unread = behind.filter_map(|one| Some((one.topic.clone(), one.partition, one.start?)));
-    let oldest = unread::look(cluster, admin, &unread.collect::<Vec<_>>()).await?;
+    let oldest = unread::fetch_oldest(cluster, admin, &unread.collect::<Vec<_>>()).await?;
     let mut progress = Vec::with_capacity(offsets.len());
-    for told in offsets {
-        let end = admin.list_offset(&told.topic, told.partition, OffsetQuery::Latest).await;
-        let oldest = oldest.get(&(told.topic.clone(), told.partition)).copied();
+    for state in offsets {
+        let end = admin.list_offset(&state.topic, state.partition, OffsetQuery::Latest).await;
+        let oldest = oldest.get(&(state.topic.clone(), state.partition)).copied();
         progress.push(Progress {
             end: end.ok().and_then(|end| end.offset),
             oldest: oldest.unwrap_or_default(),
-            told,
+            state,
         });
     }
     Ok(progress)
 }
 
-async fn queue(admin: &Admin, configs: &[ConfigEntry]) -> Result<Option<Queue>, CliError> {
-    let named = configs.iter().find(|entry| entry.name == QUEUE).and_then(|it| it.value.clone());
+async fn describe_dead_letter_queue(
+    admin: &Admin,
+    configs: &[ConfigEntry],
+) -> Result<Option<DeadLetterQueue>, CliError> {
+    let named = configs
+        .iter()
+        .find(|entry| entry.name == DLQ_TOPIC_SETTING)
+        .and_then(|it| it.value.clone());
     let Some(topic) = named.filter(|name| !name.is_empty()) else { return Ok(None) };
-    let warning = warning(admin, &topic).await?;
+    let warning = dead_letter_warning(admin, &topic).await?;
     let view = match admin.describe_topic(&topic).await {
         Ok(view) => view,
-        Err(ClientError::NoSuchTopic(_) | ClientError::Refused { .. }) => {
-            return Ok(Some(Queue { topic, records: None, warning }));
+        Err(ClientError::NoSuchTopic(_) | ClientError::Rejected { .. }) => {
+            return Ok(Some(DeadLetterQueue { topic, records: None, warning }));
         }
         Err(error) => return Err(error.into()),
     };
@@ -92,26 +98,37 @@ async fn queue(admin: &Admin, configs: &[ConfigEntry]) -> Result<Option<Queue>, 
         };
         records += find(OffsetQuery::Latest).await? - find(OffsetQuery::Earliest).await?;
     }
-    Ok(Some(Queue { topic, records: Some(records), warning }))
+    Ok(Some(DeadLetterQueue { topic, records: Some(records), warning }))
 }
 
 /// Returns a warning if `topic` may not be usable as a dead-letter topic. As in Kafka, a group
 /// accepts any topic name and its members receive no error.
-pub(super) async fn warning(admin: &Admin, topic: &str) -> Result<Option<String>, CliError> {
+pub(super) async fn dead_letter_warning(
+    admin: &Admin,
+    topic: &str,
+) -> Result<Option<String>, CliError> {
     let allows = |entry: &ConfigEntry| {
-        entry.name == ALLOWS
+        entry.name == DLQ_ENABLE_SETTING
             && entry.value.as_ref().is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
     };
     let unless = match admin.describe_configs(topic).await {
         Ok(configs) if !configs.iter().any(allows) => {
-            format!("the topic allows them: corelog topic alter {topic} --set {ALLOWS}=true")
+            format!(
+                "the topic allows them: corelog topic alter {topic} --set {DLQ_ENABLE_SETTING}=true"
+            )
         }
         Err(ClientError::NoSuchTopic(_)) => {
-            format!("the topic is auto-created or you create it: corelog topic create {topic} --set {ALLOWS}=true")
+            format!(
+                "the topic is auto-created or you create it: corelog topic create {topic} --set {DLQ_ENABLE_SETTING}=true"
+            )
         }
-        Ok(_) | Err(ClientError::Refused { .. }) if topic.starts_with(PREFIX) => return Ok(None),
-        Ok(_) | Err(ClientError::Refused { .. }) => {
-            format!("the brokers' {QUEUE}.prefix matches the topic name; the default is {PREFIX}")
+        Ok(_) | Err(ClientError::Rejected { .. }) if topic.starts_with(DLQ_DEFAULT_PREFIX) => {
+            return Ok(None);
+        }
+        Ok(_) | Err(ClientError::Rejected { .. }) => {
+            format!(
+                "the brokers' {DLQ_TOPIC_SETTING}.prefix matches the topic name; the default is {DLQ_DEFAULT_PREFIX}"
+            )
         }
         Err(error) => return Err(error.into()),
     };
@@ -121,22 +138,22 @@ pub(super) async fn warning(admin: &Admin, topic: &str) -> Result<Option<String>
 fn json(
     view: &GroupView,
     progress: &[Progress],
-    queue: Option<&Queue>,
+    queue: Option<&DeadLetterQueue>,
     now_ms: i64,
 ) -> serde_json::Value {
     let partitions = progress.iter().map(|one| {
         serde_json::json!({
-            "topic": one.told.topic,
-            "partition": one.told.partition,
-            "start": one.told.start,
+            "topic": one.state.topic,
+            "partition": one.state.partition,
+            "start": one.state.start,
             "end": one.end,
-            "lag": one.told.lag,
-            "lag_seconds": one.behind_ms(now_ms).map(|ms| ms / 1000),
-            "kept_until_ms": one.oldest.kept_until_ms(),
+            "lag": one.state.lag,
+            "lag_seconds": one.time_lag_ms(now_ms).map(|ms| ms / 1000),
+            "kept_until_ms": one.oldest.expires_at_ms(),
             "kept_by_size": one.oldest.retention.map(|it| it.by_size),
-            "in_flight": one.told.acquired,
-            "oldest_lock_seconds": one.told.acquired_for_ms.map(|ms| ms / 1000),
-            "waiting_for_dead_letters": one.told.archiving,
+            "in_flight": one.state.acquired,
+            "oldest_lock_seconds": one.state.acquired_for_ms.map(|ms| ms / 1000),
+            "waiting_for_dead_letters": one.state.archiving,
         })
     });
     serde_json::json!({
@@ -146,43 +163,48 @@ fn json(
         "protocol": view.protocol,
         "members": members_json(view),
         "partitions": partitions.collect::<Vec<_>>(),
-        "lag": sum(progress, |told| told.lag),
-        "lag_seconds": longest_ms(progress, now_ms).map(|ms| ms / 1000),
-        "in_flight": sum(progress, |told| told.acquired),
+        "lag": sum(progress, |state| state.lag),
+        "lag_seconds": max_time_lag_ms(progress, now_ms).map(|ms| ms / 1000),
+        "in_flight": sum(progress, |state| state.acquired),
         "dead_letters": queue.map(|it| serde_json::json!({ "topic": it.topic, "records": it.records })),
     })
 }
 
 /// Sums a per-partition value. Returns `None` if no partition reports it.
 fn sum(progress: &[Progress], of: impl Fn(&ShareOffset) -> Option<i64>) -> Option<i64> {
-    progress.iter().filter_map(|one| of(&one.told)).reduce(|one, other| one + other)
+    progress.iter().filter_map(|one| of(&one.state)).reduce(|one, other| one + other)
 }
 
 /// Returns the largest time lag of any partition, in milliseconds.
-fn longest_ms(progress: &[Progress], now_ms: i64) -> Option<i64> {
-    progress.iter().filter_map(|one| one.behind_ms(now_ms)).max()
+fn max_time_lag_ms(progress: &[Progress], now_ms: i64) -> Option<i64> {
+    progress.iter().filter_map(|one| one.time_lag_ms(now_ms)).max()
 }
 
-fn text(view: &GroupView, progress: &[Progress], queue: Option<&Queue>, now_ms: i64) -> String {
-    let lag = sum(progress, |told| told.lag).unwrap_or(0);
+fn text(
+    view: &GroupView,
+    progress: &[Progress],
+    queue: Option<&DeadLetterQueue>,
+    now_ms: i64,
+) -> String {
+    let lag = sum(progress, |state| state.lag).unwrap_or(0);
     let members = view.members.len();
     let mut text =
         format!("share group {}  {}  {members} members  {lag} records left", view.id, view.state);
-    if let Some(behind) = longest_ms(progress, now_ms).filter(|_| lag > 0) {
-        text.push_str(&format!(", the oldest from {} ago", human_span(behind)));
+    if let Some(behind) = max_time_lag_ms(progress, now_ms).filter(|_| lag > 0) {
+        text.push_str(&format!(", the oldest from {} ago", human_duration(behind)));
     }
-    if let Some(held) = sum(progress, |told| told.acquired).filter(|held| *held > 0) {
-        text.push_str(&format!("  {held} in flight"));
+    if let Some(in_flight) =
+        sum(progress, |state| state.acquired).filter(|in_flight| *in_flight > 0)
+    {
+        text.push_str(&format!("  {in_flight} in flight"));
     }
     match queue {
         None => {}
-        Some(Queue { topic, records: Some(records), .. }) => {
+        Some(DeadLetterQueue { topic, records: Some(records), .. }) => {
             text.push_str(&format!("\nDLQ topic {topic}: {records} records"));
         }
-        Some(Queue { topic, records: None, .. }) => {
-            text.push_str(&format!(
-                "\nDLQ topic {topic}: does not exist, or access is denied"
-            ));
+        Some(DeadLetterQueue { topic, records: None, .. }) => {
+            text.push_str(&format!("\nDLQ topic {topic}: does not exist, or access is denied"));
         }
     }
     if let Some(warning) = queue.and_then(|it| it.warning.as_ref()) {
@@ -197,7 +219,7 @@ fn text(view: &GroupView, progress: &[Progress], queue: Option<&Queue>, now_ms: 
 
 fn partitions_text(progress: &[Progress], now_ms: i64) -> String {
     let number = |number: Option<i64>| number.map_or_else(|| "-".to_owned(), |it| it.to_string());
-    let span = |ms: Option<i64>| ms.map_or_else(|| "-".to_owned(), human_span);
+    let span = |ms: Option<i64>| ms.map_or_else(|| "-".to_owned(), human_duration);
     let mut table = new_table(&[
         "TOPIC",
         "PARTITION",
@@ -212,16 +234,16 @@ fn partitions_text(progress: &[Progress], now_ms: i64) -> String {
     ]);
     for one in progress {
         table.add_row([
-            one.told.topic.clone(),
-            one.told.partition.to_string(),
-            number(one.told.start),
+            one.state.topic.clone(),
+            one.state.partition.to_string(),
+            number(one.state.start),
             number(one.end),
-            number(one.told.lag),
-            span(one.behind_ms(now_ms)),
-            one.oldest.kept_for(now_ms),
-            number(one.told.acquired),
-            span(one.told.acquired_for_ms),
-            number(one.told.archiving),
+            number(one.state.lag),
+            span(one.time_lag_ms(now_ms)),
+            one.oldest.expires_in(now_ms),
+            number(one.state.acquired),
+            span(one.state.acquired_for_ms),
+            number(one.state.archiving),
         ]);
     }
     table.trim_fmt()

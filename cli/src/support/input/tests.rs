@@ -1,7 +1,7 @@
 use super::*;
 
-fn all(cut: Cut, pieces: &[&str]) -> Vec<String> {
-    let mut splitter = Splitter::new(cut);
+fn split_all(framing: Framing, pieces: &[&str]) -> Vec<String> {
+    let mut splitter = Splitter::new(framing);
     let mut records = Vec::new();
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     for piece in pieces {
@@ -15,7 +15,7 @@ fn all(cut: Cut, pieces: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn lines_are_found_wherever_the_input_was_cut() {
+fn lines_are_split_regardless_of_read_boundaries() {
     let cases: [(&[&str], &[&str]); 6] = [
         (&["a\nb\n"], &["a", "b"]),
         (&["a", "b\nc"], &["ab", "c"]),
@@ -25,19 +25,19 @@ fn lines_are_found_wherever_the_input_was_cut() {
         (&["\n"], &[""]),
     ];
     for (pieces, records) in cases {
-        assert_eq!(all(Cut::Lines, pieces), records, "{pieces:?}");
+        assert_eq!(split_all(Framing::Lines, pieces), records, "{pieces:?}");
     }
 }
 
 #[test]
-fn pieces_have_the_size_asked_for_but_the_last() {
-    assert_eq!(all(Cut::Bytes(3), &["ab", "cdefg", "h"]), ["abc", "def", "gh"]);
-    assert_eq!(all(Cut::Bytes(2), &["ab\ncd"]), ["ab", "\nc", "d"]);
+fn chunks_have_fixed_size_except_the_last() {
+    assert_eq!(split_all(Framing::Bytes(3), &["ab", "cdefg", "h"]), ["abc", "def", "gh"]);
+    assert_eq!(split_all(Framing::Bytes(2), &["ab\ncd"]), ["ab", "\nc", "d"]);
 }
 
 #[test]
-fn a_line_without_an_end_is_refused() {
-    let mut splitter = Splitter::new(Cut::Lines);
+fn overlong_line_is_rejected() {
+    let mut splitter = Splitter::new(Framing::Lines);
     splitter.push(&vec![b'x'; LINE_BYTES_MAX]);
     assert_eq!(splitter.next(), Ok(None));
     splitter.push(b"xx");
@@ -53,7 +53,7 @@ fn keys_are_split_at_the_first_separator() {
 }
 
 #[test]
-fn json_says_everything_about_a_record() {
+fn json_input_sets_all_record_fields() {
     let line = br#"{"topic":"t","offset":9,"partition":2,"timestamp":17,"key":"k","value":{"base64":"/w=="},
         "headers":[{"key":"h","value":"x"},{"key":"n","value":null}]}"#;
     let parsed = parse_json(line).unwrap();
@@ -61,8 +61,9 @@ fn json_says_everything_about_a_record() {
     assert_eq!(parsed.value.as_deref(), Some(&b"\xff"[..]));
     assert_eq!(parsed.headers, [(b"h".to_vec(), Some(b"x".to_vec())), (b"n".to_vec(), None)]);
     assert_eq!((parsed.timestamp_ms, parsed.partition), (Some(17), Some(2)));
-    assert_eq!(parse_json(b"{}").unwrap(), Parsed::default());
-    for wrong in ["[]", "{", "{\"value\":1}", "{\"valeu\":\"x\"}", "{\"key\":{\"base64\":\"?\"}}"] {
-        assert!(parse_json(wrong.as_bytes()).is_err(), "{wrong}");
+    assert_eq!(parse_json(b"{}").unwrap(), ParsedRecord::default());
+    for invalid in ["[]", "{", "{\"value\":1}", "{\"valeu\":\"x\"}", "{\"key\":{\"base64\":\"?\"}}"]
+    {
+        assert!(parse_json(invalid.as_bytes()).is_err(), "{invalid}");
     }
 }

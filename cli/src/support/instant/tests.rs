@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn points_in_time_are_read_as_people_write_them() {
+fn absolute_and_relative_times_are_parsed() {
     let cases = [
         ("0", Some(Moment::At(0))),
         ("1700000000000", Some(Moment::At(1_700_000_000_000))),

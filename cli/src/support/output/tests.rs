@@ -14,7 +14,7 @@ fn written(record: &RecordView<'_>, format: &str, separator: Option<&str>) -> St
 }
 
 #[test]
-fn every_format_writes_what_it_says() {
+fn each_format_produces_expected_output() {
     let plain = record(Some(b"k"), Some(b"v"));
     let tombstone = record(Some(b"k"), None);
     let cases = [
@@ -31,7 +31,7 @@ fn every_format_writes_what_it_says() {
 }
 
 #[test]
-fn json_keeps_null_empty_and_bytes_apart() {
+fn json_distinguishes_null_empty_and_binary_values() {
     let json = |value| {
         let line = written(&record(None, value), "json", None);
         serde_json::from_str::<Value>(&line).unwrap()
@@ -44,7 +44,7 @@ fn json_keeps_null_empty_and_bytes_apart() {
 }
 
 #[test]
-fn formats_and_separators_that_cannot_be_are_refused() {
+fn invalid_formats_and_separators_are_rejected() {
     for format in ["text", "", "%x", "%", "%o \\q"] {
         assert!(format.parse::<Format>().is_err(), "{format}");
     }

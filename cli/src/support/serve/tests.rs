@@ -3,33 +3,34 @@ use clap::Parser;
 use super::*;
 
 #[derive(Debug, Parser)]
-struct Line {
+struct CommandLine {
     #[command(flatten)]
     serve: ServeArgs,
 }
 
 fn args(line: &str) -> ServeArgs {
-    Line::try_parse_from(line.split_whitespace()).expect("valid arguments").serve
+    CommandLine::try_parse_from(line.split_whitespace()).expect("valid arguments").serve
 }
 
 fn merged(args: &ServeArgs, file: FileConfig) -> Result<BrokerConfig, CliError> {
-    let membership = Membership { coordinators: vec![], has_companion: true, members: None };
+    let membership =
+        Membership { coordinators: vec![], has_embedded_coordinator: true, cluster_tls: None };
     merge(args, file, BrokerId::new(1).unwrap(), membership)
 }
 
 #[test]
-fn the_defaults_are_the_documented_ones() {
+fn defaults_match_documentation() {
     let config = merged(&args("corelog"), FileConfig::default()).unwrap();
     assert_eq!(config.dir, Path::new("./corelog-data"));
     let addresses = [config.kafka, config.native, config.admin].map(|it| it.to_string());
     assert_eq!(addresses, ["127.0.0.1:9092", "127.0.0.1:9192", "127.0.0.1:9644"]);
     assert_eq!(config.journal_bytes, 512 << 20);
-    assert_eq!(config.shards, Allowance::of_this_process().whole_cpus());
+    assert_eq!(config.shards, ResourceLimits::of_this_process().whole_cpus());
     assert!(config.memory_bytes > 0 && !config.any_file_system);
 }
 
 #[test]
-fn flags_win_over_the_file_and_the_file_over_the_defaults() {
+fn flags_override_file_and_file_overrides_defaults() {
     let text = "dir = '/file'\nio = 'uring'\nshards = 3\nmemory = '1GiB'\nkafka = '127.0.0.1:1'\n\
                 journal-interval-ms = 2\n[defaults]\n'log.retention.hours' = 72\n";
     let file = FileConfig::parse(text).unwrap();
@@ -37,7 +38,7 @@ fn flags_win_over_the_file_and_the_file_over_the_defaults() {
     let config = merged(&flags, file).unwrap();
     assert_eq!(config.dir, Path::new("/flag"));
     assert_eq!((config.shards, config.memory_bytes), (3, 2 << 30));
-    assert_eq!(config.io, Some(Io::Epoll));
+    assert_eq!(config.io, Some(IoBackend::Epoll));
     assert_eq!(config.kafka.port(), 1);
     assert_eq!(config.tuning.group_interval.as_millis(), 2);
     assert_eq!(config.advertise, Some(("host".to_owned(), 77)));
@@ -45,7 +46,7 @@ fn flags_win_over_the_file_and_the_file_over_the_defaults() {
 }
 
 #[test]
-fn what_cannot_be_is_said_in_one_line() {
+fn invalid_flags_produce_one_line_errors() {
     for line in ["--kafka nowhere", "--shards 0", "--advertise host", "--kafka 127.0.0.1:99999"] {
         let error = merged(&args(&format!("corelog {line}")), FileConfig::default());
         let text = error.map(|_| ()).unwrap_err().to_string();

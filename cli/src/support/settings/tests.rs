@@ -8,7 +8,7 @@ fn every_key_is_read() {
 }
 
 #[test]
-fn what_is_wrong_is_said_in_one_line_with_its_place() {
+fn parse_errors_are_one_line_with_line_number() {
     let cases = [
         ("\nbotstrap = 'x'\n", "line 2: unknown field `botstrap`"),
         ("bootstrap = 7\n", "line 1: invalid type"),

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn sizes_are_read_as_people_write_them() {
+fn sizes_with_units_are_parsed() {
     let cases = [
         ("0", Some(0)),
         ("4096", Some(4096)),
@@ -24,7 +24,7 @@ fn sizes_are_read_as_people_write_them() {
 }
 
 #[test]
-fn spans_of_time_are_read_as_people_write_them() {
+fn durations_with_units_are_parsed() {
     let cases = [
         ("250", Some(250)),
         ("500ms", Some(500)),
@@ -41,7 +41,7 @@ fn spans_of_time_are_read_as_people_write_them() {
 }
 
 #[test]
-fn bytes_are_written_for_people() {
+fn byte_counts_are_formatted_with_binary_units() {
     let cases = [
         (0, "0 B"),
         (1023, "1023 B"),

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn where_to_begin_is_read_as_people_write_it() {
+fn start_position_is_parsed() {
     let cases = [
         ("earliest", Some(Start::Earliest)),
         ("latest", Some(Start::Latest)),

@@ -35,7 +35,7 @@ struct Batch {
 
 fn batch(base: i64, count: i64, value_bytes: usize) -> Batch {
     let mut builder = BatchBuilder::new(Compression::None);
-    builder.set_place(Offset::new(base).unwrap(), LeaderEpoch::new(1).unwrap());
+    builder.set_offset_and_epoch(Offset::new(base).unwrap(), LeaderEpoch::new(1).unwrap());
     let value = vec![b'v'; value_bytes];
     for nth in 0..count {
         builder.append(Some(b"key"), Some(&value), &[], 1_000 + base + nth).unwrap();
@@ -92,7 +92,7 @@ fn entries(batches: &[Batch], base: i64) -> Vec<[u8; 24]> {
 
 /// Returns a compacted version of the sealed segment, with offset gaps and an empty last batch.
 fn compacted(batches: &[Batch]) -> Vec<Batch> {
-    let mut kept = Vec::new();
+    let mut retained = Vec::new();
     for at in [1, 2, 4, 5, 6, 7] {
         let Batch { base, next, max_timestamp, .. } = batches[at];
         let bytes = if at == 7 {
@@ -100,9 +100,9 @@ fn compacted(batches: &[Batch]) -> Vec<Batch> {
         } else {
             batches[at].bytes.clone()
         };
-        kept.push(Batch { base, next, bytes, max_timestamp });
+        retained.push(Batch { base, next, bytes, max_timestamp });
     }
-    kept
+    retained
 }
 
 fn index_page(batches: &[Batch], base: i64) -> Vec<u8> {
@@ -188,7 +188,7 @@ fn list(items: &[Vec<u8>]) -> Vec<u8> {
     [u32::try_from(items.len()).unwrap().to_le_bytes().to_vec(), items.concat()].concat()
 }
 
-struct Part<'a> {
+struct SegmentSpec<'a> {
     base: i64,
     generation: u32,
     batches: &'a [Batch],
@@ -197,7 +197,7 @@ struct Part<'a> {
     entries: Vec<[u8; 24]>,
 }
 
-fn segment(part: &Part<'_>) -> Vec<u8> {
+fn segment(part: &SegmentSpec<'_>) -> Vec<u8> {
     let last = part.batches.last().unwrap();
     let entries: Vec<Vec<u8>> = part.entries.iter().map(|entry| entry.to_vec()).collect();
     [
@@ -216,7 +216,7 @@ fn segment(part: &Part<'_>) -> Vec<u8> {
     .concat()
 }
 
-fn checkpoint(parts: &[Part<'_>], as_of: u64) -> Vec<u8> {
+fn checkpoint(parts: &[SegmentSpec<'_>], as_of: u64) -> Vec<u8> {
     let end = parts.last().unwrap().batches.last().unwrap().next;
     let epoch = [&1i32.to_le_bytes()[..], &0i64.to_le_bytes()].concat();
     let producer_batch =
@@ -305,7 +305,7 @@ impl Fixture {
 
     fn build(is_compacted: bool) -> Self {
         let sealed = batches(0, 8, 100);
-        let thinned = compacted(&sealed);
+        let retained = compacted(&sealed);
         let open = batches(24, 6, 400);
         let (later, last) = (batches(42, 2, 400), batches(48, 1, 50));
         let sealed_length = join(&sealed).len();
@@ -328,11 +328,11 @@ impl Fixture {
         let high_watermark = [&LOG.to_le_bytes()[..], &[0; 4], &51i64.to_le_bytes()].concat();
         journal.group(&[end, entry(9, &high_watermark)], Some((48, 51)), journal.position);
         let mut last_entries = Vec::new();
-        let new = Part {
+        let new = SegmentSpec {
             base: 0,
             generation: 1,
-            batches: &thinned,
-            flushed: join(&thinned).len().next_multiple_of(4096),
+            batches: &retained,
+            flushed: join(&retained).len().next_multiple_of(4096),
             pages: 1,
             entries: Vec::new(),
         };
@@ -353,7 +353,7 @@ impl Fixture {
         write(&root.join("shards/0/superblock"), &superblock());
         write(&root.join("shards/0/ring-0"), &journal.ring);
         let parts = [
-            Part {
+            SegmentSpec {
                 base: 0,
                 generation: 0,
                 batches: &sealed,
@@ -361,7 +361,7 @@ impl Fixture {
                 pages: 1,
                 entries: Vec::new(),
             },
-            Part {
+            SegmentSpec {
                 base: 24,
                 generation: 0,
                 batches: &open,
@@ -375,7 +375,7 @@ impl Fixture {
             write(&path, &checkpoint(&parts, 3));
         }
         let (batches, name) = if is_compacted {
-            (&thinned, Self::generation(0, 1))
+            (&retained, Self::generation(0, 1))
         } else {
             (&sealed, Self::segment(0))
         };

@@ -11,7 +11,9 @@ use protocol::batch::compress::Compression;
 use protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use runtime::sim::{DiskFaults, NodeId, Sim, SimDisk};
 use runtime::{ShardId, World};
-use storage::{AppendContext, DataDir, Identity, LogConfig, Origin, Store, StoreConfig};
+use storage::{
+    AppendContext, AppendOrigin, DataDir, DirectoryOwner, LogConfig, Store, StoreConfig,
+};
 
 use super::super::check;
 
@@ -29,14 +31,14 @@ fn config(shard: u16) -> StoreConfig {
 }
 
 async fn open(world: &World, shards: u32) -> DataDir {
-    let identity = Identity { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
+    let identity = DirectoryOwner { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
     DataDir::open(world, Path::new("/data"), &identity, shards).await.unwrap()
 }
 
 /// Writes logs on two shards, with some data in segments and some only in the journal. Each log has
 /// a segment that is pending deletion.
 async fn write(world: &World) {
-    let _held = open(world, 2).await;
+    let _lock = open(world, 2).await;
     for shard in 0..2 {
         let (store, _) = Store::open(world.clone(), config(shard)).await.unwrap();
         for index in (0..PARTITIONS).filter(|index| index % 2 == i32::from(shard)) {
@@ -52,7 +54,7 @@ async fn write(world: &World) {
                 let context = AppendContext {
                     epoch: LeaderEpoch::ZERO,
                     now_ms: 1_000,
-                    origin: Origin::Client,
+                    origin: AppendOrigin::Client,
                     max_timestamp: None,
                 };
                 log.append(&RawBatch(&batch).check().unwrap(), context).unwrap();
@@ -76,14 +78,14 @@ fn copy_out(disk: &SimDisk, root: &Path) {
 }
 
 #[test]
-fn a_change_of_the_number_of_shards_is_healthy_wherever_it_is_cut_short() {
+fn interrupted_resharding_always_leaves_valid_directory() {
     let sim = Sim::new(1);
     sim.disk(NodeId(0)).set_faults(DiskFaults::instant());
     sim.run(async |world| write(&world).await).unwrap();
     let image = sim.disk(NodeId(0));
-    let place = tempfile::tempdir().unwrap();
-    copy_out(&image, place.path());
-    let before = check(place.path()).unwrap();
+    let copy = tempfile::tempdir().unwrap();
+    copy_out(&image, copy.path());
+    let before = check(copy.path()).unwrap();
     assert_eq!(before.findings, []);
     assert_eq!(before.counts.partitions, PARTITIONS as u64);
     let (mut notes, mut sets) = (0, [0; 2]);
@@ -96,8 +98,8 @@ fn a_change_of_the_number_of_shards_is_healthy_wherever_it_is_cut_short() {
         let is_done = sim.run(|world| {
             let change = async move {
                 let mut dir = open(&world, 2).await;
-                let place = |id: TopicPartition| id.index.get().unsigned_abs() % 3;
-                dir.set_shards(&world, &config(0), 3, place).await.unwrap();
+                let shard_of = |id: TopicPartition| id.index.get().unsigned_abs() % 3;
+                dir.set_shards(&world, &config(0), 3, shard_of).await.unwrap();
                 DataDir::remove_old_journals(&world, &config(0).dir).await.unwrap();
                 true
             };
@@ -107,9 +109,9 @@ fn a_change_of_the_number_of_shards_is_healthy_wherever_it_is_cut_short() {
             })
         });
         let is_done = is_done.unwrap();
-        let place = tempfile::tempdir().unwrap();
-        copy_out(&disk, place.path());
-        let report = check(place.path()).unwrap();
+        let copy = tempfile::tempdir().unwrap();
+        copy_out(&disk, copy.path());
+        let report = check(copy.path()).unwrap();
         assert_eq!(report.findings, [], "interrupted after {point} operations");
         // Records below the log start offset are deleted with their segments.
         assert_eq!(report.counts.partitions, before.counts.partitions, "{point}");

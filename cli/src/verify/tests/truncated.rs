@@ -5,12 +5,14 @@ use protocol::batch::builder::BatchBuilder;
 use protocol::batch::compress::Compression;
 use protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use runtime::{ShardId, World};
-use storage::{AppendContext, DataDir, Identity, Log, LogConfig, Origin, Store, StoreConfig};
+use storage::{
+    AppendContext, AppendOrigin, DataDir, DirectoryOwner, Log, LogConfig, Store, StoreConfig,
+};
 
 use super::super::check;
 
 async fn open(world: &World, config: &StoreConfig) -> Store {
-    let identity = Identity { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
+    let identity = DirectoryOwner { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
     drop(DataDir::open(world, &config.dir, &identity, 1).await.unwrap());
     Store::open(world.clone(), config.clone()).await.unwrap().0
 }
@@ -20,22 +22,26 @@ fn copy(log: &Log, epoch: i32, count: usize, gap: u32) {
     let epoch = LeaderEpoch::new(epoch).unwrap();
     for nth in 0..count {
         let mut builder = BatchBuilder::new(Compression::None);
-        builder.set_place(log.log_end_offset().plus(gap), epoch);
+        builder.set_offset_and_epoch(log.log_end_offset().plus(gap), epoch);
         for _ in 0..2 {
             builder.append(None, Some(&vec![7; 200 + nth * 150]), &[], 1_000).unwrap();
         }
         let mut batch = Vec::new();
         builder.build(&mut batch).unwrap();
-        let context =
-            AppendContext { epoch, now_ms: 1_000, origin: Origin::Replica, max_timestamp: None };
+        let context = AppendContext {
+            epoch,
+            now_ms: 1_000,
+            origin: AppendOrigin::Replica,
+            max_timestamp: None,
+        };
         log.append(&RawBatch(&batch).check().unwrap(), context).unwrap();
     }
 }
 
 #[test]
-fn a_log_that_was_cut_back_is_healthy() {
-    let place = tempfile::tempdir_in(std::env::current_dir().unwrap()).unwrap();
-    let mut config = StoreConfig::new(place.path(), ShardId(0));
+fn repeatedly_truncated_log_has_no_findings() {
+    let dir = tempfile::tempdir_in(std::env::current_dir().unwrap()).unwrap();
+    let mut config = StoreConfig::new(dir.path(), ShardId(0));
     config.tuning.ring_file_bytes = 64 << 10;
     config.tuning.group_bytes = 16 << 10;
     config.tuning.direct_bytes = 8 << 10;
@@ -73,7 +79,7 @@ fn a_log_that_was_cut_back_is_healthy() {
             }
         });
         ended.unwrap();
-        let report = check(place.path()).unwrap();
+        let report = check(dir.path()).unwrap();
         assert_eq!(report.findings, [], "after round {round}");
         assert!(report.counts.batches > 20);
     }

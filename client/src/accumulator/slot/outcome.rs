@@ -1,66 +1,69 @@
 //! Handles the results of sent batches: completion, retry, split or failure.
 
-use super::super::answer::{Retry, Standing, Verdict, verdict};
-use super::super::{Action, Answer, BatchId, Delivered, Nanos, Shared};
+use super::super::response::{Decision, QueuePosition, Retry, decide};
+use super::super::{Action, BatchId, BatchResponse, Delivered, Nanos, Shared};
 use super::{Batch, Recovery, Slot, sequence_after};
 use crate::error::SendError;
 
 impl<C: Clone + Default> Slot<C> {
     /// Handles the result of an in-flight batch.
-    pub(in super::super) fn answered(
+    pub(in super::super) fn on_response(
         &mut self,
         now: Nanos,
         batch: BatchId,
-        answer: Answer,
+        response: BatchResponse,
         shared: &mut Shared,
         actions: &mut Vec<Action<C>>,
     ) {
-        let Some(place) = self.queue.iter().position(|held| held.id == batch && held.in_flight)
+        let Some(index) =
+            self.queue.iter().position(|queued| queued.id == batch && queued.in_flight)
         else {
             return; // The batch has already failed.
         };
         self.in_flight -= 1;
-        let held = &mut self.queue[place];
-        let standing = match (self.hole, held.was_first) {
-            (true, _) => Standing::BehindHole,
-            (false, true) => Standing::First,
-            (false, false) => Standing::Later,
+        let queued = &mut self.queue[index];
+        let position = match (self.has_sequence_gap, queued.was_first) {
+            (true, _) => QueuePosition::AfterGap,
+            (false, true) => QueuePosition::First,
+            (false, false) => QueuePosition::Later,
         };
-        held.in_flight = false;
-        let verdict = match (verdict(&answer, standing, held.built.count() > 1), &answer) {
+        queued.in_flight = false;
+        let decision = match (decide(&response, position, queued.built.count() > 1), &response) {
             // A transactional producer cannot bump its own epoch; the transaction coordinator
             // assigns it.
-            (Verdict::Renumber, Answer::Refused(code, _)) if shared.policy.draft.transactional => {
-                Verdict::GiveUp(*code)
+            (Decision::BumpEpoch, BatchResponse::Rejected(code, _))
+                if shared.policy.draft.transactional =>
+            {
+                Decision::Fail(*code)
             }
-            (verdict, _) => verdict,
+            (decision, _) => decision,
         };
-        if let Answer::Refused(code, message) = answer {
-            held.last_error = Some((code, message));
+        if let BatchResponse::Rejected(code, message) = response {
+            queued.last_error = Some((code, message));
         }
-        match verdict {
-            Verdict::Deliver(delivered) => {
+        match decision {
+            Decision::Deliver(delivered) => {
                 self.attempts = 0;
-                for older in self.queue.iter_mut().take(place) {
+                for older in self.queue.iter_mut().take(index) {
                     older.overtaken_by += 1;
                 }
-                self.finish(place, Ok(delivered), shared, actions);
+                self.finish(index, Ok(delivered), shared, actions);
             }
-            Verdict::Retry(retry) => self.retry(now, place, retry, shared, actions),
-            Verdict::Renumber => {
-                self.hole = true;
-                self.retry(now, place, Retry::PAUSED, shared, actions);
+            Decision::Retry(retry) => self.retry(now, index, retry, shared, actions),
+            Decision::BumpEpoch => {
+                self.has_sequence_gap = true;
+                self.retry(now, index, Retry::WITH_BACKOFF, shared, actions);
             }
-            Verdict::Split => self.split(now, place, shared),
-            Verdict::GiveUp(code) => {
-                let held = &mut self.queue[place];
-                let message = held.last_error.take().and_then(|(_, message)| message);
+            Decision::Split => self.split(now, index, shared),
+            Decision::Fail(code) => {
+                let queued = &mut self.queue[index];
+                let message = queued.last_error.take().and_then(|(_, message)| message);
                 // An earlier attempt may have written the batch, even though this one was rejected.
-                let reason = match held.is_uncertain {
+                let reason = match queued.is_uncertain {
                     true => SendError::Uncertain,
-                    false => SendError::Refused { code, message },
+                    false => SendError::Rejected { code, message },
                 };
-                self.give_up(now, place, reason, shared, actions);
+                self.fail_batch(now, index, reason, shared, actions);
             }
         }
     }
@@ -84,30 +87,30 @@ impl<C: Clone + Default> Slot<C> {
     fn retry(
         &mut self,
         now: Nanos,
-        place: usize,
+        index: usize,
         retry: Retry,
         shared: &mut Shared,
         actions: &mut Vec<Action<C>>,
     ) {
-        self.queue[place].is_uncertain |= retry.is_uncertain;
+        self.queue[index].is_uncertain |= retry.is_uncertain;
         if retry.must_refresh {
             actions.push(Action::Refresh { slot: self.id });
         }
         let recovery = self.recover(now);
-        if !retry.at_once && !recovery.has_paused {
+        if !retry.at_once && !recovery.has_backoff {
             self.attempts = self.attempts.saturating_add(1);
             let not_before = now.saturating_add(shared.backoff(self.attempts));
-            self.recovering = Some(Recovery { not_before, has_paused: true });
+            self.recovering = Some(Recovery { not_before, has_backoff: true });
         }
     }
 
     /// Stops sending until all in-flight batches have a result.
     fn recover(&mut self, now: Nanos) -> Recovery {
-        *self.recovering.get_or_insert(Recovery { not_before: now, has_paused: false })
+        *self.recovering.get_or_insert(Recovery { not_before: now, has_backoff: false })
     }
 
-    fn split(&mut self, now: Nanos, place: usize, shared: &mut Shared) {
-        let batch = self.queue.remove(place).expect("the index was just found");
+    fn split(&mut self, now: Nanos, index: usize, shared: &mut Shared) {
+        let batch = self.queue.remove(index).expect("the index was just found");
         shared.used_bytes -= batch.charged_bytes;
         let mut first = batch.first;
         let mut sequence = batch.sequence;
@@ -130,7 +133,7 @@ impl<C: Clone + Default> Slot<C> {
                 last_error: batch.last_error.clone(),
                 ..batch
             };
-            self.queue.insert(place + nth, half);
+            self.queue.insert(index + nth, half);
             first += count;
             sequence = sequence.map(|base| sequence_after(base, count));
         }
@@ -138,34 +141,34 @@ impl<C: Clone + Default> Slot<C> {
         self.recover(now);
     }
 
-    fn give_up(
+    fn fail_batch(
         &mut self,
         now: Nanos,
-        place: usize,
+        index: usize,
         reason: SendError,
         shared: &mut Shared,
         actions: &mut Vec<Action<C>>,
     ) {
-        if self.queue[place].sequence.is_some() {
-            self.hole = true;
+        if self.queue[index].sequence.is_some() {
+            self.has_sequence_gap = true;
             self.recover(now);
         }
-        shared.is_doomed |= shared.policy.draft.transactional;
-        self.finish(place, Err(reason), shared, actions);
+        shared.is_aborting |= shared.policy.draft.transactional;
+        self.finish(index, Err(reason), shared, actions);
     }
 
     /// Fails all batches that are not in flight, because their transaction will be aborted.
     pub(super) fn drop_waiting(&mut self, shared: &mut Shared, actions: &mut Vec<Action<C>>) {
         self.close_open(shared);
-        let mut place = 0;
-        while let Some(batch) = self.queue.get(place) {
+        let mut index = 0;
+        while let Some(batch) = self.queue.get(index) {
             if batch.in_flight {
-                place += 1;
+                index += 1;
                 continue;
             }
             let is_uncertain = batch.is_uncertain;
             let reason = if is_uncertain { SendError::Uncertain } else { SendError::Aborted };
-            self.finish(place, Err(reason), shared, actions);
+            self.finish(index, Err(reason), shared, actions);
         }
     }
 
@@ -176,10 +179,10 @@ impl<C: Clone + Default> Slot<C> {
         if self.open.as_ref().is_some_and(|open| now >= open.since.saturating_add(timeout)) {
             self.close_open(shared);
         }
-        let mut place = 0;
-        while let Some(batch) = self.queue.get_mut(place) {
+        let mut index = 0;
+        while let Some(batch) = self.queue.get_mut(index) {
             if batch.in_flight {
-                place += 1;
+                index += 1;
                 continue;
             }
             if now < batch.since.saturating_add(timeout) {
@@ -190,36 +193,36 @@ impl<C: Clone + Default> Slot<C> {
                 Some((code, message)) => SendError::Expired { last: Some(code), message },
                 None => SendError::Expired { last: None, message: None },
             };
-            self.give_up(now, place, reason, shared, actions);
+            self.fail_batch(now, index, reason, shared, actions);
         }
     }
 
     /// Restarts sequence numbers under a new epoch after a gap. Nothing may be in flight.
-    pub(super) fn fill_hole(&mut self, shared: &mut Shared, actions: &mut Vec<Action<C>>) {
-        self.hole = false;
-        let mut place = 0;
-        while let Some(batch) = self.queue.get_mut(place) {
+    pub(super) fn reset_sequences(&mut self, shared: &mut Shared, actions: &mut Vec<Action<C>>) {
+        self.has_sequence_gap = false;
+        let mut index = 0;
+        while let Some(batch) = self.queue.get_mut(index) {
             batch.overtaken_by = 0;
             if batch.sequence.take().is_some() && batch.is_uncertain {
-                self.finish(place, Err(SendError::Uncertain), shared, actions);
+                self.finish(index, Err(SendError::Uncertain), shared, actions);
             } else {
-                place += 1;
+                index += 1;
             }
         }
         if let Some(used) = self.identity.take() {
-            shared.abandon(used);
+            shared.bump_epoch(used);
         }
         self.next_sequence = 0;
     }
 
     fn finish(
         &mut self,
-        place: usize,
+        index: usize,
         outcome: Result<Delivered, SendError>,
         shared: &mut Shared,
         actions: &mut Vec<Action<C>>,
     ) {
-        let batch = self.queue.remove(place).expect("the caller passes a valid index");
+        let batch = self.queue.remove(index).expect("the caller passes a valid index");
         shared.used_bytes -= batch.charged_bytes;
         shared.end(batch.origin);
         let (first, count) = (batch.first, batch.built.count());

@@ -5,7 +5,7 @@ use super::*;
 
 fn batch(base: i64, count: i64, codec: Compression) -> Vec<u8> {
     let mut builder = BatchBuilder::new(codec);
-    builder.set_place(Offset::new(base).unwrap(), LeaderEpoch::ZERO);
+    builder.set_offset_and_epoch(Offset::new(base).unwrap(), LeaderEpoch::ZERO);
     for nth in 0..count {
         builder.append(None, Some(&(base + nth).to_be_bytes()), &[], 7).unwrap();
     }
@@ -14,20 +14,24 @@ fn batch(base: i64, count: i64, codec: Compression) -> Vec<u8> {
     bytes
 }
 
-fn parse_from(bytes: Vec<u8>, from: i64) -> Result<Parsed, String> {
+fn parse_from(bytes: Vec<u8>, from: i64) -> Result<ParsedRecords, String> {
     parse_without(bytes, from, &[])
 }
 
-fn parse_without(bytes: Vec<u8>, from: i64, aborted: &[Aborted]) -> Result<Parsed, String> {
+fn parse_without(
+    bytes: Vec<u8>,
+    from: i64,
+    aborted: &[AbortedTransaction],
+) -> Result<ParsedRecords, String> {
     parse((&Rc::from("t"), 0), (&bytes.into(), aborted), from)
 }
 
-fn offsets(parsed: &Parsed) -> Vec<i64> {
+fn offsets(parsed: &ParsedRecords) -> Vec<i64> {
     parsed.fetched.iter().flat_map(Fetched::records).map(|record| record.offset).collect()
 }
 
 #[test]
-fn records_before_the_one_asked_for_are_not_shown() {
+fn records_below_fetch_offset_are_skipped() {
     for codec in [
         Compression::None,
         Compression::Gzip,
@@ -42,21 +46,21 @@ fn records_before_the_one_asked_for_are_not_shown() {
 }
 
 #[test]
-fn a_batch_that_is_cut_off_is_passed_over_unless_it_is_the_first() {
+fn truncated_batch_is_ignored_and_flagged_if_first() {
     let (first, second) = (batch(0, 5, Compression::None), batch(5, 5, Compression::None));
     for cut in 1..second.len() {
         let bytes = [&first[..], &second[..cut]].concat();
         let parsed = parse_from(bytes, 0).unwrap();
-        assert_eq!((parsed.next, parsed.is_cut), (Some(5), false), "{cut}");
+        assert_eq!((parsed.next, parsed.is_truncated), (Some(5), false), "{cut}");
         let parsed = parse_from(second[..cut].to_vec(), 5).unwrap();
-        assert_eq!((parsed.next, parsed.is_cut), (None, true), "{cut}");
+        assert_eq!((parsed.next, parsed.is_truncated), (None, true), "{cut}");
     }
     let nothing = parse_from(Vec::new(), 0).unwrap();
-    assert_eq!((nothing.next, nothing.is_cut), (None, false));
+    assert_eq!((nothing.next, nothing.is_truncated), (None, false));
 }
 
 #[test]
-fn no_flipped_byte_gets_through_unnoticed_and_none_panics() {
+fn flipped_bytes_are_detected_without_panic() {
     let whole = batch(0, 5, Compression::Zstd);
     for at in 0..whole.len() {
         let mut bytes = whole.clone();
@@ -70,9 +74,9 @@ fn no_flipped_byte_gets_through_unnoticed_and_none_panics() {
 }
 
 /// Builds a transactional batch with two records.
-fn part_of_one(base: i64, producer: i64) -> Vec<u8> {
+fn transactional_batch(base: i64, producer: i64) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Compression::None);
-    builder.set_place(Offset::new(base).unwrap(), LeaderEpoch::ZERO);
+    builder.set_offset_and_epoch(Offset::new(base).unwrap(), LeaderEpoch::ZERO);
     builder.set_producer(ProducerId::new(producer).unwrap(), ProducerEpoch::ZERO, 0);
     builder.set_transactional();
     for _ in 0..2 {
@@ -83,32 +87,32 @@ fn part_of_one(base: i64, producer: i64) -> Vec<u8> {
     bytes
 }
 
-fn end_of_one(base: i64, producer: i64, marker: ControlMarker) -> Vec<u8> {
+fn marker_batch(base: i64, producer: i64, marker: ControlMarker) -> Vec<u8> {
     let producer = (ProducerId::new(producer).unwrap(), ProducerEpoch::ZERO);
     let mut builder = BatchBuilder::marker(marker, producer, 0, 7);
-    builder.set_place(Offset::new(base).unwrap(), LeaderEpoch::ZERO);
+    builder.set_offset_and_epoch(Offset::new(base).unwrap(), LeaderEpoch::ZERO);
     let mut bytes = Vec::new();
     builder.build(&mut bytes).unwrap();
     bytes
 }
 
 #[test]
-fn records_of_aborted_transactions_are_not_shown_and_those_beside_and_after_them_are() {
+fn only_records_of_aborted_transactions_are_skipped() {
     // Producer 7 aborts, commits, and aborts again; 8 commits; 9 writes without a transaction.
     let log = [
-        part_of_one(0, 7),
-        part_of_one(2, 8),
-        part_of_one(4, 7),
-        end_of_one(6, 7, ControlMarker::Abort),
-        part_of_one(7, 7),
-        end_of_one(9, 8, ControlMarker::Commit),
-        end_of_one(10, 7, ControlMarker::Commit),
+        transactional_batch(0, 7),
+        transactional_batch(2, 8),
+        transactional_batch(4, 7),
+        marker_batch(6, 7, ControlMarker::Abort),
+        transactional_batch(7, 7),
+        marker_batch(9, 8, ControlMarker::Commit),
+        marker_batch(10, 7, ControlMarker::Commit),
         batch(11, 2, Compression::None),
-        part_of_one(13, 7),
-        end_of_one(15, 7, ControlMarker::Abort),
+        transactional_batch(13, 7),
+        marker_batch(15, 7, ControlMarker::Abort),
     ];
     // Some brokers do not sort the list of aborted transactions.
-    let aborted = [13, 0].map(|first_offset| Aborted { producer_id: 7, first_offset });
+    let aborted = [13, 0].map(|first_offset| AbortedTransaction { producer_id: 7, first_offset });
     let shown = [2, 3, 7, 8, 11, 12];
     for (skipped, from) in [(0, 0), (1, 2), (2, 4), (5, 9)] {
         let parsed = parse_without(log[skipped..].concat(), from, &aborted).unwrap();

@@ -8,25 +8,26 @@ use crate::cluster::Cluster;
 use crate::config::{ConsumerConfig, Isolation, ProducerConfig};
 use crate::consumer::Consumer;
 use crate::consumer::position::Seek;
-use crate::fake::{Fake, Fault};
+use crate::fake::{FakeCluster, Fault};
 use crate::record::Record;
 
 /// Runs `test` with each transaction version against two fake brokers; the second is the
 /// coordinator.
-fn story(tell: impl AsyncFn(Fake, Cluster)) {
-    for must_announce in [false, true] {
+fn with_fake_brokers(test: impl AsyncFn(FakeCluster, Cluster)) {
+    for is_v1 in [false, true] {
         let sim = Sim::new(4);
-        let far = sim.world(NodeId(1));
-        let tell = &tell;
+        let broker_world = sim.world(NodeId(1));
+        let test = &test;
         let outcome = sim.run(|world| async move {
-            let fake = Fake::new();
-            fake.0.transactions.must_announce.set(must_announce);
-            fake.0.transactions.home.set(1);
+            let fake = FakeCluster::new();
+            fake.0.transactions.is_v1.set(is_v1);
+            fake.0.transactions.broker_id.set(1);
             fake.add_topic("t", 2);
-            fake.start(&far).await;
-            fake.start(&far).await;
-            let cluster = Cluster::connect(&world, fake.config()).await.expect("the fake broker responds");
-            tell(fake, cluster).await;
+            fake.start(&broker_world).await;
+            fake.start(&broker_world).await;
+            let cluster =
+                Cluster::connect(&world, fake.config()).await.expect("the fake broker responds");
+            test(fake, cluster).await;
         });
         outcome.expect("nothing hangs");
     }
@@ -65,8 +66,8 @@ async fn committed(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
-fn committed_transactions_are_seen_whole_and_in_order_and_aborted_ones_never() {
-    story(async |fake, cluster| {
+fn read_committed_sees_only_committed_transactions_in_order() {
+    with_fake_brokers(async |fake, cluster| {
         let producer = producer(&cluster);
         for number in 0..6 {
             producer.begin().await.unwrap();
@@ -87,17 +88,17 @@ fn committed_transactions_are_seen_whole_and_in_order_and_aborted_ones_never() {
         assert_eq!(committed(&cluster).await, ["0", "0", "2", "2", "3", "3", "5", "5"]);
         producer.commit().await.unwrap();
         assert_eq!(committed(&cluster).await.last().map(String::as_str), Some("open"));
-        let announces = fake.count(Api::AddPartitionsToTxn) > 0;
-        assert_eq!(announces, fake.0.transactions.must_announce.get());
+        let adds_partitions = fake.count(Api::AddPartitionsToTxn) > 0;
+        assert_eq!(adds_partitions, fake.0.transactions.is_v1.get());
     });
 }
 
 #[test]
-fn every_fault_of_an_end_is_waited_out_and_the_verdict_stands() {
+fn transient_coordinator_faults_are_retried_until_commit_succeeds() {
     let faults = [
-        Fault::Refuse(ErrorCode::ConcurrentTransactions),
-        Fault::Refuse(ErrorCode::CoordinatorLoadInProgress),
-        Fault::Refuse(ErrorCode::NotCoordinator),
+        Fault::Reject(ErrorCode::ConcurrentTransactions),
+        Fault::Reject(ErrorCode::CoordinatorLoadInProgress),
+        Fault::Reject(ErrorCode::NotCoordinator),
         Fault::Close,
         Fault::ServeAndClose,
         Fault::Silence,
@@ -105,7 +106,7 @@ fn every_fault_of_an_end_is_waited_out_and_the_verdict_stands() {
     for fault in faults {
         for api in [Api::FindCoordinator, Api::InitProducerId, Api::EndTxn] {
             // If an InitProducerId response is lost, the retry must not fence the producer itself.
-            story(async |fake, cluster| {
+            with_fake_brokers(async |fake, cluster| {
                 let mut left = 2;
                 fake.plan(move |seen| {
                     if seen != api || left == 0 {
@@ -128,13 +129,13 @@ fn every_fault_of_an_end_is_waited_out_and_the_verdict_stands() {
 }
 
 #[test]
-fn a_coordinator_that_moves_is_followed() {
-    story(async |fake, cluster| {
+fn producer_follows_transaction_coordinator_change() {
+    with_fake_brokers(async |fake, cluster| {
         let producer = producer(&cluster);
-        for home in [1, 0, 1] {
+        for coordinator in [1, 0, 1] {
             producer.begin().await.unwrap();
             send(&producer, "v").await;
-            fake.0.transactions.home.set(home);
+            fake.0.transactions.broker_id.set(coordinator);
             producer.commit().await.unwrap();
         }
         assert_eq!(committed(&cluster).await, ["v", "v", "v"]);
@@ -142,8 +143,8 @@ fn a_coordinator_that_moves_is_followed() {
 }
 
 #[test]
-fn whoever_takes_the_id_fences_the_one_before() {
-    story(async |_fake, cluster| {
+fn new_producer_with_same_id_fences_previous_one() {
+    with_fake_brokers(async |_fake, cluster| {
         let first = producer(&cluster);
         first.begin().await.unwrap();
         send(&first, "first").await;
@@ -161,10 +162,10 @@ fn whoever_takes_the_id_fences_the_one_before() {
 }
 
 #[test]
-fn a_record_that_is_refused_takes_its_transaction_along_and_no_other() {
-    story(async |fake, cluster| {
+fn rejected_record_fails_only_its_own_transaction() {
+    with_fake_brokers(async |fake, cluster| {
         let producer = producer(&cluster);
-        fake.plan_produces(vec![Fault::None, Fault::Refuse(ErrorCode::InvalidTimestamp)]);
+        fake.plan_produces(vec![Fault::None, Fault::Reject(ErrorCode::InvalidTimestamp)]);
         producer.begin().await.unwrap();
         send(&producer, "a").await;
         producer.flush().await;
@@ -172,8 +173,9 @@ fn a_record_that_is_refused_takes_its_transaction_along_and_no_other() {
         let Err(TransactionError::Failed(reason)) = producer.commit().await else {
             panic!("the commit must fail after a rejected record");
         };
-        let is_it = matches!(*reason, SendError::Refused { code: ErrorCode::InvalidTimestamp, .. });
-        assert!(is_it, "{reason}");
+        let is_expected =
+            matches!(*reason, SendError::Rejected { code: ErrorCode::InvalidTimestamp, .. });
+        assert!(is_expected, "{reason}");
         let sent = producer.send(Record::to("t").value("c")).await.map(drop);
         assert_eq!(sent, Err(SendError::Transaction(TransactionError::Failed(reason))));
         producer.abort().await.unwrap();
@@ -185,9 +187,9 @@ fn a_record_that_is_refused_takes_its_transaction_along_and_no_other() {
 }
 
 #[test]
-fn a_transaction_that_took_too_long_can_be_aborted_and_the_next_one_goes_through() {
-    story(async |fake, cluster| {
-        if fake.0.transactions.must_announce.get() {
+fn timed_out_transaction_can_be_aborted_and_next_one_commits() {
+    with_fake_brokers(async |fake, cluster| {
+        if fake.0.transactions.is_v1.get() {
             return; // With version 1, a timeout looks the same as fencing.
         }
         let producer = producer(&cluster);
@@ -206,13 +208,13 @@ fn a_transaction_that_took_too_long_can_be_aborted_and_the_next_one_goes_through
 }
 
 #[test]
-fn offsets_of_a_group_count_with_their_transaction() {
-    story(async |fake, cluster| {
+fn group_offsets_take_effect_only_on_commit() {
+    with_fake_brokers(async |fake, cluster| {
         let producer = producer(&cluster);
         let at = |offset| [GroupOffset { topic: "in".to_owned(), partition: 3, offset }];
-        let group = Membership::outside("g");
-        let place = ("g".to_owned(), "in".to_owned(), 3);
-        let known = || fake.0.transactions.offsets.borrow().get(&place).copied();
+        let group = GroupMetadata::without_member("g");
+        let key = ("g".to_owned(), "in".to_owned(), 3);
+        let known = || fake.0.transactions.offsets.borrow().get(&key).copied();
         producer.begin().await.unwrap();
         producer.send_offsets(&group, &at(5)).await.unwrap();
         assert_eq!(known(), None);
@@ -223,7 +225,7 @@ fn offsets_of_a_group_count_with_their_transaction() {
         assert_eq!(known(), Some(5));
         // Simulate a member that has lost its partitions.
         fake.plan(|api| match api {
-            Api::TxnOffsetCommit => Fault::Refuse(ErrorCode::IllegalGeneration),
+            Api::TxnOffsetCommit => Fault::Reject(ErrorCode::IllegalGeneration),
             _ => Fault::None,
         });
         producer.begin().await.unwrap();
@@ -236,20 +238,20 @@ fn offsets_of_a_group_count_with_their_transaction() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_and_an_empty_transaction_asks_nobody() {
-    story(async |fake, cluster| {
+fn calls_in_wrong_state_fail_and_empty_transaction_skips_end_txn() {
+    with_fake_brokers(async |fake, cluster| {
         let producer = producer(&cluster);
-        let is_misplaced = |it| matches!(it, Err(TransactionError::Misplaced(_)));
-        assert!(is_misplaced(producer.commit().await));
-        assert!(is_misplaced(producer.abort().await));
+        let is_invalid_state = |it| matches!(it, Err(TransactionError::InvalidState(_)));
+        assert!(is_invalid_state(producer.commit().await));
+        assert!(is_invalid_state(producer.abort().await));
         let sent = producer.send(Record::to("t").value("v")).await.map(drop);
-        assert!(matches!(sent, Err(SendError::Transaction(TransactionError::Misplaced(_)))));
+        assert!(matches!(sent, Err(SendError::Transaction(TransactionError::InvalidState(_)))));
         producer.begin().await.unwrap();
-        assert!(is_misplaced(producer.begin().await));
+        assert!(is_invalid_state(producer.begin().await));
         producer.commit().await.unwrap();
         assert_eq!(fake.count(Api::EndTxn), 0);
         let plain = Producer::new(&cluster, ProducerConfig::default()).unwrap();
-        assert!(is_misplaced(plain.begin().await));
+        assert!(is_invalid_state(plain.begin().await));
         // Closing the producer aborts the open transaction.
         producer.begin().await.unwrap();
         send(&producer, "v").await;
@@ -285,25 +287,25 @@ async fn write_once(producer: &Producer, value: &str) {
 }
 
 #[test]
-fn a_hundred_seeds_of_faults_and_resets_leave_each_transaction_whole_and_once() {
+fn transactions_commit_exactly_once_under_random_faults() {
     let mut retried = 0;
     for seed in 0..100 {
         let sim = Sim::new(seed);
-        let far = sim.world(NodeId(1));
+        let broker_world = sim.world(NodeId(1));
         let net = sim.net().clone();
         let outcome = sim.run(|world| async move {
-            let fake = Fake::new();
-            fake.0.transactions.must_announce.set(seed % 2 == 0);
+            let fake = FakeCluster::new();
+            fake.0.transactions.is_v1.set(seed % 2 == 0);
             fake.add_topic("t", 2);
-            fake.start(&far).await;
-            fake.start(&far).await;
+            fake.start(&broker_world).await;
+            fake.start(&broker_world).await;
             let cluster = Cluster::connect(&world, fake.config()).await.expect("the fake answers");
             for (from, to) in [(NodeId(0), NodeId(1)), (NodeId(1), NodeId(0))] {
                 net.set_link(from, to, LinkFaults { reset: 0.01, ..LinkFaults::default() });
             }
-            let (dice, moved) = (far.clone(), fake.clone());
+            let (random_source, moved) = (broker_world.clone(), fake.clone());
             fake.plan(move |api| {
-                let random = dice.random();
+                let random = random_source.random();
                 if matches!(api, Api::ApiVersions | Api::Metadata) {
                     return Fault::None;
                 }
@@ -311,15 +313,15 @@ fn a_hundred_seeds_of_faults_and_resets_leave_each_transaction_whole_and_once() 
                     moved.set_leader("t", (random % 2) as usize, i32::from(random % 4 < 2));
                 }
                 if random.is_multiple_of(43) {
-                    moved.0.transactions.home.set(i32::from(random % 2 == 0));
+                    moved.0.transactions.broker_id.set(i32::from(random % 2 == 0));
                 }
                 match random % 25 {
-                    0 => Fault::Refuse(ErrorCode::ConcurrentTransactions),
+                    0 => Fault::Reject(ErrorCode::ConcurrentTransactions),
                     1 => Fault::ServeAndClose,
                     2 => Fault::Close,
                     3 => Fault::Delay(Duration::from_millis(random % 400)),
-                    4 if api == Api::Produce => Fault::Refuse(ErrorCode::InvalidTimestamp),
-                    5 if api == Api::Produce => Fault::ServeAndRefuse(ErrorCode::RequestTimedOut),
+                    4 if api == Api::Produce => Fault::Reject(ErrorCode::InvalidTimestamp),
+                    5 if api == Api::Produce => Fault::ServeAndReject(ErrorCode::RequestTimedOut),
                     6 if random % 75 == 6 => Fault::Silence,
                     _ => Fault::None,
                 }

@@ -34,7 +34,7 @@ impl Cluster {
     /// Creates a cluster with one single-partition topic on `replicas`.
     fn with(brokers: i32, replicas: &[i32], min: &str) -> Self {
         let mut cluster = Self::of(brokers);
-        let mut topic = by_hand("t", &[(0, replicas)]);
+        let mut topic = manually_assigned("t", &[(0, replicas)]);
         topic.configs = vec![("min.insync.replicas".into(), Some(min.into()))];
         cluster.create(topic).unwrap();
         cluster
@@ -54,7 +54,7 @@ impl Cluster {
         AlterInSync { broker: leader, broker_epoch: epoch(leader), changes: vec![change] }
     }
 
-    pub(super) fn alter_sets(&mut self, request: AlterInSync) -> Result<InSyncState, Refusal> {
+    pub(super) fn alter_isr(&mut self, request: AlterInSync) -> Result<InSyncState, Refusal> {
         match self.run(Command::AlterInSync(request)) {
             Reply::InSync(mut results) => results.remove(0),
             other => panic!("{other:?}"),
@@ -79,7 +79,7 @@ impl Cluster {
     }
 
     /// Formats the first partition as `leader@epoch [ISR] (eligible)`.
-    fn told(&self) -> String {
+    fn summary(&self) -> String {
         let (_, partition) = self.first();
         let list =
             |ids: &[BrokerId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
@@ -90,7 +90,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_broker_that_fails_hands_over_and_comes_back_as_a_follower() {
+fn failed_leader_is_replaced_and_returns_as_a_follower() {
     use BrokerState::{Fenced, Leaving, Serving};
     let mut cluster = Cluster::with(3, &[1, 2, 3], "2");
     let steps: [(i32, BrokerState, &str); 13] = [
@@ -111,58 +111,62 @@ fn a_broker_that_fails_hands_over_and_comes_back_as_a_follower() {
         (3, Fenced, "-@5 [2] (3)"),
         (3, Serving, "3@6 [3] (2)"),
     ];
-    assert_eq!(cluster.told(), "1@0 [1 2 3] ()");
+    assert_eq!(cluster.summary(), "1@0 [1 2 3] ()");
     for (step, (id, state, expected)) in steps.into_iter().enumerate() {
         cluster.set(id, state);
-        assert_eq!(cluster.told(), expected, "step {step}: {id} {state:?}");
+        assert_eq!(cluster.summary(), expected, "step {step}: {id} {state:?}");
     }
 }
 
 #[test]
-fn a_replica_that_lost_records_counts_no_more_unless_it_is_the_last() {
+fn replica_that_lost_records_leaves_the_isr_unless_it_is_the_last() {
     let mut cluster = Cluster::with(3, &[1, 2, 3], "2");
     let report = |cluster: &mut Cluster, id, epoch: i64| {
         let epoch = cluster.image.broker(broker(id)).unwrap().epoch + epoch;
         let logs = vec![cluster.first().0];
         let reply = cluster.run(Command::ReportLoss { broker: broker(id), epoch, logs });
         assert_eq!(reply, Reply::Noted);
-        cluster.told()
+        cluster.summary()
     };
     assert_eq!(report(&mut cluster, 1, -1), "1@0 [1 2 3] ()", "a stale broker epoch is ignored");
     assert_eq!(report(&mut cluster, 1, 0), "2@1 [2 3] ()");
     // The follower's progress reports are void, so the leader epoch is bumped although the leader
     // stays.
-    assert_eq!(report(&mut cluster, 1, 0), "2@2 [2 3] ()", "the replica might have been about to join the ISR");
+    assert_eq!(
+        report(&mut cluster, 1, 0),
+        "2@2 [2 3] ()",
+        "the replica might have been about to join the ISR"
+    );
     assert_eq!(report(&mut cluster, 3, 0), "2@3 [2] ()");
     assert_eq!(report(&mut cluster, 2, 0), "2@3 [2] ()", "the last in-sync replica stays");
 }
 
 #[test]
-fn who_wants_to_stop_hands_over_first() {
+fn controlled_shutdown_moves_leadership_first() {
     let mut cluster = Cluster::with(3, &[1, 2, 3], "1");
     cluster.set(1, BrokerState::Leaving);
-    assert_eq!(cluster.told(), "2@1 [2 3] ()");
+    assert_eq!(cluster.summary(), "2@1 [2 3] ()");
     cluster.set(2, BrokerState::Leaving);
     cluster.set(3, BrokerState::Leaving);
-    assert_eq!(cluster.told(), "3@2 [3] ()", "the last replica leads until it is fenced");
+    assert_eq!(cluster.summary(), "3@2 [3] ()", "the last replica leads until it is fenced");
     // A follower returns, catches up and takes over at once.
     cluster.set(1, BrokerState::Fenced);
     cluster.join(1);
-    assert_eq!(cluster.told(), "3@2 [3] ()");
-    let state = cluster.alter_sets(cluster.request(&[3, 1])).unwrap();
+    assert_eq!(cluster.summary(), "3@2 [3] ()");
+    let state = cluster.alter_isr(cluster.request(&[3, 1])).unwrap();
     assert_eq!(state.leader, Some(broker(1)));
-    assert_eq!(cluster.told(), "1@3 [1] ()");
+    assert_eq!(cluster.summary(), "1@3 [1] ()");
 }
 
 #[test]
-fn a_registration_is_fenced_and_ends_the_one_before() {
+fn registration_is_fenced_and_supersedes_the_previous_epoch() {
     let mut cluster = Cluster::with(2, &[1, 2], "1");
     let before = cluster.image.broker(broker(1)).unwrap().epoch;
     let epoch = cluster.register(registration(1), Lost::Nothing).unwrap();
     assert!(epoch > before);
     let known = cluster.image.broker(broker(1)).unwrap();
     assert_eq!((known.epoch, known.state), (epoch, BrokerState::Fenced));
-    assert_eq!(cluster.told(), "2@1 [2] ()");
+    assert_eq!(cluster.summary(), "2@1 [2] ()");
 
     let version = cluster.image.version();
     let stale =
@@ -172,7 +176,7 @@ fn a_registration_is_fenced_and_ends_the_one_before() {
 }
 
 #[test]
-fn another_disk_or_a_lost_log_leaves_every_set() {
+fn new_disk_or_lost_log_removes_the_replica_from_the_isr() {
     let other = |id: i32| BrokerRecord { directory: [99; 16], ..registration(id) };
     // Cases: (reported loss, whether the disk is new, expected state). Broker 1 is the last ISR
     // member.
@@ -195,26 +199,26 @@ fn another_disk_or_a_lost_log_leaves_every_set() {
         let mut cluster = Cluster::with(2, &[1, 2], "1");
         cluster.set(2, BrokerState::Fenced);
         cluster.set(1, BrokerState::Fenced);
-        assert_eq!(cluster.told(), "-@1 [1] ()");
+        assert_eq!(cluster.summary(), "-@1 [1] ()");
         let record = if new_disk { other(1) } else { registration(1) };
         let lost = lost(&cluster);
         cluster.register(record, lost.clone()).unwrap();
-        let told = cluster.told();
+        let actual = cluster.summary();
         assert_eq!(
-            told.split_once(' ').unwrap().1,
+            actual.split_once(' ').unwrap().1,
             expected.split_once(' ').unwrap().1,
             "{lost:?}"
         );
         cluster.set(1, BrokerState::Serving);
         cluster.set(2, BrokerState::Serving);
         let led = cluster.first().1.leader;
-        assert_eq!(led.is_some(), expected.contains("[1]"), "{lost:?}: {}", cluster.told());
+        assert_eq!(led.is_some(), expected.contains("[1]"), "{lost:?}: {}", cluster.summary());
     }
 }
 
 /// A directory stores its last broker epoch, so an outdated copy is detected by its older epoch.
 #[test]
-fn a_copy_from_before_the_last_start_leaves_every_set_that_others_could_fill() {
+fn outdated_directory_copy_leaves_the_isr_of_replicated_partitions() {
     // (format level, age of the copy in registrations, replicas, expected leader and ISR)
     let cases: [(i16, usize, &[i32], &str); 6] = [
         (2, 0, &[1, 2], "1 [1]"),
@@ -231,12 +235,12 @@ fn a_copy_from_before_the_last_start_leaves_every_set_that_others_could_fill() {
         cluster.run(Command::SetFeature(FORMATS.into(), level));
         let mut epochs = vec![0];
         for _ in 0..3 {
-            let told = epochs.last().copied().unwrap();
-            let known = BrokerRecord { epoch: told, ..registration(1) };
+            let last_epoch = epochs.last().copied().unwrap();
+            let known = BrokerRecord { epoch: last_epoch, ..registration(1) };
             epochs.push(cluster.register(known, Lost::Nothing).unwrap());
             cluster.set(1, BrokerState::Serving);
             if replicas.len() > 1 {
-                cluster.alter_sets(cluster.request(&[1, 2])).unwrap();
+                cluster.alter_isr(cluster.request(&[1, 2])).unwrap();
             }
         }
         cluster.set(2, BrokerState::Fenced);
@@ -247,11 +251,11 @@ fn a_copy_from_before_the_last_start_leaves_every_set_that_others_could_fill() {
         cluster.set(1, BrokerState::Serving);
         let partition = cluster.first().1;
         let leader = partition.leader.map_or("-".to_owned(), |id| id.to_string());
-        let told = format!(
+        let actual = format!(
             "{leader} {:?}",
             partition.in_sync.iter().map(|it| it.get()).collect::<Vec<_>>()
         );
-        assert_eq!(told, expected, "{level} {age} {replicas:?}");
+        assert_eq!(actual, expected, "{level} {age} {replicas:?}");
         let image = Image::restore(cluster.image.version(), &cluster.image.snapshot()).unwrap();
         assert_eq!(image, cluster.image);
         let needed = cluster.image.snapshot().iter().map(Record::formats).max();
@@ -260,36 +264,36 @@ fn a_copy_from_before_the_last_start_leaves_every_set_that_others_could_fill() {
 }
 
 #[test]
-fn one_id_is_one_disk_while_it_lives() {
+fn duplicate_broker_id_or_directory_is_rejected() {
     let mut cluster = Cluster::with(2, &[1, 2], "1");
-    let stranger = || BrokerRecord { directory: [99; 16], ..registration(1) };
-    let (code, message) = refused(cluster.register(stranger(), Lost::Everything));
+    let other_disk = || BrokerRecord { directory: [99; 16], ..registration(1) };
+    let (code, message) = expect_error(cluster.register(other_disk(), Lost::Everything));
     assert_eq!(code, ErrorCode::DuplicateBrokerRegistration);
     assert!(message.contains("still alive"), "{message}");
-    assert_eq!(cluster.told(), "1@0 [1 2] ()", "nothing has changed");
+    assert_eq!(cluster.summary(), "1@0 [1 2] ()", "nothing has changed");
     cluster.set(1, BrokerState::Fenced);
-    cluster.register(stranger(), Lost::Everything).unwrap();
+    cluster.register(other_disk(), Lost::Everything).unwrap();
 
     let copy = BrokerRecord { directory: [99; 16], ..registration(3) };
-    let (code, message) = refused(cluster.register(copy, Lost::Nothing));
+    let (code, message) = expect_error(cluster.register(copy, Lost::Nothing));
     assert_eq!(code, ErrorCode::DuplicateBrokerRegistration);
     assert!(message.contains("is that of broker 1"), "{message}");
 }
 
 #[test]
-fn a_leader_changes_its_set_only_as_it_is() {
+fn isr_change_requires_current_epochs_and_valid_members() {
     use ErrorCode as E;
     let mut cluster = Cluster::with(4, &[1, 2, 3], "2");
-    let shrunk = cluster.alter_sets(cluster.request(&[1])).unwrap();
+    let shrunk = cluster.alter_isr(cluster.request(&[1])).unwrap();
     assert_eq!((shrunk.in_sync, shrunk.partition_epoch), (vec![broker(1)], 1));
-    assert_eq!(cluster.told(), "1@0 [1] (2 3)");
-    cluster.alter_sets(cluster.request(&[1, 2])).unwrap();
-    assert_eq!(cluster.told(), "1@0 [1 2] ()");
+    assert_eq!(cluster.summary(), "1@0 [1] (2 3)");
+    cluster.alter_isr(cluster.request(&[1, 2])).unwrap();
+    assert_eq!(cluster.summary(), "1@0 [1 2] ()");
 
     cluster.set(3, BrokerState::Fenced);
     let stale = cluster.image.broker(broker(2)).unwrap().epoch;
     cluster.join(2);
-    assert_eq!(cluster.told(), "1@0 [1] (2)");
+    assert_eq!(cluster.summary(), "1@0 [1] (2)");
     type Change = fn(&mut AlterInSync);
     let cases: [(&[i32], Change, ErrorCode); 12] = [
         (&[1, 2], |it| it.broker_epoch -= 1, E::StaleBrokerEpoch),
@@ -309,12 +313,12 @@ fn a_leader_changes_its_set_only_as_it_is() {
     for (members, change, code) in cases {
         let mut request = cluster.request(members);
         change(&mut request);
-        assert_eq!(refused(cluster.alter_sets(request.clone())).0, code, "{request:?}");
+        assert_eq!(expect_error(cluster.alter_isr(request.clone())).0, code, "{request:?}");
     }
     let mut request = cluster.request(&[1, 2]);
     request.changes[0].in_sync[1].1 = stale;
     assert_eq!(
-        refused(cluster.alter_sets(request)).0,
+        expect_error(cluster.alter_isr(request)).0,
         E::IneligibleReplica,
         "the broker has restarted since"
     );
@@ -322,73 +326,73 @@ fn a_leader_changes_its_set_only_as_it_is() {
 
     let mut request = cluster.request(&[1, 2]);
     request.changes[0].in_sync[1].1 = -1;
-    cluster.alter_sets(request).unwrap();
-    assert_eq!(cluster.told(), "1@0 [1 2] ()");
+    cluster.alter_isr(request).unwrap();
+    assert_eq!(cluster.summary(), "1@0 [1 2] ()");
     // A request from the previous leader is fenced.
     let late = cluster.request(&[1]);
     cluster.set(1, BrokerState::Fenced);
     cluster.set(1, BrokerState::Serving);
-    assert_eq!(refused(cluster.alter_sets(late)).0, E::FencedLeaderEpoch);
+    assert_eq!(expect_error(cluster.alter_isr(late)).0, E::FencedLeaderEpoch);
 }
 
 #[test]
-fn leaders_are_elected_by_preference_or_by_hand() {
+fn preferred_and_unclean_elections_run_on_request() {
     use ErrorCode as E;
     let mut cluster = Cluster::with(3, &[1, 2], "1");
-    assert_eq!(refused(cluster.elect(Election::Preferred)).0, E::ElectionNotNeeded);
+    assert_eq!(expect_error(cluster.elect(Election::Preferred)).0, E::ElectionNotNeeded);
     cluster.set(1, BrokerState::Fenced);
-    assert_eq!(refused(cluster.elect(Election::Preferred)).0, E::PreferredLeaderNotAvailable);
+    assert_eq!(expect_error(cluster.elect(Election::Preferred)).0, E::PreferredLeaderNotAvailable);
     cluster.set(1, BrokerState::Serving);
-    assert_eq!(refused(cluster.elect(Election::Preferred)).0, E::PreferredLeaderNotAvailable);
-    cluster.alter_sets(cluster.request(&[2, 1])).unwrap();
+    assert_eq!(expect_error(cluster.elect(Election::Preferred)).0, E::PreferredLeaderNotAvailable);
+    cluster.alter_isr(cluster.request(&[2, 1])).unwrap();
     let all = Command::Elect { partitions: None, kind: Election::Preferred };
     assert_eq!(cluster.run(all.clone()), Reply::Elected(vec![(cluster.first().0, Ok(()))]));
-    assert_eq!(cluster.told(), "1@2 [2 1] ()");
+    assert_eq!(cluster.summary(), "1@2 [2 1] ()");
     assert_eq!(cluster.run(all), Reply::Elected(vec![]));
 
-    assert_eq!(refused(cluster.elect(Election::Unclean)).0, E::ElectionNotNeeded);
+    assert_eq!(expect_error(cluster.elect(Election::Unclean)).0, E::ElectionNotNeeded);
     cluster.set(2, BrokerState::Fenced);
     cluster.set(1, BrokerState::Fenced);
-    assert_eq!(refused(cluster.elect(Election::Unclean)).0, E::EligibleLeadersNotAvailable);
+    assert_eq!(expect_error(cluster.elect(Election::Unclean)).0, E::EligibleLeadersNotAvailable);
     cluster.set(2, BrokerState::Serving);
-    assert_eq!(cluster.told(), "-@3 [1] ()", "no unclean election happens automatically");
+    assert_eq!(cluster.summary(), "-@3 [1] ()", "no unclean election happens automatically");
     cluster.elect(Election::Unclean).unwrap();
-    assert_eq!(cluster.told(), "2@4 [2] ()");
+    assert_eq!(cluster.summary(), "2@4 [2] ()");
     cluster.set(1, BrokerState::Serving);
-    assert_eq!(cluster.told(), "2@4 [2] ()", "the old leader's log is no longer authoritative");
+    assert_eq!(cluster.summary(), "2@4 [2] ()", "the old leader's log is no longer authoritative");
 }
 
 #[test]
-fn a_topic_may_prefer_a_leader_that_has_lost_records_to_none() {
+fn unclean_election_is_automatic_when_enabled() {
     use OperationKind::{Delete, Set};
     let unclean = "unclean.leader.election.enable";
     let mut cluster = Cluster::with(3, &[1, 2, 3], "1");
-    cluster.alter_sets(cluster.request(&[1])).unwrap();
+    cluster.alter_isr(cluster.request(&[1])).unwrap();
     cluster.set(1, BrokerState::Fenced);
-    assert_eq!(cluster.told(), "-@1 [1] ()");
+    assert_eq!(cluster.summary(), "-@1 [1] ()");
     // A partition without a leader gets one as soon as that is allowed: for a topic, or for all.
     cluster.alter(topic("t"), &[(Set, unclean, Some("true"))]).unwrap();
-    assert_eq!(cluster.told(), "2@2 [2] ()");
+    assert_eq!(cluster.summary(), "2@2 [2] ()");
     cluster.set(1, BrokerState::Serving);
-    assert_eq!(cluster.told(), "2@2 [2] ()", "the old leader's log is no longer authoritative");
+    assert_eq!(cluster.summary(), "2@2 [2] ()", "the old leader's log is no longer authoritative");
     cluster.set(2, BrokerState::Fenced);
-    assert_eq!(cluster.told(), "1@3 [1] ()", "the election is automatic");
+    assert_eq!(cluster.summary(), "1@3 [1] ()", "the election is automatic");
 
     cluster.alter(topic("t"), &[(Delete, unclean, None)]).unwrap();
     cluster.set(1, BrokerState::Fenced);
-    assert_eq!(cluster.told(), "-@4 [1] ()");
+    assert_eq!(cluster.summary(), "-@4 [1] ()");
     let all = ConfigTarget::Broker(String::new());
     cluster.alter(all, &[(Set, unclean, Some("true"))]).unwrap();
-    assert_eq!(cluster.told(), "3@5 [3] ()");
+    assert_eq!(cluster.summary(), "3@5 [3] ()");
 }
 
 #[test]
 fn a_partition_moves_once_its_new_replicas_are_in_sync() {
     use ErrorCode as E;
     let mut cluster = Cluster::with(5, &[1, 2], "2");
-    assert_eq!(refused(cluster.reassign(None)).0, E::NoReassignmentInProgress);
+    assert_eq!(expect_error(cluster.reassign(None)).0, E::NoReassignmentInProgress);
     for target in [&[][..], &[9], &[3, 3]] {
-        assert_eq!(refused(cluster.reassign(Some(target))).0, E::InvalidReplicaAssignment);
+        assert_eq!(expect_error(cluster.reassign(Some(target))).0, E::InvalidReplicaAssignment);
     }
     let lists = |cluster: &Cluster| {
         let (_, it) = cluster.first();
@@ -401,47 +405,47 @@ fn a_partition_moves_once_its_new_replicas_are_in_sync() {
         assert_eq!(lists(&cluster), (vec![1, 2, 3, 4], vec![3, 4, 2], vec![3, 4]));
     }
     assert_eq!(cluster.first().1.in_sync_min(3), 2, "new replicas do not count yet");
-    cluster.alter_sets(cluster.request(&[1, 2, 3])).unwrap();
+    cluster.alter_isr(cluster.request(&[1, 2, 3])).unwrap();
     // Changing the target immediately removes added replicas that are no longer in it.
     cluster.reassign(Some(&[4, 5])).unwrap();
     assert_eq!(lists(&cluster), (vec![1, 2, 4, 5], vec![4, 5], vec![4, 5]));
-    assert_eq!(cluster.told(), "1@1 [1 2] ()");
+    assert_eq!(cluster.summary(), "1@1 [1 2] ()");
     cluster.reassign(None).unwrap();
     assert_eq!(lists(&cluster), (vec![1, 2], vec![], vec![]));
 
     cluster.reassign(Some(&[4, 5])).unwrap();
-    cluster.alter_sets(cluster.request(&[1, 2, 4])).unwrap();
+    cluster.alter_isr(cluster.request(&[1, 2, 4])).unwrap();
     assert_eq!(cluster.first().1.leader, Some(broker(1)));
-    let state = cluster.alter_sets(cluster.request(&[1, 2, 4, 5])).unwrap();
+    let state = cluster.alter_isr(cluster.request(&[1, 2, 4, 5])).unwrap();
     assert_eq!(state.in_sync, [broker(4), broker(5)]);
     assert_eq!(lists(&cluster), (vec![4, 5], vec![], vec![]));
     assert_eq!(cluster.first().1.leader, Some(broker(4)));
 
     // Only new replicas are in sync, so cancelling would lose the records.
     cluster.reassign(Some(&[1, 2])).unwrap();
-    cluster.alter_sets(cluster.request(&[4, 5, 1])).unwrap();
+    cluster.alter_isr(cluster.request(&[4, 5, 1])).unwrap();
     cluster.set(4, BrokerState::Fenced);
     cluster.set(5, BrokerState::Fenced);
-    assert_eq!(refused(cluster.reassign(None)).0, E::InvalidReplicaAssignment);
+    assert_eq!(expect_error(cluster.reassign(None)).0, E::InvalidReplicaAssignment);
 
     // Reordering the replicas moves no data.
     let mut cluster = Cluster::with(2, &[1, 2], "1");
     cluster.reassign(Some(&[2, 1])).unwrap();
     assert_eq!(
-        (lists(&cluster), cluster.told()),
+        (lists(&cluster), cluster.summary()),
         ((vec![2, 1], vec![], vec![]), "1@0 [1 2] ()".into())
     );
 }
 
 #[test]
-fn a_broker_is_forgotten_when_nothing_hangs_on_it() {
+fn broker_is_unregistered_only_if_fenced_and_not_the_last_isr_member() {
     let mut cluster = Cluster::with(3, &[1, 2], "2");
     let remove = |cluster: &mut Cluster, id| match cluster.run(Command::RemoveBroker(broker(id))) {
         Reply::Removed(result) => result,
         other => panic!("{other:?}"),
     };
-    assert_eq!(refused(remove(&mut cluster, 9)).0, ErrorCode::BrokerIdNotRegistered);
-    assert!(refused(remove(&mut cluster, 3)).1.contains("stop it first"));
+    assert_eq!(expect_error(remove(&mut cluster, 9)).0, ErrorCode::BrokerIdNotRegistered);
+    assert!(expect_error(remove(&mut cluster, 3)).1.contains("stop it first"));
     cluster
         .alter(
             ConfigTarget::Broker("2".into()),
@@ -449,13 +453,13 @@ fn a_broker_is_forgotten_when_nothing_hangs_on_it() {
         )
         .unwrap();
     cluster.set(2, BrokerState::Fenced);
-    assert_eq!(cluster.told(), "1@0 [1] (2)");
+    assert_eq!(cluster.summary(), "1@0 [1] (2)");
     remove(&mut cluster, 2).unwrap();
-    assert_eq!(cluster.told(), "1@0 [1] ()");
+    assert_eq!(cluster.summary(), "1@0 [1] ()");
     assert!(cluster.image.broker(broker(2)).is_none());
     assert_eq!(cluster.image.configs(&Resource::Broker(broker(2))), None);
     cluster.set(1, BrokerState::Fenced);
-    let (code, message) = refused(remove(&mut cluster, 1));
+    let (code, message) = expect_error(remove(&mut cluster, 1));
     assert_eq!(code, ErrorCode::InvalidRequest);
     assert!(
         message.contains("last that has every committed record of 1 partition(s)"),
@@ -463,37 +467,37 @@ fn a_broker_is_forgotten_when_nothing_hangs_on_it() {
     );
     // The broker returns as a new broker.
     cluster.join(2);
-    assert_eq!(cluster.told(), "-@1 [1] ()");
+    assert_eq!(cluster.summary(), "-@1 [1] ()");
 }
 
 #[test]
-fn one_minimum_counts_in_the_whole_cluster() {
+fn min_isr_default_is_cluster_wide() {
     let mut cluster = Cluster::with(3, &[1, 2, 3], "3");
     let default = cluster.image.configs(&Resource::BrokerDefault).unwrap();
     assert_eq!(default["min.insync.replicas"], "1", "per-broker files do not set the default");
     let set = |value| [(OperationKind::Set, "min.insync.replicas", Some(value))];
-    let one = refused(cluster.alter(ConfigTarget::Broker("1".into()), &set("2")));
+    let one = expect_error(cluster.alter(ConfigTarget::Broker("1".into()), &set("2")));
     assert_eq!(one.0, ErrorCode::InvalidConfig);
     let gone = [(OperationKind::Delete, "min.insync.replicas", None)];
     let all = ConfigTarget::Broker(String::new());
-    assert_eq!(refused(cluster.alter(all.clone(), &gone)).0, ErrorCode::InvalidConfig);
+    assert_eq!(expect_error(cluster.alter(all.clone(), &gone)).0, ErrorCode::InvalidConfig);
 
     cluster.set(3, BrokerState::Fenced);
-    assert_eq!(cluster.told(), "1@0 [1 2] (3)");
+    assert_eq!(cluster.summary(), "1@0 [1 2] (3)");
     cluster.alter(topic("t"), &set("2")).unwrap();
-    assert_eq!(cluster.told(), "1@0 [1 2] ()", "records now commit without broker 3");
+    assert_eq!(cluster.summary(), "1@0 [1 2] ()", "records now commit without broker 3");
     cluster.alter(topic("t"), &set("3")).unwrap();
     cluster.set(2, BrokerState::Fenced);
-    assert_eq!(cluster.told(), "1@0 [1] (2)");
+    assert_eq!(cluster.summary(), "1@0 [1] (2)");
     cluster.alter(topic("t"), &gone).unwrap();
-    assert_eq!(cluster.told(), "1@0 [1] ()");
+    assert_eq!(cluster.summary(), "1@0 [1] ()");
     cluster.alter(all, &set("2")).unwrap();
     assert_eq!(cluster.first().1.in_sync_min(2), 2);
     assert!(topic_key("min.insync.replicas").is_some());
 }
 
 #[test]
-fn replicas_are_spread_over_racks_and_only_on_brokers_that_serve() {
+fn replicas_are_spread_over_racks_and_active_brokers() {
     // (rack of each broker, replication factor, expected (leaders, replicas) per broker for 60
     // partitions)
     let cases: [(&[&str], i16, (usize, usize)); 5] = [
@@ -525,7 +529,7 @@ fn replicas_are_spread_over_racks_and_only_on_brokers_that_serve() {
             let holds = topic.partitions.iter().filter(|it| it.replicas.contains(&id)).count();
             assert_eq!((leads, holds), expected, "{racks:?} {factor}: broker {id}");
         }
-        let (code, message) = refused(cluster.create(named("u", 1, 7)));
+        let (code, message) = expect_error(cluster.create(named("u", 1, 7)));
         assert_eq!(code, ErrorCode::InvalidReplicationFactor);
         let registered = format!("only {} of {} registered", racks.len(), racks.len() + 1);
         assert!(message.contains(&registered), "{message}");
@@ -533,7 +537,7 @@ fn replicas_are_spread_over_racks_and_only_on_brokers_that_serve() {
 }
 
 #[test]
-fn small_topics_go_where_few_partitions_are_led() {
+fn small_topics_go_to_the_broker_with_fewest_leaders() {
     let mut cluster = Cluster::of(2);
     cluster.create(named("old", 30, 1)).unwrap();
     cluster.join(3);
@@ -541,31 +545,31 @@ fn small_topics_go_where_few_partitions_are_led() {
         cluster.create(named(&format!("new-{n}"), 1, 1)).unwrap();
     }
     let leaders = cluster.image.topics().flat_map(|topic| &topic.partitions).map(|it| it.leader);
-    let counts = counted(leaders);
+    let counts = count_occurrences(leaders);
     assert_eq!(counts.into_values().collect::<Vec<_>>(), [20, 20, 20]);
 }
 
 #[test]
-fn a_broker_that_is_cordoned_gets_nothing_new() {
+fn cordoned_broker_gets_no_new_replicas() {
     let mut cluster = Cluster::of(3);
     let cordon = [(OperationKind::Set, "cordoned.log.dirs", Some("*"))];
     cluster.alter(ConfigTarget::Broker("2".into()), &cordon).unwrap();
     cluster.create(named("t", 30, 2)).unwrap();
     let partitions = &cluster.image.topic_by_name("t").unwrap().partitions;
     assert!(partitions.iter().all(|it| !it.replicas.contains(&broker(2))));
-    assert!(refused(cluster.create(named("u", 1, 3))).1.contains("only 2 of 3 registered"));
+    assert!(expect_error(cluster.create(named("u", 1, 3))).1.contains("only 2 of 3 registered"));
     let lift = [(OperationKind::Delete, "cordoned.log.dirs", None)];
     cluster.alter(ConfigTarget::Broker("2".into()), &lift).unwrap();
     cluster.create(named("u", 1, 3)).unwrap();
 }
 
 #[test]
-fn a_topic_by_hand_needs_one_broker_that_serves() {
+fn manual_assignment_needs_one_active_broker() {
     let mut cluster = Cluster::of(2);
     cluster.set(1, BrokerState::Fenced);
-    cluster.create(by_hand("t", &[(0, &[1, 2])])).unwrap();
-    assert_eq!(cluster.told(), "2@0 [2] ()");
-    let (code, message) = refused(cluster.create(by_hand("u", &[(0, &[1])])));
+    cluster.create(manually_assigned("t", &[(0, &[1, 2])])).unwrap();
+    assert_eq!(cluster.summary(), "2@0 [2] ()");
+    let (code, message) = expect_error(cluster.create(manually_assigned("u", &[(0, &[1])])));
     assert_eq!(code, ErrorCode::InvalidReplicaAssignment);
     assert!(message.contains("fenced or in controlled shutdown"), "{message}");
 }
@@ -573,7 +577,7 @@ fn a_topic_by_hand_needs_one_broker_that_serves() {
 /// Losing a broker moves all its leaderships in one decision, small enough that clients barely
 /// notice.
 #[test]
-fn ten_thousand_partitions_are_led_anew_in_one_decision() {
+fn failover_of_ten_thousand_partitions_is_one_decision() {
     let mut cluster = Cluster::of(3);
     cluster.create(named("t", 5_000, 3)).unwrap();
     for n in 0..500 {
@@ -586,7 +590,7 @@ fn ten_thousand_partitions_are_led_anew_in_one_decision() {
     assert!((3_200..3_500).contains(&led(&cluster, 1)));
     let epoch = cluster.image.broker(broker(1)).unwrap().epoch;
     let request = Command::SetBrokerState { broker: broker(1), epoch, state: BrokerState::Fenced };
-    let decision = cluster.rules.step(request, &cluster.image, 1);
+    let decision = cluster.controller.step(request, &cluster.image, 1);
     assert_eq!(decision.records.len(), 10_001);
     cluster.image.apply_all(&decision.records).unwrap();
     assert_eq!((led(&cluster, 1), led(&cluster, 2) + led(&cluster, 3)), (0, 10_000));

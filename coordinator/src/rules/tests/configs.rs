@@ -21,16 +21,16 @@ fn lists_are_appended_to_and_subtracted_from() {
     ];
     for (kind, value, expected) in steps {
         cluster.alter(topic("t"), &[(kind, "cleanup.policy", value)]).unwrap();
-        assert_eq!(cluster.own("t", "cleanup.policy"), expected, "{kind:?} {value:?}");
+        assert_eq!(cluster.topic_override("t", "cleanup.policy"), expected, "{kind:?} {value:?}");
     }
     let (code, message) =
-        refused(cluster.alter(topic("t"), &[(Append, "retention.ms", Some("1"))]));
+        expect_error(cluster.alter(topic("t"), &[(Append, "retention.ms", Some("1"))]));
     assert_eq!(code, ErrorCode::InvalidConfig);
     assert_eq!(message, "Can't APPEND to key retention.ms because its type is not LIST.");
 }
 
 #[test]
-fn configs_are_refused_as_kafka_refuses_them() {
+fn invalid_config_changes_are_rejected_as_in_kafka() {
     use ErrorCode as E;
     use OperationKind::{Delete, Set};
     let mut cluster = Cluster::of(1);
@@ -103,16 +103,19 @@ fn configs_are_refused_as_kafka_refuses_them() {
     ];
     let before = cluster.image.clone();
     for (target, operation, code, message) in cases {
-        assert_eq!(refused(cluster.alter(target, &[operation])), (code, message.to_owned()));
+        assert_eq!(expect_error(cluster.alter(target, &[operation])), (code, message.to_owned()));
     }
     let twice = [(Set, "retention.ms", Some("1")), (Delete, "retention.ms", None)];
-    assert_eq!(refused(cluster.alter(topic("t"), &twice)).1, "Error due to duplicate config keys");
+    assert_eq!(
+        expect_error(cluster.alter(topic("t"), &twice)).1,
+        "Error due to duplicate config keys"
+    );
     cluster.alter(topic("t"), &[(Delete, "nope", None)]).unwrap();
     assert_eq!(cluster.image, before);
 }
 
 #[test]
-fn brokers_configs_are_set_for_one_and_for_all() {
+fn broker_configs_are_set_per_broker_and_cluster_wide() {
     use OperationKind::{Delete, Set};
     let mut cluster = Cluster::of(1);
     let one = ConfigTarget::Broker("1".into());
@@ -128,7 +131,7 @@ fn brokers_configs_are_set_for_one_and_for_all() {
 }
 
 #[test]
-fn names_that_an_older_release_took_hinder_nothing() {
+fn configs_from_an_older_release_do_not_block_changes() {
     use OperationKind::{Delete, Set};
     let mut cluster = Cluster::of(1);
     let id = cluster.create(named("t", 1, 1)).unwrap().id;
@@ -136,20 +139,21 @@ fn names_that_an_older_release_took_hinder_nothing() {
     let (resource, key, value) = (Resource::Topic(id), old.to_owned(), "2.8".to_owned());
     cluster.image.apply(&Record::ConfigSet { resource, key, value }).unwrap();
     cluster.alter(topic("t"), &[(Set, "retention.ms", Some("5"))]).unwrap();
-    assert_eq!(cluster.own("t", old), Some("2.8"), "it is left alone");
-    let again =
-        refused(cluster.alter(topic("t"), &[(Set, "message.downconversion.enable", Some("true"))]));
+    assert_eq!(cluster.topic_override("t", old), Some("2.8"), "it is left alone");
+    let again = expect_error(
+        cluster.alter(topic("t"), &[(Set, "message.downconversion.enable", Some("true"))]),
+    );
     assert_eq!(again.1, "Unknown topic config name: message.downconversion.enable");
     cluster.alter(topic("t"), &[(Delete, old, None)]).unwrap();
-    assert_eq!(cluster.own("t", old), None);
+    assert_eq!(cluster.topic_override("t", old), None);
 }
 
 #[test]
-fn the_older_request_replaces_everything() {
+fn alter_configs_replaces_all_overrides() {
     use OperationKind::Set;
     let mut cluster = Cluster::of(1);
     cluster.create(configured("t", "retention.ms", Some("5"))).unwrap();
     cluster.alter_as(topic("t"), &[(Set, "retention.bytes", Some("7"))], true).unwrap();
-    assert_eq!(cluster.own("t", "retention.ms"), None);
-    assert_eq!(cluster.own("t", "retention.bytes"), Some("7"));
+    assert_eq!(cluster.topic_override("t", "retention.ms"), None);
+    assert_eq!(cluster.topic_override("t", "retention.bytes"), Some("7"));
 }

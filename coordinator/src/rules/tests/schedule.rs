@@ -18,7 +18,7 @@ type Records = BTreeSet<u32>;
 
 struct Model {
     cluster: Cluster,
-    dice: Seed,
+    rng: Seed,
     /// The records on each broker's disk.
     disks: BTreeMap<(i32, TopicPartition), Records>,
     committed: BTreeMap<TopicPartition, Records>,
@@ -41,7 +41,7 @@ impl Model {
         let directories = (1..=BROKERS).map(|id| (id, (u8::try_from(id).unwrap(), false)));
         Self {
             cluster,
-            dice: Seed::new(seed, Offset::ZERO),
+            rng: Seed::new(seed, Offset::ZERO),
             disks: BTreeMap::new(),
             committed: BTreeMap::new(),
             directories: directories.collect(),
@@ -51,7 +51,7 @@ impl Model {
     }
 
     fn roll(&mut self, sides: usize) -> usize {
-        (self.dice.next() % sides as u64) as usize
+        (self.rng.next() % sides as u64) as usize
     }
 
     fn broker(&mut self) -> i32 {
@@ -89,7 +89,7 @@ impl Model {
         let Some(leader) = partition.leader else { return format!("{id} has no leader") };
         self.next += 1;
         let min = self.cluster.image.topic(id.topic).map_or(1, |topic| {
-            let draft = Draft::new(&self.cluster.rules, &self.cluster.image, 0);
+            let draft = Draft::new(&self.cluster.controller, &self.cluster.image, 0);
             draft.configured_min(topic)
         });
         let committed = partition.in_sync.len() >= partition.in_sync_min(min);
@@ -107,8 +107,8 @@ impl Model {
     fn alter_set(&mut self) -> String {
         let (id, partition) = self.partition();
         let Some(leader) = partition.leader else { return format!("{id} has no leader") };
-        let place = self.roll(partition.replicas.len());
-        let other = partition.replicas[place];
+        let position = self.roll(partition.replicas.len());
+        let other = partition.replicas[position];
         let mut members = partition.in_sync.to_vec();
         let joins = !members.contains(&other);
         if joins {
@@ -130,7 +130,7 @@ impl Model {
             let log = self.disks.get(&(leader.get(), id)).cloned().unwrap_or_default();
             self.disks.insert((other.get(), id), log);
         }
-        let outcome = self.cluster.alter_sets(request);
+        let outcome = self.cluster.alter_isr(request);
         if outcome.is_err() {
             self.disks = before;
         }
@@ -192,7 +192,7 @@ impl Model {
 
     fn check(&mut self, before: &Image) -> Result<(), String> {
         let image = &self.cluster.image;
-        let draft = Draft::new(&self.cluster.rules, image, 0);
+        let draft = Draft::new(&self.cluster.controller, image, 0);
         for (id, it) in partitions(image) {
             let ensure = |holds: bool, what: &str| {
                 if holds { Ok(()) } else { Err(format!("{what}: {id} {it:?}")) }
@@ -202,7 +202,10 @@ impl Model {
                 it.leader_epoch >= old.leader_epoch && it.partition_epoch >= old.partition_epoch,
                 "an epoch decreased",
             )?;
-            ensure(*old == it || it.partition_epoch > old.partition_epoch, "a change without a partition epoch bump")?;
+            ensure(
+                *old == it || it.partition_epoch > old.partition_epoch,
+                "a change without a partition epoch bump",
+            )?;
             if let Some(leader) = it.leader {
                 let first = self.led.entry((id, it.leader_epoch)).or_insert(leader);
                 ensure(*first == leader, "two leaders of one epoch")?;
@@ -210,7 +213,10 @@ impl Model {
                 ensure(draft.state(leader) != BrokerState::Fenced, "a leader that is fenced")?;
             }
             let held = |list: &[BrokerId]| list.iter().all(|it_| it.replicas.contains(it_));
-            ensure(held(&it.in_sync) && held(&it.eligible), "the ISR or eligible set contains a non-replica")?;
+            ensure(
+                held(&it.in_sync) && held(&it.eligible),
+                "the ISR or eligible set contains a non-replica",
+            )?;
             let fenced = it.in_sync.iter().any(|it| draft.state(*it) == BrokerState::Fenced);
             ensure(!fenced || it.in_sync.len() == 1, "a fenced member that is not the last")?;
             let topic = image.topic(id.topic).expect("it was just listed");
@@ -224,7 +230,10 @@ impl Model {
             for member in it.in_sync.iter().chain(&it.eligible) {
                 let (_, lost) = self.directories[&member.get()];
                 let log = self.disks.get(&(member.get(), id)).unwrap_or(&none);
-                ensure(lost || log.is_superset(committed), "an ISR or eligible replica lacks a committed record")?;
+                ensure(
+                    lost || log.is_superset(committed),
+                    "an ISR or eligible replica lacks a committed record",
+                )?;
             }
         }
         for broker in image.brokers() {
@@ -249,15 +258,15 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn no_schedule_breaks_a_set_or_loses_what_was_committed(seed in any::<u64>()) {
+    fn random_schedules_keep_sets_consistent_and_committed_records(seed in any::<u64>()) {
         let mut model = Model::new(seed);
-        let mut story = Vec::new();
+        let mut history = Vec::new();
         for _ in 0..STEPS {
             let before = model.cluster.image.clone();
-            story.push(model.step());
+            history.push(model.step());
             if let Err(broken) = model.check(&before) {
-                let story = story.join("\n");
-                return Err(TestCaseError::fail(format!("{broken}\nafter\n{story}")));
+                let history = history.join("\n");
+                return Err(TestCaseError::fail(format!("{broken}\nafter\n{history}")));
             }
         }
     }

@@ -30,7 +30,7 @@ fn alter(
 }
 
 #[test]
-fn users_come_change_and_go() {
+fn credentials_are_created_updated_and_deleted() {
     let mut cluster = Cluster::of(1);
     let result = |user: &str, code| (user.to_owned(), code);
     assert_eq!(
@@ -51,7 +51,7 @@ fn users_come_change_and_go() {
 }
 
 #[test]
-fn what_breaks_the_rules_changes_nothing() {
+fn invalid_credential_changes_have_no_effect() {
     let mut cluster = Cluster::of(1);
     let mut code = |deletions: &[_], upsertions: &[_]| {
         let results = alter(&mut cluster, deletions, upsertions);

@@ -21,20 +21,20 @@ fn a_topic_is_created_with_all_its_partitions_and_configs() {
         assert_eq!((partition.leader_epoch.get(), partition.partition_epoch), (0, 0));
     }
     assert_eq!(created.configs, topic.configs);
-    assert_eq!(cluster.own("t", "retention.ms"), Some("5"));
+    assert_eq!(cluster.topic_override("t", "retention.ms"), Some("5"));
 }
 
 #[test]
 fn minus_one_means_the_brokers_default() {
     let mut cluster = Cluster::of(3);
-    cluster.rules.at_start.insert("num.partitions".into(), "4".into());
-    cluster.rules.at_start.insert("default.replication.factor".into(), "2".into());
+    cluster.controller.at_start.insert("num.partitions".into(), "4".into());
+    cluster.controller.at_start.insert("default.replication.factor".into(), "2".into());
     let created = cluster.create(named("t", -1, -1)).unwrap();
     assert_eq!((created.partitions, created.replication_factor), (4, 2));
 }
 
 #[test]
-fn topics_are_refused_as_kafka_refuses_them() {
+fn invalid_topics_are_rejected_as_in_kafka() {
     use ErrorCode as E;
     let mut cluster = Cluster::of(1);
     cluster.create(named("a.b", 1, 1)).unwrap();
@@ -79,47 +79,47 @@ fn topics_are_refused_as_kafka_refuses_them() {
             "Excessively large number of partitions per request.",
         ),
         (
-            by_hand("t", &[(0, &[7])]),
+            manually_assigned("t", &[(0, &[7])]),
             E::InvalidReplicaAssignment,
             "The manual partition assignment includes broker 7, but no such broker is registered.",
         ),
         (
-            by_hand("t", &[(0, &[-1])]),
+            manually_assigned("t", &[(0, &[-1])]),
             E::InvalidReplicaAssignment,
             "The manual partition assignment includes broker -1, but no such broker is registered.",
         ),
         (
-            by_hand("t", &[(0, &[1, 1])]),
+            manually_assigned("t", &[(0, &[1, 1])]),
             E::InvalidReplicaAssignment,
             "The manual partition assignment includes the broker 1 more than once.",
         ),
         (
-            by_hand("t", &[(0, &[])]),
+            manually_assigned("t", &[(0, &[])]),
             E::InvalidReplicaAssignment,
             "The manual partition assignment includes an empty replica list.",
         ),
         (
-            by_hand("t", &[(0, &[1]), (2, &[1])]),
+            manually_assigned("t", &[(0, &[1]), (2, &[1])]),
             E::InvalidReplicaAssignment,
             "partitions should be a consecutive 0-based integer sequence",
         ),
         (
-            by_hand("t", &[(1, &[1])]),
+            manually_assigned("t", &[(1, &[1])]),
             E::InvalidReplicaAssignment,
             "partitions should be a consecutive 0-based integer sequence",
         ),
         (
-            by_hand("t", &[(0, &[1]), (0, &[1])]),
+            manually_assigned("t", &[(0, &[1]), (0, &[1])]),
             E::InvalidReplicaAssignment,
             "Found multiple manual partition assignments for partition 0",
         ),
         (
-            NewTopic { partitions: 1, ..by_hand("t", &[(0, &[1])]) },
+            NewTopic { partitions: 1, ..manually_assigned("t", &[(0, &[1])]) },
             E::InvalidRequest,
             "A manual partition assignment was specified, but numPartitions was not set to -1.",
         ),
         (
-            NewTopic { replication_factor: 1, ..by_hand("t", &[(0, &[1])]) },
+            NewTopic { replication_factor: 1, ..manually_assigned("t", &[(0, &[1])]) },
             E::InvalidRequest,
             "A manual partition assignment was specified, but replication factor was not set to -1.",
         ),
@@ -137,19 +137,19 @@ fn topics_are_refused_as_kafka_refuses_them() {
     ];
     let before = cluster.image.clone();
     for (topic, code, message) in cases {
-        assert_eq!(refused(cluster.create(topic)), (code, message.to_owned()));
+        assert_eq!(expect_error(cluster.create(topic)), (code, message.to_owned()));
         assert_eq!(cluster.image, before, "a rejected command changed the image");
     }
 }
 
 #[test]
-fn assignments_by_hand_are_kept_as_given() {
+fn manual_assignments_are_kept_as_given() {
     let mut cluster = Cluster::of(3);
-    cluster.create(by_hand("t", &[(1, &[2, 3]), (0, &[3, 1])])).unwrap();
+    cluster.create(manually_assigned("t", &[(1, &[2, 3]), (0, &[3, 1])])).unwrap();
     let topic = cluster.image.topic_by_name("t").unwrap();
     let replicas: Vec<_> = topic.partitions.iter().map(|one| one.replicas.to_vec()).collect();
     assert_eq!(replicas, [[broker(3), broker(1)], [broker(2), broker(3)]]);
-    let uneven = refused(cluster.create(by_hand("u", &[(0, &[1]), (1, &[1, 2])])));
+    let uneven = expect_error(cluster.create(manually_assigned("u", &[(0, &[1]), (1, &[1, 2])])));
     assert_eq!(uneven.0, ErrorCode::InvalidReplicaAssignment);
     assert!(uneven.1.contains("2 replica(s)") && uneven.1.contains("have 1 replica(s)"));
 }
@@ -181,7 +181,8 @@ fn one_request_is_decided_item_by_item() {
     else {
         panic!()
     };
-    let codes: Vec<_> = results.iter().map(|one| one.as_ref().err().map(|no| no.code)).collect();
+    let codes: Vec<_> =
+        results.iter().map(|one| one.as_ref().err().map(|error| error.code)).collect();
     let invalid = Some(ErrorCode::InvalidTopicException);
     assert_eq!(codes, [None, invalid, None, None, invalid]);
     assert_eq!(cluster.image.partition_count(), 4);
@@ -191,12 +192,13 @@ fn one_request_is_decided_item_by_item() {
     else {
         panic!()
     };
-    let codes: Vec<_> = results.iter().map(|one| one.as_ref().err().map(|no| no.code)).collect();
+    let codes: Vec<_> =
+        results.iter().map(|one| one.as_ref().err().map(|error| error.code)).collect();
     assert_eq!(codes, [Some(ErrorCode::InvalidRequest), Some(ErrorCode::InvalidRequest), None]);
 }
 
 #[test]
-fn ten_thousand_partitions_a_request_and_no_more_in_the_cluster_than_it_may_have() {
+fn per_request_and_cluster_partition_limits_are_enforced() {
     let mut cluster = Cluster::of(1);
     let wanted = vec![named("a", 6_000, 1), named("b", 6_000, 1), named("c", 4_000, 1)];
     let Reply::CreateTopics(results) = cluster.run(Command::CreateTopics(wanted, Mode::Apply))
@@ -205,16 +207,16 @@ fn ten_thousand_partitions_a_request_and_no_more_in_the_cluster_than_it_may_have
     };
     assert!(results[0].is_ok() && results[1].is_err() && results[2].is_ok());
     cluster.create(named("d", 9_999, 1)).unwrap();
-    let (code, message) = refused(cluster.create(named("e", 2, 1)));
+    let (code, message) = expect_error(cluster.create(named("e", 2, 1)));
     assert_eq!(code, ErrorCode::PolicyViolation);
     assert!(message.contains("has 19999 partitions and may have 20000"), "{message}");
-    assert_eq!(refused(cluster.grow("a", 6_002, None)).0, ErrorCode::PolicyViolation);
+    assert_eq!(expect_error(cluster.grow("a", 6_002, None)).0, ErrorCode::PolicyViolation);
     cluster.grow("a", 6_001, None).unwrap();
-    assert_eq!(refused(cluster.grow("a", i32::MAX, None)).0, ErrorCode::PolicyViolation);
+    assert_eq!(expect_error(cluster.grow("a", i32::MAX, None)).0, ErrorCode::PolicyViolation);
 }
 
 #[test]
-fn a_trial_writes_nothing_and_says_what_would_be() {
+fn validate_only_returns_results_without_records() {
     let mut cluster = Cluster::of(1);
     let before = cluster.image.clone();
     let wanted = Command::CreateTopics(vec![named("t", 3, -1)], Mode::Validate);
@@ -249,23 +251,23 @@ fn topics_are_deleted_by_name_and_by_id() {
         DeleteTopic { name: Some("a".into()), id: first },
     ]);
     // Named twice: once alone, once with an id.
-    assert_eq!(refused(results[0].clone()).0, ErrorCode::InvalidRequest);
+    assert_eq!(expect_error(results[0].clone()).0, ErrorCode::InvalidRequest);
     assert_eq!(results[1], Ok((second, "b".to_owned())));
-    assert_eq!(refused(results[2].clone()).0, ErrorCode::UnknownTopicOrPartition);
-    assert_eq!(refused(results[3].clone()).0, ErrorCode::UnknownTopicId);
-    assert_eq!(refused(results[4].clone()).1, "Neither topic name nor id were specified.");
-    assert_eq!(refused(results[5].clone()).0, ErrorCode::InvalidRequest);
+    assert_eq!(expect_error(results[2].clone()).0, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(expect_error(results[3].clone()).0, ErrorCode::UnknownTopicId);
+    assert_eq!(expect_error(results[4].clone()).1, "Neither topic name nor id were specified.");
+    assert_eq!(expect_error(results[5].clone()).0, ErrorCode::InvalidRequest);
     assert_eq!(cluster.delete(vec![by_name("a")]), [Ok((first, "a".to_owned()))]);
     assert_eq!(cluster.image.topic_count(), 0);
 
     cluster.create(named("c", 1, 1)).unwrap();
-    cluster.rules.at_start.insert("delete.topic.enable".into(), "false".into());
+    cluster.controller.at_start.insert("delete.topic.enable".into(), "false".into());
     let results = cluster.delete(vec![by_name("c")]);
-    assert_eq!(refused(results[0].clone()).0, ErrorCode::TopicDeletionDisabled);
+    assert_eq!(expect_error(results[0].clone()).0, ErrorCode::TopicDeletionDisabled);
 }
 
 #[test]
-fn a_name_comes_back_with_another_id_even_if_the_seed_repeats() {
+fn recreated_topic_gets_a_new_id_even_if_the_seed_repeats() {
     let mut cluster = Cluster::of(1);
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..1_000 {
@@ -277,14 +279,15 @@ fn a_name_comes_back_with_another_id_even_if_the_seed_repeats() {
 }
 
 #[test]
-fn topics_grow_as_kafka_lets_them() {
+fn partitions_are_added_as_in_kafka() {
     use ErrorCode as E;
     let mut cluster = Cluster::of(1);
     cluster.create(named("t", 3, 1)).unwrap();
     cluster.grow("t", 5, None).unwrap();
     cluster.grow("t", 6, Some(vec![vec![1]])).unwrap();
     assert_eq!(cluster.image.topic_by_name("t").unwrap().partitions.len(), 6);
-    let hand = |lists: &[&[i32]]| Some(lists.iter().map(|list| list.to_vec()).collect::<Vec<_>>());
+    let manual =
+        |lists: &[&[i32]]| Some(lists.iter().map(|list| list.to_vec()).collect::<Vec<_>>());
     let cases = [
         (
             "t",
@@ -311,26 +314,29 @@ fn topics_grow_as_kafka_lets_them() {
         (
             "t",
             8,
-            hand(&[&[1]]),
+            manual(&[&[1]]),
             E::InvalidReplicaAssignment,
             "Attempted to add 2 additional partition(s), but only 1 assignment(s) were specified.",
         ),
         (
             "t",
             7,
-            hand(&[&[9]]),
+            manual(&[&[9]]),
             E::InvalidReplicaAssignment,
             "The manual partition assignment includes broker 9, but no such broker is registered.",
         ),
         (
             "t",
             7,
-            hand(&[&[]]),
+            manual(&[&[]]),
             E::InvalidReplicaAssignment,
             "The manual partition assignment includes an empty replica list.",
         ),
     ];
-    for (name, count, by_hand, code, message) in cases {
-        assert_eq!(refused(cluster.grow(name, count, by_hand)), (code, message.to_owned()));
+    for (name, count, assignments, code, message) in cases {
+        assert_eq!(
+            expect_error(cluster.grow(name, count, assignments)),
+            (code, message.to_owned())
+        );
     }
 }

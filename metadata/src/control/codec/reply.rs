@@ -54,7 +54,7 @@ impl<T: Field> Field for Result<T, Refusal> {
         self.is_ok().put(out);
         match self {
             Ok(value) => value.put(out),
-            Err(refusal) => refusal.put(out),
+            Err(rejection) => rejection.put(out),
         }
     }
 

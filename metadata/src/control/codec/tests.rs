@@ -44,9 +44,9 @@ fn result<T: Debug + 'static>(
     value: impl Strategy<Value = T> + 'static,
 ) -> BoxedStrategy<Result<T, Refusal>> {
     let codes = [ErrorCode::NotController, ErrorCode::InvalidConfig, ErrorCode::IneligibleReplica];
-    let refusal =
+    let rejection =
         (select(codes.to_vec()), text()).prop_map(|(code, message)| Refusal { code, message });
-    prop_oneof![value.prop_map(Ok), refusal.prop_map(Err)].boxed()
+    prop_oneof![value.prop_map(Ok), rejection.prop_map(Err)].boxed()
 }
 
 fn new_topic() -> BoxedStrategy<NewTopic> {
@@ -109,7 +109,7 @@ fn filter() -> BoxedStrategy<AclFilter> {
 }
 
 fn any_command() -> BoxedStrategy<Command> {
-    let doomed = (maybe(text()), topic()).prop_map(|(name, id)| DeleteTopic { name, id });
+    let to_delete = (maybe(text()), topic()).prop_map(|(name, id)| DeleteTopic { name, id });
     let grown = (text(), any::<i32>(), maybe(some(some(any::<i32>()))))
         .prop_map(|(topic, count, assignments)| AddPartitions { topic, count, assignments });
     let lost = prop_oneof![
@@ -133,7 +133,7 @@ fn any_command() -> BoxedStrategy<Command> {
         .prop_map(|(entity, changes)| AlterQuotas { entity, changes });
     prop_oneof![
         (some(new_topic()), mode()).prop_map(|(topics, mode)| Command::CreateTopics(topics, mode)),
-        some(doomed).prop_map(Command::DeleteTopics),
+        some(to_delete).prop_map(Command::DeleteTopics),
         (some(grown), mode()).prop_map(|(topics, mode)| Command::AddPartitions(topics, mode)),
         (some(alter_configs()), mode()).prop_map(|(all, mode)| Command::AlterConfigs(all, mode)),
         broker().prop_map(Command::AllocateProducerIds),
@@ -220,7 +220,7 @@ fn reply_bytes(reply: &Reply) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn a_command_survives_its_bytes_and_no_cut(command in any_command(), extra in any::<u8>()) {
+    fn command_round_trips_and_rejects_wrong_lengths(command in any_command(), extra in any::<u8>()) {
         let mut bytes = command_bytes(&command);
         prop_assert_eq!(Command::decode(&bytes), Ok(command));
         for cut in 0..bytes.len() {
@@ -231,7 +231,7 @@ proptest! {
     }
 
     #[test]
-    fn a_reply_survives_its_bytes_and_no_cut(reply in any_reply(), extra in any::<u8>()) {
+    fn reply_round_trips_and_rejects_wrong_lengths(reply in any_reply(), extra in any::<u8>()) {
         let mut bytes = reply_bytes(&reply);
         prop_assert_eq!(Reply::decode(&bytes), Ok(reply));
         for cut in 0..bytes.len() {
@@ -242,7 +242,7 @@ proptest! {
     }
 
     #[test]
-    fn a_command_has_one_form(command in any_command(), at in any::<prop::sample::Index>(), to in any::<u8>()) {
+    fn command_encoding_is_unique(command in any_command(), at in any::<prop::sample::Index>(), to in any::<u8>()) {
         let mut bytes = command_bytes(&command);
         let at = at.index(bytes.len());
         bytes[at] = to;
@@ -252,7 +252,7 @@ proptest! {
     }
 
     #[test]
-    fn garbage_is_refused_or_read_exactly(kind in 0u8..25, rest in prop::collection::vec(0u8..4, 0..80)) {
+    fn random_input_is_rejected_or_round_trips(kind in 0u8..25, rest in prop::collection::vec(0u8..4, 0..80)) {
         let bytes = [&[0, kind][..], &rest].concat();
         if let Ok(read) = Command::decode(&bytes) {
             prop_assert_eq!(command_bytes(&read), &bytes[..]);
@@ -264,14 +264,14 @@ proptest! {
 }
 
 #[test]
-fn what_a_newer_program_sends_is_refused_and_named() {
+fn unknown_kinds_versions_and_oversized_input_are_rejected() {
     assert_eq!(Command::decode(&[0, 99]), Err(DecodeError::UnknownKind(99)));
     assert_eq!(Reply::decode(&[0, 0]), Err(DecodeError::UnknownKind(0)));
     let newer = DecodeError::NewerVersion { kind: 7, version: 1, known: 0 };
     assert_eq!(Command::decode(&[1, 7]), Err(newer));
     // A list whose count exceeds the input, and an input above the size limit.
-    let lie = [0, 2, 0x7f, 0xff, 0xff, 0xff, 0, 0];
-    assert_eq!(Command::decode(&lie), Err(DecodeError::Truncated("topics")));
+    let oversized_count = [0, 2, 0x7f, 0xff, 0xff, 0xff, 0, 0];
+    assert_eq!(Command::decode(&oversized_count), Err(DecodeError::Truncated("topics")));
     let long = vec![0; COMMAND_BYTES_MAX + 1];
     assert_eq!(Reply::decode(&long), Err(DecodeError::TooLong(long.len())));
 }

@@ -28,7 +28,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn behaves_as_a_btree_and_leaves_clones_alone(before in steps(), after in steps(), start in 0u16..600) {
+    fn matches_btree_map_and_clones_are_independent(before in steps(), after in steps(), start in 0u16..600) {
         let (mut map, mut model) = (SortedMap::default(), BTreeMap::new());
         run(&before, &mut map, &mut model);
         let (kept, kept_model) = (map.clone(), model.clone());
@@ -67,7 +67,7 @@ fn run(steps: &[Step], map: &mut SortedMap<u16, u32>, model: &mut BTreeMap<u16, 
 }
 
 #[test]
-fn equality_ignores_how_entries_are_cut_into_chunks() {
+fn equality_ignores_chunk_boundaries() {
     let (mut up, mut down) = (SortedMap::default(), SortedMap::default());
     for key in 0..1_000u32 {
         up.insert(key, ());

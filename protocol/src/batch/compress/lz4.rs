@@ -55,12 +55,12 @@ struct Block<'a> {
 /// Parses the frame header and block sizes, checking that the frame is complete and has no trailing
 /// bytes.
 pub(super) fn scan(input: &[u8]) -> Result<Frame<'_>, DecompressError> {
-    let cut = || DecompressError::Truncated;
-    let (magic, rest) = input.split_first_chunk::<4>().ok_or_else(cut)?;
+    let truncated = || DecompressError::Truncated;
+    let (magic, rest) = input.split_first_chunk::<4>().ok_or_else(truncated)?;
     if *magic != MAGIC {
         return Err(DecompressError::Corrupt("lz4 magic"));
     }
-    let &[flags, descriptor] = rest.first_chunk::<2>().ok_or_else(cut)?;
+    let &[flags, descriptor] = rest.first_chunk::<2>().ok_or_else(truncated)?;
     if flags & VERSION_MASK != VERSION {
         return Err(DecompressError::Corrupt("lz4 frame version"));
     }
@@ -72,17 +72,17 @@ pub(super) fn scan(input: &[u8]) -> Result<Frame<'_>, DecompressError> {
         size @ 4..=7 => 1_usize << (8 + 2 * size),
         _ => return Err(DecompressError::Corrupt("lz4 block size")),
     };
-    let described = if flags & CONTENT_SIZE != 0 { 10 } else { 2 };
-    let (described, rest) = rest.split_at_checked(described).ok_or_else(cut)?;
-    let (checksum, rest) = rest.split_first().ok_or_else(cut)?;
-    if *checksum != (xxhash(described) >> 8) as u8 {
+    let descriptor_bytes = if flags & CONTENT_SIZE != 0 { 10 } else { 2 };
+    let (descriptor_bytes, rest) = rest.split_at_checked(descriptor_bytes).ok_or_else(truncated)?;
+    let (checksum, rest) = rest.split_first().ok_or_else(truncated)?;
+    if *checksum != (xxhash(descriptor_bytes) >> 8) as u8 {
         return Err(DecompressError::Corrupt("lz4 header checksum"));
     }
     let mut frame = Frame {
         linked_blocks: flags & INDEPENDENT == 0,
         block_checksums: flags & BLOCK_CHECKSUM != 0,
         block_bytes_max,
-        content_size: described[2..].first_chunk().map(|size| u64::from_le_bytes(*size)),
+        content_size: descriptor_bytes[2..].first_chunk().map(|size| u64::from_le_bytes(*size)),
         content_checksum: None,
         blocks: rest,
     };
@@ -94,7 +94,7 @@ pub(super) fn scan(input: &[u8]) -> Result<Frame<'_>, DecompressError> {
     // Skip the end mark.
     let mut rest = &after[4..];
     if flags & CONTENT_CHECKSUM != 0 {
-        let (checksum, after) = rest.split_first_chunk::<4>().ok_or_else(cut)?;
+        let (checksum, after) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;
         frame.content_checksum = Some(u32::from_le_bytes(*checksum));
         rest = after;
     }
@@ -107,8 +107,8 @@ pub(super) fn scan(input: &[u8]) -> Result<Frame<'_>, DecompressError> {
 impl<'a> Frame<'a> {
     /// Splits the next block off `bytes`. Returns `None` at the end mark.
     fn block(&self, bytes: &'a [u8]) -> Result<Option<(Block<'a>, &'a [u8])>, DecompressError> {
-        let cut = || DecompressError::Truncated;
-        let (size, rest) = bytes.split_first_chunk::<4>().ok_or_else(cut)?;
+        let truncated = || DecompressError::Truncated;
+        let (size, rest) = bytes.split_first_chunk::<4>().ok_or_else(truncated)?;
         let size = u32::from_le_bytes(*size);
         if size == 0 {
             return Ok(None);
@@ -117,9 +117,9 @@ impl<'a> Frame<'a> {
         if block_bytes > self.block_bytes_max {
             return Err(DecompressError::Corrupt("lz4 block larger than its frame allows"));
         }
-        let (bytes, rest) = rest.split_at_checked(block_bytes).ok_or_else(cut)?;
+        let (bytes, rest) = rest.split_at_checked(block_bytes).ok_or_else(truncated)?;
         let (checksum, rest) = if self.block_checksums {
-            let (checksum, rest) = rest.split_first_chunk::<4>().ok_or_else(cut)?;
+            let (checksum, rest) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;
             (Some(u32::from_le_bytes(*checksum)), rest)
         } else {
             (None, rest)
@@ -128,7 +128,7 @@ impl<'a> Frame<'a> {
     }
 
     /// Decompresses `block` and appends the result to `output`.
-    fn unpack(
+    fn decompress_block(
         &self,
         block: &Block<'_>,
         limit_bytes: usize,
@@ -145,17 +145,17 @@ impl<'a> Frame<'a> {
             output.extend_from_slice(block.bytes);
             return Ok(());
         }
-        let possible = block.bytes.len().saturating_mul(RATIO_MAX).min(self.block_bytes_max);
-        let room = possible.min(left);
-        grow(output, room, limit_bytes);
-        output.resize(at + room, 0);
-        let (before, fresh) = output.split_at_mut(at);
+        let max_output = block.bytes.len().saturating_mul(RATIO_MAX).min(self.block_bytes_max);
+        let capacity = max_output.min(left);
+        grow(output, capacity, limit_bytes);
+        output.resize(at + capacity, 0);
+        let (before, dest) = output.split_at_mut(at);
         let window: &[u8] = if self.linked_blocks {
             &before[before.len().saturating_sub(WINDOW_BYTES)..]
         } else {
             &[]
         };
-        match decompress_into_with_dict(block.bytes, fresh, window) {
+        match decompress_into_with_dict(block.bytes, dest, window) {
             Ok(written) => {
                 output.truncate(at + written);
                 Ok(())
@@ -163,7 +163,7 @@ impl<'a> Frame<'a> {
             Err(error) => {
                 output.truncate(at);
                 Err(match error {
-                    BlockError::OutputTooSmall { .. } if room < possible => too_large,
+                    BlockError::OutputTooSmall { .. } if capacity < max_output => too_large,
                     _ => DecompressError::Corrupt("lz4 block"),
                 })
             }
@@ -188,7 +188,7 @@ pub(super) fn decompress(
         if block.checksum.is_some_and(|checksum| checksum != xxhash(block.bytes)) {
             return Err(DecompressError::Corrupt("lz4 block checksum"));
         }
-        frame.unpack(&block, from.saturating_add(limit_bytes), output)?;
+        frame.decompress_block(&block, from.saturating_add(limit_bytes), output)?;
         rest = after;
     }
     let content = &output[from..];

@@ -69,16 +69,16 @@ fn block(input: &[u8], limit_bytes: usize, output: &mut Vec<u8>) -> Result<(), D
     let corrupt = |_cause| DecompressError::Corrupt("snappy block");
     // The declared length is untrusted: accept it only if it is within the limit and the maximum
     // compression ratio.
-    let claimed = decompress_len(input).map_err(corrupt)?;
-    if claimed > limit_bytes.saturating_sub(output.len()) {
+    let declared_len = decompress_len(input).map_err(corrupt)?;
+    if declared_len > limit_bytes.saturating_sub(output.len()) {
         return Err(DecompressError::TooLarge { limit_bytes });
     }
-    if claimed > input.len().saturating_mul(RATIO_MAX) {
+    if declared_len > input.len().saturating_mul(RATIO_MAX) {
         return Err(DecompressError::Corrupt("snappy block with an invalid length"));
     }
     let at = output.len();
-    grow(output, claimed, limit_bytes);
-    output.resize(at + claimed, 0);
+    grow(output, declared_len, limit_bytes);
+    output.resize(at + declared_len, 0);
     let written = Decoder::new().decompress(input, &mut output[at..]).map_err(corrupt)?;
     output.truncate(at + written);
     Ok(())

@@ -28,7 +28,7 @@ fn packed(codec: Compression, input: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn every_size_comes_back() {
+fn every_input_size_round_trips() {
     for codec in Compression::ALL {
         for size in [0, 1, 2, 100, 32 * 1024, 32 * 1024 + 1, 65_536, 65_537, 1_000_000] {
             let input = text(size);
@@ -38,15 +38,15 @@ fn every_size_comes_back() {
             // The limit is exact.
             assert_eq!(decompress(codec, &packed, size).unwrap(), input, "{codec:?} {size}");
             if size > 0 {
-                let refused = Err(DecompressError::TooLarge { limit_bytes: size - 1 });
-                assert_eq!(decompress(codec, &packed, size - 1), refused, "{codec:?} {size}");
+                let rejected = Err(DecompressError::TooLarge { limit_bytes: size - 1 });
+                assert_eq!(decompress(codec, &packed, size - 1), rejected, "{codec:?} {size}");
             }
         }
     }
 }
 
 #[test]
-fn every_level_that_kafka_allows_works_and_no_other() {
+fn only_kafka_compression_levels_are_accepted() {
     let input = text(5_000);
     let valid = [
         (Compression::Gzip, vec![-1, 1, 6, 9]),
@@ -71,13 +71,13 @@ fn every_level_that_kafka_allows_works_and_no_other() {
         (Compression::Zstd, -131_073),
     ];
     for (codec, level) in invalid {
-        let refused = Err(CompressError::Level { codec: codec.name(), level });
-        assert_eq!(compress(codec, &input, Some(level), &mut Vec::new()), refused);
+        let rejected = Err(CompressError::Level { codec: codec.name(), level });
+        assert_eq!(compress(codec, &input, Some(level), &mut Vec::new()), rejected);
     }
 }
 
 #[test]
-fn names_and_numbers_come_back() {
+fn codec_names_and_ids_round_trip() {
     for codec in Compression::ALL {
         assert_eq!(Compression::from_id(codec.id()), Some(codec));
         assert_eq!(Compression::from_name(codec.name()), Some(codec));
@@ -92,12 +92,13 @@ fn names_and_numbers_come_back() {
 }
 
 #[test]
-fn no_cut_goes_unseen() {
+fn truncated_streams_are_rejected() {
     let input = text(3_000);
     for codec in [Compression::Gzip, Compression::Lz4, Compression::Zstd] {
         let whole = packed(codec, &input);
         for cut in 0..whole.len() {
-            let error = decompress(codec, &whole[..cut], 10_000).expect_err("truncated input must fail");
+            let error =
+                decompress(codec, &whole[..cut], 10_000).expect_err("truncated input must fail");
             assert!(
                 matches!(error, DecompressError::Truncated | DecompressError::Corrupt(_)),
                 "{codec:?} {cut} {error}"
@@ -112,8 +113,8 @@ fn no_cut_goes_unseen() {
     }
     let framed = packed(Compression::Snappy, &input);
     for cut in 17..framed.len() {
-        let cut_off = decompress(Compression::Snappy, &framed[..cut], 10_000);
-        assert_eq!(cut_off, Err(DecompressError::Truncated), "{cut}");
+        let truncated = decompress(Compression::Snappy, &framed[..cut], 10_000);
+        assert_eq!(truncated, Err(DecompressError::Truncated), "{cut}");
     }
 }
 
@@ -128,8 +129,8 @@ fn snappy_is_read_in_every_framing() {
     let joined = [framed.clone(), framed].concat();
     let twice = decompress(Compression::Snappy, &joined, 200_000).unwrap();
     assert_eq!(twice, [input.clone(), input.clone()].concat());
-    let refused = Err(DecompressError::TooLarge { limit_bytes: 199_999 });
-    assert_eq!(decompress(Compression::Snappy, &joined, 199_999), refused);
+    let rejected = Err(DecompressError::TooLarge { limit_bytes: 199_999 });
+    assert_eq!(decompress(Compression::Snappy, &joined, 199_999), rejected);
 
     // A frame that the Java library wrote: version 1, compatible with 1, one block.
     let java = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01\0\0\0\x0f\x0d\x30\x18\0\0\0\x01\x0csdfdsf\0";
@@ -138,7 +139,7 @@ fn snappy_is_read_in_every_framing() {
 }
 
 #[test]
-fn snappy_claims_are_not_believed() {
+fn snappy_rejects_false_declared_lengths() {
     // Declared lengths of 64 MiB, 1 GiB and 4 GiB - 1, followed by almost no data.
     let cases: [(&[u8], DecompressError); 4] = [
         (
@@ -150,11 +151,11 @@ fn snappy_claims_are_not_believed() {
         (&[0xff, 0xff, 0xff, 0xff, 0xff], DecompressError::Corrupt("snappy block")),
     ];
     for (claim, expected) in cases {
-        let refused = Err(expected);
-        assert_eq!(decompress(Compression::Snappy, claim, 64 << 20), refused);
+        let rejected = Err(expected);
+        assert_eq!(decompress(Compression::Snappy, claim, 64 << 20), rejected);
         let length = u32::try_from(claim.len()).unwrap().to_be_bytes();
         let framed = [b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01", &length[..], claim].concat();
-        assert_eq!(decompress(Compression::Snappy, &framed, 64 << 20), refused);
+        assert_eq!(decompress(Compression::Snappy, &framed, 64 << 20), rejected);
     }
     let long_block = [b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01", &[255; 4][..], b"x"].concat();
     let cut = Err(DecompressError::Truncated);
@@ -168,7 +169,7 @@ fn lz4_with(info: FrameInfo, input: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn lz4_is_written_as_other_clients_do_and_read_in_every_shape() {
+fn lz4_writes_standard_frames_and_reads_all_frame_options() {
     let input = text(300_000);
     let ours = packed(Compression::Lz4, &input);
     assert_eq!(ours[..6], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40]);
@@ -190,7 +191,7 @@ fn lz4_is_written_as_other_clients_do_and_read_in_every_shape() {
 }
 
 #[test]
-fn lz4_frames_that_go_on_or_lie_are_refused() {
+fn lz4_rejects_trailing_bytes_and_invalid_headers() {
     use DecompressError as E;
     let frame = packed(Compression::Lz4, &text(1_000));
     let twice = [frame.clone(), frame.clone()].concat();
@@ -222,7 +223,7 @@ fn seal_lz4(frame: &mut [u8]) {
 }
 
 #[test]
-fn lz4_checksums_and_sizes_are_believed_only_if_they_are_true() {
+fn lz4_verifies_checksums_and_content_size() {
     use DecompressError as E;
     let input = text(1_000);
     let info = FrameInfo::new().content_size(Some(1_000)).content_checksum(true);
@@ -257,7 +258,7 @@ fn lz4_checksums_and_sizes_are_believed_only_if_they_are_true() {
 }
 
 #[test]
-fn lz4_blocks_stay_inside_their_frame() {
+fn lz4_rejects_out_of_bounds_matches_and_literals() {
     // No literals, then a 19-byte match at distance 1, before any output exists.
     let before_the_start = [0x0f, 1, 0, 0];
     // One literal, then a match at distance 2.
@@ -280,7 +281,7 @@ fn lz4_blocks_stay_inside_their_frame() {
 }
 
 #[test]
-fn we_read_lz4_like_the_library_does() {
+fn lz4_decoding_matches_the_library() {
     use std::io::Read as _;
     for size in [0, 1, 70_000, 300_000] {
         let input = text(size);
@@ -294,19 +295,19 @@ fn we_read_lz4_like_the_library_does() {
 }
 
 #[test]
-fn zstd_windows_above_the_limit_are_refused() {
+fn zstd_rejects_windows_above_the_limit() {
     // Window log 23 is 8 MiB and 24 is 16 MiB. The frame has a single one-byte raw block.
     let frame =
         |window_log: u8| [0x28, 0xb5, 0x2f, 0xfd, 0x00, (window_log - 10) << 3, 0x09, 0, 0, b'x'];
     assert_eq!(decompress(Compression::Zstd, &frame(23), 100).unwrap(), b"x");
     for window_log in [24, 27, 31] {
-        let refused = Err(DecompressError::Unsupported("a zstd window above 8 MiB"));
-        assert_eq!(decompress(Compression::Zstd, &frame(window_log), 100), refused);
+        let rejected = Err(DecompressError::Unsupported("a zstd window above 8 MiB"));
+        assert_eq!(decompress(Compression::Zstd, &frame(window_log), 100), rejected);
     }
 }
 
 #[test]
-fn streams_in_a_row_are_one_where_java_reads_them_so() {
+fn concatenated_gzip_and_zstd_streams_decode_as_one() {
     for codec in [Compression::Gzip, Compression::Zstd] {
         let both = [packed(codec, b"first "), packed(codec, b"second")].concat();
         assert_eq!(decompress(codec, &both, 100).unwrap(), b"first second", "{codec:?}");
@@ -316,7 +317,7 @@ fn streams_in_a_row_are_one_where_java_reads_them_so() {
 }
 
 #[test]
-fn nothing_is_not_a_stream() {
+fn empty_input_is_rejected_by_every_codec() {
     for codec in CODECS {
         assert!(decompress(codec, &[], 100).is_err(), "{codec:?}");
     }
@@ -324,7 +325,7 @@ fn nothing_is_not_a_stream() {
 }
 
 #[test]
-fn the_limit_grows_with_the_input_and_ends() {
+fn output_limit_grows_with_input_up_to_the_cap() {
     let cases = [
         (0, 1 << 20),
         (1, (1 << 20) + 100),
@@ -337,7 +338,7 @@ fn the_limit_grows_with_the_input_and_ends() {
 }
 
 #[test]
-fn errors_have_kafkas_codes() {
+fn errors_map_to_kafka_error_codes() {
     let too_large = DecompressError::TooLarge { limit_bytes: 1 };
     assert_eq!(too_large.code(), ErrorCode::MessageTooLarge);
     for error in [
@@ -352,7 +353,7 @@ fn errors_have_kafkas_codes() {
 
 proptest! {
     #[test]
-    fn garbage_stays_below_the_limit(
+    fn random_input_never_exceeds_the_output_limit(
         bytes in proptest::collection::vec(any::<u8>(), 0..600), limit in 0_usize..2_000,
     ) {
         for codec in CODECS {
@@ -365,7 +366,7 @@ proptest! {
     }
 
     #[test]
-    fn changed_streams_never_panic_nor_pass_the_limit(
+    fn mutated_streams_never_panic_or_exceed_the_limit(
         size in 0_usize..3_000, at: prop::sample::Index, to: u8, codec in 0_usize..4,
     ) {
         let codec = CODECS[codec];

@@ -21,7 +21,7 @@ fn copied(field: Option<&Vec<u8>>) -> Option<Bytes> {
     field.map(|bytes| Bytes::copy_from_slice(bytes))
 }
 
-fn oracle_record(made: &Made, index: usize, stamp: ProducerStamp) -> oracle::Record {
+fn oracle_record(made: &TestRecord, index: usize, stamp: ProducerStamp) -> oracle::Record {
     let at = i32::try_from(index).unwrap();
     let mut record = oracle::Record {
         transactional: true,
@@ -45,7 +45,7 @@ fn oracle_record(made: &Made, index: usize, stamp: ProducerStamp) -> oracle::Rec
 }
 
 /// Removes duplicate header keys, because the oracle stores headers in a map.
-fn with_unique_headers(mut made: Vec<Made>) -> Vec<Made> {
+fn with_unique_headers(mut made: Vec<TestRecord>) -> Vec<TestRecord> {
     for record in &mut made {
         record.headers.sort();
         record.headers.dedup_by(|a, b| a.0 == b.0);
@@ -62,14 +62,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn the_oracle_reads_what_we_write(
-        codec in codec(), made in proptest::collection::vec(made(), 1..20),
+    fn oracle_decodes_our_batches(
+        codec in codec(), made in proptest::collection::vec(arbitrary_record(), 1..20),
     ) {
         let made = with_unique_headers(made);
-        let mut builder = build_made(codec, &made);
+        let mut builder = build_batch(codec, &made);
         let stamp = stamp();
         builder.set_producer(stamp.id, stamp.epoch, 1_000).set_transactional();
-        builder.set_place(Offset::ZERO, epoch(4));
+        builder.set_offset_and_epoch(Offset::ZERO, epoch(4));
         let mut bytes = Bytes::from(bytes_of(&builder));
         let read = oracle::RecordBatchDecoder::decode(&mut bytes).unwrap();
         prop_assert!(bytes.is_empty());
@@ -80,8 +80,8 @@ proptest! {
     }
 
     #[test]
-    fn we_read_what_the_oracle_writes(
-        codec in codec(), made in proptest::collection::vec(made(), 1..20),
+    fn oracle_batches_are_decoded(
+        codec in codec(), made in proptest::collection::vec(arbitrary_record(), 1..20),
     ) {
         let made = with_unique_headers(made);
         let records: Vec<_> =
@@ -94,21 +94,21 @@ proptest! {
         let batch = RawBatch(&bytes).check_produced().unwrap();
         prop_assert_eq!(batch.compression(), codec);
         prop_assert_eq!(batch.header().leader_epoch(), 4);
-        let its_stamp = batch.producer().unwrap();
-        prop_assert_eq!((its_stamp.id, its_stamp.epoch), (stamp().id, stamp().epoch));
-        prop_assert_eq!(its_stamp.base_sequence, Some(1_000));
+        let decoded_stamp = batch.producer().unwrap();
+        prop_assert_eq!((decoded_stamp.id, decoded_stamp.epoch), (stamp().id, stamp().epoch));
+        prop_assert_eq!(decoded_stamp.base_sequence, Some(1_000));
         let limit = compress::output_limit(batch.record_bytes().len());
         let section = compress::decompress(codec, batch.record_bytes(), limit).unwrap();
         let walk = batch.walk_decompressed(&section).unwrap();
         prop_assert_eq!(walk.max_timestamp, made.iter().map(|it| it.timestamp).max().unwrap());
 
         // Re-encoding with `BatchBuilder` must produce the same record bytes.
-        let mut again = build_made(Compression::None, &made);
-        again.set_producer(stamp().id, stamp().epoch, 1_000).set_transactional();
-        let again = bytes_of(&again);
-        let base = RawBatch(&again).check().unwrap().header().base_timestamp();
+        let mut reencoded = build_batch(Compression::None, &made);
+        reencoded.set_producer(stamp().id, stamp().epoch, 1_000).set_transactional();
+        let reencoded = bytes_of(&reencoded);
+        let base = RawBatch(&reencoded).check().unwrap().header().base_timestamp();
         if base == batch.header().base_timestamp() {
-            prop_assert_eq!(&again[HEADER_BYTES..], &section[..]);
+            prop_assert_eq!(&reencoded[HEADER_BYTES..], &section[..]);
         }
         for (record, made) in Records::new(batch.header(), &section).zip(&made) {
             let record = record.unwrap();

@@ -6,7 +6,7 @@ use crate::kafka::streams_group_heartbeat::StreamsTopology;
 use crate::sample::Sampler;
 
 #[test]
-fn an_offset_is_written_as_kafka_writes_it() {
+fn offset_commit_encoding_matches_kafka() {
     let mut key = Vec::new();
     let names = GroupKey::Offset { group: "g", topic: "orders", partition: 3 };
     names.encode(&mut key).expect("short names");
@@ -29,7 +29,7 @@ fn an_offset_is_written_as_kafka_writes_it() {
 }
 
 #[test]
-fn an_offset_that_is_to_be_forgotten_says_when() {
+fn offset_with_expiration_is_written_in_version_1() {
     let committed = OffsetCommitValue { expire_timestamp: 9, ..OffsetCommitValue::default() };
     let mut value = Vec::new();
     committed.write_in(committed.version(), &mut value).expect("no metadata");
@@ -39,7 +39,7 @@ fn an_offset_that_is_to_be_forgotten_says_when() {
 }
 
 #[test]
-fn a_group_is_written_as_kafka_writes_it() {
+fn group_metadata_encoding_matches_kafka() {
     let mut value = Vec::new();
     GroupMetadataValue {
         protocol_type: "sr",
@@ -67,7 +67,7 @@ fn a_group_is_written_as_kafka_writes_it() {
 
 /// The expected bytes are Kafka 4.4's, for members of both protocols.
 #[test]
-fn a_member_is_written_as_kafka_writes_it() {
+fn member_metadata_encoding_matches_kafka() {
     let member = |classic_member_metadata| ConsumerGroupMemberMetadataValue {
         client_id: "c",
         client_host: "h",
@@ -94,7 +94,7 @@ fn a_member_is_written_as_kafka_writes_it() {
 }
 
 #[test]
-fn every_kind_of_key_is_read_back() {
+fn every_key_type_round_trips() {
     let (group, member) = ("g", "m");
     let keys = [
         GroupKey::Offset { group, topic: "t", partition: 1 },
@@ -163,7 +163,7 @@ fn check_as<T: GroupValue<'static> + PartialEq + std::fmt::Debug>(
 }
 
 #[test]
-fn every_value_is_read_back_in_every_version() {
+fn every_value_round_trips_in_every_version() {
     check_as(OffsetCommitValue::read);
     check_as(GroupMetadataValue::read);
     check_as(ConsumerGroupPartitionMetadataValue::read);
@@ -182,7 +182,7 @@ fn every_value_is_read_back_in_every_version() {
 }
 
 #[test]
-fn a_group_lives_where_javas_hash_puts_it() {
+fn coordinator_partition_matches_java_hash_code() {
     // group │ Java's hashCode │ partition of 50
     let cases = [
         ("", 0),
@@ -195,7 +195,7 @@ fn a_group_lives_where_javas_hash_puts_it() {
         ("😀", (55_357 * 31 + 56_832) % 50),
     ];
     for (group, expected) in cases {
-        assert_eq!(home_of(group, 50), expected, "{group:?}");
+        assert_eq!(coordinator_partition_for(group, 50), expected, "{group:?}");
     }
 }
 

@@ -5,7 +5,7 @@ use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 use super::*;
-use crate::frame::{self, Front};
+use crate::frame::{self, NextFrame};
 use crate::kafka::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::kafka::metadata::MetadataRequest;
 
@@ -20,7 +20,7 @@ fn known() -> impl Iterator<Item = (Api, theirs::ApiKey)> {
 }
 
 #[test]
-fn headers_are_the_oracles_for_every_api_and_version() {
+fn headers_match_the_oracle_for_every_api_and_version() {
     for (api, theirs_api) in known() {
         for number in api.served() {
             let version = api.version(number).expect("a served version");
@@ -58,7 +58,7 @@ fn headers_are_the_oracles_for_every_api_and_version() {
 }
 
 #[test]
-fn flexible_versions_begin_where_the_oracle_says() {
+fn first_flexible_versions_match_the_oracle() {
     for (api, theirs_api) in known() {
         for number in api.served() {
             let flexible = theirs_api.request_header_version(number) == 2;
@@ -84,7 +84,7 @@ fn the_table_is_in_order_and_serves_only_its_versions() {
 }
 
 #[test]
-fn a_header_that_cannot_be_served_says_why_and_keeps_the_correlation_id() {
+fn unsupported_header_error_keeps_the_correlation_id() {
     let head = |api_key: i16, api_version: i16| {
         let mut bytes = Vec::new();
         bytes.extend_from_slice(&api_key.to_be_bytes());
@@ -104,7 +104,7 @@ fn a_header_that_cannot_be_served_says_why_and_keeps_the_correlation_id() {
 }
 
 #[test]
-fn a_request_frame_is_cut_and_read_again() {
+fn request_frame_round_trips() {
     let version = Api::ApiVersions.newest();
     let header =
         RequestHeader { api: Api::ApiVersions, version, correlation_id: 3, client_id: None };
@@ -116,7 +116,9 @@ fn a_request_frame_is_cut_and_read_again() {
     let mut stream = Vec::new();
     header.encode_frame(&mut stream, &request).expect("encodable");
     header.encode_frame(&mut stream, &request).expect("encodable");
-    let Ok(Front::Frame { frame, rest }) = frame::front(&stream, 1000) else { panic!("a frame") };
+    let Ok(NextFrame::Frame { frame, rest }) = frame::split_frame(&stream, 1000) else {
+        panic!("a frame")
+    };
     assert_eq!(frame.len() + 4, rest.len());
     let mut from = Reader::request(frame);
     assert_eq!(RequestHeader::decode(&mut from), Ok(header));
@@ -125,16 +127,16 @@ fn a_request_frame_is_cut_and_read_again() {
 }
 
 #[test]
-fn a_frame_that_cannot_be_said_leaves_nothing_behind() {
+fn failed_frame_encoding_leaves_the_buffer_unchanged() {
     let mut into = b"before".to_vec();
     let version = Api::Metadata.version(0).expect("a served version");
     let header = RequestHeader { api: Api::Metadata, version, correlation_id: 3, client_id: None };
     let null = MetadataRequest { topics: None, ..Default::default() };
-    let refused = header.encode_frame(&mut into, &null);
-    assert_eq!(refused, Err(EncodeError::NullInVersion { field: "topics", version: 0 }));
+    let rejected = header.encode_frame(&mut into, &null);
+    assert_eq!(rejected, Err(EncodeError::NullInVersion { field: "topics", version: 0 }));
     assert_eq!(into, b"before");
     let written = ResponseFrame::write(&mut into, Api::Metadata, version, 3, &null);
-    assert_eq!(written, refused);
+    assert_eq!(written, rejected);
     assert_eq!(into, b"before");
     let frame = ResponseFrame::begin(&mut into, Api::Metadata, version, 3);
     frame.abandon(&mut into);
@@ -142,7 +144,7 @@ fn a_frame_that_cannot_be_said_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_response_frame_counts_what_travels_beside_it() {
+fn response_frame_length_includes_out_of_line_bytes() {
     let version = Api::Fetch.newest();
     let mut into = b"before".to_vec();
     let frame = ResponseFrame::begin(&mut into, Api::Fetch, version, 0x0102_0304);

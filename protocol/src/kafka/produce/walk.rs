@@ -109,10 +109,10 @@ impl<'a> ProduceWalk<'a> {
         let mut from = self.topics.clone();
         let last = self.topic_count.wrapping_sub(1);
         // `new` has validated the bytes, so the iteration never ends early.
-        (0..self.topic_count).map_while(move |place| {
+        (0..self.topic_count).map_while(move |index| {
             let topic = TopicWalk::head(&mut from, version).ok()?;
             // Skip to the next topic, if any.
-            if place < last {
+            if index < last {
                 for _ in 0..topic.partition_count {
                     PartitionWalk::read(&mut from, version).ok()?;
                 }
@@ -138,8 +138,8 @@ impl<'a> TopicWalk<'a> {
         } else {
             ("", Wire::decode(from, version)?)
         };
-        let least = PartitionWalk::min_bytes(version);
-        let partition_count = count(from, version, Cap::Partitions, least)?;
+        let min_partition_bytes = PartitionWalk::min_bytes(version);
+        let partition_count = count(from, version, Cap::Partitions, min_partition_bytes)?;
         Ok(Self { name, topic_id, partition_count, version, partitions: from.clone() })
     }
 

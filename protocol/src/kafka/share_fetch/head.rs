@@ -73,7 +73,7 @@ mod tests {
     use crate::kafka::Api;
 
     #[test]
-    fn joined_with_the_records_it_is_the_declared_response() {
+    fn spliced_output_equals_the_encoded_response() {
         let data = |partition_index, records: &'static [u8]| SharePartitionData {
             partition_index,
             error_code: ErrorCode::NotLeaderOrFollower,

@@ -41,22 +41,22 @@ struct Definition {
     /// Whether the newest version is unstable, in which case brokers do not offer it.
     #[serde(default)]
     latest_version_unstable: bool,
-    fields: Vec<Defined>,
+    fields: Vec<FieldDefinition>,
     #[serde(default)]
-    common_structs: Vec<Common>,
+    common_structs: Vec<CommonStruct>,
 }
 
 /// A structure that several fields use.
 #[derive(Deserialize)]
-struct Common {
+struct CommonStruct {
     name: String,
-    fields: Vec<Defined>,
+    fields: Vec<FieldDefinition>,
 }
 
 /// A field as Kafka defines it.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Defined {
+struct FieldDefinition {
     name: String,
     #[serde(rename = "type")]
     kind: String,
@@ -87,8 +87,8 @@ impl Definition {
     fn read(text: &str) -> Self {
         let without_comment = |line: &'_ str| -> String {
             let mut quotes = 0;
-            let end = line.char_indices().find(|&(at, letter)| {
-                quotes += usize::from(letter == '"');
+            let end = line.char_indices().find(|&(at, ch)| {
+                quotes += usize::from(ch == '"');
                 quotes % 2 == 0 && line[at..].starts_with("//")
             });
             line[..end.map_or(line.len(), |(at, _)| at)].to_owned()
@@ -115,12 +115,18 @@ impl Definition {
         text
     }
 
-    fn describe_fields(&self, fields: &[Defined], version: i16, inside: &str, text: &mut String) {
-        let tag = |field: &Defined| {
+    fn describe_fields(
+        &self,
+        fields: &[FieldDefinition],
+        version: i16,
+        prefix: &str,
+        text: &mut String,
+    ) {
+        let tag = |field: &FieldDefinition| {
             let tagged = field.tagged_versions.as_deref().map(versions);
             field.tag.filter(|_| tagged.is_some_and(|tagged| tagged.contains(&version)))
         };
-        let mut carried: Vec<&Defined> =
+        let mut carried: Vec<&FieldDefinition> =
             fields.iter().filter(|field| field.versions().contains(&version)).collect();
         // Fields without a tag come first; the sort keeps their order.
         carried.sort_by_key(|field| tag(field));
@@ -143,51 +149,53 @@ impl Definition {
                 tag: tag(field),
                 default: field.default_bytes(nested.is_some()),
             };
-            line.write(inside, text);
+            line.write(prefix, text);
             if let Some(nested) = nested {
-                let inside = format!("{inside}{}.", plain(&field.name));
-                self.describe_fields(nested, version, &inside, text);
+                let prefix = format!("{prefix}{}.", plain(&field.name));
+                self.describe_fields(nested, version, &prefix, text);
             }
         }
     }
 }
 
-impl Defined {
+impl FieldDefinition {
     /// Returns the versions that include this field.
     fn versions(&self) -> RangeInclusive<i16> {
-        let said = self.versions.as_ref().or(self.tagged_versions.as_ref());
-        versions(said.expect("a field of some version"))
+        let specified = self.versions.as_ref().or(self.tagged_versions.as_ref());
+        versions(specified.expect("a field of some version"))
     }
 
     /// Returns the default value in non-flexible encoding; empty for a structure.
     fn default_bytes(&self, is_struct: bool) -> Vec<u8> {
-        let said = match &self.default {
+        let specified = match &self.default {
             None => "",
             Some(serde_json::Value::String(text)) => text,
             Some(value) => &value.to_string(),
         };
-        let number = || match said.strip_prefix("0x") {
+        let number = || match specified.strip_prefix("0x") {
             Some(digits) => i64::from_str_radix(digits, 16).expect("a number"),
-            None if said.is_empty() => 0,
-            None => said.parse().expect("a number"),
+            None if specified.is_empty() => 0,
+            None => specified.parse().expect("a number"),
         };
         let bytes = number_of_bytes(&self.kind);
         match self.kind.as_str() {
-            "string" if said == "null" => vec![0xff; 2],
-            "string" => {
-                [&u16::try_from(said.len()).expect("short").to_be_bytes(), said.as_bytes()].concat()
-            }
+            "string" if specified == "null" => vec![0xff; 2],
+            "string" => [
+                &u16::try_from(specified.len()).expect("short").to_be_bytes(),
+                specified.as_bytes(),
+            ]
+            .concat(),
             _ if is_struct && !self.kind.starts_with("[]") => {
-                if said == "null" {
+                if specified == "null" {
                     vec![0xff]
                 } else {
                     Vec::new()
                 }
             }
-            "bytes" | "records" => vec![if said == "null" { 0xff } else { 0 }; 4],
-            list if list.starts_with("[]") => vec![if said == "null" { 0xff } else { 0 }; 4],
+            "bytes" | "records" => vec![if specified == "null" { 0xff } else { 0 }; 4],
+            list if list.starts_with("[]") => vec![if specified == "null" { 0xff } else { 0 }; 4],
             "uuid" => vec![0; 16],
-            "bool" => vec![u8::from(said == "true")],
+            "bool" => vec![u8::from(specified == "true")],
             _ => number().to_be_bytes()[8 - bytes..].to_vec(),
         }
     }
@@ -211,9 +219,9 @@ struct Line<'a> {
 }
 
 impl Line<'_> {
-    fn write(&self, inside: &str, text: &mut String) {
+    fn write(&self, prefix: &str, text: &mut String) {
         let list = if self.is_array { "[]" } else { "" };
-        write!(text, "{inside}{}: {list}{}", plain(self.name), self.kind).expect("memory");
+        write!(text, "{prefix}{}: {list}{}", plain(self.name), self.kind).expect("memory");
         if self.is_nullable {
             text.push_str(" or null");
         }
@@ -239,7 +247,7 @@ fn plain(name: &str) -> String {
 const OWN_TAGS: u32 = 10_000;
 
 /// The same lines as [`Definition::describe`], from our declaration.
-fn describe(fields: &[Field], version: i16, inside: &str, text: &mut String) {
+fn describe(fields: &[Field], version: i16, prefix: &str, text: &mut String) {
     let is_kafkas = |field: &&Field| field.tag.is_none_or(|tag| tag < OWN_TAGS);
     for field in fields.iter().filter(is_kafkas).filter(|it| it.versions.contains(&version)) {
         let (shape, may_be_null) = match &field.shape {
@@ -265,15 +273,15 @@ fn describe(fields: &[Field], version: i16, inside: &str, text: &mut String) {
             tag: field.tag,
             default: field.default.clone(),
         };
-        line.write(inside, text);
+        line.write(prefix, text);
         if let Some(nested) = nested {
-            describe(nested, version, &format!("{inside}{}.", plain(field.name)), text);
+            describe(nested, version, &format!("{prefix}{}.", plain(field.name)), text);
         }
     }
 }
 
 /// One of our `message!` declarations.
-struct Ours {
+struct Declaration {
     name: String,
     api_key: Option<i16>,
     shape: Shape,
@@ -281,7 +289,7 @@ struct Ours {
     first_flexible: i16,
 }
 
-impl Ours {
+impl Declaration {
     /// Describes a message that belongs to no API. `newest` is its newest supported version.
     fn other<'a, T: Wire<'a>>(name: &str, newest: i16, first_flexible: i16) -> Self {
         let (name, shape) = (name.to_owned(), T::shape());
@@ -316,8 +324,8 @@ impl Ours {
 }
 
 /// Everything that `message!` declares.
-fn declared() -> Vec<Ours> {
-    let api = |(api, what, shape): (Api, &str, Shape)| Ours {
+fn declared() -> Vec<Declaration> {
+    let api = |(api, what, shape): (Api, &str, Shape)| Declaration {
         name: format!("{api}{what}"),
         api_key: Some(api.key()),
         shape,
@@ -327,55 +335,59 @@ fn declared() -> Vec<Ours> {
     let both = |&api: &Api| {
         [(api, "Request", AnyRequest::shape(api)), (api, "Response", AnyResponse::shape(api))]
     };
-    let mut all: Vec<Ours> = Api::ALL.iter().flat_map(both).map(api).collect();
+    let mut all: Vec<Declaration> = Api::ALL.iter().flat_map(both).map(api).collect();
     all.extend([
-        Ours::other::<ConsumerProtocolSubscription<'_>>(
+        Declaration::other::<ConsumerProtocolSubscription<'_>>(
             "ConsumerProtocolSubscription",
             NEWEST,
             i16::MAX,
         ),
-        Ours::other::<ConsumerProtocolAssignment<'_>>(
+        Declaration::other::<ConsumerProtocolAssignment<'_>>(
             "ConsumerProtocolAssignment",
             NEWEST,
             i16::MAX,
         ),
-        Ours::value::<OffsetCommitValue<'_>>("OffsetCommitValue"),
-        Ours::value::<GroupMetadataValue<'_>>("GroupMetadataValue"),
-        Ours::value::<ConsumerGroupMetadataValue>("ConsumerGroupMetadataValue"),
-        Ours::value::<ConsumerGroupPartitionMetadataValue<'_>>(
+        Declaration::value::<OffsetCommitValue<'_>>("OffsetCommitValue"),
+        Declaration::value::<GroupMetadataValue<'_>>("GroupMetadataValue"),
+        Declaration::value::<ConsumerGroupMetadataValue>("ConsumerGroupMetadataValue"),
+        Declaration::value::<ConsumerGroupPartitionMetadataValue<'_>>(
             "ConsumerGroupPartitionMetadataValue",
         ),
-        Ours::value::<ConsumerGroupMemberMetadataValue<'_>>("ConsumerGroupMemberMetadataValue"),
-        Ours::value::<ConsumerGroupTargetAssignmentMetadataValue>(
+        Declaration::value::<ConsumerGroupMemberMetadataValue<'_>>(
+            "ConsumerGroupMemberMetadataValue",
+        ),
+        Declaration::value::<ConsumerGroupTargetAssignmentMetadataValue>(
             "ConsumerGroupTargetAssignmentMetadataValue",
         ),
-        Ours::value::<ConsumerGroupTargetAssignmentMemberValue>(
+        Declaration::value::<ConsumerGroupTargetAssignmentMemberValue>(
             "ConsumerGroupTargetAssignmentMemberValue",
         ),
-        Ours::value::<ConsumerGroupCurrentMemberAssignmentValue>(
+        Declaration::value::<ConsumerGroupCurrentMemberAssignmentValue>(
             "ConsumerGroupCurrentMemberAssignmentValue",
         ),
-        Ours::value::<ConsumerGroupRegularExpressionValue<'_>>(
+        Declaration::value::<ConsumerGroupRegularExpressionValue<'_>>(
             "ConsumerGroupRegularExpressionValue",
         ),
-        Ours::value::<TransactionLogValue<'_>>("TransactionLogValue"),
-        Ours::value::<ShareGroupMetadataValue>("ShareGroupMetadataValue"),
-        Ours::value::<ShareGroupStatePartitionMetadataValue<'_>>(
+        Declaration::value::<TransactionLogValue<'_>>("TransactionLogValue"),
+        Declaration::value::<ShareGroupMetadataValue>("ShareGroupMetadataValue"),
+        Declaration::value::<ShareGroupStatePartitionMetadataValue<'_>>(
             "ShareGroupStatePartitionMetadataValue",
         ),
-        Ours::value::<ShareSnapshotValue>("ShareSnapshotValue"),
-        Ours::value::<StreamsGroupMetadataValue<'_>>("StreamsGroupMetadataValue"),
-        Ours::value::<StreamsGroupMemberMetadataValue<'_>>("StreamsGroupMemberMetadataValue"),
-        Ours::value::<StreamsGroupTargetAssignmentMetadataValue>(
+        Declaration::value::<ShareSnapshotValue>("ShareSnapshotValue"),
+        Declaration::value::<StreamsGroupMetadataValue<'_>>("StreamsGroupMetadataValue"),
+        Declaration::value::<StreamsGroupMemberMetadataValue<'_>>(
+            "StreamsGroupMemberMetadataValue",
+        ),
+        Declaration::value::<StreamsGroupTargetAssignmentMetadataValue>(
             "StreamsGroupTargetAssignmentMetadataValue",
         ),
-        Ours::value::<StreamsGroupTargetAssignmentMemberValue<'_>>(
+        Declaration::value::<StreamsGroupTargetAssignmentMemberValue<'_>>(
             "StreamsGroupTargetAssignmentMemberValue",
         ),
-        Ours::value::<StreamsGroupCurrentMemberAssignmentValue<'_>>(
+        Declaration::value::<StreamsGroupCurrentMemberAssignmentValue<'_>>(
             "StreamsGroupCurrentMemberAssignmentValue",
         ),
-        Ours::value::<StreamsTopology<'_>>("StreamsGroupTopologyValue"),
+        Declaration::value::<StreamsTopology<'_>>("StreamsGroupTopologyValue"),
     ]);
     all
 }
@@ -435,7 +447,7 @@ crate::message! {
 }
 
 #[test]
-fn an_error_in_a_declaration_is_seen() {
+fn declaration_errors_are_detected() {
     const DEFINITION: &str = r#"{
         // As Kafka writes them.
         "validVersions": "0-2", "flexibleVersions": "2+", "fields": [
@@ -444,11 +456,11 @@ fn an_error_in_a_declaration_is_seen() {
             { "name": "Epoch", "type": "int64", "versions": "2+", "taggedVersions": "2+", "tag": 0, "default": -1 },
             { "name": "Parts", "type": "[]Part", "versions": "1-2", "fields": [
                 { "name": "Index", "type": "int16", "versions": "0+" } ] } ] }"#;
-    let ours = Ours::other::<Planted<'_>>("Planted", 2, 2);
+    let ours = Declaration::other::<Planted<'_>>("Planted", 2, 2);
     let difference = |definition: &str| ours.difference(&Definition::read(definition));
     assert_eq!(difference(DEFINITION), None);
     // (original text, replacement, first version that must differ)
-    for (said, instead, version) in [
+    for (specified, instead, version) in [
         ("Count", "Number", 0),
         ("int32", "int64", 0),
         ("\"-1\"", "\"0\"", 0),
@@ -467,16 +479,19 @@ fn an_error_in_a_declaration_is_seen() {
             2,
         ),
     ] {
-        assert!(DEFINITION.contains(said), "{said}");
-        let seen = difference(&DEFINITION.replacen(said, instead, 1));
+        assert!(DEFINITION.contains(specified), "{specified}");
+        let seen = difference(&DEFINITION.replacen(specified, instead, 1));
         let expected = format!("Planted v{version}\n");
-        assert!(seen.is_some_and(|seen| seen.starts_with(&expected)), "{said} as {instead}");
+        assert!(seen.is_some_and(|seen| seen.starts_with(&expected)), "{specified} as {instead}");
     }
     // Version ranges are compared before fields.
-    for (said, instead) in
+    for (specified, instead) in
         [("\"0-2\"", "\"0-3\""), ("\"flexibleVersions\": \"2+\"", "\"flexibleVersions\": \"1+\"")]
     {
-        let seen = difference(&DEFINITION.replacen(said, instead, 1));
-        assert!(seen.is_some_and(|seen| seen.contains("flexible from")), "{said} as {instead}");
+        let seen = difference(&DEFINITION.replacen(specified, instead, 1));
+        assert!(
+            seen.is_some_and(|seen| seen.contains("flexible from")),
+            "{specified} as {instead}"
+        );
     }
 }

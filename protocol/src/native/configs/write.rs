@@ -2,11 +2,11 @@
 
 use flatbuffers::WIPOffset;
 
-use super::{Change, Changes, Described, Query, generated};
+use super::{Change, Changes, ConfigQuery, ResourceConfigs, generated};
 use crate::native::encoder::Builder;
 
 pub(super) fn query<'b>(
-    it: &Query<'_>,
+    it: &ConfigQuery<'_>,
     builder: &mut Builder,
 ) -> WIPOffset<generated::ConfigResource<'b>> {
     let (type_, name) = it.resource.parts();
@@ -20,7 +20,7 @@ pub(super) fn query<'b>(
 }
 
 pub(super) fn described<'b>(
-    it: &Described<'_>,
+    it: &ResourceConfigs<'_>,
     builder: &mut Builder,
 ) -> WIPOffset<generated::ConfigsOf<'b>> {
     let (type_, name) = it.resource.parts();

@@ -2,11 +2,11 @@
 
 use flatbuffers::WIPOffset;
 
-use super::{Answer, Broker, Kind, Topic, generated, uuid};
+use super::{Broker, Kind, MetadataResponse, Topic, generated, uuid};
 use crate::native::encoder::{Builder, Encoder};
 use crate::native::frame::FrameError;
 
-impl Answer<'_> {
+impl MetadataResponse<'_> {
     /// Encodes the response, which has no payload.
     ///
     /// # Errors
@@ -26,7 +26,7 @@ impl Answer<'_> {
         if let Some(replicas) = most.filter(|it| *it > usize::from(u8::MAX)) {
             return Err(FrameError::TooLarge { bytes: replicas });
         }
-        encoder.answer(Kind::Metadata, correlation, 0, |builder| {
+        encoder.response(Kind::Metadata, correlation, 0, |builder| {
             let brokers: Vec<_> = self.brokers.iter().map(|it| broker(it, builder)).collect();
             let topics: Vec<_> = self.topics.iter().map(|it| topic(it, builder)).collect();
             let fields = generated::MetadataAnswerArgs {

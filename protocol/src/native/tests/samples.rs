@@ -5,15 +5,15 @@ use crate::BrokerState;
 
 mod quorums;
 
-use quorums::{GREETING, PIECE, PIECE_ANSWER, QUORUM, QUORUM_ANSWER, RAFT};
+use quorums::{GREETING, PIECE, PIECE_RESPONSE, QUORUM, QUORUM_RESPONSE, RAFT};
 
 /// A sample's name, a function that encodes it, and a function that checks the decoded frame.
 pub(super) type Sample = (&'static str, fn(&mut Encoder) -> Vec<u8>, fn(&Frame<'_>));
 
 pub(super) const BATCHES: &[&[u8]] = &[b"first batch", b"second"];
-pub(super) const ENTRIES: &[produce::Entry] = &[
-    produce::Entry { partition: partition(1, 0), batch_bytes: 11 },
-    produce::Entry { partition: partition(2, 7), batch_bytes: 6 },
+pub(super) const ENTRIES: &[produce::ProduceEntry] = &[
+    produce::ProduceEntry { partition: partition(1, 0), batch_bytes: 11 },
+    produce::ProduceEntry { partition: partition(2, 7), batch_bytes: 6 },
 ];
 
 pub(super) const fn topic(number: u8) -> TopicId {
@@ -30,38 +30,38 @@ const fn partition(number: u8, index: i32) -> TopicPartition {
 }
 
 /// Concatenates a frame's head and payload.
-pub(super) fn whole(head: Result<&[u8], FrameError>, payload: &[&[u8]]) -> Vec<u8> {
+pub(super) fn frame_bytes(head: Result<&[u8], FrameError>, payload: &[&[u8]]) -> Vec<u8> {
     [head.unwrap(), &payload.concat()].concat()
 }
 
 pub(super) const SAMPLES: &[Sample] = &[
     (
         "error",
-        |e| whole(REFUSAL.encode(7, e), &[]),
+        |e| frame_bytes(ERROR_RESPONSE.encode(7, e), &[]),
         |frame| {
-            assert_eq!(Refusal::read(frame), Ok(Some(REFUSAL)));
+            assert_eq!(ErrorResponse::read(frame), Ok(Some(ERROR_RESPONSE)));
             assert_eq!(frame.correlation(), 7);
         },
     ),
     (
         "hello_request",
-        |e| whole(HELLO.encode(0, e), &[]),
+        |e| frame_bytes(HANDSHAKE.encode(0, e), &[]),
         |frame| {
-            assert_eq!(hello::Request::read(frame), Ok(HELLO));
+            assert_eq!(handshake::HandshakeRequest::read(frame), Ok(HANDSHAKE));
         },
     ),
     (
         "hello_answer",
-        |e| whole(HELLO_ANSWER.encode(0, e), &[]),
+        |e| frame_bytes(HANDSHAKE_RESPONSE.encode(0, e), &[]),
         |frame| {
-            assert_eq!(hello::Answer::read(frame), Ok(HELLO_ANSWER));
+            assert_eq!(handshake::HandshakeResponse::read(frame), Ok(HANDSHAKE_RESPONSE));
         },
     ),
     (
         "metadata_request",
-        |e| whole(METADATA.encode(u64::MAX, e), &[]),
+        |e| frame_bytes(METADATA.encode(u64::MAX, e), &[]),
         |frame| {
-            let request = metadata::RequestView::read(frame).unwrap();
+            let request = metadata::MetadataRequestView::read(frame).unwrap();
             assert_eq!(request.topics().collect::<Vec<_>>(), METADATA.topics);
             assert!(request.create() && request.partitions() && !request.all());
             assert_eq!(request.after(), "");
@@ -69,20 +69,24 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "metadata_list_request",
-        |e| whole(metadata::Request::list("m").encode(1, e), &[]),
+        |e| frame_bytes(metadata::MetadataRequest::list("m").encode(1, e), &[]),
         |frame| {
-            let request = metadata::RequestView::read(frame).unwrap();
+            let request = metadata::MetadataRequestView::read(frame).unwrap();
             assert_eq!(request.topics().len(), 0);
             assert!(request.all() && !request.partitions() && !request.create());
             assert_eq!(request.after(), "m");
         },
     ),
-    ("metadata_answer", |e| whole(METADATA_ANSWER.encode(7, e), &[]), metadata_answer),
+    (
+        "metadata_answer",
+        |e| frame_bytes(METADATA_RESPONSE.encode(7, e), &[]),
+        check_metadata_response,
+    ),
     (
         "produce_request",
-        |e| whole(PRODUCE.encode(7, e), BATCHES),
+        |e| frame_bytes(PRODUCE.encode(7, e), BATCHES),
         |frame| {
-            let request = produce::RequestView::read(frame).unwrap();
+            let request = produce::ProduceRequestView::read(frame).unwrap();
             assert_eq!((request.acks(), request.timeout_ms()), (1, 1_500));
             assert_eq!((request.transactional_id(), request.len()), (Some("txn"), 2));
             let batches: Vec<_> = request.batches().collect();
@@ -92,18 +96,18 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "produce_answer",
-        |e| whole(PRODUCE_ANSWER.encode(7, e), &[]),
+        |e| frame_bytes(PRODUCE_RESPONSE.encode(7, e), &[]),
         |frame| {
-            let answer = produce::AnswerView::read(frame).unwrap();
-            assert_eq!(answer.outcomes().collect::<Vec<_>>(), PRODUCE_ANSWER.outcomes);
-            assert_eq!(answer.problems().collect::<Vec<_>>(), PRODUCE_ANSWER.problems);
+            let response = produce::ProduceResponseView::read(frame).unwrap();
+            assert_eq!(response.outcomes().collect::<Vec<_>>(), PRODUCE_RESPONSE.outcomes);
+            assert_eq!(response.problems().collect::<Vec<_>>(), PRODUCE_RESPONSE.problems);
         },
     ),
     (
         "fetch_request",
-        |e| whole(FETCH.encode(7, e), &[]),
+        |e| frame_bytes(FETCH.encode(7, e), &[]),
         |frame| {
-            let request = fetch::RequestView::read(frame).unwrap();
+            let request = fetch::FetchRequestView::read(frame).unwrap();
             assert_eq!((request.wait_ms_max(), request.bytes_min()), (500, 1));
             assert_eq!((request.bytes_max(), request.read_committed()), (1 << 20, true));
             assert_eq!(request.rack(), "a");
@@ -112,9 +116,9 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "replica_fetch_request",
-        |e| whole(REPLICA_FETCH.encode(7, e), &[]),
+        |e| frame_bytes(REPLICA_FETCH.encode(7, e), &[]),
         |frame| {
-            let request = replica::RequestView::read(frame).unwrap();
+            let request = replica::ReplicaFetchRequestView::read(frame).unwrap();
             assert_eq!((request.broker(), request.broker_epoch()), (3, 1 << 40));
             assert_eq!((request.wait_ms(), request.bytes_max()), (Some(500), 1 << 20));
             assert_eq!(request.entries().collect::<Vec<_>>(), REPLICA_FETCH.entries);
@@ -123,64 +127,69 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "replica_fetch_note",
-        |e| whole(replica::Request { wait_ms: None, ..REPLICA_FETCH }.encode(7, e), &[]),
-        |frame| assert_eq!(replica::RequestView::read(frame).unwrap().wait_ms(), None),
+        |e| {
+            frame_bytes(
+                replica::ReplicaFetchRequest { wait_ms: None, ..REPLICA_FETCH }.encode(7, e),
+                &[],
+            )
+        },
+        |frame| assert_eq!(replica::ReplicaFetchRequestView::read(frame).unwrap().wait_ms(), None),
     ),
     (
         "replica_fetch_answer",
-        |e| whole(REPLICA_FETCH_ANSWER.encode(7, e), BATCHES),
+        |e| frame_bytes(REPLICA_FETCH_RESPONSE.encode(7, e), BATCHES),
         |frame| {
-            let answer = replica::AnswerView::read(frame).unwrap();
-            let (outcomes, batches): (Vec<_>, Vec<_>) = answer.outcomes().unzip();
-            assert_eq!(outcomes, REPLICA_FETCH_ANSWER.outcomes);
+            let response = replica::ReplicaFetchResponseView::read(frame).unwrap();
+            let (outcomes, batches): (Vec<_>, Vec<_>) = response.outcomes().unzip();
+            assert_eq!(outcomes, REPLICA_FETCH_RESPONSE.outcomes);
             assert_eq!(batches, [BATCHES[0], b"", BATCHES[1]]);
         },
     ),
     (
         "fetch_answer",
-        |e| whole(FETCH_ANSWER.encode(7, e), BATCHES),
+        |e| frame_bytes(FETCH_RESPONSE.encode(7, e), BATCHES),
         |frame| {
-            let answer = fetch::AnswerView::read(frame).unwrap();
-            let outcomes: Vec<_> = answer.outcomes().collect();
-            assert_eq!(outcomes[0], (FETCH_ANSWER.outcomes[0], &BATCHES.concat()[..]));
-            assert_eq!(outcomes[1], (FETCH_ANSWER.outcomes[1], &[][..]));
-            assert_eq!(answer.aborted().collect::<Vec<_>>(), FETCH_ANSWER.aborted);
+            let response = fetch::FetchResponseView::read(frame).unwrap();
+            let outcomes: Vec<_> = response.outcomes().collect();
+            assert_eq!(outcomes[0], (FETCH_RESPONSE.outcomes[0], &BATCHES.concat()[..]));
+            assert_eq!(outcomes[1], (FETCH_RESPONSE.outcomes[1], &[][..]));
+            assert_eq!(response.aborted().collect::<Vec<_>>(), FETCH_RESPONSE.aborted);
         },
     ),
     (
         "list_offsets_request",
-        |e| whole(LIST_OFFSETS.encode(7, e), &[]),
+        |e| frame_bytes(LIST_OFFSETS.encode(7, e), &[]),
         |frame| {
-            let request = offsets::RequestView::read(frame).unwrap();
+            let request = offsets::ListOffsetsRequestView::read(frame).unwrap();
             assert!(request.read_committed());
             assert_eq!(request.entries().collect::<Vec<_>>(), LIST_OFFSETS.entries);
         },
     ),
     (
         "list_offsets_answer",
-        |e| whole(LIST_OFFSETS_ANSWER.encode(7, e), &[]),
+        |e| frame_bytes(LIST_OFFSETS_RESPONSE.encode(7, e), &[]),
         |frame| {
-            let answer = offsets::AnswerView::read(frame).unwrap();
-            assert_eq!(answer.outcomes().collect::<Vec<_>>(), LIST_OFFSETS_ANSWER.outcomes);
+            let response = offsets::ListOffsetsResponseView::read(frame).unwrap();
+            assert_eq!(response.outcomes().collect::<Vec<_>>(), LIST_OFFSETS_RESPONSE.outcomes);
         },
     ),
     (
         "init_producer_request",
-        |e| whole(INIT_PRODUCER.encode(7, e), &[]),
+        |e| frame_bytes(INIT_PRODUCER.encode(7, e), &[]),
         |frame| {
-            assert_eq!(producer::Request::read(frame), Ok(INIT_PRODUCER));
+            assert_eq!(producer::InitProducerRequest::read(frame), Ok(INIT_PRODUCER));
         },
     ),
     (
         "init_producer_answer",
-        |e| whole(IDENTITY.encode(7, e), &[]),
+        |e| frame_bytes(IDENTITY.encode(7, e), &[]),
         |frame| {
-            assert_eq!(producer::Answer::read(frame), Ok(IDENTITY));
+            assert_eq!(producer::InitProducerResponse::read(frame), Ok(IDENTITY));
         },
     ),
     (
         "delete_records_request",
-        |e| whole(DELETE_RECORDS.encode(7, e), &[]),
+        |e| frame_bytes(DELETE_RECORDS.encode(7, e), &[]),
         |frame| {
             let request = offsets::DeleteRecordsView::read(frame).unwrap();
             assert_eq!(request.timeout_ms(), 9);
@@ -189,7 +198,7 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "create_topics_request",
-        |e| whole(CREATE_TOPICS.encode(7, e), &[]),
+        |e| frame_bytes(CREATE_TOPICS.encode(7, e), &[]),
         |frame| {
             let request = topics::CreateTopicsView::read(frame).unwrap();
             assert_eq!((request.timeout_ms(), request.dry_run()), (11, true));
@@ -209,7 +218,7 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "delete_topics_request",
-        |e| whole(DELETE_TOPICS.encode(7, e), &[]),
+        |e| frame_bytes(DELETE_TOPICS.encode(7, e), &[]),
         |frame| {
             let request = topics::DeleteTopicsView::read(frame).unwrap();
             assert_eq!(request.timeout_ms(), 12);
@@ -218,7 +227,7 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "create_partitions_request",
-        |e| whole(CREATE_PARTITIONS.encode(7, e), &[]),
+        |e| frame_bytes(CREATE_PARTITIONS.encode(7, e), &[]),
         |frame| {
             let request = topics::CreatePartitionsView::read(frame).unwrap();
             assert_eq!((request.timeout_ms(), request.dry_run()), (13, false));
@@ -227,7 +236,7 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "describe_configs_request",
-        |e| whole(DESCRIBE_CONFIGS.encode(7, e), &[]),
+        |e| frame_bytes(DESCRIBE_CONFIGS.encode(7, e), &[]),
         |frame| {
             let request = configs::DescribeConfigsView::read(frame).unwrap();
             let resources: Vec<_> = request.resources().collect();
@@ -240,10 +249,10 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "describe_configs_answer",
-        |e| whole(DESCRIBED.encode(7, e), &[]),
+        |e| frame_bytes(DESCRIBED.encode(7, e), &[]),
         |frame| {
-            let answer = configs::DescribeAnswerView::read(frame).unwrap();
-            let resources: Vec<_> = answer.resources().collect();
+            let response = configs::DescribeConfigsResponseView::read(frame).unwrap();
+            let resources: Vec<_> = response.resources().collect();
             let expected = DESCRIBED.resources;
             assert_eq!(resources.len(), expected.len());
             for (resource, expected) in resources.iter().zip(expected) {
@@ -258,7 +267,7 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "alter_configs_request",
-        |e| whole(ALTER_CONFIGS.encode(7, e), &[]),
+        |e| frame_bytes(ALTER_CONFIGS.encode(7, e), &[]),
         |frame| {
             let request = configs::AlterConfigsView::read(frame).unwrap();
             assert!(!request.dry_run());
@@ -274,75 +283,78 @@ pub(super) const SAMPLES: &[Sample] = &[
     ("delete_records_answer", |e| write_outcomes(Kind::DeleteRecords, e), read_outcomes),
     (
         "heartbeat_request",
-        |e| whole(HEARTBEAT.encode(7, e), &[]),
+        |e| frame_bytes(HEARTBEAT.encode(7, e), &[]),
         |frame| assert_eq!(cluster::Heartbeat::read(frame), Ok(HEARTBEAT)),
     ),
     (
         "heartbeat_answer",
-        |e| whole(HEARTBEAT_ANSWER.encode(7, e), &[]),
-        |frame| assert_eq!(cluster::HeartbeatAnswer::read(frame), Ok(HEARTBEAT_ANSWER)),
+        |e| frame_bytes(HEARTBEAT_RESPONSE.encode(7, e), &[]),
+        |frame| assert_eq!(cluster::HeartbeatResponse::read(frame), Ok(HEARTBEAT_RESPONSE)),
     ),
     (
         "follow_request",
-        |e| whole(FOLLOW.encode(7, e), &[]),
-        |frame| assert_eq!(cluster::Follow::read(frame), Ok(FOLLOW)),
+        |e| frame_bytes(FOLLOW.encode(7, e), &[]),
+        |frame| assert_eq!(cluster::FollowRequest::read(frame), Ok(FOLLOW)),
     ),
     (
         "follow_snapshot_request",
-        |e| whole(cluster::Follow { part: Some((88, 3)), ..FOLLOW }.encode(7, e), &[]),
+        |e| frame_bytes(cluster::FollowRequest { part: Some((88, 3)), ..FOLLOW }.encode(7, e), &[]),
         |frame| {
             let part = Some((88, 3));
-            assert_eq!(cluster::Follow::read(frame), Ok(cluster::Follow { part, ..FOLLOW }));
+            assert_eq!(
+                cluster::FollowRequest::read(frame),
+                Ok(cluster::FollowRequest { part, ..FOLLOW })
+            );
         },
     ),
     (
         "follow_answer",
-        |e| whole(FOLLOWED.encode(17, 7, e), BATCHES),
+        |e| frame_bytes(FOLLOW_RESPONSE.encode(17, 7, e), BATCHES),
         |frame| {
-            assert_eq!(cluster::FollowAnswer::read(frame), Ok(FOLLOWED));
+            assert_eq!(cluster::FollowResponse::read(frame), Ok(FOLLOW_RESPONSE));
             assert_eq!(frame.payload(), BATCHES.concat());
         },
     ),
     (
         "follow_snapshot_answer",
-        |e| whole(SNAPSHOT_PART.encode(17, 7, e), BATCHES),
-        |frame| assert_eq!(cluster::FollowAnswer::read(frame), Ok(SNAPSHOT_PART)),
+        |e| frame_bytes(SNAPSHOT_PART.encode(17, 7, e), BATCHES),
+        |frame| assert_eq!(cluster::FollowResponse::read(frame), Ok(SNAPSHOT_PART)),
     ),
     (
         "decide_request",
-        |e| whole(DECIDE.encode(COMMAND.len(), 7, e), &[COMMAND]),
+        |e| frame_bytes(DECIDE.encode(COMMAND.len(), 7, e), &[COMMAND]),
         |frame| {
-            assert_eq!(cluster::Decide::read(frame), Ok(DECIDE));
+            assert_eq!(cluster::DecideRequest::read(frame), Ok(DECIDE));
             assert_eq!(frame.payload(), COMMAND);
         },
     ),
     (
         "decide_answer",
-        |e| whole(DECIDED.encode(2, 7, e), &[&[0, 6]]),
+        |e| frame_bytes(DECIDE_RESPONSE.encode(2, 7, e), &[&[0, 6]]),
         |frame| {
-            assert_eq!(cluster::DecideAnswer::read(frame), Ok(DECIDED));
+            assert_eq!(cluster::DecideResponse::read(frame), Ok(DECIDE_RESPONSE));
             assert_eq!(frame.payload(), [0, 6]);
         },
     ),
     (
         "kafka_request",
-        |e| whole(KAFKA_CALL.encode(4, 7, e), &[b"body"]),
+        |e| frame_bytes(KAFKA_CALL.encode(4, 7, e), &[b"body"]),
         |frame| {
-            assert_eq!(kafka_call::Call::read(frame), Ok(KAFKA_CALL));
+            assert_eq!(kafka_call::KafkaCallRequest::read(frame), Ok(KAFKA_CALL));
             assert_eq!(frame.payload(), b"body");
         },
     ),
     (
         "kafka_answer",
-        |e| whole(KAFKA_ANSWER.encode(4, 7, e), &[b"body"]),
+        |e| frame_bytes(KAFKA_RESPONSE.encode(4, 7, e), &[b"body"]),
         |frame| {
-            assert_eq!(kafka_call::Answer::read(frame), Ok(KAFKA_ANSWER));
+            assert_eq!(kafka_call::KafkaCallResponse::read(frame), Ok(KAFKA_RESPONSE));
             assert_eq!(frame.payload(), b"body");
         },
     ),
     (
         "raft_append",
-        |e| whole(RAFT.encode(e), &[b"data", b"more", b"who"]),
+        |e| frame_bytes(RAFT.encode(e), &[b"data", b"more", b"who"]),
         |frame| {
             let message = raft::MessageView::read(frame).unwrap();
             assert_eq!(message.fixed(), raft::Message { entries: &[], ..RAFT });
@@ -352,7 +364,7 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "raft_snapshot",
-        |e| whole(raft::Message { entries: &[], snapshot: SNAPSHOT, ..RAFT }.encode(e), &[]),
+        |e| frame_bytes(raft::Message { entries: &[], snapshot: SNAPSHOT, ..RAFT }.encode(e), &[]),
         |frame| {
             let snapshot = raft::MessageView::read(frame).unwrap().snapshot();
             assert_eq!(snapshot, Some((9, 4, vec![1, u64::MAX], vec![5])));
@@ -360,48 +372,54 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "snapshot_piece_request",
-        |e| whole(PIECE.encode(7, e), &[]),
+        |e| frame_bytes(PIECE.encode(7, e), &[]),
         |frame| assert_eq!(quorum::SnapshotPiece::read(frame), Ok(PIECE)),
     ),
     (
         "snapshot_piece_answer",
-        |e| whole(PIECE_ANSWER.encode(5, 7, e), &[b"piece"]),
+        |e| frame_bytes(PIECE_RESPONSE.encode(5, 7, e), &[b"piece"]),
         |frame| {
-            assert_eq!(quorum::SnapshotPieceAnswer::read(frame), Ok(PIECE_ANSWER));
+            assert_eq!(quorum::SnapshotPieceResponse::read(frame), Ok(PIECE_RESPONSE));
             assert_eq!(frame.payload(), b"piece");
         },
     ),
     (
         "greet_request",
-        |e| whole(GREETING.encode(7, e), &[]),
+        |e| frame_bytes(GREETING.encode(7, e), &[]),
         |frame| assert_eq!(quorum::Greeting::read(frame), Ok(GREETING)),
     ),
     (
         "greet_answer",
-        |e| whole(quorum::Greeting { cluster_id: None, ..GREETING }.encode_answer(7, e), &[]),
+        |e| {
+            frame_bytes(
+                quorum::Greeting { cluster_id: None, ..GREETING }.encode_response(7, e),
+                &[],
+            )
+        },
         |frame| {
             let blank = quorum::Greeting { cluster_id: None, ..GREETING };
-            assert_eq!(quorum::Greeting::read_answer(frame), Ok(blank));
+            assert_eq!(quorum::Greeting::read_response(frame), Ok(blank));
         },
     ),
     (
         "quorum_request",
-        |e| whole(QUORUM.encode(7, e), &[]),
-        |frame| assert_eq!(quorum::Quorum::read(frame), Ok(QUORUM)),
+        |e| frame_bytes(QUORUM.encode(7, e), &[]),
+        |frame| assert_eq!(quorum::QuorumRequest::read(frame), Ok(QUORUM)),
     ),
     (
         "quorum_answer",
-        |e| whole(QUORUM_ANSWER.encode(7, e), &[]),
+        |e| frame_bytes(QUORUM_RESPONSE.encode(7, e), &[]),
         |frame| {
-            let answer = quorum::QuorumAnswerView::read(frame).unwrap();
-            assert_eq!((answer.term(), answer.commit()), (4, 99));
-            assert_eq!(answer.members().collect::<Vec<_>>(), QUORUM_ANSWER.members);
+            let response = quorum::QuorumResponseView::read(frame).unwrap();
+            assert_eq!((response.term(), response.commit()), (4, 99));
+            assert_eq!(response.members().collect::<Vec<_>>(), QUORUM_RESPONSE.members);
         },
     ),
 ];
 
-const REFUSAL: Refusal<'_> = Refusal { code: ErrorCode::InvalidRequest, message: "no such thing" };
-const HELLO: hello::Request<'_> = hello::Request {
+const ERROR_RESPONSE: ErrorResponse<'_> =
+    ErrorResponse { code: ErrorCode::InvalidRequest, message: "no such thing" };
+const HANDSHAKE: handshake::HandshakeRequest<'_> = handshake::HandshakeRequest {
     version_min: 1,
     version_max: 3,
     client_id: "orders",
@@ -410,7 +428,7 @@ const HELLO: hello::Request<'_> = hello::Request {
     cluster_id: Some("the-cluster"),
     formats_known: 0,
 };
-const HELLO_ANSWER: hello::Answer<'_> = hello::Answer {
+const HANDSHAKE_RESPONSE: handshake::HandshakeResponse<'_> = handshake::HandshakeResponse {
     version: 1,
     cluster_id: "the-cluster",
     broker_id: 3,
@@ -422,14 +440,14 @@ const HELLO_ANSWER: hello::Answer<'_> = hello::Answer {
     formats_known: 0,
     formats: 0,
 };
-const METADATA: metadata::Request<'_> = metadata::Request {
+const METADATA: metadata::MetadataRequest<'_> = metadata::MetadataRequest {
     topics: &[TopicRef::Name("orders"), TopicRef::Id(topic(4))],
     all: false,
     after: "",
     partitions: true,
     create: true,
 };
-const METADATA_ANSWER: metadata::Answer<'_> = metadata::Answer {
+const METADATA_RESPONSE: metadata::MetadataResponse<'_> = metadata::MetadataResponse {
     cluster_id: "the-cluster",
     controller: 2,
     brokers: &[
@@ -480,22 +498,22 @@ const METADATA_ANSWER: metadata::Answer<'_> = metadata::Answer {
     ],
     next_after: Some("gone"),
 };
-const PRODUCE: produce::Request<'_> = produce::Request {
+const PRODUCE: produce::ProduceRequest<'_> = produce::ProduceRequest {
     acks: 1,
     timeout_ms: 1_500,
     transactional_id: Some("txn"),
     entries: ENTRIES,
 };
-const PRODUCE_ANSWER: produce::Answer<'_> = produce::Answer {
+const PRODUCE_RESPONSE: produce::ProduceResponse<'_> = produce::ProduceResponse {
     outcomes: &[
-        produce::Outcome {
+        produce::ProduceOutcome {
             partition: partition(1, 0),
             error: ErrorCode::None,
             base_offset: 1 << 40,
             log_append_time_ms: 1_700_000_000_000,
             log_start_offset: 17,
         },
-        produce::Outcome {
+        produce::ProduceOutcome {
             partition: partition(2, 7),
             error: ErrorCode::InvalidRecord,
             base_offset: -1,
@@ -504,24 +522,24 @@ const PRODUCE_ANSWER: produce::Answer<'_> = produce::Answer {
         },
     ],
     problems: &[
-        produce::Problem { entry: 1, record: Some(4), message: "its key is longer" },
-        produce::Problem { entry: 1, record: None, message: "" },
+        produce::RecordProblem { entry: 1, record: Some(4), message: "its key is longer" },
+        produce::RecordProblem { entry: 1, record: None, message: "" },
     ],
 };
-const FETCH: fetch::Request<'_> = fetch::Request {
+const FETCH: fetch::FetchRequest<'_> = fetch::FetchRequest {
     wait_ms_max: 500,
     bytes_min: 1,
     bytes_max: 1 << 20,
     read_committed: true,
     rack: "a",
     entries: &[
-        fetch::Entry {
+        fetch::FetchEntry {
             partition: partition(1, 0),
             leader_epoch: 5,
             offset: 1 << 40,
             bytes_max: 65_536,
         },
-        fetch::Entry { partition: partition(2, 7), leader_epoch: -1, offset: 0, bytes_max: 1 },
+        fetch::FetchEntry { partition: partition(2, 7), leader_epoch: -1, offset: 0, bytes_max: 1 },
     ],
 };
 const fn at(value: i64) -> Offset {
@@ -531,13 +549,13 @@ const fn at(value: i64) -> Offset {
     }
 }
 
-const REPLICA_FETCH: replica::Request<'_> = replica::Request {
+const REPLICA_FETCH: replica::ReplicaFetchRequest<'_> = replica::ReplicaFetchRequest {
     broker: 3,
     broker_epoch: 1 << 40,
     wait_ms: Some(500),
     bytes_max: 1 << 20,
     entries: &[
-        replica::Entry {
+        replica::ReplicaFetchEntry {
             partition: partition(1, 0),
             leader_epoch: LeaderEpoch::ZERO,
             end: at(100),
@@ -545,7 +563,7 @@ const REPLICA_FETCH: replica::Request<'_> = replica::Request {
             durable: at(90),
             log_start: at(10),
         },
-        replica::Entry {
+        replica::ReplicaFetchEntry {
             partition: partition(2, 7),
             leader_epoch: LeaderEpoch::ZERO,
             end: at(0),
@@ -556,33 +574,37 @@ const REPLICA_FETCH: replica::Request<'_> = replica::Request {
     ],
     forgotten: &[partition(3, 1)],
 };
-const REPLICA_OUTCOME: replica::Outcome = replica::Outcome {
+const REPLICA_OUTCOME: replica::ReplicaFetchOutcome = replica::ReplicaFetchOutcome {
     partition: partition(1, 0),
     error: ErrorCode::None,
     leader_epoch: Some(LeaderEpoch::ZERO),
-    parting: None,
+    diverging_epoch: None,
     high_watermark: at(95),
     log_start: at(10),
     from: at(100),
     next: at(104),
     batch_bytes: 11,
 };
-const REPLICA_FETCH_ANSWER: replica::Answer<'_> = replica::Answer {
+const REPLICA_FETCH_RESPONSE: replica::ReplicaFetchResponse<'_> = replica::ReplicaFetchResponse {
     outcomes: &[
         REPLICA_OUTCOME,
-        replica::Outcome {
+        replica::ReplicaFetchOutcome {
             partition: partition(2, 7),
             leader_epoch: None,
-            parting: Some((LeaderEpoch::ZERO, at(7))),
+            diverging_epoch: Some((LeaderEpoch::ZERO, at(7))),
             batch_bytes: 0,
             ..REPLICA_OUTCOME
         },
-        replica::Outcome { partition: partition(3, 7), batch_bytes: 6, ..REPLICA_OUTCOME },
+        replica::ReplicaFetchOutcome {
+            partition: partition(3, 7),
+            batch_bytes: 6,
+            ..REPLICA_OUTCOME
+        },
     ],
 };
-const FETCH_ANSWER: fetch::Answer<'_> = fetch::Answer {
+const FETCH_RESPONSE: fetch::FetchResponse<'_> = fetch::FetchResponse {
     outcomes: &[
-        fetch::Outcome {
+        fetch::FetchOutcome {
             partition: partition(1, 0),
             error: ErrorCode::None,
             high_watermark: 100,
@@ -592,7 +614,7 @@ const FETCH_ANSWER: fetch::Answer<'_> = fetch::Answer {
             leader_epoch: -1,
             batch_bytes: 17,
         },
-        fetch::Outcome {
+        fetch::FetchOutcome {
             partition: partition(2, 7),
             error: ErrorCode::FencedLeaderEpoch,
             high_watermark: -1,
@@ -603,21 +625,25 @@ const FETCH_ANSWER: fetch::Answer<'_> = fetch::Answer {
             batch_bytes: 0,
         },
     ],
-    aborted: &[fetch::Aborted { entry: 0, producer_id: 77, first_offset: 92 }],
+    aborted: &[fetch::AbortedTransaction { entry: 0, producer_id: 77, first_offset: 92 }],
 };
-const LIST_OFFSETS: offsets::Request<'_> = offsets::Request {
+const LIST_OFFSETS: offsets::ListOffsetsRequest<'_> = offsets::ListOffsetsRequest {
     read_committed: true,
     entries: &[
-        offsets::Entry { partition: partition(1, 0), leader_epoch: 5, timestamp: offsets::LATEST },
-        offsets::Entry {
+        offsets::ListOffsetsEntry {
+            partition: partition(1, 0),
+            leader_epoch: 5,
+            timestamp: offsets::LATEST,
+        },
+        offsets::ListOffsetsEntry {
             partition: partition(2, 7),
             leader_epoch: -1,
             timestamp: 1_700_000_000_000,
         },
     ],
 };
-const LIST_OFFSETS_ANSWER: offsets::Answer<'_> = offsets::Answer {
-    outcomes: &[offsets::Outcome {
+const LIST_OFFSETS_RESPONSE: offsets::ListOffsetsResponse<'_> = offsets::ListOffsetsResponse {
+    outcomes: &[offsets::ListOffsetsOutcome {
         partition: partition(1, 0),
         error: ErrorCode::None,
         offset: 42,
@@ -625,13 +651,14 @@ const LIST_OFFSETS_ANSWER: offsets::Answer<'_> = offsets::Answer {
         leader_epoch: 5,
     }],
 };
-const INIT_PRODUCER: producer::Request<'_> = producer::Request {
+const INIT_PRODUCER: producer::InitProducerRequest<'_> = producer::InitProducerRequest {
     transactional_id: Some("txn"),
     transaction_timeout_ms: 10_000,
     producer_id: 77,
     producer_epoch: 2,
 };
-const IDENTITY: producer::Answer = producer::Answer { producer_id: 77, producer_epoch: 3 };
+const IDENTITY: producer::InitProducerResponse =
+    producer::InitProducerResponse { producer_id: 77, producer_epoch: 3 };
 const DELETE_RECORDS: offsets::DeleteRecords<'_> = offsets::DeleteRecords {
     entries: &[
         offsets::Deletion { partition: partition(1, 0), before: 10 },
@@ -653,26 +680,29 @@ const CREATE_PARTITIONS: CreatePartitions<'_> =
     CreatePartitions { topics: &[("a", 6), ("b", -5)], timeout_ms: 13, dry_run: false };
 const DESCRIBE_CONFIGS: DescribeConfigs<'_> = DescribeConfigs {
     resources: &[
-        configs::Query { resource: Resource::Topic("a"), keys: &["retention.ms", "segment.ms"] },
-        configs::Query { resource: Resource::Broker(""), keys: &[] },
-        configs::Query { resource: Resource::Unknown(32, "group"), keys: &[] },
+        configs::ConfigQuery {
+            resource: Resource::Topic("a"),
+            keys: &["retention.ms", "segment.ms"],
+        },
+        configs::ConfigQuery { resource: Resource::Broker(""), keys: &[] },
+        configs::ConfigQuery { resource: Resource::Unknown(32, "group"), keys: &[] },
     ],
 };
-const DESCRIBED: configs::DescribeAnswer<'_> = configs::DescribeAnswer {
+const DESCRIBED: configs::DescribeConfigsResponse<'_> = configs::DescribeConfigsResponse {
     resources: &[
-        configs::Described {
+        configs::ResourceConfigs {
             error: ErrorCode::None,
             message: "",
             resource: Resource::Topic("a"),
             entries: &[
-                configs::Entry {
+                configs::ConfigEntry {
                     name: "retention.ms",
                     value: Some("604800000"),
                     source: 5,
                     read_only: false,
                     sensitive: false,
                 },
-                configs::Entry {
+                configs::ConfigEntry {
                     name: "secret",
                     value: None,
                     source: 4,
@@ -681,7 +711,7 @@ const DESCRIBED: configs::DescribeAnswer<'_> = configs::DescribeAnswer {
                 },
             ],
         },
-        configs::Described {
+        configs::ResourceConfigs {
             error: ErrorCode::UnknownTopicOrPartition,
             message: "no topic b",
             resource: Resource::Topic("b"),
@@ -708,28 +738,28 @@ const OUTCOMES: &[Outcome<'_>] = &[
 ];
 
 fn write_outcomes(kind: Kind, encoder: &mut Encoder) -> Vec<u8> {
-    whole(outcomes::Answer { kind, outcomes: OUTCOMES }.encode(7, encoder), &[])
+    frame_bytes(outcomes::AdminResponse { kind, outcomes: OUTCOMES }.encode(7, encoder), &[])
 }
 
 fn read_outcomes(frame: &Frame<'_>) {
-    let answer = outcomes::AnswerView::read(frame, frame.kind()).unwrap();
-    assert_eq!(answer.outcomes().collect::<Vec<_>>(), OUTCOMES);
+    let response = outcomes::AdminResponseView::read(frame, frame.kind()).unwrap();
+    assert_eq!(response.outcomes().collect::<Vec<_>>(), OUTCOMES);
 }
 
-fn metadata_answer(frame: &Frame<'_>) {
-    let answer = metadata::AnswerView::read(frame).unwrap();
-    let expected = METADATA_ANSWER;
-    assert_eq!((answer.cluster_id(), answer.controller()), ("the-cluster", 2));
-    assert_eq!(answer.next_after(), expected.next_after);
-    assert_eq!(answer.brokers().len(), expected.brokers.len());
-    for (broker, expected) in answer.brokers().zip(expected.brokers) {
+fn check_metadata_response(frame: &Frame<'_>) {
+    let response = metadata::MetadataResponseView::read(frame).unwrap();
+    let expected = METADATA_RESPONSE;
+    assert_eq!((response.cluster_id(), response.controller()), ("the-cluster", 2));
+    assert_eq!(response.next_after(), expected.next_after);
+    assert_eq!(response.brokers().len(), expected.brokers.len());
+    for (broker, expected) in response.brokers().zip(expected.brokers) {
         assert_eq!((broker.id(), broker.host()), (expected.id, expected.host));
         assert_eq!((broker.port(), broker.rack()), (expected.port, expected.rack));
         assert_eq!(broker.lanes(), expected.lanes);
         assert_eq!(broker.lane_ports().collect::<Vec<_>>(), expected.lane_ports);
     }
-    assert_eq!(answer.topics().len(), expected.topics.len());
-    for (topic, expected) in answer.topics().zip(expected.topics) {
+    assert_eq!(response.topics().len(), expected.topics.len());
+    for (topic, expected) in response.topics().zip(expected.topics) {
         assert_eq!((topic.error(), topic.name()), (expected.error, expected.name));
         assert_eq!((topic.id(), topic.internal()), (expected.id, expected.internal));
         assert_eq!(topic.partition_count(), expected.partition_count);
@@ -746,18 +776,22 @@ fn metadata_answer(frame: &Frame<'_>) {
 
 const HEARTBEAT: cluster::Heartbeat =
     cluster::Heartbeat { broker: 3, epoch: 70, version: 99, leaving: true };
-const HEARTBEAT_ANSWER: cluster::HeartbeatAnswer =
-    cluster::HeartbeatAnswer { state: BrokerState::Leaving, controller_epoch: 5, version: 100 };
-const FOLLOW: cluster::Follow =
-    cluster::Follow { broker: 3, version: 99, wait_ms: 500, bytes_max: 1 << 20, part: None };
-const FOLLOWED: cluster::FollowAnswer =
-    cluster::FollowAnswer { start: 99, end: 101, snapshot: None };
-const SNAPSHOT_PART: cluster::FollowAnswer =
-    cluster::FollowAnswer { start: 0, end: 88, snapshot: Some(cluster::Part { first: 3, of: 5 }) };
-const KAFKA_CALL: kafka_call::Call = kafka_call::Call { api: 27, version: 2 };
-const KAFKA_ANSWER: kafka_call::Answer = kafka_call::Answer { version: 2 };
-const DECIDE: cluster::Decide = cluster::Decide { timeout_ms: 1_500 };
-const DECIDED: cluster::DecideAnswer = cluster::DecideAnswer { version: 101 };
+const HEARTBEAT_RESPONSE: cluster::HeartbeatResponse =
+    cluster::HeartbeatResponse { state: BrokerState::Leaving, controller_epoch: 5, version: 100 };
+const FOLLOW: cluster::FollowRequest =
+    cluster::FollowRequest { broker: 3, version: 99, wait_ms: 500, bytes_max: 1 << 20, part: None };
+const FOLLOW_RESPONSE: cluster::FollowResponse =
+    cluster::FollowResponse { start: 99, end: 101, snapshot: None };
+const SNAPSHOT_PART: cluster::FollowResponse = cluster::FollowResponse {
+    start: 0,
+    end: 88,
+    snapshot: Some(cluster::SnapshotPart { first: 3, total: 5 }),
+};
+const KAFKA_CALL: kafka_call::KafkaCallRequest =
+    kafka_call::KafkaCallRequest { api: 27, version: 2 };
+const KAFKA_RESPONSE: kafka_call::KafkaCallResponse = kafka_call::KafkaCallResponse { version: 2 };
+const DECIDE: cluster::DecideRequest = cluster::DecideRequest { timeout_ms: 1_500 };
+const DECIDE_RESPONSE: cluster::DecideResponse = cluster::DecideResponse { version: 101 };
 const COMMAND: &[u8] = &[0, 12, 0, 0, 0, 3];
 const SNAPSHOT: Option<raft::Snapshot<'_>> =
     Some(raft::Snapshot { index: 9, term: 4, voters: &[1, u64::MAX], learners: &[5] });

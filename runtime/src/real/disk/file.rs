@@ -58,14 +58,14 @@ impl File {
         let wanted = skip.saturating_add(count);
         let chunk = Chunk::new(&self.world.0.pool, self.bounded(position, wanted)?);
         let whole = chunk.capacity().min(round_up_to_block(wanted));
-        let chunk = self.read_on(chunk, position - skip as u64, whole).await?;
+        let chunk = self.read_into(chunk, position - skip as u64, whole).await?;
         let end = chunk.len().min(wanted);
         Ok(chunk.slice(skip.min(end)..end).into())
     }
 
     /// Reads whole blocks and appends them to `chunk`. If the future is dropped, the caller loses
     /// the chunk too, so no code can observe the kernel's remaining writes.
-    pub(crate) async fn read_on(
+    pub(crate) async fn read_into(
         &self,
         chunk: Chunk,
         position: u64,
@@ -77,11 +77,13 @@ impl File {
         while filled < whole {
             let range = filled..whole.min(filled + READ_BYTES_MAX);
             let at = position + (filled - before) as u64;
-            let asked = range.len();
+            let requested = range.len();
             let got = self.world.0.kernel.read(&self.descriptor, &chunk, range, at).await?;
             filled += got;
             // A short read before the end of the file is rare but allowed; continue in that case.
-            if got < asked && (!got.is_multiple_of(BLOCK_BYTES) || at + got as u64 >= self.len()?) {
+            if got < requested
+                && (!got.is_multiple_of(BLOCK_BYTES) || at + got as u64 >= self.len()?)
+            {
                 break;
             }
         }
@@ -108,7 +110,7 @@ impl File {
     ) -> io::Result<()> {
         let count = range.len();
         let written = self.world.0.kernel.write(&self.descriptor, chunk, range, position).await?;
-        whole(written, count, position)
+        check_full_write(written, count, position)
     }
 
     /// Uses one vectored write per `PARTS_MAX` parts.
@@ -121,7 +123,7 @@ impl File {
             let later = parts.split_off(parts.len().min(PARTS_MAX));
             let count = parts.iter().map(|(_, range)| range.len()).sum();
             let write = self.world.0.kernel.write_durable(&self.descriptor, parts, position);
-            whole(write.await?, count, position)?;
+            check_full_write(write.await?, count, position)?;
             position += count as u64;
             parts = later;
         }
@@ -171,7 +173,10 @@ impl File {
     pub(crate) async fn zero(&self, range: Range<u64>) -> io::Result<()> {
         let block = BLOCK_BYTES as u64;
         if !range.start.is_multiple_of(block) || !range.end.is_multiple_of(block) {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the range to zero must be block-aligned"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "the range to zero must be block-aligned",
+            ));
         }
         let bytes = range.end.saturating_sub(range.start).min(ZERO_BYTES as u64) as usize;
         if bytes == 0 {
@@ -190,14 +195,14 @@ impl File {
     }
 
     pub(crate) fn len(&self) -> io::Result<u64> {
-        let mut found = MaybeUninit::<libc::stat>::uninit();
+        let mut stat = MaybeUninit::<libc::stat>::uninit();
         // SAFETY: the descriptor stays open while `self` exists, and `stat` is valid for writing
         // one `libc::stat`.
-        if unsafe { libc::fstat(self.descriptor.raw(), found.as_mut_ptr()) } != 0 {
+        if unsafe { libc::fstat(self.descriptor.raw(), stat.as_mut_ptr()) } != 0 {
             return Err(io::Error::last_os_error());
         }
         // SAFETY: the call succeeded, so it initialized the struct.
-        Ok(unsafe { found.assume_init() }.st_size.unsigned_abs())
+        Ok(unsafe { stat.assume_init() }.st_size.unsigned_abs())
     }
 
     /// Closes the file. If abandoned writes still hold the descriptor, the last of them closes it
@@ -222,7 +227,7 @@ impl File {
 }
 
 /// Converts a short write into a `StorageFull` error.
-fn whole(written: usize, wanted: usize, position: u64) -> io::Result<()> {
+fn check_full_write(written: usize, wanted: usize, position: u64) -> io::Result<()> {
     if written >= wanted {
         return Ok(());
     }

@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use super::transfer::{Operation, What};
+use super::transfer::{Operation, OperationKind};
 use crate::real::signal::event;
 
 /// Maximum number of operations submitted with one system call.
@@ -15,7 +15,7 @@ const READ: u16 = 0;
 const WRITE: u16 = 1;
 const WRITE_LIST: u16 = 8;
 /// Flag in [`Request::flags`]: signal an eventfd on completion.
-const RAISES_EVENT: u32 = 1;
+const SIGNAL_EVENTFD: u32 = 1;
 
 /// `struct iocb` on a little-endian machine.
 #[repr(C)]
@@ -24,7 +24,7 @@ struct Request {
     slot: u64,
     key: u32,
     rw_flags: i32,
-    what: u16,
+    opcode: u16,
     priority: i16,
     file: u32,
     memory: u64,
@@ -72,11 +72,11 @@ pub(super) struct Aio {
 
 impl Aio {
     /// Creates a context for up to `max_in_flight` concurrent operations.
-    pub(super) fn new(at_once: usize) -> io::Result<Self> {
+    pub(super) fn new(max_in_flight: usize) -> io::Result<Self> {
         let event = event()?;
         let mut context = 0_usize;
         // SAFETY: `context` is valid for writing the context id.
-        check(unsafe { libc::syscall(libc::SYS_io_setup, at_once, &raw mut context) })?;
+        check(unsafe { libc::syscall(libc::SYS_io_setup, max_in_flight, &raw mut context) })?;
         Ok(Self { context, event })
     }
 
@@ -95,11 +95,11 @@ impl Aio {
         let mut requests = [Request::default(); BATCH_MAX];
         let mut list = [std::ptr::null_mut::<Request>(); BATCH_MAX];
         let mut count = 0;
-        for ((request, place), (slot, operation)) in
+        for ((request, pointer), (slot, operation)) in
             requests.iter_mut().zip(&mut list).zip(operations)
         {
             *request = self.request(*slot, operation);
-            *place = request;
+            *pointer = request;
             count += 1;
         }
         // SAFETY: `list` points to `count` valid requests, which the kernel copies before the call
@@ -110,34 +110,34 @@ impl Aio {
     }
 
     fn request(&self, slot: u32, operation: &Operation) -> Request {
-        let (what, durable) = match operation.what {
-            What::Read => (READ, 0),
-            What::Write => (WRITE, 0),
-            What::WriteDurable => (WRITE_LIST, libc::RWF_DSYNC),
+        let (opcode, durable) = match operation.kind {
+            OperationKind::Read => (READ, 0),
+            OperationKind::Write => (WRITE, 0),
+            OperationKind::WriteDurable => (WRITE_LIST, libc::RWF_DSYNC),
         };
         Request {
             slot: slot.into(),
             // Fail with EAGAIN instead of blocking the shard.
             rw_flags: durable | libc::RWF_NOWAIT,
-            what,
+            opcode,
             file: operation.file as u32,
             memory: operation.memory.expose_provenance() as u64,
             count: operation.count.into(),
             position: operation.position as i64,
-            flags: RAISES_EVENT,
+            flags: SIGNAL_EVENTFD,
             event: self.event.as_raw_fd() as u32,
             ..Request::default()
         }
     }
 
     /// Calls `on_completion` with the slot and result of each completed operation.
-    pub(super) fn reap(&self, mut told: impl FnMut(u32, i32)) {
+    pub(super) fn reap(&self, mut on_completion: impl FnMut(u32, i32)) {
         let start = std::ptr::with_exposed_provenance::<Ring>(self.context);
         // SAFETY: the kernel keeps the ring mapped at this address until `io_destroy`, and the
         // fields it modifies are atomics.
         let ring = unsafe { &*start };
         if ring.magic != MAGIC || ring.incompatible != 0 {
-            return self.ask(told);
+            return self.reap_with_syscall(on_completion);
         }
         // SAFETY: the event array starts `header_bytes` into the same mapping.
         let events = unsafe { start.byte_add(ring.header_bytes as usize) }.cast::<Event>();
@@ -149,25 +149,34 @@ impl Aio {
             head = (head + 1) % ring.count;
             // Release the entry to the kernel.
             ring.head.store(head, Ordering::Release);
-            told(event.slot as u32, event.result as i32);
+            on_completion(event.slot as u32, event.result as i32);
         }
     }
 
     /// Like `reap`, but uses the `io_getevents` system call.
-    fn ask(&self, mut told: impl FnMut(u32, i32)) {
-        let (mut events, at_once) =
+    fn reap_with_syscall(&self, mut on_completion: impl FnMut(u32, i32)) {
+        let (mut events, no_wait) =
             ([Event::default(); BATCH_MAX], libc::timespec { tv_sec: 0, tv_nsec: 0 });
         loop {
-            let (room, limit) = (events.len(), &raw const at_once);
+            let (max_events, limit) = (events.len(), &raw const no_wait);
             // SAFETY: `events` is valid for writing `max_events` events, and the timeout outlives
             // the call.
             let count = unsafe {
                 let events = events.as_mut_ptr();
-                libc::syscall(libc::SYS_io_getevents, self.context, 0_usize, room, events, limit)
+                libc::syscall(
+                    libc::SYS_io_getevents,
+                    self.context,
+                    0_usize,
+                    max_events,
+                    events,
+                    limit,
+                )
             };
             let count = check(count).unwrap_or_default();
-            events[..count].iter().for_each(|event| told(event.slot as u32, event.result as i32));
-            if count < room {
+            events[..count]
+                .iter()
+                .for_each(|event| on_completion(event.slot as u32, event.result as i32));
+            if count < max_events {
                 return;
             }
         }

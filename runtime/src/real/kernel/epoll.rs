@@ -10,7 +10,7 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::time::Duration;
 
 use super::files::Files;
-use super::{Completion, NOBODY, Wait};
+use super::{Completion, NO_SLOT, Wait};
 
 /// Events of interest for a socket. They have the same values as io_uring's poll events.
 pub(super) const SOCKET: u32 =
@@ -26,7 +26,7 @@ pub(super) struct Epoll {
     events: RefCell<Vec<libc::epoll_event>>,
     /// Whether `epoll_pwait2` (nanosecond timeouts) is available: Linux 5.11 or later, unless
     /// seccomp blocks it.
-    takes_nanos: Cell<bool>,
+    has_pwait2: Cell<bool>,
     pub(super) files: Files,
 }
 
@@ -40,26 +40,29 @@ impl Epoll {
         // SAFETY: the descriptor was just created and has no other owner.
         let set = unsafe { OwnedFd::from_raw_fd(set) };
         let events = RefCell::new(vec![libc::epoll_event { events: 0, u64: 0 }; EVENTS_MAX]);
-        Ok(Self { set, events, takes_nanos: Cell::new(true), files })
+        Ok(Self { set, events, has_pwait2: Cell::new(true), files })
     }
 
     /// Submits queued file operations and collects events. Does not sleep if completions are
     /// already pending.
     pub(super) fn enter(&self, wait: Wait, into: &mut Vec<Completion>) {
-        self.files.submit(|event| self.watch(event, EVENT, NOBODY));
+        self.files.submit(|event| self.watch(event, EVENT, NO_SLOT));
         let quiet = into.is_empty() && !self.files.has_finished();
         let mut events = self.events.borrow_mut();
         let count = match if quiet { wait } else { Wait::No } {
-            Wait::No => self.take(&mut events, 0),
-            Wait::Event => self.take(&mut events, -1),
-            Wait::AtMost(time) => self.take_within(&mut events, time),
+            Wait::No => self.wait_for_events(&mut events, 0),
+            Wait::Event => self.wait_for_events(&mut events, -1),
+            Wait::AtMost(time) => self.wait_with_timeout(&mut events, time),
         };
         let count = count.unwrap_or_else(|error| {
-            assert!(error.kind() == io::ErrorKind::Interrupted, "epoll failed with a fatal error: {error}");
+            assert!(
+                error.kind() == io::ErrorKind::Interrupted,
+                "epoll failed with a fatal error: {error}"
+            );
             0
         });
         into.extend(
-            events[..count].iter().filter(|event| event.u64 != NOBODY).map(|event| Completion {
+            events[..count].iter().filter(|event| event.u64 != NO_SLOT).map(|event| Completion {
                 slot: event.u64,
                 result: event.events as i32,
                 more: true,
@@ -67,37 +70,49 @@ impl Epoll {
         );
     }
 
-    fn take(&self, events: &mut [libc::epoll_event], millis: i32) -> io::Result<usize> {
-        let (set, room) = (self.set.as_raw_fd(), events.len() as i32);
+    fn wait_for_events(&self, events: &mut [libc::epoll_event], millis: i32) -> io::Result<usize> {
+        let (set, max_events) = (self.set.as_raw_fd(), events.len() as i32);
         // SAFETY: `events` is valid for writing `max_events` events.
-        let count = unsafe { libc::epoll_wait(set, events.as_mut_ptr(), room, millis) };
+        let count = unsafe { libc::epoll_wait(set, events.as_mut_ptr(), max_events, millis) };
         usize::try_from(count).map_err(|_negative| io::Error::last_os_error())
     }
 
-    fn take_within(&self, events: &mut [libc::epoll_event], time: Duration) -> io::Result<usize> {
-        if self.takes_nanos.get() {
+    fn wait_with_timeout(
+        &self,
+        events: &mut [libc::epoll_event],
+        time: Duration,
+    ) -> io::Result<usize> {
+        if self.has_pwait2.get() {
             let limit = libc::timespec {
                 tv_sec: time.as_secs().try_into().unwrap_or(libc::time_t::MAX),
                 tv_nsec: time.subsec_nanos().into(),
             };
-            let (set, room) = (self.set.as_raw_fd(), events.len());
+            let (set, max_events) = (self.set.as_raw_fd(), events.len());
             let (limit, no_mask) = (&raw const limit, std::ptr::null::<libc::sigset_t>());
             // SAFETY: `events` is valid for writing `max_events` events, and `limit` outlives the
             // call. (A raw system call, because not every libc has a wrapper.)
             let count = unsafe {
                 let events = events.as_mut_ptr();
-                libc::syscall(libc::SYS_epoll_pwait2, set, events, room, limit, no_mask, 0_usize)
+                libc::syscall(
+                    libc::SYS_epoll_pwait2,
+                    set,
+                    events,
+                    max_events,
+                    limit,
+                    no_mask,
+                    0_usize,
+                )
             };
             let taken = usize::try_from(count).map_err(|_negative| io::Error::last_os_error());
             let error = taken.as_ref().err().and_then(io::Error::raw_os_error);
             if !matches!(error, Some(libc::ENOSYS | libc::EPERM)) {
                 return taken;
             }
-            self.takes_nanos.set(false);
+            self.has_pwait2.set(false);
         }
         // Round up, so that timers may fire late but never early.
         let millis = time.as_nanos().div_ceil(1_000_000);
-        self.take(events, i32::try_from(millis).unwrap_or(i32::MAX))
+        self.wait_for_events(events, i32::try_from(millis).unwrap_or(i32::MAX))
     }
 
     /// Adds a descriptor to the epoll set under a slot number. Its current readiness is reported
@@ -113,7 +128,7 @@ impl Epoll {
     }
 
     /// Removes a descriptor from the epoll set. Does nothing if it is not in the set.
-    pub(super) fn forget(&self, file: RawFd) {
+    pub(super) fn unwatch(&self, file: RawFd) {
         let none = std::ptr::null_mut();
         // SAFETY: `EPOLL_CTL_DEL` ignores the event pointer, so null is valid.
         unsafe { libc::epoll_ctl(self.set.as_raw_fd(), libc::EPOLL_CTL_DEL, file, none) };

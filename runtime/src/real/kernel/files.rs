@@ -18,19 +18,19 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Completion;
 use super::aio::Aio;
-use super::transfer::{Operation, What};
+use super::transfer::{Operation, OperationKind};
 use crate::Map;
-use crate::real::blocking::Blocking;
+use crate::real::blocking::BlockingPool;
 use crate::real::remote::Remote;
 
 /// Maximum AIO operations in flight; the rest are queued. The limit for all processes of a host
 /// together is 65,536 (`fs.aio-max-nr`).
-const AT_ONCE_MAX: usize = 256;
+const IN_FLIGHT_MAX: usize = 256;
 
 pub(super) struct Files {
     /// Opened on the first operation. `None` if AIO is unavailable.
     aio: OnceCell<Option<Aio>>,
-    wanted: bool,
+    use_aio: bool,
     queued: RefCell<VecDeque<(u32, Operation)>>,
     /// Operations in flight in AIO, by slot.
     submitted: RefCell<Map<u32, Operation>>,
@@ -39,7 +39,7 @@ pub(super) struct Files {
 
 impl Files {
     /// If `aio` is false, all operations run on the blocking pool.
-    pub(super) fn new(aio: bool, remote: &Arc<Remote>, blocking: &Rc<Blocking>) -> Self {
+    pub(super) fn new(aio: bool, remote: &Arc<Remote>, blocking: &Rc<BlockingPool>) -> Self {
         let finished = Arc::new(Finished {
             completions: Mutex::default(),
             any: AtomicBool::new(false),
@@ -47,7 +47,7 @@ impl Files {
         });
         Self {
             aio: OnceCell::new(),
-            wanted: aio,
+            use_aio: aio,
             queued: RefCell::default(),
             submitted: RefCell::default(),
             threads: Threads { blocking: blocking.clone(), finished },
@@ -60,13 +60,13 @@ impl Files {
 
     /// Submits the queued operations. `register_eventfd` is called once, with the eventfd that
     /// completions signal.
-    pub(super) fn submit(&self, hear: impl FnOnce(RawFd) -> io::Result<()>) {
+    pub(super) fn submit(&self, register_eventfd: impl FnOnce(RawFd) -> io::Result<()>) {
         if self.queued.borrow().is_empty() {
             return;
         }
         let aio = self.aio.get_or_init(|| {
-            let open = || Aio::new(AT_ONCE_MAX).and_then(|aio| hear(aio.event()).map(|()| aio));
-            let opened = self.wanted.then(open)?;
+            let open = || Aio::new(IN_FLIGHT_MAX).and_then(|aio| register_eventfd(aio.event()).map(|()| aio));
+            let opened = self.use_aio.then(open)?;
             opened.inspect_err(|error| tracing::debug!(%error, "Linux AIO is unavailable; using threads for file I/O")).ok()
         });
         let Some(aio) = aio else {
@@ -76,9 +76,9 @@ impl Files {
             }
             return;
         };
-        while self.submitted.borrow().len() < AT_ONCE_MAX && !self.queued.borrow().is_empty() {
-            let room = AT_ONCE_MAX - self.submitted.borrow().len();
-            let taken = aio.submit(self.queued.borrow().iter().take(room));
+        while self.submitted.borrow().len() < IN_FLIGHT_MAX && !self.queued.borrow().is_empty() {
+            let free_slots = IN_FLIGHT_MAX - self.submitted.borrow().len();
+            let taken = aio.submit(self.queued.borrow().iter().take(free_slots));
             match taken {
                 Ok(count @ 1..) => {
                     let taken = self.queued.borrow_mut().drain(..count).collect::<Vec<_>>();
@@ -106,7 +106,7 @@ impl Files {
             aio.reap(|slot, result| {
                 let operation = self.submitted.borrow_mut().remove(&slot);
                 match operation {
-                    Some(operation) if must_wait(&operation, result) => {
+                    Some(operation) if needs_blocking_retry(&operation, result) => {
                         self.threads.start(slot, operation);
                     }
                     _ => into.push(Completion { slot: slot.into(), result, more: false }),
@@ -123,13 +123,13 @@ impl Files {
 }
 
 /// Whether AIO rejected the operation, or wrote only the part that did not block.
-fn must_wait(operation: &Operation, result: i32) -> bool {
-    match (operation.what, usize::try_from(result)) {
+fn needs_blocking_retry(operation: &Operation, result: i32) -> bool {
+    match (operation.kind, usize::try_from(result)) {
         (_, Err(_negative)) => result == -libc::EAGAIN || result == -libc::EOPNOTSUPP,
         // A short read is either the end of the file or is continued by the reader.
-        (What::Read, Ok(_)) => false,
-        (What::Write, Ok(done)) => done < operation.count as usize,
-        (What::WriteDurable, Ok(done)) => {
+        (OperationKind::Read, Ok(_)) => false,
+        (OperationKind::Write, Ok(done)) => done < operation.count as usize,
+        (OperationKind::WriteDurable, Ok(done)) => {
             let parts = operation.memory.cast_const().cast::<libc::iovec>();
             // SAFETY: the slot keeps this list of `count` iovecs alive until the completion is
             // dispatched.
@@ -141,7 +141,7 @@ fn must_wait(operation: &Operation, result: i32) -> bool {
 
 /// The shard's blocking pool and the queue for its completions.
 struct Threads {
-    blocking: Rc<Blocking>,
+    blocking: Rc<BlockingPool>,
     finished: Arc<Finished>,
 }
 
@@ -165,7 +165,7 @@ impl Finished {
         let completion = Completion { slot: slot.into(), result, more: false };
         self.completions.lock().unwrap_or_else(PoisonError::into_inner).push(completion);
         self.any.store(true, Ordering::SeqCst);
-        self.remote.call();
+        self.remote.notify();
     }
 
     fn take(&self, into: &mut Vec<Completion>) {
@@ -186,16 +186,16 @@ unsafe impl Send for Work {}
 
 impl Work {
     fn run(self) -> i32 {
-        let Self(Operation { what, file, memory, count, position }) = self;
+        let Self(Operation { kind, file, memory, count, position }) = self;
         let (bytes, position) = (count as usize, position as libc::off_t);
         loop {
             // SAFETY: the slot keeps the file open and owns `count` bytes at `memory`, or a list of
             // `count` iovecs and their buffers.
             let done = unsafe {
-                match what {
-                    What::Read => libc::pread(file, memory.cast(), bytes, position),
-                    What::Write => libc::pwrite(file, memory.cast(), bytes, position),
-                    What::WriteDurable => {
+                match kind {
+                    OperationKind::Read => libc::pread(file, memory.cast(), bytes, position),
+                    OperationKind::Write => libc::pwrite(file, memory.cast(), bytes, position),
+                    OperationKind::WriteDurable => {
                         let parts = memory.cast_const().cast();
                         libc::pwritev2(file, parts, count as i32, position, libc::RWF_DSYNC)
                     }

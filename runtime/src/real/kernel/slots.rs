@@ -7,7 +7,7 @@ use std::task::Waker;
 
 use crate::Chunk;
 use crate::real::disk::Descriptor;
-use crate::real::source::{Source, Way};
+use crate::real::source::{Direction, Source};
 
 /// A slab of slots. A completion identifies its slot by index.
 #[derive(Default)]
@@ -26,15 +26,15 @@ pub(super) enum Slot {
         _file: Rc<Descriptor>,
     },
     /// An io_uring poll for one direction, multishot or one-shot.
-    Poll(Rc<Source>, Way),
+    Poll(Rc<Source>, Direction),
     /// An epoll registration for both directions.
     Watch {
         source: Rc<Source>,
         /// The registration was cancelled and its final completion is pending.
-        ends: bool,
+        cancelled: bool,
     },
     /// The poll on the eventfd for cross-thread wake-ups. The eventfd's owner keeps it open.
-    Calls(RawFd),
+    Wakeups(RawFd),
 }
 
 /// The buffers that the kernel reads or writes for an operation.
@@ -50,10 +50,10 @@ pub(super) enum Memory {
 }
 
 pub(super) enum Waiter {
-    Waits(Option<Waker>),
+    Waiting(Option<Waker>),
     Done(i32),
     /// The future was dropped. The slot is freed on completion.
-    Gone,
+    Dropped,
 }
 
 impl Slots {
@@ -76,7 +76,7 @@ impl Slots {
     }
 
     /// Whether any operation or poll is in flight.
-    pub(super) fn under_way(&self) -> bool {
+    pub(super) fn has_in_flight(&self) -> bool {
         let ended = |slot: &Slot| {
             matches!(slot, Slot::Free | Slot::Transfer { waiter: Waiter::Done(_), .. })
         };
@@ -86,7 +86,7 @@ impl Slots {
     /// The slot numbers of all polls.
     pub(super) fn polls(&self) -> Vec<u32> {
         let is_poll =
-            |slot: &Slot| matches!(slot, Slot::Poll(..) | Slot::Watch { .. } | Slot::Calls(_));
+            |slot: &Slot| matches!(slot, Slot::Poll(..) | Slot::Watch { .. } | Slot::Wakeups(_));
         let numbered = self.all.iter().zip(0..);
         numbered.filter(|(slot, _)| is_poll(slot)).map(|(_, number)| number).collect()
     }
@@ -95,12 +95,12 @@ impl Slots {
     /// was.
     pub(super) fn end_watch(&mut self, number: u32) -> Option<RawFd> {
         match self.at(number) {
-            Slot::Watch { ends: true, .. } => None,
-            Slot::Watch { source, ends } => {
-                *ends = true;
+            Slot::Watch { cancelled: true, .. } => None,
+            Slot::Watch { source, cancelled } => {
+                *cancelled = true;
                 Some(source.raw())
             }
-            Slot::Calls(event) => Some(*event),
+            Slot::Wakeups(event) => Some(*event),
             Slot::Free | Slot::Transfer { .. } | Slot::Poll(..) => {
                 unreachable!("with epoll, only registrations can be cancelled")
             }

@@ -14,7 +14,7 @@ use crate::real::disk::Descriptor;
 /// A read or write to submit. Its slot owns the file and memory that it refers to.
 #[derive(Clone, Copy)]
 pub(super) struct Operation {
-    pub(super) what: What,
+    pub(super) kind: OperationKind,
     pub(super) file: RawFd,
     pub(super) memory: *mut u8,
     /// Buffer length in bytes, or the number of iovecs for a vectored write.
@@ -23,7 +23,7 @@ pub(super) struct Operation {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum OperationKind {
     Read,
     Write,
     /// A vectored write that completes when the data is durable.
@@ -32,13 +32,13 @@ pub(super) enum What {
 
 impl Operation {
     pub(super) fn new(
-        what: What,
+        kind: OperationKind,
         file: &Descriptor,
         memory: *mut u8,
         count: usize,
         position: u64,
     ) -> Self {
-        Self { what, file: file.raw(), memory, count: count as u32, position }
+        Self { kind, file: file.raw(), memory, count: count as u32, position }
     }
 }
 
@@ -65,7 +65,7 @@ impl Future for Transfer {
             unreachable!("the slot lives until this future has its result")
         };
         let Waiter::Done(result) = waiter else {
-            *waiter = Waiter::Waits(Some(context.waker().clone()));
+            *waiter = Waiter::Waiting(Some(context.waker().clone()));
             return Poll::Pending;
         };
         let result = *result;
@@ -86,7 +86,7 @@ impl Drop for Transfer {
         if let Slot::Transfer { waiter, .. } = slots.at(number)
             && !matches!(waiter, Waiter::Done(_))
         {
-            *waiter = Waiter::Gone;
+            *waiter = Waiter::Dropped;
             return;
         }
         let held = slots.remove(number);

@@ -9,10 +9,10 @@ use io_uring::types::{Fd, SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, cqueue, opcode, squeue};
 
 use super::setup::{self, Setup};
-use super::transfer::{Operation, What};
-use super::{Completion, NOBODY, Wait};
-use crate::real::machine::MachineUnfit;
-use crate::real::source::Way;
+use super::transfer::{Operation, OperationKind};
+use super::{Completion, NO_SLOT, Wait};
+use crate::real::machine::UringUnavailable;
+use crate::real::source::Direction;
 
 /// A submission queue entry. Only the functions in this module can create one, so callers cannot
 /// submit pointers to arbitrary memory.
@@ -27,8 +27,8 @@ pub(super) struct Uring {
 impl Uring {
     /// Opens a ring and tests it, because a seccomp profile may allow setup but block
     /// `io_uring_enter`.
-    pub(super) fn new(setup: Setup) -> Result<Self, MachineUnfit> {
-        let mut io = setup::open(setup).map_err(MachineUnfit::of)?;
+    pub(super) fn new(setup: Setup) -> Result<Self, UringUnavailable> {
+        let mut io = setup::open(setup).map_err(UringUnavailable::from_error)?;
         let params = io.params();
         // Multishot poll (Linux 5.13) has no feature flag. Check for resource tagging, which was
         // added in the same release.
@@ -36,10 +36,10 @@ impl Uring {
             && params.is_feature_ext_arg()
             && params.is_feature_resource_tagging();
         if !complete {
-            return Err(MachineUnfit::OldKernel);
+            return Err(UringUnavailable::OldKernel);
         }
         let no_iowait = params.is_feature_no_iowait();
-        attempt(&mut io).map_err(MachineUnfit::of)?;
+        probe(&mut io).map_err(UringUnavailable::from_error)?;
         Ok(Self { io: RefCell::new(io), no_iowait })
     }
 
@@ -48,16 +48,16 @@ impl Uring {
     pub(super) fn enter(&self, wait: Wait) {
         let mut io = self.io.borrow_mut();
         let queue = io.submission();
-        let told = queue.taskrun() || queue.cq_overflow();
-        let idle = queue.is_empty() && !told;
+        let has_pending_work = queue.taskrun() || queue.cq_overflow();
+        let idle = queue.is_empty() && !has_pending_work;
         drop(queue);
         let entered = if wait == Wait::No && idle { Ok(0) } else { self.enter_kernel(&io, wait) };
         if let Err(error) = entered {
             // Timeout, interruption, low memory and completion queue overflow are transient; the
             // next round retries.
-            let passing = [libc::ETIME, libc::EINTR, libc::EAGAIN, libc::EBUSY, libc::ENOMEM];
-            let passes = error.raw_os_error().is_some_and(|code| passing.contains(&code));
-            assert!(passes, "io_uring_enter failed with a fatal error: {error}");
+            let transient = [libc::ETIME, libc::EINTR, libc::EAGAIN, libc::EBUSY, libc::ENOMEM];
+            let is_transient = error.raw_os_error().is_some_and(|code| transient.contains(&code));
+            assert!(is_transient, "io_uring_enter failed with a fatal error: {error}");
         }
     }
 
@@ -86,8 +86,8 @@ impl Uring {
     /// Whether a completion is pending, checked without a system call.
     pub(super) fn has_events(&self) -> bool {
         let mut io = self.io.borrow_mut();
-        let told = io.submission().taskrun();
-        told || !io.completion().is_empty()
+        let has_pending_work = io.submission().taskrun();
+        has_pending_work || !io.completion().is_empty()
     }
 
     /// Queues an entry; false if the queue is full.
@@ -99,7 +99,7 @@ impl Uring {
 }
 
 /// Tests the ring by submitting a no-op and a 1 ns timeout.
-fn attempt(io: &mut IoUring) -> io::Result<()> {
+fn probe(io: &mut IoUring) -> io::Result<()> {
     let pause = Timespec::new().nsec(1);
     let entries = [opcode::Nop::new().build(), opcode::Timeout::new(&raw const pause).build()];
     // SAFETY: `pause` stays valid until both entries have completed or the ring is closed.
@@ -121,30 +121,34 @@ fn attempt(io: &mut IoUring) -> io::Result<()> {
 }
 
 pub(super) fn transfer(operation: &Operation, slot: u32) -> Entry {
-    let Operation { what, file, memory, count, position } = *operation;
-    let entry = match what {
-        What::Read => opcode::Read::new(Fd(file), memory, count).offset(position).build(),
-        What::Write => opcode::Write::new(Fd(file), memory, count).offset(position).build(),
-        What::WriteDurable => opcode::Writev::new(Fd(file), memory.cast_const().cast(), count)
-            .offset(position)
-            .rw_flags(libc::RWF_DSYNC)
-            .build(),
+    let Operation { kind, file, memory, count, position } = *operation;
+    let entry = match kind {
+        OperationKind::Read => opcode::Read::new(Fd(file), memory, count).offset(position).build(),
+        OperationKind::Write => {
+            opcode::Write::new(Fd(file), memory, count).offset(position).build()
+        }
+        OperationKind::WriteDurable => {
+            opcode::Writev::new(Fd(file), memory.cast_const().cast(), count)
+                .offset(position)
+                .rw_flags(libc::RWF_DSYNC)
+                .build()
+        }
     };
     Entry(entry.user_data(slot.into()))
 }
 
 /// Builds a poll entry: multishot for reading, one-shot for writing.
-pub(super) fn poll(file: RawFd, way: Way, slot: u32) -> Entry {
-    let (events, again) = match way {
-        Way::In => (libc::POLLIN | libc::POLLRDHUP, true),
-        Way::Out => (libc::POLLOUT, false),
+pub(super) fn poll(file: RawFd, direction: Direction, slot: u32) -> Entry {
+    let (events, multishot) = match direction {
+        Direction::In => (libc::POLLIN | libc::POLLRDHUP, true),
+        Direction::Out => (libc::POLLOUT, false),
     };
-    let entry = opcode::PollAdd::new(Fd(file), events as u32).multi(again).build();
+    let entry = opcode::PollAdd::new(Fd(file), events as u32).multi(multishot).build();
     Entry(entry.user_data(slot.into()))
 }
 
 pub(super) fn cancel(slot: u32) -> Entry {
     // POLL_REMOVE is not used because it fails if the poll is about to fire. The cancel's own
     // completion is ignored; the cancelled poll's completion has all the information.
-    Entry(opcode::AsyncCancel::new(slot.into()).build().user_data(NOBODY))
+    Entry(opcode::AsyncCancel::new(slot.into()).build().user_data(NO_SLOT))
 }

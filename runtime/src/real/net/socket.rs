@@ -14,7 +14,7 @@ pub(in crate::real) fn bound_socket(
     for &option in options {
         set_option(&socket, libc::SOL_SOCKET, option, 1)?;
     }
-    let bound = with_name(addr, |name, size| {
+    let bound = with_sockaddr(addr, |name, size| {
         // SAFETY: `name` points to a socket address of `size` bytes that outlives the call.
         check(unsafe { libc::bind(socket.as_raw_fd(), name, size) })
     });
@@ -31,7 +31,7 @@ pub(super) fn listen(socket: &OwnedFd, backlog: u32) -> io::Result<()> {
 /// Creates a socket and starts a non-blocking connect.
 pub(super) fn connecting_socket(addr: SocketAddr) -> io::Result<OwnedFd> {
     let socket = new_socket(addr)?;
-    let outcome = with_name(addr, |name, size| {
+    let outcome = with_sockaddr(addr, |name, size| {
         // SAFETY: `name` points to a socket address of `size` bytes that outlives the call.
         check(unsafe { libc::connect(socket.as_raw_fd(), name, size) })
     });
@@ -141,7 +141,7 @@ fn new_socket(addr: SocketAddr) -> io::Result<OwnedFd> {
 }
 
 /// Calls `call` with `addr` as a C `sockaddr` and its length.
-fn with_name<T>(
+fn with_sockaddr<T>(
     addr: SocketAddr,
     call: impl FnOnce(*const libc::sockaddr, libc::socklen_t) -> T,
 ) -> T {

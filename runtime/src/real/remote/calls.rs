@@ -8,20 +8,20 @@ use std::sync::PoisonError;
 
 use super::threads::{AtomicBool, Mutex, Ordering, fence};
 
-pub(in crate::real) struct Calls<T> {
+pub(in crate::real) struct WakeupQueue<T> {
     waiting: Mutex<Vec<T>>,
-    /// Whether a wake-up was posted since the last [`Calls::take`].
-    called: AtomicBool,
+    /// Whether a wake-up was posted since the last [`WakeupQueue::take`].
+    is_pending: AtomicBool,
     /// Modified only with swaps, because loom does not model that a plain store cannot occur in the
     /// middle of a swap.
     sleeping: AtomicBool,
 }
 
-impl<T> Calls<T> {
+impl<T> WakeupQueue<T> {
     pub(in crate::real) fn new() -> Self {
         Self {
             waiting: Mutex::new(Vec::new()),
-            called: AtomicBool::new(false),
+            is_pending: AtomicBool::new(false),
             sleeping: AtomicBool::new(false),
         }
     }
@@ -29,25 +29,25 @@ impl<T> Calls<T> {
     /// Queues a wake-up. Returns true if the thread is sleeping and the caller must wake it.
     pub(in crate::real) fn put(&self, call: T) -> bool {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).push(call);
-        self.call()
+        self.notify()
     }
 
     /// Like `put`, for work that the caller has queued elsewhere.
-    pub(in crate::real) fn call(&self) -> bool {
-        self.called.store(true, Ordering::Relaxed);
+    pub(in crate::real) fn notify(&self) -> bool {
+        self.is_pending.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
         self.sleeping.load(Ordering::Relaxed) && self.sleeping.swap(false, Ordering::Relaxed)
     }
 
     /// Whether wake-ups may be pending.
     pub(in crate::real) fn any(&self) -> bool {
-        self.called.load(Ordering::Relaxed)
+        self.is_pending.load(Ordering::Relaxed)
     }
 
     /// Moves all pending wake-ups into `into`.
     pub(in crate::real) fn take(&self, into: &mut Vec<T>) {
         // Clear the flag first, so that a wake-up posted after this is found by the next check.
-        self.called.store(false, Ordering::Relaxed);
+        self.is_pending.store(false, Ordering::Relaxed);
         into.append(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
@@ -63,6 +63,6 @@ impl<T> Calls<T> {
     }
 
     pub(in crate::real) fn awake(&self) {
-        let _nobody_called = self.sleeping.swap(false, Ordering::Relaxed);
+        let _was_sleeping = self.sleeping.swap(false, Ordering::Relaxed);
     }
 }

@@ -17,13 +17,13 @@ pub(super) struct Blocks(Vec<Option<Rc<Group>>>);
 
 impl Blocks {
     pub(super) fn get(&self, index: u64) -> Option<&Rc<Block>> {
-        let (group, inside) = place(index);
+        let (group, inside) = split_index(index);
         self.0.get(group)?.as_ref()?[inside].as_ref()
     }
 
     /// Mutable access to a block's slot. Copies its group if it is shared.
     pub(super) fn slot(&mut self, index: u64) -> &mut Option<Rc<Block>> {
-        let (group, inside) = place(index);
+        let (group, inside) = split_index(index);
         if self.0.len() <= group {
             self.0.resize(group + 1, None);
         }
@@ -40,7 +40,7 @@ impl Blocks {
 
     /// Number of allocated blocks at index `first` or above.
     pub(super) fn count_from(&self, first: u64) -> u64 {
-        let (group, inside) = place(first);
+        let (group, inside) = split_index(first);
         let mut count = 0;
         for (at, blocks) in self.0.iter().enumerate().skip(group) {
             let skip = if at == group { inside } else { 0 };
@@ -50,9 +50,9 @@ impl Blocks {
     }
 
     /// Truncates to `len` bytes, zeroing the rest of the last block.
-    pub(super) fn cut(&mut self, len: u64) {
+    pub(super) fn truncate(&mut self, len: u64) {
         let end = len.div_ceil(BLOCK_BYTES as u64);
-        let (group, inside) = place(end);
+        let (group, inside) = split_index(end);
         self.0.truncate(group + usize::from(inside > 0));
         if inside > 0
             && let Some(Some(last)) = self.0.get_mut(group)
@@ -72,7 +72,7 @@ impl Blocks {
     }
 }
 
-fn place(index: u64) -> (usize, usize) {
+fn split_index(index: u64) -> (usize, usize) {
     let index = index as usize;
     (index / GROUP, index % GROUP)
 }

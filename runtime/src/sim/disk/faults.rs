@@ -21,17 +21,17 @@ pub enum DiskOp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Latency {
     /// Minimum latency.
-    pub least: Duration,
+    pub min: Duration,
     /// Maximum additional latency, uniformly distributed.
-    pub spread: Duration,
+    pub jitter: Duration,
 }
 
 impl Latency {
     /// Zero latency: the operation completes without yielding.
-    pub const NONE: Self = Self { least: Duration::ZERO, spread: Duration::ZERO };
+    pub const NONE: Self = Self { min: Duration::ZERO, jitter: Duration::ZERO };
 
     const fn micros(least: u64, spread: u64) -> Self {
-        Self { least: Duration::from_micros(least), spread: Duration::from_micros(spread) }
+        Self { min: Duration::from_micros(least), jitter: Duration::from_micros(spread) }
     }
 }
 

@@ -46,13 +46,13 @@ impl File {
     }
 
     pub(crate) async fn read_at(&self, position: u64, count: usize) -> io::Result<ReadBlock> {
-        self.disk.carry(&self.world, count).await;
+        self.disk.throttle(&self.world, count).await;
         self.disk.begin(&self.world, DiskOp::Read, &self.path).await?;
-        if self.disk.strikes(&self.path, |faults| faults.read_error) {
+        if self.disk.fault_occurs(&self.path, |faults| faults.read_error) {
             return Err(device_error(&self.path));
         }
-        let old = self.disk.strikes(&self.path, |faults| faults.read_old);
-        let flip = self.disk.strikes(&self.path, |faults| faults.read_flip);
+        let old = self.disk.fault_occurs(&self.path, |faults| faults.read_old);
+        let flip = self.disk.fault_occurs(&self.path, |faults| faults.read_flip);
         let mut rng = self.disk.0.rng.borrow_mut();
         let image = self.disk.0.image.borrow();
         let inode = image.inode(self.inode)?;
@@ -105,9 +105,9 @@ impl File {
         self.writable()?;
         let first = position / BLOCK;
         let blocks = bytes.len().div_ceil(BLOCK_BYTES);
-        let room = self.disk.free_now() / BLOCK;
+        let free_blocks = self.disk.free_now() / BLOCK;
         let fits = self.with(|inode| {
-            let fits = |&count: &usize| inode.new_blocks(first, count as u64) <= room;
+            let fits = |&count: &usize| inode.new_blocks(first, count as u64) <= free_blocks;
             if fits(&blocks) { blocks } else { (0..blocks).rev().find(fits).unwrap_or(0) }
         })?;
         let number = {
@@ -116,10 +116,10 @@ impl File {
             image.inode_mut(self.inode)?.submit(number, first, bytes);
             number
         };
-        self.disk.carry(&self.world, bytes.len()).await;
+        self.disk.throttle(&self.world, bytes.len()).await;
         self.disk.begin(&self.world, DiskOp::Write, &self.path).await?;
-        let lies = self.disk.0.faults.borrow().sync_lies;
-        let synchronous = synced && !lies;
+        let sync_is_noop = self.disk.0.faults.borrow().sync_lies;
+        let synchronous = synced && !sync_is_noop;
         if synced && self.disk.0.faults.borrow().sync != Latency::NONE {
             let time = self.disk.time_of(DiskOp::Sync);
             self.world.sleep(time).await;
@@ -127,24 +127,25 @@ impl File {
                 return std::future::pending().await;
             }
         }
-        let strikes = |chance: fn(&super::DiskFaults) -> f64| self.disk.strikes(&self.path, chance);
-        if strikes(|faults| faults.write_error) {
+        let occurs =
+            |chance: fn(&super::DiskFaults) -> f64| self.disk.fault_occurs(&self.path, chance);
+        if occurs(|faults| faults.write_error) {
             return Err(device_error(&self.path));
         }
-        if synced && strikes(|faults| faults.sync_error) {
+        if synced && occurs(|faults| faults.sync_error) {
             return Err(device_error(&self.path));
         }
-        let mut landed = fits;
-        if landed > 0 && strikes(|faults| faults.write_short) {
-            landed = self.disk.0.rng.borrow_mut().below(landed as u64) as usize;
+        let mut written = fits;
+        if written > 0 && occurs(|faults| faults.write_short) {
+            written = self.disk.0.rng.borrow_mut().below(written as u64) as usize;
         }
-        let misdirected = strikes(|faults| faults.write_misdirected);
+        let misdirected = occurs(|faults| faults.write_misdirected);
         let keep_old = self.disk.0.faults.borrow().read_old > 0.0;
-        let end = position + (landed * BLOCK_BYTES).min(bytes.len()) as u64;
+        let end = position + (written * BLOCK_BYTES).min(bytes.len()) as u64;
         let file_blocks = self.len()?.div_ceil(BLOCK);
         let to = match file_blocks.checked_sub(blocks as u64) {
-            Some(places) if misdirected && places > 0 => {
-                Some(self.disk.0.rng.borrow_mut().below(places))
+            Some(positions) if misdirected && positions > 0 => {
+                Some(self.disk.0.rng.borrow_mut().below(positions))
             }
             _ => None,
         };
@@ -152,9 +153,9 @@ impl File {
             if let Some(to) = to {
                 inode.misdirect(number, to);
             }
-            inode.complete(number, landed, end, synchronous, keep_old);
+            inode.complete(number, written, end, synchronous, keep_old);
         })?;
-        if landed < blocks {
+        if written < blocks {
             let message = format!("{}: no space left on device", self.path.display());
             return Err(io::Error::new(ErrorKind::StorageFull, message));
         }
@@ -163,10 +164,10 @@ impl File {
 
     pub(crate) async fn sync(&self) -> io::Result<()> {
         let covered = self.with(Inode::covered)?;
-        let begun = self.disk.begin(&self.world, DiskOp::Sync, &self.path).await;
-        if begun.is_err() || self.disk.strikes(&self.path, |faults| faults.sync_error) {
+        let started = self.disk.begin(&self.world, DiskOp::Sync, &self.path).await;
+        if started.is_err() || self.disk.fault_occurs(&self.path, |faults| faults.sync_error) {
             self.with_mut(|inode| inode.lose(&covered))?;
-            return Err(begun.err().unwrap_or_else(|| device_error(&self.path)));
+            return Err(started.err().unwrap_or_else(|| device_error(&self.path)));
         }
         if self.disk.0.faults.borrow().sync_lies {
             return Ok(());
@@ -177,9 +178,9 @@ impl File {
     pub(crate) async fn allocate(&self, count: u64) -> io::Result<()> {
         self.writable()?;
         self.disk.begin(&self.world, DiskOp::Allocate, &self.path).await?;
-        let room = self.disk.free_now() / BLOCK;
+        let free_blocks = self.disk.free_now() / BLOCK;
         let wanted = self.with(|inode| inode.new_blocks(0, count.div_ceil(BLOCK)))?;
-        if wanted > room {
+        if wanted > free_blocks {
             let message = format!("{}: no space left on device", self.path.display());
             return Err(io::Error::new(ErrorKind::StorageFull, message));
         }

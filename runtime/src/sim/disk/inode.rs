@@ -41,7 +41,7 @@ struct Pending {
 }
 
 /// The writes and length that a sync will make durable, captured when it starts.
-pub(super) struct Covered {
+pub(super) struct SyncScope {
     numbers: Vec<u64>,
     len: u64,
     len_number: u64,
@@ -87,7 +87,7 @@ impl Inode {
 
     pub(super) fn truncate(&mut self, len: u64) {
         if len < self.visible_len {
-            self.visible.cut(len);
+            self.visible.truncate(len);
             self.reserved_blocks = self.reserved_blocks.min(len.div_ceil(BLOCK_BYTES as u64));
         }
         self.set_len(len);
@@ -135,7 +135,7 @@ impl Inode {
         if synchronous {
             // A synchronous write also makes the current file length durable.
             let (len, len_number) = (self.visible_len, self.len_number);
-            let covered = Covered { numbers: vec![number], len, len_number };
+            let covered = SyncScope { numbers: vec![number], len, len_number };
             self.make_durable(&covered);
         }
     }
@@ -148,29 +148,29 @@ impl Inode {
     }
 
     /// The state that a sync starting now will make durable.
-    pub(super) fn covered(&self) -> Covered {
+    pub(super) fn covered(&self) -> SyncScope {
         let done = self.pending.iter().filter(|pending| pending.done);
-        Covered {
+        SyncScope {
             numbers: done.map(|pending| pending.number).collect(),
             len: self.visible_len,
             len_number: self.len_number,
         }
     }
 
-    pub(super) fn make_durable(&mut self, covered: &Covered) {
+    pub(super) fn make_durable(&mut self, covered: &SyncScope) {
         if covered.len_number >= self.durable_len_number {
             if covered.len < self.durable_len {
-                self.durable.cut(covered.len);
+                self.durable.truncate(covered.len);
             }
             self.durable_len = covered.len;
             self.durable_len_number = covered.len_number;
             self.pending_lens.retain(|(number, _)| *number > covered.len_number);
         }
-        let (landed, left): (Vec<_>, Vec<_>) = std::mem::take(&mut self.pending)
+        let (synced, left): (Vec<_>, Vec<_>) = std::mem::take(&mut self.pending)
             .into_iter()
             .partition(|pending| covered.numbers.contains(&pending.number));
         self.pending = left;
-        for pending in landed {
+        for pending in synced {
             for (index, block) in (pending.first..).zip(pending.blocks) {
                 // Older pending writes to this block must no longer overwrite it.
                 for older in &mut self.pending {
@@ -190,7 +190,7 @@ impl Inode {
     }
 
     /// Simulates a failed sync: the covered writes are dropped and marked clean.
-    pub(super) fn lose(&mut self, covered: &Covered) {
+    pub(super) fn lose(&mut self, covered: &SyncScope) {
         let mut lost = Vec::new();
         self.pending.retain(|pending| {
             let gone = covered.numbers.contains(&pending.number);
@@ -221,13 +221,13 @@ impl Inode {
     /// complete at random.
     pub(super) fn killed(&self, rng: &mut Rng) -> Self {
         let mut next = self.clone();
-        let flying: Vec<(u64, u64, usize)> = next
+        let in_flight: Vec<(u64, u64, usize)> = next
             .pending
             .iter()
             .filter(|pending| !pending.done)
             .map(|pending| (pending.number, pending.first, pending.blocks.len()))
             .collect();
-        for (number, first, count) in flying {
+        for (number, first, count) in in_flight {
             if rng.chance(0.5) {
                 let end = (first + count as u64) * BLOCK_BYTES as u64;
                 next.complete(number, count, end, false, false);
@@ -248,14 +248,14 @@ impl Inode {
     pub(super) fn crashed(&self, plan: &CrashPlan, rng: &mut Rng) -> Self {
         let mut blocks = self.durable.clone();
         for pending in &self.pending {
-            land_by_chance(&mut blocks, &self.durable, pending, plan, rng);
+            apply_torn_write(&mut blocks, &self.durable, pending, plan, rng);
         }
         let mut len = self.durable_len;
         if !self.pending_lens.is_empty() {
             let choice = rng.below(self.pending_lens.len() as u64 + 1) as usize;
             len = self.pending_lens.get(choice).map_or(len, |pending| pending.1);
         }
-        blocks.cut(len);
+        blocks.truncate(len);
         Self {
             durable: blocks.clone(),
             visible: blocks,
@@ -268,7 +268,7 @@ impl Inode {
 
 /// Applies an unsynced write during a power loss. It survives intact, is lost, or is torn at
 /// arbitrary sectors.
-fn land_by_chance(
+fn apply_torn_write(
     blocks: &mut Blocks,
     durable: &Blocks,
     pending: &Pending,
@@ -318,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_that_completes_after_a_later_durable_one_hides_nothing() {
+    fn late_completion_does_not_hide_newer_durable_write() {
         let mut inode = Inode::default();
         inode.submit(1, 0, &[1; 2 * BLOCK_BYTES]);
         inode.submit(2, 0, &[2; BLOCK_BYTES]);

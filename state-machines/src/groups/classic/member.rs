@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use runtime::Nanos;
 
-use super::{Asker, Classic, State};
+use super::{ClassicGroup, ClassicGroupState, WaiterId};
 
 /// A protocol (assignor) name and the member's metadata for it. Both are opaque to the broker.
 pub type Protocol = (Rc<str>, Bytes);
@@ -21,11 +21,11 @@ pub struct Member {
     pub(super) rebalance_timeout: Duration,
     /// The supported protocols, in order of preference.
     pub(super) protocols: Vec<Protocol>,
-    pub(super) share: Bytes,
+    pub(super) assignment: Bytes,
     /// The member's JoinGroup request, while it waits for the other members to join.
-    pub(super) joining: Option<Asker>,
+    pub(super) joining: Option<WaiterId>,
     /// The member's SyncGroup request, while it waits for the leader's assignment.
-    pub(super) syncing: Option<Asker>,
+    pub(super) syncing: Option<WaiterId>,
     /// The member has sent SyncGroup in this generation.
     pub(super) has_synced: bool,
     /// The member has not received its first JoinGroup response, so it cannot send heartbeats yet.
@@ -41,14 +41,14 @@ impl Member {
         known.map(|(_, metadata)| metadata.clone()).unwrap_or_default()
     }
 
-    pub(super) fn knows(&self, protocol: &str) -> bool {
+    pub(super) fn supports(&self, protocol: &str) -> bool {
         self.protocols.iter().any(|(name, _)| **name == *protocol)
     }
 }
 
 /// A member as reported by DescribeGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Described {
+pub struct ClassicMemberDescription {
     pub member_id: String,
     pub instance_id: Option<String>,
     pub client_id: String,
@@ -57,25 +57,26 @@ pub struct Described {
     pub assignment: Bytes,
 }
 
-impl Classic {
+impl ClassicGroup {
     /// Describes the members. As in Kafka, metadata and assignments are included only while the
     /// group is stable.
-    pub fn describe(&self) -> Vec<Described> {
-        let stable = (self.state == State::Stable).then_some(self.protocol.as_deref()).flatten();
-        let describe = |(id, member): (&Rc<str>, &Member)| Described {
+    pub fn describe(&self) -> Vec<ClassicMemberDescription> {
+        let stable =
+            (self.state == ClassicGroupState::Stable).then_some(self.protocol.as_deref()).flatten();
+        let describe = |(id, member): (&Rc<str>, &Member)| ClassicMemberDescription {
             member_id: id.as_ref().to_owned(),
             instance_id: member.instance_id.as_deref().map(str::to_owned),
             client_id: member.client_id.as_ref().to_owned(),
             client_host: member.client_host.as_ref().to_owned(),
             metadata: stable.map(|protocol| member.metadata(protocol)).unwrap_or_default(),
-            assignment: stable.map(|_| member.share.clone()).unwrap_or_default(),
+            assignment: stable.map(|_| member.assignment.clone()).unwrap_or_default(),
         };
         self.members.iter().map(describe).collect()
     }
 
     /// Returns the selected protocol if the group is stable.
     pub fn stable_protocol(&self) -> Option<&str> {
-        self.protocol.as_deref().filter(|_| self.state == State::Stable)
+        self.protocol.as_deref().filter(|_| self.state == ClassicGroupState::Stable)
     }
 
     /// Whether any member subscribes to `topic`. Returns `None` if the protocol type is not

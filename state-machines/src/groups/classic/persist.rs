@@ -7,35 +7,37 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::kafka::group_log::{GroupMetadataValue, GroupValue, MemberMetadata};
 
-use super::{Action, Classic, Member, Now, Rules, State, Writing};
+use super::{
+    Action, ClassicGroup, ClassicGroupConfig, ClassicGroupState, Member, Now, PendingWrite,
+};
 
-impl Classic {
+impl ClassicGroup {
     /// Emits a write of the group's current state. `assignments`, if given, overrides the members'
     /// assignments.
     pub(super) fn write(
         &mut self,
-        shares: Option<&BTreeMap<Rc<str>, Bytes>>,
-        writing: Writing,
+        assignments: Option<&BTreeMap<Rc<str>, Bytes>>,
+        pending_write: PendingWrite,
         out: &mut Vec<Action>,
     ) {
         let write = self.next_write;
         self.next_write += 1;
-        out.push(Action::Write(write, self.record(shares)));
-        self.writes.insert(write, writing);
+        out.push(Action::Write(write, self.record(assignments)));
+        self.writes.insert(write, pending_write);
     }
 
-    pub(super) fn write_shares(&mut self, writing: Writing, out: &mut Vec<Action>) {
+    pub(super) fn write_assignments(&mut self, pending_write: PendingWrite, out: &mut Vec<Action>) {
         let write = self.next_write;
         self.next_write += 1;
-        let shares = match &writing {
-            Writing::Shares { shares, .. } => Some(shares),
-            Writing::Replaced { .. } | Writing::Nothing => None,
+        let assignments = match &pending_write {
+            PendingWrite::Assignments { assignments, .. } => Some(assignments),
+            PendingWrite::Replaced { .. } | PendingWrite::Nothing => None,
         };
-        out.push(Action::Write(write, self.record(shares)));
-        self.writes.insert(write, writing);
+        out.push(Action::Write(write, self.record(assignments)));
+        self.writes.insert(write, pending_write);
     }
 
-    fn record(&self, shares: Option<&BTreeMap<Rc<str>, Bytes>>) -> Vec<u8> {
+    fn record(&self, assignments: Option<&BTreeMap<Rc<str>, Bytes>>) -> Vec<u8> {
         let protocol = self.protocol.as_deref();
         let subscriptions: Vec<Bytes> = self
             .members
@@ -44,7 +46,9 @@ impl Classic {
             .collect();
         let members =
             self.members.iter().zip(&subscriptions).map(|((id, member), subscription)| {
-                let share = shares.and_then(|shares| shares.get(id)).unwrap_or(&member.share);
+                let assignment = assignments
+                    .and_then(|assignments| assignments.get(id))
+                    .unwrap_or(&member.assignment);
                 MemberMetadata {
                     member_id: id,
                     group_instance_id: member.instance_id.as_deref(),
@@ -53,7 +57,7 @@ impl Classic {
                     rebalance_timeout: millis(member.rebalance_timeout),
                     session_timeout: millis(member.session_timeout),
                     subscription,
-                    assignment: share,
+                    assignment,
                 }
             });
         let value = GroupMetadataValue {
@@ -70,8 +74,12 @@ impl Classic {
     }
 
     /// Restores a group from its record. Every member starts with a full session timeout.
-    pub fn restore(rules: Rc<Rules>, value: &GroupMetadataValue<'_>, now: Now) -> Self {
-        let mut group = Self::new(rules, now);
+    pub fn restore(
+        config: Rc<ClassicGroupConfig>,
+        value: &GroupMetadataValue<'_>,
+        now: Now,
+    ) -> Self {
+        let mut group = Self::new(config, now);
         group.protocol_type =
             Some(value.protocol_type).filter(|kind| !kind.is_empty()).map(Rc::from);
         group.protocol = value.protocol.map(Rc::from);
@@ -87,7 +95,7 @@ impl Classic {
             let deadline = now.at + session_timeout;
             let instance_id: Option<Rc<str>> = member.group_instance_id.map(Rc::from);
             if let Some(name) = &instance_id {
-                group.statics.insert(Rc::clone(name), Rc::clone(&id));
+                group.static_members.insert(Rc::clone(name), Rc::clone(&id));
             }
             let restored = Member {
                 instance_id,
@@ -100,7 +108,7 @@ impl Classic {
                     millis => duration(millis),
                 },
                 protocols: vec![(Rc::clone(&name), Bytes::copy_from_slice(member.subscription))],
-                share: Bytes::copy_from_slice(member.assignment),
+                assignment: Bytes::copy_from_slice(member.assignment),
                 joining: None,
                 syncing: None,
                 has_synced: true,
@@ -111,7 +119,7 @@ impl Classic {
             group.wake_by(deadline);
         }
         if !group.members.is_empty() {
-            group.state = State::Stable;
+            group.state = ClassicGroupState::Stable;
         }
         group
     }

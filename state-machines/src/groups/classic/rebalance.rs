@@ -5,71 +5,73 @@ use std::time::Duration;
 
 use protocol::ErrorCode;
 
-use super::{Action, Classic, Joined, Member, Now, State, Writing, first};
+use super::{
+    Action, ClassicGroup, ClassicGroupState, JoinResult, Member, Now, PendingWrite, entry_id,
+};
 
-impl Classic {
+impl ClassicGroup {
     /// Starts a rebalance, or completes the current one if all members have joined.
     pub(super) fn rebalance(&mut self, now: Now, out: &mut Vec<Action>) {
         match self.state {
-            State::PreparingRebalance => self.complete_join_if_all_are_here(now, out),
-            State::Empty => {
+            ClassicGroupState::PreparingRebalance => self.maybe_complete_join(now, out),
+            ClassicGroupState::Empty => {
                 // More members are likely to join soon; waiting for them avoids repeated
                 // rebalances.
                 self.is_initial = true;
-                self.newcomer = false;
-                let delay = self.rules.initial_delay;
-                self.join_more = self.rebalance_timeout().saturating_sub(delay);
-                self.enter(now, State::PreparingRebalance);
-                self.join_within(now, delay);
+                self.new_member_added = false;
+                let delay = self.config.initial_delay;
+                self.initial_delay_left = self.rebalance_timeout().saturating_sub(delay);
+                self.transition_to(now, ClassicGroupState::PreparingRebalance);
+                self.set_join_deadline(now, delay);
                 if delay.is_zero() {
                     self.complete_join(now, out);
                 }
             }
-            State::CompletingRebalance | State::Stable => {
-                self.refuse_syncs(ErrorCode::RebalanceInProgress, out);
-                self.sync_until = None;
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
+                self.fail_pending_syncs(ErrorCode::RebalanceInProgress, out);
+                self.sync_deadline = None;
                 self.is_initial = false;
-                self.enter(now, State::PreparingRebalance);
-                self.join_within(now, self.rebalance_timeout());
-                self.complete_join_if_all_are_here(now, out);
+                self.transition_to(now, ClassicGroupState::PreparingRebalance);
+                self.set_join_deadline(now, self.rebalance_timeout());
+                self.maybe_complete_join(now, out);
             }
         }
     }
 
     /// Handles the join deadline: extends the initial delay or completes the join phase.
-    pub(super) fn join_time_is_up(&mut self, now: Now, out: &mut Vec<Action>) {
-        if self.is_initial && self.newcomer && !self.join_more.is_zero() {
-            self.newcomer = false;
-            let delay = self.rules.initial_delay.min(self.join_more);
-            self.join_more = self.join_more.saturating_sub(delay);
-            self.join_within(now, delay);
+    pub(super) fn on_join_timeout(&mut self, now: Now, out: &mut Vec<Action>) {
+        if self.is_initial && self.new_member_added && !self.initial_delay_left.is_zero() {
+            self.new_member_added = false;
+            let delay = self.config.initial_delay.min(self.initial_delay_left);
+            self.initial_delay_left = self.initial_delay_left.saturating_sub(delay);
+            self.set_join_deadline(now, delay);
         } else {
             self.complete_join(now, out);
         }
     }
 
-    pub(super) fn complete_join_if_all_are_here(&mut self, now: Now, out: &mut Vec<Action>) {
+    pub(super) fn maybe_complete_join(&mut self, now: Now, out: &mut Vec<Action>) {
         let all =
             self.pending.is_empty() && self.members.values().all(|member| member.joining.is_some());
-        if self.state == State::PreparingRebalance && !self.is_initial && all {
+        if self.state == ClassicGroupState::PreparingRebalance && !self.is_initial && all {
             self.complete_join(now, out);
         }
     }
 
     /// Starts the next generation with the members that have joined.
     fn complete_join(&mut self, now: Now, out: &mut Vec<Action>) {
-        self.join_until = None;
+        self.join_deadline = None;
         let absent = self.members.iter().filter(|(_, member)| {
             // A static member that has not rejoined stays in the group until its session expires.
             member.joining.is_none() && member.instance_id.is_none()
         });
-        for id in absent.map(first).collect::<Vec<_>>() {
+        for id in absent.map(entry_id).collect::<Vec<_>>() {
             self.remove(&id, ErrorCode::UnknownMemberId, out);
         }
-        if !self.members.is_empty() && !self.elect() {
+        if !self.members.is_empty() && !self.elect_leader() {
             // Only absent static members remain. Keep waiting until they rejoin or their sessions
             // expire.
-            self.join_within(now, self.rebalance_timeout());
+            self.set_join_deadline(now, self.rebalance_timeout());
             return;
         }
         self.is_initial = false;
@@ -77,37 +79,37 @@ impl Classic {
         if self.members.is_empty() {
             self.protocol = None;
             self.leader = None;
-            self.enter(now, State::Empty);
-            self.write(None, Writing::Nothing, out);
+            self.transition_to(now, ClassicGroupState::Empty);
+            self.write(None, PendingWrite::Nothing, out);
             return;
         }
         self.protocol = self.choose_protocol();
-        self.enter(now, State::CompletingRebalance);
+        self.transition_to(now, ClassicGroupState::CompletingRebalance);
         let ids: Vec<Rc<str>> = self.members.keys().cloned().collect();
         for id in &ids {
             let Some(member) = self.members.get_mut(id) else { continue };
             member.is_new = false;
             member.has_synced = false;
-            let asker = member.joining.take();
-            self.renew(now, id);
-            if let Some(asker) = asker {
-                out.push(Action::Joined(asker, self.generation_for(id)));
+            let waiter = member.joining.take();
+            self.renew_session(now, id);
+            if let Some(waiter) = waiter {
+                out.push(Action::Joined(waiter, self.join_result_for(id)));
             }
         }
         let until = now.at + self.rebalance_timeout();
-        self.sync_until = Some(until);
+        self.sync_deadline = Some(until);
         self.wake_by(until);
     }
 
     /// Keeps the leader if it has rejoined, otherwise picks the first member that has. Returns
     /// `false` if no member has rejoined.
-    fn elect(&mut self) -> bool {
+    fn elect_leader(&mut self) -> bool {
         let joined = |member: &Member| member.joining.is_some();
         let leader = self.leader.as_ref().and_then(|id| self.members.get(id));
         if leader.is_some_and(joined) {
             return true;
         }
-        let next = self.members.iter().find(|(_, member)| joined(member)).map(first);
+        let next = self.members.iter().find(|(_, member)| joined(member)).map(entry_id);
         if next.is_some() {
             self.leader = next;
             return true;
@@ -118,12 +120,12 @@ impl Classic {
     /// Selects, among the protocols that all members support, the one most members prefer. The
     /// leader's preference breaks ties.
     pub(super) fn choose_protocol(&self) -> Option<Rc<str>> {
-        let candidate = |name: &str| self.members.values().all(|member| member.knows(name));
-        let favourite = |member: &Member| {
-            let liked = member.protocols.iter().find(|(name, _)| candidate(name));
-            liked.map(|(name, _)| Rc::clone(name))
+        let candidate = |name: &str| self.members.values().all(|member| member.supports(name));
+        let vote_of = |member: &Member| {
+            let preferred = member.protocols.iter().find(|(name, _)| candidate(name));
+            preferred.map(|(name, _)| Rc::clone(name))
         };
-        let votes: Vec<Rc<str>> = self.members.values().filter_map(favourite).collect();
+        let votes: Vec<Rc<str>> = self.members.values().filter_map(vote_of).collect();
         let leader = self.leader.as_ref().and_then(|id| self.members.get(id));
         let order = leader.or_else(|| self.members.values().next())?;
         let mut best: Option<(usize, Rc<str>)> = None;
@@ -137,24 +139,26 @@ impl Classic {
     }
 
     /// Handles a member whose session deadline has passed.
-    pub(super) fn member_is_late(&mut self, now: Now, id: &str, out: &mut Vec<Action>) {
+    pub(super) fn on_session_timeout(&mut self, now: Now, id: &str, out: &mut Vec<Action>) {
         let Some(member) = self.members.get(id) else { return };
         // A member with a pending request is still alive, but a new member that has waited this
         // long is removed.
         if !member.is_new && (member.joining.is_some() || member.syncing.is_some()) {
-            self.renew(now, id);
+            self.renew_session(now, id);
             return;
         }
         self.remove(id, ErrorCode::UnknownMemberId, out);
-        self.somebody_is_gone(now, out);
+        self.on_members_removed(now, out);
     }
 
     /// Starts or continues a rebalance after members were removed.
-    pub(super) fn somebody_is_gone(&mut self, now: Now, out: &mut Vec<Action>) {
+    pub(super) fn on_members_removed(&mut self, now: Now, out: &mut Vec<Action>) {
         match self.state {
-            State::Empty => {}
-            State::PreparingRebalance => self.complete_join_if_all_are_here(now, out),
-            State::CompletingRebalance | State::Stable => self.rebalance(now, out),
+            ClassicGroupState::Empty => {}
+            ClassicGroupState::PreparingRebalance => self.maybe_complete_join(now, out),
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
+                self.rebalance(now, out)
+            }
         }
     }
 
@@ -162,25 +166,25 @@ impl Classic {
     pub(super) fn remove(&mut self, id: &str, code: ErrorCode, out: &mut Vec<Action>) {
         self.pending.remove(id);
         let Some(member) = self.members.remove(id) else { return };
-        if let Some(asker) = member.joining {
-            out.push(Action::Joined(asker, Joined::refused(code, "")));
+        if let Some(waiter) = member.joining {
+            out.push(Action::Joined(waiter, JoinResult::error(code, "")));
         }
-        if let Some(asker) = member.syncing {
-            out.push(Action::Synced(asker, super::Synced::refused(code)));
+        if let Some(waiter) = member.syncing {
+            out.push(Action::Synced(waiter, super::SyncResult::error(code)));
         }
         if let Some(name) = &member.instance_id
-            && self.statics.get(name).is_some_and(|held| **held == *id)
+            && self.static_members.get(name).is_some_and(|held| **held == *id)
         {
-            self.statics.remove(name);
+            self.static_members.remove(name);
         }
         if self.is_leader(id) {
             self.leader = self.members.keys().next().cloned();
         }
     }
 
-    fn join_within(&mut self, now: Now, time: Duration) {
+    fn set_join_deadline(&mut self, now: Now, time: Duration) {
         let until = now.at + time;
-        self.join_until = Some(until);
+        self.join_deadline = Some(until);
         self.wake_by(until);
     }
 

@@ -20,24 +20,24 @@ use crate::scenario::scenarios;
 mod random;
 
 /// The group under test, its clock, and the client name of each pending request.
-struct Stage {
-    group: Classic,
+struct ScenarioRunner {
+    group: ClassicGroup,
     at: Duration,
-    askers: BTreeMap<Asker, String>,
-    next_asker: Asker,
+    waiters: BTreeMap<WaiterId, String>,
+    next_waiter: WaiterId,
     values: BTreeMap<u64, Vec<u8>>,
     newest_value: Option<u64>,
     out: String,
 }
 
-impl Stage {
-    fn new(rules: &Rc<Rules>) -> Self {
+impl ScenarioRunner {
+    fn new(config: &Rc<ClassicGroupConfig>) -> Self {
         let now = Now { at: Nanos::ZERO, wall_ms: 0 };
         Self {
-            group: Classic::new(Rc::clone(rules), now),
+            group: ClassicGroup::new(Rc::clone(config), now),
             at: Duration::ZERO,
-            askers: BTreeMap::new(),
-            next_asker: 0,
+            waiters: BTreeMap::new(),
+            next_waiter: 0,
             values: BTreeMap::new(),
             newest_value: None,
             out: String::new(),
@@ -49,109 +49,110 @@ impl Stage {
         Now { at: Nanos::ZERO + self.at, wall_ms: millis }
     }
 
-    fn asker(&mut self, name: &str) -> Asker {
-        self.next_asker += 1;
-        self.askers.insert(self.next_asker, name.to_owned());
-        self.next_asker
+    fn new_waiter(&mut self, name: &str) -> WaiterId {
+        self.next_waiter += 1;
+        self.waiters.insert(self.next_waiter, name.to_owned());
+        self.next_waiter
     }
 
     fn run(&mut self, words: &[&str]) {
         let [verb, rest @ ..] = words else { return };
-        let given =
+        let arg =
             |key: &str| rest.iter().find_map(|word| word.strip_prefix(key)?.strip_prefix('='));
         let name = rest.first().copied().unwrap_or_default();
-        let text = |key: &str, default: &'static str| -> Rc<str> {
-            Rc::from(given(key).unwrap_or(default))
-        };
-        let generation: i32 = given("gen").map_or(0, |text| text.parse().expect("a number"));
+        let text =
+            |key: &str, default: &'static str| -> Rc<str> { Rc::from(arg(key).unwrap_or(default)) };
+        let generation: i32 = arg("gen").map_or(0, |text| text.parse().expect("a number"));
         let now = self.now();
         let mut actions = Vec::new();
         match *verb {
             "rules" => {
-                let initial_delay = given("delay").map_or(Duration::from_secs(3), seconds);
-                let size_max = given("max").map_or(1000, |max| max.parse().expect("a number"));
-                self.group = Classic::new(Rc::new(Rules { initial_delay, size_max }), now);
+                let initial_delay = arg("delay").map_or(Duration::from_secs(3), seconds);
+                let size_max = arg("max").map_or(1000, |max| max.parse().expect("a number"));
+                self.group =
+                    ClassicGroup::new(Rc::new(ClassicGroupConfig { initial_delay, size_max }), now);
             }
             "join" => {
-                let asker = self.asker(name);
-                let protocols = given("knows").unwrap_or("range").split(',').map(|one| {
+                let waiter = self.new_waiter(name);
+                let protocols = arg("knows").unwrap_or("range").split(',').map(|one| {
                     let (protocol, data) = one.split_once(':').unwrap_or((one, "-"));
                     (Rc::from(protocol), Bytes::copy_from_slice(data.as_bytes()))
                 });
-                let version: i16 = given("v").map_or(9, |text| text.parse().expect("a number"));
-                let join = Join {
+                let version: i16 = arg("v").map_or(9, |text| text.parse().expect("a number"));
+                let join = JoinParams {
                     member_id: text("id", ""),
-                    instance_id: given("static").map(Rc::from),
+                    instance_id: arg("static").map(Rc::from),
                     client_id: Rc::from(name),
                     client_host: Rc::from("/h"),
-                    session_timeout: given("session").map_or(Duration::from_secs(10), seconds),
-                    rebalance_timeout: given("rebalance").map_or(Duration::from_secs(60), seconds),
+                    session_timeout: arg("session").map_or(Duration::from_secs(10), seconds),
+                    rebalance_timeout: arg("rebalance").map_or(Duration::from_secs(60), seconds),
                     protocol_type: text("type", "consumer"),
                     protocols: protocols.collect(),
-                    new_id: given("new").map_or_else(|| Rc::from(format!("{name}-1")), Rc::from),
-                    must_know_id: version >= 4,
-                    can_skip: version >= 9,
+                    new_id: arg("new").map_or_else(|| Rc::from(format!("{name}-1")), Rc::from),
+                    require_known_member_id: version >= 4,
+                    supports_skip_assignment: version >= 9,
                 };
-                self.group.join(now, asker, join, &mut actions);
+                self.group.join(now, waiter, join, &mut actions);
             }
             "sync" => {
-                let asker = self.asker(name);
-                let shares = given("shares").into_iter().flat_map(|all| all.split(','));
-                let shares = shares
-                    .filter_map(|one| one.split_once(':'))
-                    .map(|(id, share)| (Rc::from(id), Bytes::copy_from_slice(share.as_bytes())));
-                let sync = Sync {
+                let waiter = self.new_waiter(name);
+                let assignments = arg("shares").into_iter().flat_map(|all| all.split(','));
+                let assignments =
+                    assignments.filter_map(|one| one.split_once(':')).map(|(id, assignment)| {
+                        (Rc::from(id), Bytes::copy_from_slice(assignment.as_bytes()))
+                    });
+                let sync = SyncParams {
                     member_id: text("id", ""),
-                    instance_id: given("static").map(Rc::from),
+                    instance_id: arg("static").map(Rc::from),
                     generation,
-                    protocol_type: given("type").map(Rc::from),
-                    protocol: given("protocol").map(Rc::from),
-                    shares: shares.collect(),
+                    protocol_type: arg("type").map(Rc::from),
+                    protocol: arg("protocol").map(Rc::from),
+                    assignments: assignments.collect(),
                 };
-                self.group.sync(now, asker, sync, &mut actions);
+                self.group.sync(now, waiter, sync, &mut actions);
             }
             "heartbeat" => {
-                let claim = Claim { member_id: name, instance_id: given("static") };
-                let code = self.group.heartbeat(now, claim, generation);
-                self.say(&format!("{code:?}"));
+                let identity = MemberIdentity { member_id: name, instance_id: arg("static") };
+                let code = self.group.heartbeat(now, identity, generation);
+                self.emit(&format!("{code:?}"));
             }
             "commit" => {
                 let member_id = if name == "-" { "" } else { name };
-                let claim = Claim { member_id, instance_id: given("static") };
-                let told = self.group.check_commit(now, claim, generation);
-                self.say(&format!("{:?}", told.err().unwrap_or(ErrorCode::None)));
+                let identity = MemberIdentity { member_id, instance_id: arg("static") };
+                let result = self.group.check_commit(now, identity, generation);
+                self.emit(&format!("{:?}", result.err().unwrap_or(ErrorCode::None)));
             }
             "leave" => {
-                let leaving: Vec<Leaving> = rest
+                let leaving: Vec<LeavingMember> = rest
                     .iter()
                     .map(|one| {
                         let (id, name) = one.split_once('/').unwrap_or((one, ""));
                         let instance_id = (!name.is_empty()).then(|| Rc::from(name));
-                        Leaving { member_id: Rc::from(id), instance_id }
+                        LeavingMember { member_id: Rc::from(id), instance_id }
                     })
                     .collect();
                 let codes = self.group.leave(now, &leaving, &mut actions);
-                self.say(&format!("{codes:?}"));
+                self.emit(&format!("{codes:?}"));
             }
             "wait" => self.wait(seconds(name)),
             "written" => {
                 let write = name.parse().expect("a number");
-                self.group.written(now, write, Ok(()), &mut actions);
+                self.group.on_write_complete(now, write, Ok(()), &mut actions);
             }
             "unwritten" => {
                 let write = name.parse().expect("a number");
                 let outcome = Err(ErrorCode::NotCoordinator);
-                self.group.written(now, write, outcome, &mut actions);
+                self.group.on_write_complete(now, write, outcome, &mut actions);
             }
             "restart" => {
                 let newest = self.newest_value.and_then(|write| self.values.get(&write));
                 let value = newest.expect("something was written");
                 let value = GroupMetadataValue::read(value).expect("our own record");
-                self.group = Classic::restore(Rc::clone(&self.group.rules), &value, now);
+                self.group = ClassicGroup::restore(Rc::clone(&self.group.config), &value, now);
             }
-            other => self.say(&format!("no such command: {other}")),
+            other => self.emit(&format!("no such command: {other}")),
         }
-        self.tell(actions);
+        self.report(actions);
         let (state, generation) = (self.group.state().name(), self.group.generation);
         let members: Vec<String> = self
             .group
@@ -164,17 +165,17 @@ impl Stage {
                     (None, Some(_)) => " syncs",
                     (None, None) => "",
                 };
-                let share = String::from_utf8_lossy(&member.share);
-                let holds = self.group.state == State::Stable && !share.is_empty();
-                let share = if holds { format!("={share}") } else { String::new() };
-                format!("{id}{leads}{share}{waits}")
+                let assignment = String::from_utf8_lossy(&member.assignment);
+                let holds = self.group.state == ClassicGroupState::Stable && !assignment.is_empty();
+                let assignment = if holds { format!("={assignment}") } else { String::new() };
+                format!("{id}{leads}{assignment}{waits}")
             })
             .collect();
         let pending = match self.group.pending.len() {
             0 => String::new(),
             count => format!(" + {count} expected"),
         };
-        self.say(&format!("{state} {generation} [{}]{pending}", members.join(", ")));
+        self.emit(&format!("{state} {generation} [{}]{pending}", members.join(", ")));
     }
 
     /// Advances the clock, calling `tick` at each deadline.
@@ -191,45 +192,45 @@ impl Stage {
             self.group.tick(now, &mut actions);
             if !actions.is_empty() {
                 let at = self.at.as_secs_f64();
-                self.say(&format!("at {at}s:"));
+                self.emit(&format!("at {at}s:"));
             }
-            self.tell(actions);
+            self.report(actions);
         }
         self.at = until;
     }
 
-    fn tell(&mut self, actions: Vec<Action>) {
+    fn report(&mut self, actions: Vec<Action>) {
         for action in actions {
             let line = match action {
-                Action::Joined(asker, told) => {
-                    let members: Vec<String> = told
+                Action::Joined(waiter, result) => {
+                    let members: Vec<String> = result
                         .members
                         .iter()
                         .map(|(id, _, data)| format!("{id}:{}", String::from_utf8_lossy(data)))
                         .collect();
-                    let who = self.askers.remove(&asker);
-                    let who = who.unwrap_or_else(|| "DUPLICATE RESPONSE".to_owned());
-                    if told.code.is_error() {
-                        format!("{who} joined: {:?} id={}", told.code, told.member_id)
+                    let client = self.waiters.remove(&waiter);
+                    let client = client.unwrap_or_else(|| "DUPLICATE RESPONSE".to_owned());
+                    if result.code.is_error() {
+                        format!("{client} joined: {:?} id={}", result.code, result.member_id)
                     } else {
                         format!(
-                            "{who} joined: generation {} as {}, leader {}, {} [{}]{}",
-                            told.generation,
-                            told.member_id,
-                            told.leader,
-                            told.protocol.unwrap_or_default(),
+                            "{client} joined: generation {} as {}, leader {}, {} [{}]{}",
+                            result.generation,
+                            result.member_id,
+                            result.leader,
+                            result.protocol.unwrap_or_default(),
                             members.join(", "),
-                            if told.skip_assignment { " skip assignment" } else { "" }
+                            if result.skip_assignment { " skip assignment" } else { "" }
                         )
                     }
                 }
-                Action::Synced(asker, told) => {
-                    let who = self.askers.remove(&asker);
-                    let who = who.unwrap_or_else(|| "DUPLICATE RESPONSE".to_owned());
-                    if told.code.is_error() {
-                        format!("{who} synced: {:?}", told.code)
+                Action::Synced(waiter, result) => {
+                    let client = self.waiters.remove(&waiter);
+                    let client = client.unwrap_or_else(|| "DUPLICATE RESPONSE".to_owned());
+                    if result.code.is_error() {
+                        format!("{client} synced: {:?}", result.code)
                     } else {
-                        format!("{who} synced: {}", String::from_utf8_lossy(&told.share))
+                        format!("{client} synced: {}", String::from_utf8_lossy(&result.assignment))
                     }
                 }
                 Action::Write(write, value) => {
@@ -238,8 +239,8 @@ impl Stage {
                         .members
                         .iter()
                         .map(|one| {
-                            let share = String::from_utf8_lossy(one.assignment);
-                            format!("{}={share}", one.member_id)
+                            let assignment = String::from_utf8_lossy(one.assignment);
+                            format!("{}={assignment}", one.member_id)
                         })
                         .collect();
                     let line =
@@ -249,11 +250,11 @@ impl Stage {
                     line
                 }
             };
-            self.say(&line);
+            self.emit(&line);
         }
     }
 
-    fn say(&mut self, line: &str) {
+    fn emit(&mut self, line: &str) {
         writeln!(self.out, "{line}").expect("writing to a String cannot fail");
     }
 }
@@ -264,17 +265,17 @@ fn seconds(text: &str) -> Duration {
 }
 
 scenarios! {
-    Stage::new(&Rc::new(Rules { initial_delay: Duration::from_secs(3), size_max: 1000 }));
-    a_group_forms_and_shares_out
-    a_member_joins_and_one_leaves
-    a_member_falls_silent
-    static_members_come_back
+    ScenarioRunner::new(&Rc::new(ClassicGroupConfig { initial_delay: Duration::from_secs(3), size_max: 1000 }));
+    group_forms_and_distributes_assignment
+    members_join_and_leave
+    member_session_expires
+    static_members_rejoin
     protocols_must_agree
-    a_group_is_full
-    the_disk_refuses
-    shares_are_not_fetched
-    a_restart_keeps_the_members
-    offsets_are_committed
-    members_of_the_past
-    answers_get_lost
+    group_max_size
+    write_failures
+    sync_timeout
+    restart_keeps_members
+    offset_commit_validation
+    stale_member_ids
+    lost_responses
 }

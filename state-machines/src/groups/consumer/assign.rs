@@ -47,7 +47,7 @@ pub(super) struct Subscriber<'a> {
     /// The subscribed topics, sorted. All of them exist.
     pub(super) topics: Vec<TopicId>,
     /// The member's previous target assignment.
-    pub(super) holds: &'a Partitions,
+    pub(super) previous: &'a Partitions,
 }
 
 /// Computes the target assignment of each member, in the order of `subscribers`. `counts` has the
@@ -70,29 +70,29 @@ fn partitions(topic: TopicId, count: u32) -> impl Iterator<Item = TopicPartition
 }
 
 /// Returns the indexes of the members that subscribe to each topic.
-fn readers(subscribers: &[Subscriber<'_>]) -> BTreeMap<TopicId, Vec<usize>> {
-    let mut readers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
+fn subscribers_by_topic(subscribers: &[Subscriber<'_>]) -> BTreeMap<TopicId, Vec<usize>> {
+    let mut subscribers_by_topic: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
     for (member, subscriber) in subscribers.iter().enumerate() {
         for topic in &subscriber.topics {
-            readers.entry(*topic).or_default().push(member);
+            subscribers_by_topic.entry(*topic).or_default().push(member);
         }
     }
-    readers
+    subscribers_by_topic
 }
 
 fn range(subscribers: &[Subscriber<'_>], counts: &BTreeMap<TopicId, u32>) -> Vec<Partitions> {
-    let mut shares = vec![Partitions::new(); subscribers.len()];
-    for (topic, mut members) in readers(subscribers) {
+    let mut assignments = vec![Partitions::new(); subscribers.len()];
+    for (topic, mut members) in subscribers_by_topic(subscribers) {
         members.sort_by_key(|member| subscribers[*member].order);
         let count = counts.get(&topic).copied().unwrap_or(0) as usize;
-        let (each, more) = (count / members.len(), count % members.len());
+        let (quota, remainder) = (count / members.len(), count % members.len());
         let mut of_topic = partitions(topic, u32::try_from(count).unwrap_or(u32::MAX));
-        for (place, member) in members.into_iter().enumerate() {
-            let size = each + usize::from(place < more);
-            shares[member].extend(of_topic.by_ref().take(size));
+        for (position, member) in members.into_iter().enumerate() {
+            let size = quota + usize::from(position < remainder);
+            assignments[member].extend(of_topic.by_ref().take(size));
         }
     }
-    shares
+    assignments
 }
 
 /// The members being balanced, ordered by their number of partitions.
@@ -101,8 +101,10 @@ struct Load {
 }
 
 impl Load {
-    fn new(members: &[usize], shares: &[Partitions]) -> Self {
-        Self { by_size: members.iter().map(|member| (shares[*member].len(), *member)).collect() }
+    fn new(members: &[usize], assignments: &[Partitions]) -> Self {
+        Self {
+            by_size: members.iter().map(|member| (assignments[*member].len(), *member)).collect(),
+        }
     }
 
     fn least(&self) -> Option<(usize, usize)> {
@@ -118,38 +120,41 @@ impl Load {
 fn uniform(subscribers: &[Subscriber<'_>], counts: &BTreeMap<TopicId, u32>) -> Vec<Partitions> {
     // Topics with the same subscribers are assigned together, starting with the topics that have
     // the fewest subscribers.
-    let mut circles: BTreeMap<(usize, Vec<usize>), Vec<TopicId>> = BTreeMap::new();
-    for (topic, members) in readers(subscribers) {
-        circles.entry((members.len(), members)).or_default().push(topic);
+    let mut topic_groups: BTreeMap<(usize, Vec<usize>), Vec<TopicId>> = BTreeMap::new();
+    for (topic, members) in subscribers_by_topic(subscribers) {
+        topic_groups.entry((members.len(), members)).or_default().push(topic);
     }
-    let mut shares = keep(subscribers, counts);
-    let taken: BTreeSet<TopicPartition> = shares.iter().flatten().copied().collect();
-    for ((_, members), topics) in &circles {
-        let mut load = Load::new(members, &shares);
+    let mut assignments = retain_previous(subscribers, counts);
+    let taken: BTreeSet<TopicPartition> = assignments.iter().flatten().copied().collect();
+    for ((_, members), topics) in &topic_groups {
+        let mut load = Load::new(members, &assignments);
         let all = topics
             .iter()
             .flat_map(|topic| partitions(*topic, counts.get(topic).copied().unwrap_or(0)));
         for partition in all.filter(|partition| !taken.contains(partition)) {
             let Some((size, member)) = load.least() else { break };
-            shares[member].insert(partition);
+            assignments[member].insert(partition);
             load.resize(member, size, size + 1);
         }
     }
     for _ in 0..ROUNDS_MAX {
         let mut moved = false;
-        for ((_, members), topics) in &circles {
-            moved |= even_out(members, topics, &mut shares);
+        for ((_, members), topics) in &topic_groups {
+            moved |= balance(members, topics, &mut assignments);
         }
         if !moved {
             break;
         }
     }
-    shares
+    assignments
 }
 
 /// Returns the partitions that each member can keep: those that still exist, that it still
 /// subscribes to, and that no earlier member keeps.
-fn keep(subscribers: &[Subscriber<'_>], counts: &BTreeMap<TopicId, u32>) -> Vec<Partitions> {
+fn retain_previous(
+    subscribers: &[Subscriber<'_>],
+    counts: &BTreeMap<TopicId, u32>,
+) -> Vec<Partitions> {
     let mut taken = BTreeSet::new();
     let exists = |partition: &TopicPartition| {
         let count = counts.get(&partition.topic).copied().unwrap_or(0);
@@ -158,39 +163,39 @@ fn keep(subscribers: &[Subscriber<'_>], counts: &BTreeMap<TopicId, u32>) -> Vec<
     subscribers
         .iter()
         .map(|subscriber| {
-            let kept = subscriber.holds.iter().filter(|partition| {
+            let retained = subscriber.previous.iter().filter(|partition| {
                 subscriber.topics.binary_search(&partition.topic).is_ok()
                     && exists(partition)
                     && taken.insert(**partition)
             });
-            kept.copied().collect()
+            retained.copied().collect()
         })
         .collect()
 }
 
 /// Moves partitions of `topics` from the most loaded subscribers to the least loaded. Returns
 /// whether any partition moved.
-fn even_out(members: &[usize], topics: &[TopicId], shares: &mut [Partitions]) -> bool {
-    let mut load = Load::new(members, shares);
-    let mut givers = load.by_size.clone();
+fn balance(members: &[usize], topics: &[TopicId], assignments: &mut [Partitions]) -> bool {
+    let mut load = Load::new(members, assignments);
+    let mut donors = load.by_size.clone();
     let mut moved = false;
-    while let Some((size, giver)) = givers.last().copied() {
-        let Some((least, taker)) = load.least() else { break };
+    while let Some((size, donor)) = donors.last().copied() {
+        let Some((least, recipient)) = load.least() else { break };
         if size <= least + 1 {
             break;
         }
-        givers.remove(&(size, giver));
+        donors.remove(&(size, donor));
         let of_topics =
             |partition: &&TopicPartition| topics.binary_search(&partition.topic).is_ok();
         // A member with no partitions of these topics has nothing to give.
-        let Some(partition) = shares[giver].iter().rfind(of_topics).copied() else { continue };
-        shares[giver].remove(&partition);
-        shares[taker].insert(partition);
-        load.resize(giver, size, size - 1);
-        load.resize(taker, least, least + 1);
-        givers.insert((size - 1, giver));
-        if givers.remove(&(least, taker)) {
-            givers.insert((least + 1, taker));
+        let Some(partition) = assignments[donor].iter().rfind(of_topics).copied() else { continue };
+        assignments[donor].remove(&partition);
+        assignments[recipient].insert(partition);
+        load.resize(donor, size, size - 1);
+        load.resize(recipient, least, least + 1);
+        donors.insert((size - 1, donor));
+        if donors.remove(&(least, recipient)) {
+            donors.insert((least + 1, recipient));
         }
         moved = true;
     }
@@ -210,33 +215,35 @@ mod tests {
     /// A test group: the members' subscriptions and assignments, and the topics' partition counts.
     struct Group {
         names: Vec<String>,
-        read: Vec<Vec<TopicId>>,
-        holds: Vec<Partitions>,
+        subscriptions: Vec<Vec<TopicId>>,
+        previous: Vec<Partitions>,
         counts: BTreeMap<TopicId, u32>,
     }
 
     impl Group {
-        fn new(counts: &[(u8, u32)], read: &[&[u8]]) -> Self {
-            let read: Vec<Vec<TopicId>> =
-                read.iter().map(|all| all.iter().map(|one| topic(*one)).collect()).collect();
+        fn new(counts: &[(u8, u32)], subscriptions: &[&[u8]]) -> Self {
+            let subscriptions: Vec<Vec<TopicId>> = subscriptions
+                .iter()
+                .map(|all| all.iter().map(|one| topic(*one)).collect())
+                .collect();
             Self {
-                names: (0..read.len()).map(|number| format!("m{number:04}")).collect(),
-                holds: vec![Partitions::new(); read.len()],
+                names: (0..subscriptions.len()).map(|number| format!("m{number:04}")).collect(),
+                previous: vec![Partitions::new(); subscriptions.len()],
                 counts: counts.iter().map(|(one, count)| (topic(*one), *count)).collect(),
-                read,
+                subscriptions,
             }
         }
 
-        fn join(&mut self, read: &[u8]) {
+        fn join(&mut self, subscriptions: &[u8]) {
             self.names.push(format!("m{:04}", self.names.len()));
-            self.read.push(read.iter().map(|one| topic(*one)).collect());
-            self.holds.push(Partitions::new());
+            self.subscriptions.push(subscriptions.iter().map(|one| topic(*one)).collect());
+            self.previous.push(Partitions::new());
         }
 
         fn leave(&mut self, member: usize) {
             self.names.remove(member);
-            self.read.remove(member);
-            self.holds.remove(member);
+            self.subscriptions.remove(member);
+            self.previous.remove(member);
         }
 
         /// Runs the assignor and returns how many partitions the remaining members lost.
@@ -244,41 +251,50 @@ mod tests {
             let subscribers: Vec<Subscriber<'_>> = self
                 .names
                 .iter()
-                .zip(&self.read)
-                .zip(&self.holds)
-                .map(|((name, read), holds)| Subscriber {
+                .zip(&self.subscriptions)
+                .zip(&self.previous)
+                .map(|((name, subscriptions), previous)| Subscriber {
                     order: name,
-                    topics: read.clone(),
-                    holds,
+                    topics: subscriptions.clone(),
+                    previous,
                 })
                 .collect();
-            let shares = assign(assignor, &subscribers, &self.counts);
-            let all: Vec<TopicPartition> = shares.iter().flatten().copied().collect();
+            let assignments = assign(assignor, &subscribers, &self.counts);
+            let all: Vec<TopicPartition> = assignments.iter().flatten().copied().collect();
             let distinct: BTreeSet<_> = all.iter().copied().collect();
             assert_eq!(all.len(), distinct.len(), "a partition was assigned twice");
-            for (share, read) in shares.iter().zip(&self.read) {
-                assert!(share.iter().all(|one| read.contains(&one.topic)), "not subscribed");
+            for (assignment, subscriptions) in assignments.iter().zip(&self.subscriptions) {
+                assert!(
+                    assignment.iter().all(|one| subscriptions.contains(&one.topic)),
+                    "not subscribed"
+                );
             }
             let wanted: u32 = self
                 .counts
                 .iter()
-                .filter(|(topic, _)| self.read.iter().any(|read| read.contains(topic)))
+                .filter(|(topic, _)| {
+                    self.subscriptions.iter().any(|subscriptions| subscriptions.contains(topic))
+                })
                 .map(|(_, count)| *count)
                 .sum();
             assert_eq!(all.len(), wanted as usize, "a partition was not assigned");
-            let lost =
-                self.holds.iter().zip(&shares).map(|(old, new)| old.difference(new).count()).sum();
-            self.holds = shares;
+            let lost = self
+                .previous
+                .iter()
+                .zip(&assignments)
+                .map(|(old, new)| old.difference(new).count())
+                .sum();
+            self.previous = assignments;
             lost
         }
 
         fn sizes(&self) -> Vec<usize> {
-            self.holds.iter().map(BTreeSet::len).collect()
+            self.previous.iter().map(BTreeSet::len).collect()
         }
     }
 
     #[test]
-    fn uniform_gives_everybody_the_same_and_moves_no_more_than_it_must() {
+    fn uniform_balances_with_minimal_movement() {
         let mut group = Group::new(&[(1, 7), (2, 5)], &[&[1, 2], &[1, 2], &[1, 2]]);
         assert_eq!(group.assign(Assignor::Uniform), 0);
         assert_eq!(group.sizes(), [4, 4, 4]);
@@ -297,22 +313,22 @@ mod tests {
     }
 
     #[test]
-    fn uniform_follows_topics_that_grow_and_go() {
+    fn uniform_handles_added_partitions_and_deleted_topics() {
         let mut group = Group::new(&[(1, 4), (2, 4)], &[&[1, 2], &[1, 2]]);
         group.assign(Assignor::Uniform);
         group.counts.insert(topic(1), 6);
         assert_eq!(group.assign(Assignor::Uniform), 0);
         assert_eq!(group.sizes(), [5, 5]);
         group.counts.remove(&topic(2));
-        for read in &mut group.read {
-            read.retain(|one| *one != topic(2));
+        for subscriptions in &mut group.subscriptions {
+            subscriptions.retain(|one| *one != topic(2));
         }
         assert_eq!(group.assign(Assignor::Uniform), 4);
         assert_eq!(group.sizes(), [3, 3]);
     }
 
     #[test]
-    fn uniform_balances_members_that_read_different_topics() {
+    fn uniform_balances_members_with_different_subscriptions() {
         // Only the second member subscribes to topic 2, so the first gets more of topic 1.
         let mut group = Group::new(&[(1, 6), (2, 2)], &[&[1], &[1, 2]]);
         group.assign(Assignor::Uniform);
@@ -327,11 +343,11 @@ mod tests {
     }
 
     #[test]
-    fn range_gives_stretches_and_the_first_get_the_rest() {
+    fn range_assigns_contiguous_ranges_with_remainder_to_first_members() {
         let mut group = Group::new(&[(1, 5), (2, 5)], &[&[1, 2], &[1, 2]]);
         group.assign(Assignor::Range);
-        let first: Vec<i32> = group.holds[0].iter().map(|one| one.index.get()).collect();
-        let second: Vec<i32> = group.holds[1].iter().map(|one| one.index.get()).collect();
+        let first: Vec<i32> = group.previous[0].iter().map(|one| one.index.get()).collect();
+        let second: Vec<i32> = group.previous[1].iter().map(|one| one.index.get()).collect();
         assert_eq!((first, second), (vec![0, 1, 2, 0, 1, 2], vec![3, 4, 3, 4]));
         // More members than partitions.
         let mut group = Group::new(&[(1, 1)], &[&[1], &[1]]);
@@ -341,7 +357,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn whoever_reads_what_all_is_given_once_and_one_circle_is_even(
+        fn partitions_are_assigned_once_and_equal_subscriptions_are_balanced(
             counts in proptest::collection::vec(1u32..20, 1..5),
             members in 1usize..12,
             seed: u64,
@@ -363,8 +379,8 @@ mod tests {
             // Only the partitions that the new member receives are moved.
             assert!(moved <= before / (members + 1), "{moved} of {before} moved");
             // Now give the members different subscriptions.
-            for (number, read) in group.read.iter_mut().enumerate() {
-                read.retain(|one| (seed >> ((number * 5 + usize::from(one.get()[0])) % 64)) & 1 == 0);
+            for (number, subscriptions) in group.subscriptions.iter_mut().enumerate() {
+                subscriptions.retain(|one| (seed >> ((number * 5 + usize::from(one.get()[0])) % 64)) & 1 == 0);
             }
             group.assign(Assignor::Uniform);
             assert_eq!(group.assign(Assignor::Uniform), 0, "the assignment is not stable");

@@ -3,58 +3,60 @@
 use std::rc::Rc;
 
 use super::member::Member;
-use super::{Assignor, Consumer, Partitions, State};
+use super::{Assignor, ConsumerGroup, ConsumerGroupState, Partitions};
 
 /// A consumer group as reported by ConsumerGroupDescribe.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Described {
+pub struct ConsumerGroupDescription {
     pub state: &'static str,
     pub epoch: i32,
     pub target_epoch: i32,
     pub assignor: &'static str,
-    pub members: Vec<DescribedMember>,
+    pub members: Vec<ConsumerMemberDescription>,
 }
 
 /// A member as reported by ConsumerGroupDescribe.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DescribedMember {
+pub struct ConsumerMemberDescription {
     pub id: String,
     pub instance_id: Option<String>,
     pub rack_id: Option<String>,
     pub epoch: i32,
     pub client_id: String,
     pub client_host: String,
-    pub names: Vec<String>,
-    pub expression: Option<String>,
+    pub topic_names: Vec<String>,
+    pub topic_regex: Option<String>,
     pub assigned: Partitions,
     pub target: Partitions,
     /// The member uses the classic protocol.
     pub is_classic: bool,
 }
 
-impl Consumer {
+impl ConsumerGroup {
     /// Describes the group and its members.
-    pub fn describe(&self) -> Described {
+    pub fn describe(&self) -> ConsumerGroupDescription {
         let text = |text: &Option<Rc<str>>| text.as_deref().map(str::to_owned);
-        let member = |(id, member): (&Rc<str>, &Member)| DescribedMember {
+        let member = |(id, member): (&Rc<str>, &Member)| ConsumerMemberDescription {
             id: id.as_ref().to_owned(),
             instance_id: text(&member.instance_id),
             rack_id: text(&member.rack_id),
             epoch: member.epoch,
             client_id: member.client_id.as_ref().to_owned(),
             client_host: member.client_host.as_ref().to_owned(),
-            names: member.names.iter().map(|name| name.as_ref().to_owned()).collect(),
-            expression: text(&member.expression),
+            topic_names: member.topic_names.iter().map(|name| name.as_ref().to_owned()).collect(),
+            topic_regex: text(&member.topic_regex),
             assigned: member.assigned.clone(),
             target: member.target.clone(),
             is_classic: member.classic.is_some(),
         };
-        Described {
+        ConsumerGroupDescription {
             state: self.state().name(),
             epoch: self.epoch,
             target_epoch: self.target_epoch,
             assignor: match self.state() {
-                State::Empty => self.rules.assignors.first().map_or("", |one| one.name()),
+                ConsumerGroupState::Empty => {
+                    self.config.assignors.first().map_or("", |one| one.name())
+                }
                 _ => self.assignor().name(),
             },
             members: self.members.iter().map(member).collect(),
@@ -64,7 +66,7 @@ impl Consumer {
 
 impl Assignor {
     /// Parses a comma-separated list of assignor names, ignoring unknown names.
-    pub fn list(names: &str) -> Vec<Self> {
-        names.split(',').filter_map(|name| Self::new(name.trim())).collect()
+    pub fn list(topic_names: &str) -> Vec<Self> {
+        topic_names.split(',').filter_map(|name| Self::new(name.trim())).collect()
     }
 }

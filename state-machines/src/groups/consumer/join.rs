@@ -5,13 +5,16 @@ use std::time::Duration;
 
 use protocol::ErrorCode;
 
-use super::member::{AWAY, LEAVE, Member, MemberState};
-use super::{Action, Asker, Consumer, Now, Partitions, Refusal, Reply, Told, Topics};
+use super::member::{LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_EPOCH, Member, MemberState};
+use super::{
+    Action, ConsumerGroup, ConsumerHeartbeatResult, GroupError, Now, Partitions, Reply,
+    TopicCatalog, WaiterId,
+};
 
 /// A ConsumerGroupHeartbeat request, as input to the state machine. Fields that are `None` are
 /// unchanged.
 #[derive(Debug, Clone)]
-pub struct Beat {
+pub struct ConsumerHeartbeat {
     pub member_id: Rc<str>,
     /// 0 to join, [`LEAVE_GROUP_EPOCH`] or [`LEAVE_GROUP_STATIC_EPOCH`] to leave, otherwise the
     /// member epoch.
@@ -21,141 +24,158 @@ pub struct Beat {
     pub client_id: Rc<str>,
     pub client_host: Rc<str>,
     pub rebalance_timeout: Option<Duration>,
-    pub names: Option<Vec<Rc<str>>>,
+    pub topic_names: Option<Vec<Rc<str>>>,
     /// An empty string removes the regular expression subscription.
-    pub expression: Option<Rc<str>>,
+    pub topic_regex: Option<Rc<str>>,
     pub assignor: Option<Rc<str>>,
     /// The partitions that the member currently owns.
     pub owned: Option<Partitions>,
     /// The session timeout of this group, including any group-level override.
-    pub session: Duration,
-    pub interval: Duration,
+    pub session_timeout: Duration,
+    pub heartbeat_interval: Duration,
 }
 
-impl Beat {
-    fn joins(&self) -> bool {
+impl ConsumerHeartbeat {
+    fn is_join(&self) -> bool {
         self.epoch == 0
     }
 
     /// Whether this is a full request, whose response must include the assignment.
     fn is_full(&self) -> bool {
         self.rebalance_timeout.is_some()
-            && (self.names.is_some() || self.expression.is_some())
+            && (self.topic_names.is_some() || self.topic_regex.is_some())
             && self.owned.is_some()
     }
 }
 
-impl Consumer {
+impl ConsumerGroup {
     /// Handles a ConsumerGroupHeartbeat request.
     pub fn heartbeat(
         &mut self,
         now: Now,
-        asker: Asker,
-        beat: Beat,
-        topics: &dyn Topics,
+        waiter: WaiterId,
+        heartbeat: ConsumerHeartbeat,
+        topics: &dyn TopicCatalog,
         out: &mut Vec<Action>,
     ) {
-        let told = match beat.epoch {
-            LEAVE | AWAY => self.leave(now, &beat),
-            _ => self.join_or_stay(now, beat, topics),
+        let result = match heartbeat.epoch {
+            LEAVE_GROUP_EPOCH | LEAVE_GROUP_STATIC_EPOCH => self.leave(now, &heartbeat),
+            _ => self.join_or_renew(now, heartbeat, topics),
         };
-        match told {
-            Ok(told) => self.waiting.push((asker, Reply::Told(told))),
-            Err(refusal) => {
-                out.push(Action::Tell(asker, Reply::Told(Told::refused(refusal))));
+        match result {
+            Ok(result) => self.waiting.push((waiter, Reply::Heartbeat(result))),
+            Err(error) => {
+                out.push(Action::Respond(
+                    waiter,
+                    Reply::Heartbeat(ConsumerHeartbeatResult::error(error)),
+                ));
             }
         }
         self.flush(out);
     }
 
-    fn join_or_stay(&mut self, now: Now, beat: Beat, topics: &dyn Topics) -> Result<Told, Refusal> {
+    fn join_or_renew(
+        &mut self,
+        now: Now,
+        heartbeat: ConsumerHeartbeat,
+        topics: &dyn TopicCatalog,
+    ) -> Result<ConsumerHeartbeatResult, GroupError> {
         // Validate everything before changing any state.
-        let found = self.find_new(&beat, topics)?;
-        let id = self.claim(&beat)?;
-        if let (Some(expression), Some(found)) = (&beat.expression, found) {
-            self.expressions.insert(Rc::clone(expression), found);
+        let resolved = self.resolve_new_regex(&heartbeat, topics)?;
+        let id = self.resolve_member(&heartbeat)?;
+        if let (Some(topic_regex), Some(resolved)) = (&heartbeat.topic_regex, resolved) {
+            self.regexes.insert(Rc::clone(topic_regex), resolved);
         }
-        let is_full = beat.is_full() || beat.joins();
-        let (said_epoch, owned) = (beat.epoch, beat.owned.clone());
-        let (session, interval) = (beat.session, beat.interval);
-        let subscribed = self.update(&id, beat);
-        self.search_again(now, topics);
-        if self.look_at_topics(topics, subscribed) || subscribed || self.epoch == 0 {
-            self.raise_epoch();
+        let is_full = heartbeat.is_full() || heartbeat.is_join();
+        let (request_epoch, owned) = (heartbeat.epoch, heartbeat.owned.clone());
+        let (session, interval) = (heartbeat.session_timeout, heartbeat.heartbeat_interval);
+        let subscription_changed = self.update(&id, heartbeat);
+        self.refresh_regexes(now, topics);
+        if self.refresh_metadata_hash(topics, subscription_changed)
+            || subscription_changed
+            || self.epoch == 0
+        {
+            self.bump_epoch();
         }
         if self.epoch > self.target_epoch {
             self.assign(topics);
         }
         // A stale epoch means that a response was lost, so send the assignment again.
-        let missed = self.members.get(&id).is_some_and(|member| member.epoch != said_epoch);
-        let got_other = self.reconcile(&id, owned.as_ref());
-        let revokes = self.watch_revocation(now, &id);
+        let missed = self.members.get(&id).is_some_and(|member| member.epoch != request_epoch);
+        let assignment_changed = self.reconcile(&id, owned.as_ref());
+        let revocation_deadline = self.update_revocation_deadline(now, &id);
         let Some(member) = self.members.get_mut(&id) else {
             return Err(ErrorCode::UnknownMemberId.into());
         };
         member.deadline = now.at + session;
-        let told = Told {
+        let result = ConsumerHeartbeatResult {
             code: ErrorCode::None,
             message: None,
             member_id: id.as_ref().to_owned(),
             epoch: member.epoch,
             interval,
-            assignment: (is_full || got_other || missed).then(|| member.assigned.clone()),
+            assignment: (is_full || assignment_changed || missed).then(|| member.assigned.clone()),
         };
-        let due = revokes.map_or(member.deadline, |until| member.deadline.min(until));
+        let due = revocation_deadline.map_or(member.deadline, |until| member.deadline.min(until));
         self.wake_by(due);
-        Ok(told)
+        Ok(result)
     }
 
     /// Returns the ID of the member that sent a heartbeat, adding the member if it is joining.
-    fn claim(&mut self, beat: &Beat) -> Result<Rc<str>, Refusal> {
-        if let Some(name) = &beat.instance_id {
-            match self.statics.get(name).cloned() {
-                Some(known) if *known == *beat.member_id => {}
-                Some(known) if beat.joins() => {
+    fn resolve_member(&mut self, heartbeat: &ConsumerHeartbeat) -> Result<Rc<str>, GroupError> {
+        if let Some(name) = &heartbeat.instance_id {
+            match self.static_members.get(name).cloned() {
+                Some(known) if *known == *heartbeat.member_id => {}
+                Some(known) if heartbeat.is_join() => {
                     let old = self.members.get(&known);
-                    if old.is_none_or(|old| old.epoch != AWAY && old.classic.is_none()) {
-                        return Err(Refusal {
+                    if old.is_none_or(|old| {
+                        old.epoch != LEAVE_GROUP_STATIC_EPOCH && old.classic.is_none()
+                    }) {
+                        return Err(GroupError {
                             code: ErrorCode::UnreleasedInstanceId,
                             message: "The instance id is still used by another member.",
                         });
                     }
-                    return self.take_over(&known, &beat.member_id);
+                    return self.replace_static_member(&known, &heartbeat.member_id);
                 }
                 Some(_other) => return Err(ErrorCode::FencedInstanceId.into()),
-                None if beat.joins() => {}
+                None if heartbeat.is_join() => {}
                 None => return Err(ErrorCode::UnknownMemberId.into()),
             }
         }
-        if let Some((id, member)) = self.members.get_key_value(&beat.member_id) {
-            if member.classic.is_some() && !beat.joins() {
+        if let Some((id, member)) = self.members.get_key_value(&heartbeat.member_id) {
+            if member.classic.is_some() && !heartbeat.is_join() {
                 return Err(ErrorCode::UnknownMemberId.into());
             }
-            check_epoch(member, beat)?;
+            check_epoch(member, heartbeat)?;
             return Ok(Rc::clone(id));
         }
-        if !beat.joins() {
+        if !heartbeat.is_join() {
             return Err(ErrorCode::UnknownMemberId.into());
         }
-        self.admit(&beat.member_id)
+        self.admit(&heartbeat.member_id)
     }
 
     /// Adds a new member, unless the group is full.
-    pub(super) fn admit(&mut self, id: &Rc<str>) -> Result<Rc<str>, Refusal> {
-        if self.members.len() >= self.rules.size_max {
-            return Err(Refusal {
+    pub(super) fn admit(&mut self, id: &Rc<str>) -> Result<Rc<str>, GroupError> {
+        if self.members.len() >= self.config.size_max {
+            return Err(GroupError {
                 code: ErrorCode::GroupMaxSizeReached,
                 message: "The consumer group has reached its maximum capacity.",
             });
         }
         self.members.insert(Rc::clone(id), Member::new());
-        let marks = self.unwritten.member(id);
-        (marks.description, marks.target, marks.current) = (true, true, true);
+        let dirty = self.dirty.member(id);
+        (dirty.metadata, dirty.target, dirty.current) = (true, true, true);
         Ok(Rc::clone(id))
     }
 
     /// Moves a rejoining static member, with its assignment, to its new member ID.
-    pub(super) fn take_over(&mut self, old: &Rc<str>, id: &Rc<str>) -> Result<Rc<str>, Refusal> {
+    pub(super) fn replace_static_member(
+        &mut self,
+        old: &Rc<str>,
+        id: &Rc<str>,
+    ) -> Result<Rc<str>, GroupError> {
         if self.members.contains_key(id) {
             // The new ID already belongs to another member.
             return Err(ErrorCode::FencedInstanceId.into());
@@ -166,125 +186,135 @@ impl Consumer {
         let id = Rc::clone(id);
         (member.epoch, member.previous_epoch) = (0, 0);
         // A restarted member owns no partitions, so its pending revocations are complete.
-        self.free_revoking(&mut member);
+        self.release_revoking(&mut member);
         for partition in member.assigned.iter().chain(&member.revoking) {
             self.owners.insert(*partition, Rc::clone(&id));
         }
         if let Some(name) = &member.instance_id {
-            self.statics.insert(Rc::clone(name), Rc::clone(&id));
+            self.static_members.insert(Rc::clone(name), Rc::clone(&id));
         }
         self.members.insert(Rc::clone(&id), member);
         for id in [old, &id] {
-            let marks = self.unwritten.member(id);
-            (marks.description, marks.target, marks.current) = (true, true, true);
+            let dirty = self.dirty.member(id);
+            (dirty.metadata, dirty.target, dirty.current) = (true, true, true);
         }
         Ok(id)
     }
 
     /// Releases the partitions pending revocation of a member that has stopped consuming.
-    fn free_revoking(&mut self, member: &mut Member) {
+    fn release_revoking(&mut self, member: &mut Member) {
         for partition in std::mem::take(&mut member.revoking) {
             self.owners.remove(&partition);
         }
         if member.state == MemberState::Revoking {
             member.state = MemberState::Waiting;
         }
-        member.revoke_until = None;
+        member.revocation_deadline = None;
     }
 
     /// Updates a member's metadata from its heartbeat. Returns whether its subscription changed.
-    fn update(&mut self, id: &Rc<str>, beat: Beat) -> bool {
+    fn update(&mut self, id: &Rc<str>, heartbeat: ConsumerHeartbeat) -> bool {
         let Some(member) = self.members.get_mut(id) else { return false };
         // A classic member that joins with a heartbeat has switched to the consumer protocol.
         let mut changed = member.classic.take().is_some();
-        let mut set = |place: &mut Option<Rc<str>>, value: Option<Rc<str>>| {
-            if value.is_some() && *place != value {
-                *place = value;
+        let mut set = |field: &mut Option<Rc<str>>, value: Option<Rc<str>>| {
+            if value.is_some() && *field != value {
+                *field = value;
                 changed = true;
             }
         };
         let before = member.instance_id.clone();
-        set(&mut member.instance_id, beat.instance_id);
-        set(&mut member.rack_id, beat.rack_id);
-        set(&mut member.assignor, beat.assignor);
-        for (place, value) in
-            [(&mut member.client_id, beat.client_id), (&mut member.client_host, beat.client_host)]
-        {
-            if *place != value {
-                *place = value;
+        set(&mut member.instance_id, heartbeat.instance_id);
+        set(&mut member.rack_id, heartbeat.rack_id);
+        set(&mut member.assignor, heartbeat.assignor);
+        for (field, value) in [
+            (&mut member.client_id, heartbeat.client_id),
+            (&mut member.client_host, heartbeat.client_host),
+        ] {
+            if *field != value {
+                *field = value;
                 changed = true;
             }
         }
-        if let Some(time) = beat.rebalance_timeout
+        if let Some(time) = heartbeat.rebalance_timeout
             && time != member.rebalance_timeout
         {
             member.rebalance_timeout = time;
             changed = true;
         }
-        let mut subscribed = false;
-        if let Some(mut names) = beat.names {
+        let mut subscription_changed = false;
+        if let Some(mut names) = heartbeat.topic_names {
             names.sort_unstable();
             names.dedup();
-            if names != member.names {
-                member.names = names;
-                subscribed = true;
+            if names != member.topic_names {
+                member.topic_names = names;
+                subscription_changed = true;
             }
         }
-        if let Some(expression) = beat.expression {
-            let expression = Some(expression).filter(|text| !text.is_empty());
-            if expression != member.expression {
-                member.expression = expression;
-                subscribed = true;
+        if let Some(topic_regex) = heartbeat.topic_regex {
+            let topic_regex = Some(topic_regex).filter(|text| !text.is_empty());
+            if topic_regex != member.topic_regex {
+                member.topic_regex = topic_regex;
+                subscription_changed = true;
             }
         }
-        let now = member.instance_id.clone();
-        self.rename(id, before, now);
-        if changed || subscribed {
-            self.unwritten.member(id).description = true;
+        let after = member.instance_id.clone();
+        self.update_instance_id(id, before, after);
+        if changed || subscription_changed {
+            self.dirty.member(id).metadata = true;
         }
-        subscribed
+        subscription_changed
     }
 
     /// Updates the static member index after a member's instance ID has changed.
-    pub(super) fn rename(&mut self, id: &Rc<str>, before: Option<Rc<str>>, now: Option<Rc<str>>) {
-        if before == now {
+    pub(super) fn update_instance_id(
+        &mut self,
+        id: &Rc<str>,
+        before: Option<Rc<str>>,
+        after: Option<Rc<str>>,
+    ) {
+        if before == after {
             return;
         }
         if let Some(before) = before {
-            self.statics.remove(&before);
+            self.static_members.remove(&before);
         }
-        if let Some(now) = now {
-            self.statics.insert(now, Rc::clone(id));
+        if let Some(now) = after {
+            self.static_members.insert(now, Rc::clone(id));
         }
     }
 
-    fn leave(&mut self, now: Now, beat: &Beat) -> Result<Told, Refusal> {
-        let id = match &beat.instance_id {
-            Some(name) => match self.statics.get(name) {
+    fn leave(
+        &mut self,
+        now: Now,
+        heartbeat: &ConsumerHeartbeat,
+    ) -> Result<ConsumerHeartbeatResult, GroupError> {
+        let id = match &heartbeat.instance_id {
+            Some(name) => match self.static_members.get(name) {
                 None => return Err(ErrorCode::UnknownMemberId.into()),
-                Some(id) if **id != *beat.member_id => {
+                Some(id) if **id != *heartbeat.member_id => {
                     return Err(ErrorCode::FencedInstanceId.into());
                 }
                 Some(id) => Rc::clone(id),
             },
-            None => Rc::clone(&beat.member_id),
+            None => Rc::clone(&heartbeat.member_id),
         };
         let mut member = self.members.remove(&id).ok_or(ErrorCode::UnknownMemberId)?;
-        if beat.epoch == AWAY && member.epoch != AWAY {
+        if heartbeat.epoch == LEAVE_GROUP_STATIC_EPOCH && member.epoch != LEAVE_GROUP_STATIC_EPOCH {
             // A static member that has left temporarily consumes nothing.
-            self.free_revoking(&mut member);
-            member.set_epoch(AWAY);
-            self.unwritten.member(&id).current = true;
+            self.release_revoking(&mut member);
+            member.set_epoch(LEAVE_GROUP_STATIC_EPOCH);
+            self.dirty.member(&id).current = true;
         }
         self.members.insert(Rc::clone(&id), member);
-        if beat.epoch != AWAY {
+        if heartbeat.epoch != LEAVE_GROUP_STATIC_EPOCH {
             self.remove(now, &id);
         }
-        Ok(Told {
+        Ok(ConsumerHeartbeatResult {
             code: ErrorCode::None,
             message: None,
             member_id: id.as_ref().to_owned(),
-            epoch: beat.epoch,
+            epoch: heartbeat.epoch,
             interval: Duration::ZERO,
             assignment: None,
         })
@@ -292,14 +322,14 @@ impl Consumer {
 
     /// Removes the members listed in a LeaveGroup request, by member ID, instance ID or both.
     /// Returns an error code for each.
-    pub fn send_away<'a>(
+    pub fn remove_members<'a>(
         &mut self,
         now: Now,
         leaving: impl Iterator<Item = (&'a str, Option<&'a str>)>,
         out: &mut Vec<Action>,
     ) -> Vec<ErrorCode> {
-        let told = leaving.map(|(member_id, name)| {
-            let id = match name.map(|name| self.statics.get(name)) {
+        let result = leaving.map(|(member_id, name)| {
+            let id = match name.map(|name| self.static_members.get(name)) {
                 Some(None) => return ErrorCode::UnknownMemberId,
                 Some(Some(id)) if !member_id.is_empty() && **id != *member_id => {
                     return ErrorCode::FencedInstanceId;
@@ -313,28 +343,28 @@ impl Consumer {
             self.remove(now, &id);
             ErrorCode::None
         });
-        let told = told.collect();
+        let result = result.collect();
         self.flush(out);
-        told
+        result
     }
 }
 
 /// Validates the member epoch of a heartbeat. A joining member owns no partitions, so its stored
 /// epoch is irrelevant.
-fn check_epoch(member: &Member, beat: &Beat) -> Result<(), Refusal> {
-    if beat.joins() || beat.epoch == member.epoch {
+fn check_epoch(member: &Member, heartbeat: &ConsumerHeartbeat) -> Result<(), GroupError> {
+    if heartbeat.is_join() || heartbeat.epoch == member.epoch {
         return Ok(());
     }
-    let fenced = |message| Refusal { code: ErrorCode::FencedMemberEpoch, message };
-    if beat.epoch > member.epoch {
+    let fenced = |message| GroupError { code: ErrorCode::FencedMemberEpoch, message };
+    if heartbeat.epoch > member.epoch {
         return Err(fenced(
             "The member epoch is greater than the one known. The member must abandon all its partitions and rejoin.",
         ));
     }
     // The response with the new epoch may have been lost.
-    let knows_the_one_before = beat.epoch == member.previous_epoch
-        && beat.owned.as_ref().is_some_and(|owned| owned.is_subset(&member.assigned));
-    if knows_the_one_before {
+    let has_previous_epoch = heartbeat.epoch == member.previous_epoch
+        && heartbeat.owned.as_ref().is_some_and(|owned| owned.is_subset(&member.assigned));
+    if has_previous_epoch {
         return Ok(());
     }
     Err(fenced(

@@ -11,10 +11,10 @@ use super::super::classic::Protocol;
 use super::Partitions;
 
 /// The member epoch that a member sends to leave the group.
-pub const LEAVE: i32 = -1;
+pub const LEAVE_GROUP_EPOCH: i32 = -1;
 /// The member epoch that a static member sends to leave temporarily. The member keeps this epoch
 /// until it rejoins.
-pub const AWAY: i32 = -2;
+pub const LEAVE_GROUP_STATIC_EPOCH: i32 = -2;
 
 /// A member's progress towards its target assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,8 +39,8 @@ pub(super) struct Member {
     /// How long the member may take to revoke partitions.
     pub(super) rebalance_timeout: Duration,
     /// The names of the subscribed topics, sorted.
-    pub(super) names: Vec<Rc<str>>,
-    pub(super) expression: Option<Rc<str>>,
+    pub(super) topic_names: Vec<Rc<str>>,
+    pub(super) topic_regex: Option<Rc<str>>,
     pub(super) assignor: Option<Rc<str>>,
     pub(super) epoch: i32,
     /// The previous member epoch, still accepted because the response with the new epoch may have
@@ -53,20 +53,20 @@ pub(super) struct Member {
     pub(super) revoking: Partitions,
     /// The epoch in which each owned partition was assigned (KIP-1251). Partitions with an unknown
     /// epoch are absent.
-    pub(super) held_since: BTreeMap<TopicPartition, i32>,
+    pub(super) assignment_epochs: BTreeMap<TopicPartition, i32>,
     /// The member's target assignment.
     pub(super) target: Partitions,
     /// When the member's session expires, unless it sends a heartbeat.
     pub(super) deadline: Nanos,
     /// The member is removed if it has not revoked its partitions by this time.
-    pub(super) revoke_until: Option<Nanos>,
+    pub(super) revocation_deadline: Option<Nanos>,
     /// Set if the member uses the classic protocol.
-    pub(super) classic: Option<Classic>,
+    pub(super) classic: Option<ClassicMemberState>,
 }
 
 /// The additional state of a member that uses the classic protocol.
 #[derive(Debug)]
-pub(super) struct Classic {
+pub(super) struct ClassicMemberState {
     pub(super) session_timeout: Duration,
     /// The supported protocols, in order of preference. Responses use the first.
     pub(super) protocols: Vec<Protocol>,
@@ -74,31 +74,31 @@ pub(super) struct Classic {
     pub(super) version: i16,
     /// The member is removed if it has not sent the expected JoinGroup or SyncGroup request by this
     /// time.
-    pub(super) act_until: Option<Nanos>,
+    pub(super) rebalance_deadline: Option<Nanos>,
 }
 
 impl Member {
     /// Creates a member with no metadata and no partitions.
     pub(super) fn new() -> Self {
-        let nothing: Rc<str> = Rc::from("");
+        let empty: Rc<str> = Rc::from("");
         Self {
             instance_id: None,
             rack_id: None,
-            client_id: Rc::clone(&nothing),
-            client_host: nothing,
+            client_id: Rc::clone(&empty),
+            client_host: empty,
             rebalance_timeout: Duration::ZERO,
-            names: Vec::new(),
-            expression: None,
+            topic_names: Vec::new(),
+            topic_regex: None,
             assignor: None,
             epoch: 0,
             previous_epoch: 0,
             state: MemberState::Stable,
             assigned: Partitions::new(),
             revoking: Partitions::new(),
-            held_since: BTreeMap::new(),
+            assignment_epochs: BTreeMap::new(),
             target: Partitions::new(),
             deadline: Nanos::MAX,
-            revoke_until: None,
+            revocation_deadline: None,
             classic: None,
         }
     }
@@ -109,8 +109,8 @@ impl Member {
     }
 
     /// Returns the deadline for a classic member's next JoinGroup or SyncGroup request.
-    pub(super) fn act_until(&self) -> Option<Nanos> {
-        self.classic.as_ref().and_then(|classic| classic.act_until)
+    pub(super) fn rebalance_deadline(&self) -> Option<Nanos> {
+        self.classic.as_ref().and_then(|classic| classic.rebalance_deadline)
     }
 
     /// Whether the member has fully reconciled to the target assignment of `target_epoch`.
@@ -120,16 +120,17 @@ impl Member {
 
     /// Records the current epoch for newly assigned partitions, and drops the entries of released
     /// partitions.
-    pub(super) fn note_held(&mut self) {
-        let before = std::mem::take(&mut self.held_since);
+    pub(super) fn update_assignment_epochs(&mut self) {
+        let before = std::mem::take(&mut self.assignment_epochs);
         let held = self.assigned.iter().chain(&self.revoking);
         let since = |one: &TopicPartition| before.get(one).copied().unwrap_or(self.epoch);
-        self.held_since = held.map(|one| (*one, since(one))).collect();
+        self.assignment_epochs = held.map(|one| (*one, since(one))).collect();
     }
 
     /// Whether the member has owned `partition` continuously since the earlier epoch `epoch`.
-    pub(super) fn has_kept(&self, partition: &TopicPartition, epoch: i32) -> bool {
-        epoch < self.epoch && self.held_since.get(partition).is_some_and(|since| *since <= epoch)
+    pub(super) fn has_owned_since(&self, partition: &TopicPartition, epoch: i32) -> bool {
+        epoch < self.epoch
+            && self.assignment_epochs.get(partition).is_some_and(|since| *since <= epoch)
     }
 
     pub(super) fn set_epoch(&mut self, epoch: i32) {

@@ -8,77 +8,78 @@ use protocol::kafka::consumer_protocol::{
 use protocol::kafka::group_log::GroupKey;
 use protocol::wire::EncodeError;
 
-use super::super::classic::{Moving, MovingMember};
-use super::classic_members::{by_name, names_of, share_of};
-use super::member::{Classic, Member};
-use super::{Consumer, MemberMarks, Now, Records, Rules, Topics};
+use super::super::classic::{MigratingGroup, MigratingMember};
+use super::classic_members::{encode_assignment, resolve_partitions, subscribed_topics};
+use super::member::{ClassicMemberState, Member};
+use super::{ConsumerGroup, ConsumerGroupConfig, DirtyMemberRecords, Now, Records, TopicCatalog};
 
-impl Consumer {
+impl ConsumerGroup {
     /// Upgrades a classic group; every member keeps its partitions. Returns `None` if a member's
     /// subscription or assignment cannot be decoded.
-    pub fn of_classic(
+    pub fn from_classic(
         id: Rc<str>,
-        rules: Rc<Rules>,
-        moving: Moving,
-        topics: &dyn Topics,
+        config: Rc<ConsumerGroupConfig>,
+        migrating: MigratingGroup,
+        topics: &dyn TopicCatalog,
         now: Now,
     ) -> Option<Self> {
-        let mut group = Self::new(id, rules, true, now);
-        group.next_write = moving.next_write;
-        (group.epoch, group.target_epoch) = (moving.generation, moving.generation);
-        (group.unwritten.group, group.unwritten.target) = (true, true);
-        for one in moving.members {
-            let metadata = one.protocols.first().map(|(_, metadata)| metadata)?;
-            let (version, told) = ConsumerProtocolSubscription::read(metadata).ok()?;
-            let mut held = match one.share.as_ref() {
+        let mut group = Self::new(id, config, true, now);
+        group.next_write = migrating.next_write;
+        (group.epoch, group.target_epoch) = (migrating.generation, migrating.generation);
+        (group.dirty.group, group.dirty.target) = (true, true);
+        for migrated in migrating.members {
+            let metadata = migrated.protocols.first().map(|(_, metadata)| metadata)?;
+            let (version, subscription) = ConsumerProtocolSubscription::read(metadata).ok()?;
+            let mut held = match migrated.assignment.as_ref() {
                 // The member has never had an assignment.
                 [] => Default::default(),
-                share => {
-                    let share = ConsumerProtocolAssignment::read(share).ok()?;
-                    by_name(&share.assigned_partitions, topics)
+                assignment => {
+                    let assignment = ConsumerProtocolAssignment::read(assignment).ok()?;
+                    resolve_partitions(&assignment.assigned_partitions, topics)
                 }
             };
             // A classic leader may assign a partition to two members. The first keeps it.
             held.retain(|partition| {
-                let owner = group.owners.entry(*partition).or_insert_with(|| Rc::clone(&one.id));
-                *owner == one.id
+                let owner =
+                    group.owners.entry(*partition).or_insert_with(|| Rc::clone(&migrated.id));
+                *owner == migrated.id
             });
             let mut member = Member::new();
-            member.rack_id = told.rack_id.map(Rc::from);
-            member.names = names_of(&told);
-            member.client_id = one.client_id;
-            member.client_host = one.client_host;
-            member.rebalance_timeout = one.rebalance_timeout;
-            member.epoch = moving.generation;
-            member.previous_epoch = moving.generation;
+            member.rack_id = subscription.rack_id.map(Rc::from);
+            member.topic_names = subscribed_topics(&subscription);
+            member.client_id = migrated.client_id;
+            member.client_host = migrated.client_host;
+            member.rebalance_timeout = migrated.rebalance_timeout;
+            member.epoch = migrating.generation;
+            member.previous_epoch = migrating.generation;
             member.target = held.clone();
             member.assigned = held;
-            member.note_held();
-            member.deadline = now.at + one.session_timeout;
+            member.update_assignment_epochs();
+            member.deadline = now.at + migrated.session_timeout;
             group.wake_at = group.wake_at.min(member.deadline);
-            if let Some(name) = &one.instance_id {
-                group.statics.insert(Rc::clone(name), Rc::clone(&one.id));
+            if let Some(name) = &migrated.instance_id {
+                group.static_members.insert(Rc::clone(name), Rc::clone(&migrated.id));
             }
-            member.instance_id = one.instance_id;
-            member.classic = Some(Classic {
-                session_timeout: one.session_timeout,
-                protocols: one.protocols,
+            member.instance_id = migrated.instance_id;
+            member.classic = Some(ClassicMemberState {
+                session_timeout: migrated.session_timeout,
+                protocols: migrated.protocols,
                 version,
-                act_until: None,
+                rebalance_deadline: None,
             });
-            let marks = MemberMarks { description: true, target: true, current: true };
-            group.unwritten.members.insert(Rc::clone(&one.id), marks);
-            group.members.insert(one.id, member);
+            let dirty = DirtyMemberRecords { metadata: true, target: true, current: true };
+            group.dirty.members.insert(Rc::clone(&migrated.id), dirty);
+            group.members.insert(migrated.id, member);
         }
         Some(group)
     }
 
     /// Whether only classic members remain and no writes or responses are pending.
-    pub fn is_ready_to_be_classic(&self) -> bool {
+    pub fn can_downgrade(&self) -> bool {
         !self.members.is_empty()
             && self.writing.is_none()
             && self.waiting.is_empty()
-            && self.unwritten.is_empty()
+            && self.dirty.is_empty()
             && self.members.values().all(|member| member.classic.is_some())
     }
 
@@ -89,10 +90,10 @@ impl Consumer {
 
     /// Returns the state for a downgrade to a classic group. Members that use the consumer protocol
     /// are omitted.
-    pub fn moving(&self, topics: &dyn Topics) -> Moving {
+    pub fn to_migrating(&self, topics: &dyn TopicCatalog) -> MigratingGroup {
         let members = self.members.iter().filter_map(|(id, member)| {
             let classic = member.classic.as_ref()?;
-            Some(MovingMember {
+            Some(MigratingMember {
                 id: Rc::clone(id),
                 instance_id: member.instance_id.clone(),
                 client_id: Rc::clone(&member.client_id),
@@ -100,23 +101,27 @@ impl Consumer {
                 session_timeout: classic.session_timeout,
                 rebalance_timeout: member.rebalance_timeout,
                 protocols: classic.protocols.clone(),
-                share: share_of(member, topics),
+                assignment: encode_assignment(member, topics),
             })
         });
-        Moving { generation: self.epoch, next_write: self.next_write, members: members.collect() }
+        MigratingGroup {
+            generation: self.epoch,
+            next_write: self.next_write,
+            members: members.collect(),
+        }
     }
 
     /// Adds tombstones for all records of the group and its members.
     ///
     /// # Errors
     /// An ID is too long for the record format, in which case no record was ever written for it.
-    pub fn take_all_back(&self, lines: &mut Records) -> Result<(), EncodeError> {
+    pub fn add_tombstones_with_members(&self, records: &mut Records) -> Result<(), EncodeError> {
         let group = self.id.as_ref();
         for member in self.members.keys().map(AsRef::as_ref) {
-            lines.tombstone(&GroupKey::CurrentMember { group, member })?;
-            lines.tombstone(&GroupKey::TargetMember { group, member })?;
-            lines.tombstone(&GroupKey::Member { group, member })?;
+            records.tombstone(&GroupKey::CurrentMember { group, member })?;
+            records.tombstone(&GroupKey::TargetMember { group, member })?;
+            records.tombstone(&GroupKey::Member { group, member })?;
         }
-        self.take_back(lines)
+        self.add_tombstones(records)
     }
 }

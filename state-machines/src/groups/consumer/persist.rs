@@ -15,8 +15,8 @@ use protocol::reader::DecodeError;
 use protocol::wire::EncodeError;
 use protocol::{PartitionIndex, TopicId, TopicPartition};
 
-use super::member::{Classic, Member, MemberState};
-use super::{Consumer, Marks, MemberMarks, Now, Partitions, Records};
+use super::member::{ClassicMemberState, Member, MemberState};
+use super::{ConsumerGroup, DirtyMemberRecords, DirtyRecords, Now, Partitions, Records};
 
 const NAMES_FIT: &str = "names and partitions came from a request and fit a record";
 
@@ -39,76 +39,76 @@ impl MemberState {
     }
 }
 
-impl Consumer {
+impl ConsumerGroup {
     /// Encodes the current values of the dirty records.
-    pub(super) fn lines(&self, marks: &Marks) -> Records {
-        let mut lines = Records::default();
+    pub(super) fn encode_records(&self, dirty: &DirtyRecords) -> Records {
+        let mut records = Records::default();
         let group = self.id.as_ref();
-        if marks.classic {
-            lines.tombstone(&GroupKey::Group { group }).expect(NAMES_FIT);
+        if dirty.classic {
+            records.tombstone(&GroupKey::Group { group }).expect(NAMES_FIT);
         }
-        for (id, marks) in &marks.members {
-            self.add_member(&mut lines, id, *marks).expect(NAMES_FIT);
+        for (id, dirty) in &dirty.members {
+            self.add_member(&mut records, id, *dirty).expect(NAMES_FIT);
         }
-        if marks.group {
+        if dirty.group {
             let value =
-                ConsumerGroupMetadataValue { epoch: self.epoch, metadata_hash: self.fingerprint };
-            add(&mut lines, GroupKey::ConsumerGroup { group }, &value).expect(NAMES_FIT);
+                ConsumerGroupMetadataValue { epoch: self.epoch, metadata_hash: self.metadata_hash };
+            add(&mut records, GroupKey::ConsumerGroup { group }, &value).expect(NAMES_FIT);
         }
-        if marks.target {
+        if dirty.target {
             let value = ConsumerGroupTargetAssignmentMetadataValue {
                 assignment_epoch: self.target_epoch,
                 ..ConsumerGroupTargetAssignmentMetadataValue::default()
             };
-            add(&mut lines, GroupKey::Target { group }, &value).expect(NAMES_FIT);
+            add(&mut records, GroupKey::Target { group }, &value).expect(NAMES_FIT);
         }
-        lines
+        records
     }
 
     fn add_member(
         &self,
-        lines: &mut Records,
+        records: &mut Records,
         member_id: &str,
-        marks: MemberMarks,
+        dirty: DirtyMemberRecords,
     ) -> Result<(), EncodeError> {
         let (group, member) = (self.id.as_ref(), member_id);
-        let Some(known) = self.members.get(member_id) else {
-            lines.tombstone(&GroupKey::CurrentMember { group, member })?;
-            lines.tombstone(&GroupKey::TargetMember { group, member })?;
-            return lines.tombstone(&GroupKey::Member { group, member });
+        let Some(state) = self.members.get(member_id) else {
+            records.tombstone(&GroupKey::CurrentMember { group, member })?;
+            records.tombstone(&GroupKey::TargetMember { group, member })?;
+            return records.tombstone(&GroupKey::Member { group, member });
         };
-        if marks.description {
+        if dirty.metadata {
             let value = ConsumerGroupMemberMetadataValue {
-                instance_id: known.instance_id.as_deref(),
-                rack_id: known.rack_id.as_deref(),
-                client_id: &known.client_id,
-                client_host: &known.client_host,
-                subscribed_topic_names: known.names.iter().map(AsRef::as_ref).collect(),
-                subscribed_topic_regex: known.expression.as_deref(),
-                rebalance_timeout_ms: i32::try_from(known.rebalance_timeout.as_millis())
+                instance_id: state.instance_id.as_deref(),
+                rack_id: state.rack_id.as_deref(),
+                client_id: &state.client_id,
+                client_host: &state.client_host,
+                subscribed_topic_names: state.topic_names.iter().map(AsRef::as_ref).collect(),
+                subscribed_topic_regex: state.topic_regex.as_deref(),
+                rebalance_timeout_ms: i32::try_from(state.rebalance_timeout.as_millis())
                     .unwrap_or(i32::MAX),
-                server_assignor: known.assignor.as_deref(),
-                classic_member_metadata: known.classic.as_ref().map(Classic::record),
+                server_assignor: state.assignor.as_deref(),
+                classic_member_metadata: state.classic.as_ref().map(ClassicMemberState::record),
             };
-            add(lines, GroupKey::Member { group, member }, &value)?;
+            add(records, GroupKey::Member { group, member }, &value)?;
         }
-        if marks.target {
-            let topic_partitions = by_topic(&known.target)
+        if dirty.target {
+            let topic_partitions = by_topic(&state.target)
                 .map(|(topic_id, partitions)| TargetPartitions { topic_id, partitions });
             let value = ConsumerGroupTargetAssignmentMemberValue {
                 topic_partitions: topic_partitions.collect(),
             };
-            add(lines, GroupKey::TargetMember { group, member }, &value)?;
+            add(records, GroupKey::TargetMember { group, member }, &value)?;
         }
-        if marks.current {
+        if dirty.current {
             let value = ConsumerGroupCurrentMemberAssignmentValue {
-                member_epoch: known.epoch,
-                previous_member_epoch: known.previous_epoch,
-                state: known.state.code(),
-                assigned_partitions: current(&known.assigned, known),
-                partitions_pending_revocation: current(&known.revoking, known),
+                member_epoch: state.epoch,
+                previous_member_epoch: state.previous_epoch,
+                state: state.state.code(),
+                assigned_partitions: current(&state.assigned, state),
+                partitions_pending_revocation: current(&state.revoking, state),
             };
-            add(lines, GroupKey::CurrentMember { group, member }, &value)?;
+            add(records, GroupKey::CurrentMember { group, member }, &value)?;
         }
         Ok(())
     }
@@ -117,29 +117,29 @@ impl Consumer {
     ///
     /// # Errors
     /// An ID is too long for the record format, in which case no record was ever written for it.
-    pub fn take_back(&self, lines: &mut Records) -> Result<(), EncodeError> {
+    pub fn add_tombstones(&self, records: &mut Records) -> Result<(), EncodeError> {
         let group = self.id.as_ref();
-        for member in self.unwritten.members.keys() {
-            self.add_member(lines, member, MemberMarks::default())?;
+        for member in self.dirty.members.keys() {
+            self.add_member(records, member, DirtyMemberRecords::default())?;
         }
-        if self.unwritten.classic {
-            lines.tombstone(&GroupKey::Group { group })?;
+        if self.dirty.classic {
+            records.tombstone(&GroupKey::Group { group })?;
         }
-        lines.tombstone(&GroupKey::Target { group })?;
-        lines.tombstone(&GroupKey::ConsumerGroup { group })
+        records.tombstone(&GroupKey::Target { group })?;
+        records.tombstone(&GroupKey::ConsumerGroup { group })
     }
 
     /// Applies one record from the log. Call [`Self::finish_replay`] after the last record.
     ///
     /// # Errors
     /// The value cannot be decoded as the type that its key specifies.
-    pub fn replay(&mut self, about: GroupKey<'_>, value: Option<&[u8]>) -> Result<(), DecodeError> {
-        match about {
+    pub fn replay(&mut self, key: GroupKey<'_>, value: Option<&[u8]>) -> Result<(), DecodeError> {
+        match key {
             GroupKey::ConsumerGroup { .. } => {
                 let value = value.map(ConsumerGroupMetadataValue::read).transpose()?;
                 let value = value.unwrap_or_default();
                 self.epoch = value.epoch;
-                self.fingerprint = value.metadata_hash;
+                self.metadata_hash = value.metadata_hash;
             }
             GroupKey::Target { .. } => {
                 let value = value.map(ConsumerGroupTargetAssignmentMetadataValue::read);
@@ -148,7 +148,7 @@ impl Consumer {
             GroupKey::Member { member, .. } => match value {
                 Some(value) => {
                     let value = ConsumerGroupMemberMetadataValue::read(value)?;
-                    self.entry(member).describe(&value);
+                    self.entry(member).apply_metadata(&value);
                 }
                 None => {
                     self.members.remove(member);
@@ -178,7 +178,7 @@ impl Consumer {
                 member.revoking = held(&value.partitions_pending_revocation);
                 let all = value.assigned_partitions.iter();
                 let all = all.chain(&value.partitions_pending_revocation);
-                member.held_since = all.flat_map(held_since).collect();
+                member.assignment_epochs = all.flat_map(assignment_epochs_of).collect();
             }
             GroupKey::Offset { .. }
             | GroupKey::Group { .. }
@@ -200,23 +200,23 @@ impl Consumer {
     }
 
     /// Rebuilds derived state after replay. Every member starts with a full session timeout.
-    pub fn restored(&mut self, now: Now) {
-        self.unwritten = Marks::default();
+    pub fn finish_replay(&mut self, now: Now) {
+        self.dirty = DirtyRecords::default();
         // Drop members that have no metadata record.
-        let nobody = |member: &Member| member.rebalance_timeout.is_zero();
-        let nobodies: Vec<Rc<str>> = self
+        let lacks_metadata = |member: &Member| member.rebalance_timeout.is_zero();
+        let incomplete: Vec<Rc<str>> = self
             .members
             .iter()
-            .filter(|(_, member)| nobody(member))
+            .filter(|(_, member)| lacks_metadata(member))
             .map(|(id, _)| Rc::clone(id))
             .collect();
-        for id in nobodies {
+        for id in incomplete {
             self.members.remove(&id);
-            self.unwritten.member(&id).description = true;
+            self.dirty.member(&id).metadata = true;
         }
         for (id, member) in &mut self.members {
             if let Some(name) = &member.instance_id {
-                self.statics.insert(Rc::clone(name), Rc::clone(id));
+                self.static_members.insert(Rc::clone(name), Rc::clone(id));
             }
             // A log written by another implementation may assign a partition to two members. The
             // first keeps it, and the second waits.
@@ -231,36 +231,37 @@ impl Consumer {
                 member.state = MemberState::Waiting;
             }
             let session = member.session_timeout();
-            member.deadline = now.at + session.unwrap_or(self.rules.session);
+            member.deadline = now.at + session.unwrap_or(self.config.session_timeout);
             if member.state == MemberState::Revoking && member.classic.is_none() {
-                member.revoke_until = Some(now.at + member.rebalance_timeout);
+                member.revocation_deadline = Some(now.at + member.rebalance_timeout);
             }
         }
-        self.expect_expressions();
+        self.mark_regexes_unresolved();
         self.empty_since_ms = now.wall_ms;
-        self.seen = None;
-        self.wake_at = self.next_due();
-        if self.is_ready_to_be_classic() {
+        self.metadata_version = None;
+        self.wake_at = self.next_deadline();
+        if self.can_downgrade() {
             // A downgrade was due when the previous group coordinator stopped.
             self.wake_at = now.at;
         }
     }
 
     /// Whether the replayed records describe an existing group.
-    pub fn is_known(&self) -> bool {
+    pub fn exists(&self) -> bool {
         self.epoch != 0 || !self.members.is_empty()
     }
 }
 
 impl Member {
-    fn describe(&mut self, value: &ConsumerGroupMemberMetadataValue<'_>) {
+    fn apply_metadata(&mut self, value: &ConsumerGroupMemberMetadataValue<'_>) {
         self.instance_id = value.instance_id.map(Rc::from);
         self.rack_id = value.rack_id.map(Rc::from);
         self.client_id = Rc::from(value.client_id);
         self.client_host = Rc::from(value.client_host);
-        self.names = value.subscribed_topic_names.iter().map(|name| Rc::from(*name)).collect();
-        self.names.sort_unstable();
-        self.expression =
+        self.topic_names =
+            value.subscribed_topic_names.iter().map(|name| Rc::from(*name)).collect();
+        self.topic_names.sort_unstable();
+        self.topic_regex =
             value.subscribed_topic_regex.filter(|text| !text.is_empty()).map(Rc::from);
         let millis = u64::try_from(value.rebalance_timeout_ms).unwrap_or(0);
         // Zero is reserved for members that have no metadata record.
@@ -268,12 +269,13 @@ impl Member {
         self.assignor = value.server_assignor.map(Rc::from);
         // A classic member always has at least one protocol.
         let classic = value.classic_member_metadata.as_ref();
-        self.classic =
-            classic.filter(|it| !it.supported_protocols.is_empty()).map(Classic::restore);
+        self.classic = classic
+            .filter(|it| !it.supported_protocols.is_empty())
+            .map(ClassicMemberState::restore);
     }
 }
 
-impl Classic {
+impl ClassicMemberState {
     fn record(&self) -> ClassicMemberMetadata<'_> {
         ClassicMemberMetadata {
             session_timeout_ms: i32::try_from(self.session_timeout.as_millis()).unwrap_or(i32::MAX),
@@ -292,22 +294,22 @@ impl Classic {
             .map(|one| (Rc::from(one.name), Bytes::copy_from_slice(one.metadata)))
             .collect();
         let first = protocols.first().map(|(_, metadata): &(Rc<str>, Bytes)| metadata.as_ref());
-        let told = ConsumerProtocolSubscription::read(first.unwrap_or_default());
+        let subscription = ConsumerProtocolSubscription::read(first.unwrap_or_default());
         Self {
             session_timeout: Duration::from_millis(millis),
-            version: told.map_or(0, |(version, _)| version),
+            version: subscription.map_or(0, |(version, _)| version),
             protocols,
-            act_until: None,
+            rebalance_deadline: None,
         }
     }
 }
 
 fn add<'a>(
-    lines: &mut Records,
-    about: GroupKey<'_>,
+    records: &mut Records,
+    key: GroupKey<'_>,
     value: &impl GroupValue<'a>,
 ) -> Result<(), EncodeError> {
-    lines.add(&about, Some(|into: &mut Vec<u8>| value.write(into)))
+    records.add(&key, Some(|into: &mut Vec<u8>| value.write(into)))
 }
 
 /// Groups partition indexes by topic.
@@ -336,7 +338,7 @@ fn current(partitions: &Partitions, member: &Member) -> Vec<CurrentPartitions> {
     let one = |(topic_id, partitions): (TopicId, Vec<i32>)| {
         let since = partitions.iter().map(|index| {
             let index = PartitionIndex::new(*index)?;
-            member.held_since.get(&TopicPartition { topic: topic_id, index }).copied()
+            member.assignment_epochs.get(&TopicPartition { topic: topic_id, index }).copied()
         });
         let assignment_epochs = since.collect();
         CurrentPartitions { topic_id, partitions, assignment_epochs }
@@ -345,7 +347,7 @@ fn current(partitions: &Partitions, member: &Member) -> Vec<CurrentPartitions> {
 }
 
 /// Returns the epoch in which each partition was assigned. Older records do not have this field.
-fn held_since(topic: &CurrentPartitions) -> impl Iterator<Item = (TopicPartition, i32)> {
+fn assignment_epochs_of(topic: &CurrentPartitions) -> impl Iterator<Item = (TopicPartition, i32)> {
     let since = topic.assignment_epochs.iter().flatten();
     topic.partitions.iter().zip(since).filter_map(|(index, since)| {
         let index = PartitionIndex::new(*index)?;

@@ -9,9 +9,9 @@ use runtime::Nanos;
 
 use super::assign::{self, Assignor, Subscriber};
 use super::member::{Member, MemberState};
-use super::{Consumer, Now, Partitions, Topics};
+use super::{ConsumerGroup, Now, Partitions, TopicCatalog};
 
-impl Consumer {
+impl ConsumerGroup {
     /// Returns the assignor that most members selected, or the broker's default if none selected
     /// one.
     pub(super) fn assignor(&self) -> Assignor {
@@ -21,18 +21,18 @@ impl Consumer {
         }
         let best = votes.into_iter().max_by_key(|(_, count)| *count);
         best.and_then(|(name, _)| Assignor::new(name))
-            .or_else(|| self.rules.assignors.first().copied())
+            .or_else(|| self.config.assignors.first().copied())
             .unwrap_or(Assignor::Uniform)
     }
 
     /// Computes the target assignment for the current group epoch.
-    pub(super) fn assign(&mut self, topics: &dyn Topics) {
+    pub(super) fn assign(&mut self, topics: &dyn TopicCatalog) {
         let mut counts: BTreeMap<TopicId, u32> = BTreeMap::new();
-        let requests: Vec<Subscriber<'_>> = self
+        let subscribers: Vec<Subscriber<'_>> = self
             .members
             .iter()
             .map(|(id, member)| {
-                let mut read: Vec<TopicId> = self
+                let mut subscribed: Vec<TopicId> = self
                     .topics_of(member)
                     .filter_map(|name| {
                         let (id, partitions) = topics.find(name)?;
@@ -40,22 +40,22 @@ impl Consumer {
                         Some(id)
                     })
                     .collect();
-                read.sort_unstable();
-                read.dedup();
+                subscribed.sort_unstable();
+                subscribed.dedup();
                 let order = member.instance_id.as_deref().unwrap_or(id);
-                Subscriber { order, topics: read, holds: &member.target }
+                Subscriber { order, topics: subscribed, previous: &member.target }
             })
             .collect();
-        let shares = assign::assign(self.assignor(), &requests, &counts);
-        drop(requests);
-        for ((id, member), share) in self.members.iter_mut().zip(shares) {
-            if member.target != share {
-                member.target = share;
-                self.unwritten.member(id).target = true;
+        let assignments = assign::assign(self.assignor(), &subscribers, &counts);
+        drop(subscribers);
+        for ((id, member), assignment) in self.members.iter_mut().zip(assignments) {
+            if member.target != assignment {
+                member.target = assignment;
+                self.dirty.member(id).target = true;
             }
         }
         self.target_epoch = self.epoch;
-        self.unwritten.target = true;
+        self.dirty.target = true;
     }
 
     /// Moves a member as far towards its target assignment as currently possible. Returns whether
@@ -69,15 +69,15 @@ impl Consumer {
             MemberState::Stable | MemberState::Revoking | MemberState::Waiting => {}
         }
         // If the member must revoke more partitions, it gets a full rebalance timeout again.
-        member.revoke_until = None;
+        member.revocation_deadline = None;
         let held = |member: &Member| -> Partitions { &member.assigned | &member.revoking };
         let before = (member.epoch, member.state, member.assigned.clone(), held(member));
-        let (kept, dropped): (Partitions, Partitions) =
+        let (retained, dropped): (Partitions, Partitions) =
             member.assigned.iter().partition(|partition| member.target.contains(*partition));
         if !dropped.is_empty() && still_owns(owned, &dropped) {
             // The member keeps its epoch until it has revoked these partitions.
             member.state = MemberState::Revoking;
-            member.assigned = kept;
+            member.assigned = retained;
             member.revoking = dropped;
         } else {
             let is_free = |partition: &_| {
@@ -104,26 +104,30 @@ impl Consumer {
             let other = self.owners.insert(*partition, Rc::clone(id));
             debug_assert_eq!(other, None, "{partition} is read by two members");
         }
-        let got_other = assigned != member.assigned;
-        if got_other || epoch != member.epoch || state != member.state || held_before != held_now {
-            member.note_held();
-            self.unwritten.member(id).current = true;
+        let assignment_changed = assigned != member.assigned;
+        if assignment_changed
+            || epoch != member.epoch
+            || state != member.state
+            || held_before != held_now
+        {
+            member.update_assignment_epochs();
+            self.dirty.member(id).current = true;
         }
-        got_other
+        assignment_changed
     }
 
     /// Starts or clears the member's revocation timeout, depending on its state. Returns the
     /// deadline, if any.
-    pub(super) fn watch_revocation(&mut self, now: Now, id: &str) -> Option<Nanos> {
+    pub(super) fn update_revocation_deadline(&mut self, now: Now, id: &str) -> Option<Nanos> {
         // Classic members have a separate deadline for rejoining.
         let member = self.members.get_mut(id).filter(|member| member.classic.is_none())?;
         if member.state == MemberState::Revoking {
             let until = now.at + member.rebalance_timeout;
-            member.revoke_until.get_or_insert(until);
+            member.revocation_deadline.get_or_insert(until);
         } else {
-            member.revoke_until = None;
+            member.revocation_deadline = None;
         }
-        member.revoke_until
+        member.revocation_deadline
     }
 }
 

@@ -18,7 +18,7 @@ use protocol::kafka::group_log::GroupKey;
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use runtime::Nanos;
 
-use super::super::classic::{Claim, Join, Sync};
+use super::super::classic::{JoinParams, MemberIdentity, SyncParams};
 use super::member::MemberState;
 use super::*;
 use crate::scenario::scenarios;
@@ -27,12 +27,12 @@ mod random;
 
 /// The topic metadata of a test, by topic name.
 #[derive(Debug, Default)]
-struct World {
+struct TestTopics {
     version: i64,
     topics: BTreeMap<Rc<str>, (TopicId, u32)>,
 }
 
-impl World {
+impl TestTopics {
     fn set(&mut self, name: &str, id: u8, count: u32) {
         self.version += 1;
         self.topics.insert(Rc::from(name), (TopicId::new([id; 16]), count));
@@ -56,20 +56,20 @@ impl World {
             let (name, _) = self.topics.iter().find(|(_, (known, _))| *known == id)?;
             Some(ConsumerProtocolPartitions { topic: name, partitions })
         });
-        let told = ConsumerProtocolSubscription {
+        let subscription = ConsumerProtocolSubscription {
             topics: names.iter().map(AsRef::as_ref).collect(),
             owned_partitions: held.collect(),
             ..ConsumerProtocolSubscription::default()
         };
         let mut bytes = Vec::new();
-        told.write(if owned.is_some() { 1 } else { 0 }, &mut bytes).expect("short names");
+        subscription.write(if owned.is_some() { 1 } else { 0 }, &mut bytes).expect("short names");
         Bytes::from(bytes)
     }
 
     /// Decodes a classic member's assignment.
-    fn share(&self, bytes: &[u8]) -> Partitions {
-        let share = ConsumerProtocolAssignment::read(bytes).expect("a valid assignment");
-        classic_members::by_name(&share.assigned_partitions, self)
+    fn decode_assignment(&self, bytes: &[u8]) -> Partitions {
+        let assignment = ConsumerProtocolAssignment::read(bytes).expect("a valid assignment");
+        classic_members::resolve_partitions(&assignment.assigned_partitions, self)
     }
 
     fn read(text: &str) -> Partitions {
@@ -82,7 +82,7 @@ impl World {
     }
 }
 
-impl Topics for World {
+impl TopicCatalog for TestTopics {
     fn version(&self) -> i64 {
         self.version
     }
@@ -95,7 +95,7 @@ impl Topics for World {
         self.topics.iter().find(|(_, (known, _))| *known == id).map(|(name, _)| Rc::clone(name))
     }
 
-    fn each(&self, visit: &mut dyn FnMut(&Rc<str>)) {
+    fn for_each_name(&self, visit: &mut dyn FnMut(&Rc<str>)) {
         self.topics.keys().for_each(visit);
     }
 }
@@ -107,8 +107,8 @@ struct Disk {
 }
 
 impl Disk {
-    fn take(&mut self, lines: &Records) {
-        for (key, value) in lines.each() {
+    fn apply(&mut self, records: &Records) {
+        for (key, value) in records.each() {
             match value {
                 Some(value) => self.records.insert(key.to_vec(), value.to_vec()),
                 None => self.records.remove(key),
@@ -116,22 +116,22 @@ impl Disk {
         }
     }
 
-    fn restore(&self, rules: &Rc<Rules>, now: Now) -> Consumer {
-        let mut group = Consumer::new(Rc::from("g"), Rc::clone(rules), false, now);
+    fn restore(&self, config: &Rc<ConsumerGroupConfig>, now: Now) -> ConsumerGroup {
+        let mut group = ConsumerGroup::new(Rc::from("g"), Rc::clone(config), false, now);
         for (key, value) in &self.records {
-            let about = GroupKey::decode(key).expect("our own key");
-            group.replay(about, Some(value)).expect("our own value");
+            let decoded = GroupKey::decode(key).expect("our own key");
+            group.replay(decoded, Some(value)).expect("our own value");
         }
-        group.restored(now);
+        group.finish_replay(now);
         group
     }
 }
 
 /// Formats the type and member ID of each record.
-fn show_lines(lines: &Records) -> String {
+fn show_records(records: &Records) -> String {
     let one = |(key, value): (&[u8], Option<&[u8]>)| {
-        let about = GroupKey::decode(key).expect("our own key");
-        let name = match about {
+        let decoded = GroupKey::decode(key).expect("our own key");
+        let name = match decoded {
             GroupKey::ConsumerGroup { .. } => "group".to_owned(),
             GroupKey::Target { .. } => "target".to_owned(),
             GroupKey::Member { member, .. } => format!("member {member}"),
@@ -141,43 +141,43 @@ fn show_lines(lines: &Records) -> String {
         };
         if value.is_some() { name } else { format!("no {name}") }
     };
-    lines.each().map(one).collect::<Vec<_>>().join(", ")
+    records.each().map(one).collect::<Vec<_>>().join(", ")
 }
 
-fn rules() -> Rules {
-    Rules {
-        session: Duration::from_secs(45),
-        interval: Duration::from_secs(5),
+fn config() -> ConsumerGroupConfig {
+    ConsumerGroupConfig {
+        session_timeout: Duration::from_secs(45),
+        heartbeat_interval: Duration::from_secs(5),
         size_max: 1000,
         assignors: vec![Assignor::Uniform, Assignor::Range],
     }
 }
 
 /// The group under test, with its clock, topic metadata and log.
-struct Stage {
-    rules: Rc<Rules>,
-    group: Consumer,
-    world: World,
+struct ScenarioRunner {
+    config: Rc<ConsumerGroupConfig>,
+    group: ConsumerGroup,
+    topics: TestTopics,
     at: Duration,
-    askers: BTreeMap<Asker, String>,
-    next_asker: Asker,
+    waiters: BTreeMap<WaiterId, String>,
+    next_waiter: WaiterId,
     writes: VecDeque<(u64, Records)>,
     slow: bool,
     disk: Disk,
     out: String,
 }
 
-impl Stage {
+impl ScenarioRunner {
     fn new() -> Self {
-        let rules = Rc::new(rules());
+        let config = Rc::new(config());
         let now = Now { at: Nanos::ZERO, wall_ms: 0 };
         Self {
-            group: Consumer::new(Rc::from("g"), Rc::clone(&rules), false, now),
-            rules,
-            world: World::default(),
+            group: ConsumerGroup::new(Rc::from("g"), Rc::clone(&config), false, now),
+            config,
+            topics: TestTopics::default(),
             at: Duration::ZERO,
-            askers: BTreeMap::new(),
-            next_asker: 0,
+            waiters: BTreeMap::new(),
+            next_waiter: 0,
             writes: VecDeque::new(),
             slow: false,
             disk: Disk::default(),
@@ -192,32 +192,32 @@ impl Stage {
 
     fn run(&mut self, words: &[&str]) {
         let [verb, rest @ ..] = words else { return };
-        let given =
+        let arg =
             |key: &str| rest.iter().find_map(|word| word.strip_prefix(key)?.strip_prefix('='));
         let name = rest.first().copied().unwrap_or_default();
         let now = self.now();
         let mut actions = Vec::new();
         match *verb {
             "rules" => {
-                let size_max = given("max").map_or(1000, |max| max.parse().expect("a number"));
-                self.rules = Rc::new(Rules { size_max, ..rules() });
-                self.group = Consumer::new(Rc::from("g"), Rc::clone(&self.rules), false, now);
+                let size_max = arg("max").map_or(1000, |max| max.parse().expect("a number"));
+                self.config = Rc::new(ConsumerGroupConfig { size_max, ..config() });
+                self.group = ConsumerGroup::new(Rc::from("g"), Rc::clone(&self.config), false, now);
             }
             "topic" => {
-                let count = given("partitions").map_or(0, |text| text.parse().expect("a number"));
-                let id = given("id").unwrap_or(name).as_bytes()[0];
-                self.world.set(name, id, count);
+                let count = arg("partitions").map_or(0, |text| text.parse().expect("a number"));
+                let id = arg("id").unwrap_or(name).as_bytes()[0];
+                self.topics.set(name, id, count);
             }
-            "drop" => self.world.drop(name),
+            "drop" => self.topics.drop(name),
             "beat" => {
-                let epoch = given("epoch").map_or(0, |text| text.parse().expect("a number"));
+                let epoch = arg("epoch").map_or(0, |text| text.parse().expect("a number"));
                 let joins = epoch == 0;
-                let text = |key: &str| given(key).map(Rc::from);
-                let names = given("reads").map(|all| {
+                let text = |key: &str| arg(key).map(Rc::from);
+                let topic_names = arg("reads").map(|all| {
                     all.split(',').filter(|one| !one.is_empty()).map(Rc::from).collect()
                 });
-                let timeout = given("timeout").map(seconds);
-                let beat = Beat {
+                let timeout = arg("timeout").map(seconds);
+                let heartbeat = ConsumerHeartbeat {
                     member_id: Rc::from(name),
                     epoch,
                     instance_id: text("static"),
@@ -225,77 +225,77 @@ impl Stage {
                     client_id: Rc::from(name),
                     client_host: Rc::from("/h"),
                     rebalance_timeout: timeout.or(joins.then_some(Duration::from_secs(60))),
-                    names,
-                    expression: text("regex"),
+                    topic_names,
+                    topic_regex: text("regex"),
                     assignor: text("assignor"),
-                    owned: given("owns").or(joins.then_some("")).map(World::read),
-                    session: self.rules.session,
-                    interval: self.rules.interval,
+                    owned: arg("owns").or(joins.then_some("")).map(TestTopics::read),
+                    session_timeout: self.config.session_timeout,
+                    heartbeat_interval: self.config.heartbeat_interval,
                 };
-                self.next_asker += 1;
-                let asker = self.next_asker;
-                self.askers.insert(asker, name.to_owned());
-                self.group.heartbeat(now, asker, beat, &self.world, &mut actions);
+                self.next_waiter += 1;
+                let waiter = self.next_waiter;
+                self.waiters.insert(waiter, name.to_owned());
+                self.group.heartbeat(now, waiter, heartbeat, &self.topics, &mut actions);
             }
             "join" => {
                 let names: Vec<Rc<str>> =
-                    given("reads").unwrap_or_default().split(',').map(Rc::from).collect();
-                let owned = given("owns").map(World::read);
-                let data = match given("data") {
+                    arg("reads").unwrap_or_default().split(',').map(Rc::from).collect();
+                let owned = arg("owns").map(TestTopics::read);
+                let data = match arg("data") {
                     Some(data) => Bytes::copy_from_slice(data.as_bytes()),
-                    None => self.world.subscription(&names, owned.as_ref()),
+                    None => self.topics.subscription(&names, owned.as_ref()),
                 };
-                let knows = given("knows").unwrap_or("range").split(',');
-                self.next_asker += 1;
-                let asker = self.next_asker;
-                self.askers.insert(asker, name.to_owned());
-                let join = Join {
-                    member_id: Rc::from(given("id").unwrap_or_default()),
-                    instance_id: given("static").map(Rc::from),
+                let protocols = arg("knows").unwrap_or("range").split(',');
+                self.next_waiter += 1;
+                let waiter = self.next_waiter;
+                self.waiters.insert(waiter, name.to_owned());
+                let join = JoinParams {
+                    member_id: Rc::from(arg("id").unwrap_or_default()),
+                    instance_id: arg("static").map(Rc::from),
                     client_id: Rc::from(name),
                     client_host: Rc::from("/h"),
                     session_timeout: Duration::from_secs(10),
                     rebalance_timeout: Duration::from_secs(60),
-                    protocol_type: Rc::from(given("type").unwrap_or("consumer")),
-                    protocols: knows.map(|one| (Rc::from(one), data.clone())).collect(),
-                    new_id: Rc::from(given("new").unwrap_or(name)),
-                    must_know_id: given("v") != Some("3"),
-                    can_skip: false,
+                    protocol_type: Rc::from(arg("type").unwrap_or("consumer")),
+                    protocols: protocols.map(|one| (Rc::from(one), data.clone())).collect(),
+                    new_id: Rc::from(arg("new").unwrap_or(name)),
+                    require_known_member_id: arg("v") != Some("3"),
+                    supports_skip_assignment: false,
                 };
-                self.group.join(now, asker, join, &self.world, &mut actions);
+                self.group.join(now, waiter, join, &self.topics, &mut actions);
             }
             "sync" => {
-                self.next_asker += 1;
-                let asker = self.next_asker;
-                self.askers.insert(asker, name.to_owned());
-                let sync = Sync {
+                self.next_waiter += 1;
+                let waiter = self.next_waiter;
+                self.waiters.insert(waiter, name.to_owned());
+                let sync = SyncParams {
                     member_id: Rc::from(name),
-                    instance_id: given("static").map(Rc::from),
-                    generation: given("gen").map_or(0, |text| text.parse().expect("a number")),
+                    instance_id: arg("static").map(Rc::from),
+                    generation: arg("gen").map_or(0, |text| text.parse().expect("a number")),
                     protocol_type: None,
-                    protocol: given("protocol").map(Rc::from),
-                    shares: Vec::new(),
+                    protocol: arg("protocol").map(Rc::from),
+                    assignments: Vec::new(),
                 };
-                self.group.sync(now, asker, &sync, &self.world, &mut actions);
+                self.group.sync(now, waiter, &sync, &self.topics, &mut actions);
             }
             "heartbeat" => {
-                let claim = Claim { member_id: name, instance_id: given("static") };
-                let generation = given("gen").map_or(0, |text| text.parse().expect("a number"));
-                let told = self.group.classic_heartbeat(now, claim, generation);
-                self.say(&format!("{told:?}"));
+                let identity = MemberIdentity { member_id: name, instance_id: arg("static") };
+                let generation = arg("gen").map_or(0, |text| text.parse().expect("a number"));
+                let result = self.group.classic_heartbeat(now, identity, generation);
+                self.emit(&format!("{result:?}"));
             }
             "commit" => {
-                let epoch = given("epoch").map_or(-1, |text| text.parse().expect("a number"));
+                let epoch = arg("epoch").map_or(-1, |text| text.parse().expect("a number"));
                 let id = if name == "-" { "" } else { name };
-                let partitions = given("of").map(World::read).unwrap_or_default();
-                let told = self.group.check_commit(id, epoch, partitions.into_iter().map(Some));
-                self.say(&format!("{:?}", told.err().unwrap_or(ErrorCode::None)));
+                let partitions = arg("of").map(TestTopics::read).unwrap_or_default();
+                let result = self.group.check_commit(id, epoch, partitions.into_iter().map(Some));
+                self.emit(&format!("{:?}", result.err().unwrap_or(ErrorCode::None)));
             }
             "fetch" => {
-                let epoch = given("epoch").map_or(-1, |text| text.parse().expect("a number"));
+                let epoch = arg("epoch").map_or(-1, |text| text.parse().expect("a number"));
                 let id = (name != "-").then_some(name);
-                let told = self.group.check_fetch(id, epoch);
-                self.say(&format!("{:?}", told.err().unwrap_or(ErrorCode::None)));
+                let result = self.group.check_fetch(id, epoch);
+                self.emit(&format!("{:?}", result.err().unwrap_or(ErrorCode::None)));
             }
             "send-away" => {
                 let leaving: Vec<(&str, Option<&str>)> = rest
@@ -305,29 +305,29 @@ impl Stage {
                         None => (*one, None),
                     })
                     .collect();
-                let told = self.group.send_away(now, leaving.into_iter(), &mut actions);
-                self.say(&format!("{told:?}"));
+                let result = self.group.remove_members(now, leaving.into_iter(), &mut actions);
+                self.emit(&format!("{result:?}"));
             }
             "wait" => self.wait(seconds(name)),
             "disk" => self.slow = name == "slow",
             "written" | "unwritten" => {
-                let (write, lines) = self.writes.pop_front().expect("something is being written");
+                let (write, records) = self.writes.pop_front().expect("something is being written");
                 let outcome = if *verb == "written" {
-                    self.disk.take(&lines);
+                    self.disk.apply(&records);
                     Ok(())
                 } else {
                     Err(ErrorCode::CoordinatorNotAvailable)
                 };
-                self.group.written(now, write, outcome, &mut actions);
+                self.group.on_write_complete(now, write, outcome, &mut actions);
             }
             "restart" => {
                 self.writes.clear();
-                self.askers.clear();
-                self.group = self.disk.restore(&self.rules, now);
+                self.waiters.clear();
+                self.group = self.disk.restore(&self.config, now);
             }
-            other => self.say(&format!("no such command: {other}")),
+            other => self.emit(&format!("no such command: {other}")),
         }
-        self.tell(actions);
+        self.report(actions);
         let members: Vec<String> = self
             .group
             .members
@@ -335,17 +335,17 @@ impl Stage {
             .map(|(id, member)| {
                 let revoking = match member.revoking.len() {
                     0 => String::new(),
-                    _ => format!("-{{{}}}", World::show(&member.revoking)),
+                    _ => format!("-{{{}}}", TestTopics::show(&member.revoking)),
                 };
                 let waits = if member.state == MemberState::Waiting { "?" } else { "" };
-                let assigned = World::show(&member.assigned);
+                let assigned = TestTopics::show(&member.assigned);
                 let classic = if member.classic.is_some() { "~" } else { "" };
                 format!("{id}{classic}@{}{{{assigned}}}{revoking}{waits}", member.epoch)
             })
             .collect();
         let (state, epoch, target) =
             (self.group.state().name(), self.group.epoch, self.group.target_epoch);
-        self.say(&format!("{state} {epoch}/{target} [{}]", members.join(", ")));
+        self.emit(&format!("{state} {epoch}/{target} [{}]", members.join(", ")));
     }
 
     /// Advances the clock, calling `tick` at each deadline.
@@ -362,33 +362,33 @@ impl Stage {
             self.group.tick(now, &mut actions);
             if !actions.is_empty() {
                 let at = self.at.as_secs_f64();
-                self.say(&format!("at {at}s:"));
+                self.emit(&format!("at {at}s:"));
             }
-            self.tell(actions);
+            self.report(actions);
         }
         self.at = until;
     }
 
-    fn tell(&mut self, actions: Vec<Action>) {
+    fn report(&mut self, actions: Vec<Action>) {
         let mut actions = VecDeque::from(actions);
         while let Some(action) = actions.pop_front() {
             match action {
-                Action::Tell(asker, reply) => {
-                    let who = self.askers.remove(&asker);
-                    let who = who.unwrap_or_else(|| "DUPLICATE RESPONSE".to_owned());
-                    let told = self.show(&reply);
-                    self.say(&format!("{who}{told}"));
+                Action::Respond(waiter, reply) => {
+                    let client = self.waiters.remove(&waiter);
+                    let client = client.unwrap_or_else(|| "DUPLICATE RESPONSE".to_owned());
+                    let result = self.show(&reply);
+                    self.emit(&format!("{client}{result}"));
                 }
-                Action::Write(write, lines) => {
-                    self.say(&format!("write {}", show_lines(&lines)));
+                Action::Write(write, records) => {
+                    self.emit(&format!("write {}", show_records(&records)));
                     if self.slow {
-                        self.writes.push_back((write, lines));
+                        self.writes.push_back((write, records));
                         continue;
                     }
-                    self.disk.take(&lines);
+                    self.disk.apply(&records);
                     let mut more = Vec::new();
                     let now = self.now();
-                    self.group.written(now, write, Ok(()), &mut more);
+                    self.group.on_write_complete(now, write, Ok(()), &mut more);
                     actions.extend(more);
                 }
             }
@@ -397,12 +397,20 @@ impl Stage {
 
     fn show(&self, reply: &Reply) -> String {
         match reply {
-            Reply::Told(Told { code, .. }) if code.is_error() => format!(": {code:?}"),
-            Reply::Told(Told { epoch, assignment: Some(assignment), .. }) => {
-                format!(": epoch {epoch} {{{}}}", World::show(assignment))
+            Reply::Heartbeat(ConsumerHeartbeatResult { code, .. }) if code.is_error() => {
+                format!(": {code:?}")
             }
-            Reply::Told(Told { epoch, assignment: None, .. }) => format!(": epoch {epoch}"),
-            Reply::Joined(Joined { code, member_id, .. }) if code.is_error() => {
+            Reply::Heartbeat(ConsumerHeartbeatResult {
+                epoch,
+                assignment: Some(assignment),
+                ..
+            }) => {
+                format!(": epoch {epoch} {{{}}}", TestTopics::show(assignment))
+            }
+            Reply::Heartbeat(ConsumerHeartbeatResult { epoch, assignment: None, .. }) => {
+                format!(": epoch {epoch}")
+            }
+            Reply::Joined(JoinResult { code, member_id, .. }) if code.is_error() => {
                 format!(" joined: {code:?} id={member_id}")
             }
             Reply::Joined(joined) => format!(
@@ -411,15 +419,20 @@ impl Stage {
                 joined.member_id,
                 joined.protocol.as_deref().unwrap_or_default()
             ),
-            Reply::Synced(Synced { code, .. }) if code.is_error() => format!(" synced: {code:?}"),
-            Reply::Synced(Synced { share, .. }) => {
-                format!(" synced: {{{}}}", World::show(&self.world.share(share)))
+            Reply::Synced(SyncResult { code, .. }) if code.is_error() => {
+                format!(" synced: {code:?}")
+            }
+            Reply::Synced(SyncResult { assignment, .. }) => {
+                format!(
+                    " synced: {{{}}}",
+                    TestTopics::show(&self.topics.decode_assignment(assignment))
+                )
             }
             Reply::Streams(other) => format!(": {other:?}"),
         }
     }
 
-    fn say(&mut self, line: &str) {
+    fn emit(&mut self, line: &str) {
         writeln!(self.out, "{line}").expect("writing to a String cannot fail");
     }
 }
@@ -430,21 +443,21 @@ fn seconds(text: &str) -> Duration {
 }
 
 scenarios! {
-    Stage::new();
-    a_member_joins_and_nobody_else_stops
-    members_go
-    answers_get_lost
-    static_members_come_back
-    a_member_does_not_give_up
-    topics_come_and_go
-    expressions_find_topics
-    assignors_are_chosen
-    offsets_need_the_right_epoch
-    the_disk_refuses
-    a_restart_keeps_the_members
-    a_group_is_full
-    classic_members_share_with_new_ones
-    classic_members_fall_silent
-    classic_members_are_refused
+    ScenarioRunner::new();
+    incremental_rebalance
+    members_leave
+    lost_responses
+    static_members_rejoin
+    revocation_timeout
+    topic_metadata_changes
+    regex_subscriptions
+    assignor_selection
+    offset_requests_validate_member_epoch
+    write_failures
+    restart_keeps_members
+    group_max_size
+    mixed_protocol_members
+    classic_member_timeouts
+    classic_member_errors
     static_members_change_protocol
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::tasks::{Task, Tasks};
-use super::topology::Part;
+use super::topology::ConfiguredSubtopology;
 
 /// The assignor's view of a member.
 pub(super) struct Candidate<'a> {
@@ -16,55 +16,58 @@ pub(super) struct Candidate<'a> {
     /// task's state only once.
     pub(super) process: &'a str,
     /// The member's previous target assignment.
-    pub(super) before: &'a Tasks,
+    pub(super) previous: &'a Tasks,
 }
 
 /// Computes the target assignment of each member, in order, with `standby_replicas` standbys for
 /// each stateful task.
 pub(super) fn assign(
     members: &[Candidate<'_>],
-    parts: &BTreeMap<Arc<str>, Part>,
-    copies: usize,
+    subtopologies: &BTreeMap<Arc<str>, ConfiguredSubtopology>,
+    standby_replicas: usize,
 ) -> Vec<Tasks> {
-    let mut sharing = Sharing::new(members);
+    let mut builder = AssignmentBuilder::new(members);
     if members.is_empty() {
-        return sharing.shares;
+        return builder.assignments;
     }
     let of = |has_state: bool| -> Vec<Task> {
-        let parts = parts.iter().filter(|(_, part)| part.has_state == has_state);
-        parts.flat_map(|(id, part)| (0..part.tasks).map(|at| (Arc::clone(id), at))).collect()
+        let subtopologies =
+            subtopologies.iter().filter(|(_, subtopology)| subtopology.has_state == has_state);
+        subtopologies
+            .flat_map(|(id, subtopology)| (0..subtopology.tasks).map(|at| (Arc::clone(id), at)))
+            .collect()
     };
     // Assign stateful tasks first, so that they are also balanced on their own.
     let stateful = of(true);
-    sharing.give_active(&stateful);
-    sharing.give_active(&of(false));
-    for _copy in 0..copies {
-        sharing.give_standby(&stateful);
+    builder.assign_active(&stateful);
+    builder.assign_active(&of(false));
+    for _copy in 0..standby_replicas {
+        builder.assign_standby(&stateful);
     }
-    sharing.shares
+    builder.assignments
 }
 
-struct Sharing<'a> {
+struct AssignmentBuilder<'a> {
     members: &'a [Candidate<'a>],
-    shares: Vec<Tasks>,
+    assignments: Vec<Tasks>,
     /// The previous (`had`) and the newly assigned (`has`) tasks of each process.
     had: BTreeMap<&'a str, BTreeSet<&'a Task>>,
     has: BTreeMap<&'a str, BTreeSet<Task>>,
 }
 
-impl<'a> Sharing<'a> {
+impl<'a> AssignmentBuilder<'a> {
     fn new(members: &'a [Candidate<'a>]) -> Self {
         let mut had: BTreeMap<&str, BTreeSet<&Task>> = BTreeMap::new();
         for member in members {
-            let tasks = member.before.roles().into_iter().flatten();
+            let tasks = member.previous.roles().into_iter().flatten();
             had.entry(member.process).or_default().extend(tasks);
         }
-        let shares = vec![Tasks::default(); members.len()];
-        Self { members, shares, had, has: BTreeMap::new() }
+        let assignments = vec![Tasks::default(); members.len()];
+        Self { members, assignments, had, has: BTreeMap::new() }
     }
 
     fn load(&self, member: usize) -> usize {
-        self.shares[member].active.len() + self.shares[member].standby.len()
+        self.assignments[member].active.len() + self.assignments[member].standby.len()
     }
 
     /// Whether the member's process already has the task's state.
@@ -73,63 +76,67 @@ impl<'a> Sharing<'a> {
     }
 
     /// Assigns each task to one member as an active task.
-    fn give_active(&mut self, tasks: &[Task]) {
-        let given: usize = self.shares.iter().map(|share| share.active.len()).sum();
-        let all = given + tasks.len();
-        let (each, more) = (all / self.shares.len(), all % self.shares.len());
+    fn assign_active(&mut self, tasks: &[Task]) {
+        let assigned: usize =
+            self.assignments.iter().map(|assignment| assignment.active.len()).sum();
+        let all = assigned + tasks.len();
+        let (quota, more) = (all / self.assignments.len(), all % self.assignments.len());
         // `more` is the number of members that may get one task above the quota.
-        let with_more = self.shares.iter().filter(|share| share.active.len() > each).count();
+        let with_more =
+            self.assignments.iter().filter(|assignment| assignment.active.len() > quota).count();
         let mut more = more.saturating_sub(with_more);
         let owners: BTreeMap<&Task, usize> = self
             .members
             .iter()
             .enumerate()
-            .flat_map(|(at, member)| member.before.active.iter().map(move |task| (task, at)))
+            .flat_map(|(at, member)| member.previous.active.iter().map(move |task| (task, at)))
             .collect();
-        let mut left: Vec<&Task> = Vec::new();
-        let mut keep = |sharing: &mut Self, task: &Task, member: Option<usize>| {
+        let mut unassigned: Vec<&Task> = Vec::new();
+        let mut keep = |builder: &mut Self, task: &Task, member: Option<usize>| {
             let Some(member) = member else { return false };
-            let count = sharing.shares[member].active.len();
-            if count > each || count == each && more == 0 {
+            let count = builder.assignments[member].active.len();
+            if count > quota || count == quota && more == 0 {
                 return false;
             }
-            more -= usize::from(count == each);
-            sharing.put(member, task, |share| &mut share.active);
+            more -= usize::from(count == quota);
+            builder.put(member, task, |assignment| &mut assignment.active);
             true
         };
         for task in tasks {
             if !keep(self, task, owners.get(task).copied()) {
-                left.push(task);
+                unassigned.push(task);
             }
         }
-        left.retain(|task| {
-            let near = (0..self.shares.len()).filter(|member| self.had(*member, task));
-            let near = near.min_by_key(|member| self.shares[*member].active.len());
-            !keep(self, task, near)
+        unassigned.retain(|task| {
+            let with_state = (0..self.assignments.len()).filter(|member| self.had(*member, task));
+            let with_state = with_state.min_by_key(|member| self.assignments[*member].active.len());
+            !keep(self, task, with_state)
         });
-        for task in left {
-            let least = (0..self.shares.len()).min_by_key(|it| self.shares[*it].active.len());
-            self.put(least.unwrap_or(0), task, |share| &mut share.active);
+        for task in unassigned {
+            let least =
+                (0..self.assignments.len()).min_by_key(|it| self.assignments[*it].active.len());
+            self.put(least.unwrap_or(0), task, |assignment| &mut assignment.active);
         }
     }
 
     /// Adds one standby for each task, on a process that does not have the task yet, if there is
     /// one.
-    fn give_standby(&mut self, tasks: &[Task]) {
-        let given: usize = (0..self.shares.len()).map(|member| self.load(member)).sum();
-        let most = (given + tasks.len()).div_ceil(self.shares.len());
-        let mut left = Vec::new();
+    fn assign_standby(&mut self, tasks: &[Task]) {
+        let assigned: usize = (0..self.assignments.len()).map(|member| self.load(member)).sum();
+        let most = (assigned + tasks.len()).div_ceil(self.assignments.len());
+        let mut unassigned = Vec::new();
         for task in tasks {
-            let near = self.without(task).filter(|it| self.had(*it, task) && self.load(*it) < most);
-            match near.min_by_key(|member| self.load(*member)) {
-                Some(member) => self.put(member, task, |share| &mut share.standby),
-                None => left.push(task),
+            let with_state =
+                self.without(task).filter(|it| self.had(*it, task) && self.load(*it) < most);
+            match with_state.min_by_key(|member| self.load(*member)) {
+                Some(member) => self.put(member, task, |assignment| &mut assignment.standby),
+                None => unassigned.push(task),
             }
         }
-        for task in left {
+        for task in unassigned {
             let least = self.without(task).min_by_key(|member| self.load(*member));
             if let Some(member) = least {
-                self.put(member, task, |share| &mut share.standby);
+                self.put(member, task, |assignment| &mut assignment.standby);
             }
         }
     }
@@ -148,7 +155,7 @@ impl<'a> Sharing<'a> {
         task: &Task,
         role: impl Fn(&mut Tasks) -> &mut BTreeSet<Task>,
     ) {
-        role(&mut self.shares[member]).insert(task.clone());
+        role(&mut self.assignments[member]).insert(task.clone());
         self.has.entry(self.members[member].process).or_default().insert(task.clone());
     }
 }

@@ -29,59 +29,59 @@ pub struct Profile {
 /// A member of a streams group.
 #[derive(Debug, Default)]
 pub(super) struct Member {
-    pub(super) who: Profile,
+    pub(super) profile: Profile,
     pub(super) epoch: i32,
     /// The previous member epoch, still accepted because the response with the new epoch may have
     /// been lost.
     pub(super) previous_epoch: i32,
     /// The tasks currently assigned to the member.
-    pub(super) held: Tasks,
+    pub(super) assigned: Tasks,
     /// The tasks pending revocation.
     pub(super) revoking: Tasks,
     /// The epoch in which each active task was assigned. Tasks with an unknown epoch are absent.
-    pub(super) held_since: BTreeMap<Task, i32>,
+    pub(super) assignment_epochs: BTreeMap<Task, i32>,
     /// The member's target assignment.
     pub(super) target: Tasks,
     /// When the member's session expires, unless it sends a heartbeat.
     pub(super) deadline: Nanos,
     /// The member is removed if it has not revoked its tasks by this time.
-    pub(super) revoke_until: Option<Nanos>,
+    pub(super) revocation_deadline: Option<Nanos>,
 }
 
 impl Member {
     /// Returns the earlier of the session deadline and the revocation deadline.
     pub(super) fn due(&self) -> Nanos {
-        self.revoke_until.map_or(self.deadline, |until| until.min(self.deadline))
+        self.revocation_deadline.map_or(self.deadline, |until| until.min(self.deadline))
     }
 
     /// Whether the member has fully reconciled to the target assignment of `target_epoch`.
     pub(super) fn has_reached(&self, target_epoch: i32) -> bool {
-        self.epoch == target_epoch && self.revoking.is_empty() && self.held == self.target
+        self.epoch == target_epoch && self.revoking.is_empty() && self.assigned == self.target
     }
 
     /// Records the current epoch for newly assigned active tasks, and drops the entries of released
     /// tasks.
-    pub(super) fn note_held(&mut self) {
-        let before = std::mem::take(&mut self.held_since);
-        let held = self.held.active.iter().chain(&self.revoking.active);
+    pub(super) fn update_assignment_epochs(&mut self) {
+        let before = std::mem::take(&mut self.assignment_epochs);
+        let assigned = self.assigned.active.iter().chain(&self.revoking.active);
         let since = |task: &Task| before.get(task).copied().unwrap_or(self.epoch);
-        self.held_since = held.map(|task| (task.clone(), since(task))).collect();
+        self.assignment_epochs = assigned.map(|task| (task.clone(), since(task))).collect();
     }
 
     /// Whether `task` has been active on this member continuously since the earlier epoch `epoch`.
-    pub(super) fn has_kept(&self, task: &Task, epoch: i32) -> bool {
-        epoch < self.epoch && self.held_since.get(task).is_some_and(|since| *since <= epoch)
+    pub(super) fn has_owned_since(&self, task: &Task, epoch: i32) -> bool {
+        epoch < self.epoch && self.assignment_epochs.get(task).is_some_and(|since| *since <= epoch)
     }
 
     /// Whether this member prevents `task` from being assigned to another member of `process`. A
     /// task can be active (`as_active`) on only one member, and a process can hold a task in only
     /// one role.
-    pub(super) fn blocks(&self, task: &Task, to_work: bool, process: &str) -> bool {
-        let is_near = self.who.process_id == process;
+    pub(super) fn blocks(&self, task: &Task, as_active: bool, process: &str) -> bool {
+        let same_process = self.profile.process_id == process;
         let has = |tasks: &Tasks| {
-            to_work && tasks.active.contains(task) || is_near && tasks.contains(task)
+            as_active && tasks.active.contains(task) || same_process && tasks.contains(task)
         };
-        has(&self.held) || has(&self.revoking)
+        has(&self.assigned) || has(&self.revoking)
     }
 
     pub(super) fn set_epoch(&mut self, epoch: i32) {

@@ -14,18 +14,18 @@ use protocol::reader::DecodeError;
 use protocol::wire::EncodeError;
 
 use super::member::{Member, Profile};
-use super::tasks::{Task, TaskSet, Tasks, by_part, from_ids, to_ids};
-use super::{Now, Streams, Topology};
+use super::tasks::{Task, TaskSet, Tasks, by_subtopology, from_ids, to_ids};
+use super::{Now, StreamsGroup, Topology};
 use crate::Records;
 
 const NAMES_FIT: &str = "names came from a request and fit a record";
 
 /// The name of the assignment setting, as stored in the group's metadata record.
-const COPIES: &str = "num.standby.replicas";
+const STANDBY_REPLICAS_KEY: &str = "num.standby.replicas";
 
 /// Identifies one of the group's records.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Line {
+pub(super) enum RecordKey {
     Topology,
     Member(Arc<str>),
     Group,
@@ -34,14 +34,14 @@ pub(super) enum Line {
     CurrentMember(Arc<str>),
 }
 
-impl Line {
+impl RecordKey {
     /// Returns the keys of a member's three records.
     pub(super) fn of_member(id: &Arc<str>) -> [Self; 3] {
         let id = || Arc::clone(id);
         [Self::Member(id()), Self::TargetMember(id()), Self::CurrentMember(id())]
     }
 
-    fn about(&self) -> StreamsKey<'_> {
+    fn to_streams_key(&self) -> StreamsKey<'_> {
         match self {
             Self::Topology => StreamsKey::Topology,
             Self::Member(id) => StreamsKey::Member(id),
@@ -53,24 +53,24 @@ impl Line {
     }
 }
 
-impl Streams {
+impl StreamsGroup {
     /// Encodes the current values of the given records, with tombstones for removed members.
-    pub(super) fn records(&self, lines: &BTreeSet<Line>) -> Records {
+    pub(super) fn records(&self, record_keys: &BTreeSet<RecordKey>) -> Records {
         let mut records = Records::default();
-        for line in lines {
-            self.add(&mut records, line).expect(NAMES_FIT);
+        for record_key in record_keys {
+            self.add(&mut records, record_key).expect(NAMES_FIT);
         }
         records
     }
 
-    fn add(&self, records: &mut Records, line: &Line) -> Result<(), EncodeError> {
-        let key = GroupKey::Streams { group: &self.id, about: line.about() };
-        let member = match line {
-            Line::Member(id) | Line::TargetMember(id) | Line::CurrentMember(id) => {
+    fn add(&self, records: &mut Records, record_key: &RecordKey) -> Result<(), EncodeError> {
+        let key = GroupKey::Streams { group: &self.id, about: record_key.to_streams_key() };
+        let member = match record_key {
+            RecordKey::Member(id) | RecordKey::TargetMember(id) | RecordKey::CurrentMember(id) => {
                 let Some(member) = self.members.get(id) else { return records.tombstone(&key) };
                 member
             }
-            Line::Topology => {
+            RecordKey::Topology => {
                 let Some(topology) = &self.topology else { return records.tombstone(&key) };
                 let put = |into: &mut Vec<u8>| {
                     into.extend_from_slice(&topology.bytes);
@@ -78,19 +78,22 @@ impl Streams {
                 };
                 return records.add(&key, Some(put));
             }
-            Line::Group => {
-                let copies = self.copies.to_string();
+            RecordKey::Group => {
+                let standby = self.standby_replicas.to_string();
                 let ready = self.topology.as_ref().filter(|_| self.layout.is_ready());
                 let value = StreamsGroupMetadataValue {
                     epoch: self.epoch,
-                    metadata_hash: self.fingerprint,
+                    metadata_hash: self.metadata_hash,
                     validated_topology_epoch: ready.map_or(-1, |topology| topology.epoch),
-                    last_assignment_configs: Some(vec![KeyValue { key: COPIES, value: &copies }]),
+                    last_assignment_configs: Some(vec![KeyValue {
+                        key: STANDBY_REPLICAS_KEY,
+                        value: &standby,
+                    }]),
                     ..StreamsGroupMetadataValue::default()
                 };
                 return records.add(&key, Some(|into: &mut Vec<u8>| value.write(into)));
             }
-            Line::Target => {
+            RecordKey::Target => {
                 let value = StreamsGroupTargetAssignmentMetadataValue {
                     assignment_epoch: self.target_epoch,
                     ..StreamsGroupTargetAssignmentMetadataValue::default()
@@ -98,8 +101,8 @@ impl Streams {
                 return records.add(&key, Some(|into: &mut Vec<u8>| value.write(into)));
             }
         };
-        match line {
-            Line::TargetMember(_) => {
+        match record_key {
+            RecordKey::TargetMember(_) => {
                 let [active_tasks, standby_tasks, warmup_tasks] = member.target.roles().map(to_ids);
                 let value = StreamsGroupTargetAssignmentMemberValue {
                     active_tasks,
@@ -108,12 +111,12 @@ impl Streams {
                 };
                 records.add(&key, Some(|into: &mut Vec<u8>| value.write(into)))
             }
-            Line::CurrentMember(_) => {
+            RecordKey::CurrentMember(_) => {
                 let value = member.current();
                 records.add(&key, Some(|into: &mut Vec<u8>| value.write(into)))
             }
             _ => {
-                let value = member.who.record();
+                let value = member.profile.record();
                 records.add(&key, Some(|into: &mut Vec<u8>| value.write(into)))
             }
         }
@@ -123,13 +126,13 @@ impl Streams {
     ///
     /// # Errors
     /// An ID is too long for the record format, in which case no record was ever written for it.
-    pub fn take_back(&self, records: &mut Records) -> Result<(), EncodeError> {
-        let gone = self.unwritten.iter().map(Line::about);
-        let gone = gone.filter(|about| {
+    pub fn add_tombstones(&self, records: &mut Records) -> Result<(), EncodeError> {
+        let removed = self.dirty.iter().map(RecordKey::to_streams_key);
+        let removed = removed.filter(|about| {
             !matches!(about, StreamsKey::Topology | StreamsKey::Group | StreamsKey::Target)
         });
         let own = [StreamsKey::Target, StreamsKey::Group, StreamsKey::Topology];
-        for about in gone.chain(own) {
+        for about in removed.chain(own) {
             records.tombstone(&GroupKey::Streams { group: &self.id, about })?;
         }
         Ok(())
@@ -148,10 +151,10 @@ impl Streams {
             StreamsKey::Group => {
                 let value = value.map(StreamsGroupMetadataValue::read).transpose()?;
                 let value = value.unwrap_or_default();
-                (self.epoch, self.fingerprint) = (value.epoch, value.metadata_hash);
+                (self.epoch, self.metadata_hash) = (value.epoch, value.metadata_hash);
                 let configs = value.last_assignment_configs.unwrap_or_default();
-                let copies = configs.iter().find(|it| it.key == COPIES);
-                self.copies = copies.and_then(|it| it.value.parse().ok()).unwrap_or(0);
+                let standby = configs.iter().find(|it| it.key == STANDBY_REPLICAS_KEY);
+                self.standby_replicas = standby.and_then(|it| it.value.parse().ok()).unwrap_or(0);
             }
             StreamsKey::Target => {
                 let value = value.map(StreamsGroupTargetAssignmentMetadataValue::read);
@@ -161,7 +164,7 @@ impl Streams {
             StreamsKey::Member(id) => match value {
                 Some(value) => {
                     let value = StreamsGroupMemberMetadataValue::read(value)?;
-                    self.entry(id).who = Profile::restore(&value);
+                    self.entry(id).profile = Profile::restore(&value);
                 }
                 None => drop(self.members.remove(id)),
             },
@@ -185,27 +188,27 @@ impl Streams {
     }
 
     /// Rebuilds derived state after replay. Every member starts with a full session timeout.
-    pub fn restored(&mut self, now: Now, session: Duration) {
+    pub fn finish_replay(&mut self, now: Now, session: Duration) {
         // Drop members that have no metadata record.
-        let is_nobody = |member: &Member| member.who.rebalance_timeout.is_zero();
-        let nobodies = self.members.extract_if(.., |_, member| is_nobody(member));
-        let nobodies: Vec<Arc<str>> = nobodies.map(|(id, _)| id).collect();
-        self.unwritten = nobodies.iter().flat_map(Line::of_member).collect();
+        let lacks_metadata = |member: &Member| member.profile.rebalance_timeout.is_zero();
+        let incomplete = self.members.extract_if(.., |_, member| lacks_metadata(member));
+        let incomplete: Vec<Arc<str>> = incomplete.map(|(id, _)| id).collect();
+        self.dirty = incomplete.iter().flat_map(RecordKey::of_member).collect();
         for (id, member) in &mut self.members {
-            if let Some(name) = &member.who.instance_id {
-                self.statics.insert(name.clone(), Arc::clone(id));
+            if let Some(name) = &member.profile.instance_id {
+                self.static_members.insert(name.clone(), Arc::clone(id));
             }
             member.deadline = now.at + session;
             if !member.revoking.is_empty() {
-                member.revoke_until = Some(now.at + member.who.rebalance_timeout);
+                member.revocation_deadline = Some(now.at + member.profile.rebalance_timeout);
             }
         }
         self.empty_since_ms = now.wall_ms;
-        self.wake_at = self.next_due();
+        self.wake_at = self.next_deadline();
     }
 
     /// Whether the replayed records describe an existing group.
-    pub fn is_known(&self) -> bool {
+    pub fn exists(&self) -> bool {
         self.epoch != 0 || !self.members.is_empty()
     }
 }
@@ -254,43 +257,45 @@ impl Profile {
 impl Member {
     fn current(&self) -> StreamsGroupCurrentMemberAssignmentValue<'_> {
         let active = |tasks| self.current_tasks(tasks, true);
-        let copies = |tasks| self.current_tasks(tasks, false);
+        let standby = |tasks| self.current_tasks(tasks, false);
         StreamsGroupCurrentMemberAssignmentValue {
             member_epoch: self.epoch,
             previous_member_epoch: self.previous_epoch,
             state: if !self.revoking.is_empty() {
                 2
-            } else if self.held == self.target {
+            } else if self.assigned == self.target {
                 1
             } else {
                 3
             },
-            active_tasks: active(&self.held.active),
-            standby_tasks: copies(&self.held.standby),
-            warmup_tasks: copies(&self.held.warmup),
+            active_tasks: active(&self.assigned.active),
+            standby_tasks: standby(&self.assigned.standby),
+            warmup_tasks: standby(&self.assigned.warmup),
             active_tasks_pending_revocation: active(&self.revoking.active),
-            standby_tasks_pending_revocation: copies(&self.revoking.standby),
-            warmup_tasks_pending_revocation: copies(&self.revoking.warmup),
+            standby_tasks_pending_revocation: standby(&self.revoking.standby),
+            warmup_tasks_pending_revocation: standby(&self.revoking.warmup),
         }
     }
 
     /// Encodes tasks for the current assignment record. Only active tasks carry assignment epochs.
     fn current_tasks<'a>(&self, tasks: &'a TaskSet, are_active: bool) -> Vec<CurrentTasks<'a>> {
-        let one = |(part, partitions): (&'a Arc<str>, Vec<i32>)| {
-            let since = |index: &i32| self.held_since.get(&(Arc::clone(part), *index)).copied();
+        let one = |(subtopology, partitions): (&'a Arc<str>, Vec<i32>)| {
+            let since = |index: &i32| {
+                self.assignment_epochs.get(&(Arc::clone(subtopology), *index)).copied()
+            };
             let since = partitions.iter().map(since).collect::<Option<Vec<i32>>>();
             let assignment_epochs = since.filter(|_| are_active);
-            CurrentTasks { subtopology_id: part, partitions, assignment_epochs }
+            CurrentTasks { subtopology_id: subtopology, partitions, assignment_epochs }
         };
-        by_part(tasks).map(one).collect()
+        by_subtopology(tasks).map(one).collect()
     }
 
     fn restore(&mut self, value: &StreamsGroupCurrentMemberAssignmentValue<'_>) {
         (self.epoch, self.previous_epoch) = (value.member_epoch, value.previous_member_epoch);
         let tasks = |of: &[CurrentTasks<'_>]| -> TaskSet {
-            of.iter().flat_map(each).map(|(task, _)| task).collect()
+            of.iter().flat_map(tasks_with_epochs).map(|(task, _)| task).collect()
         };
-        self.held = Tasks::of([
+        self.assigned = Tasks::of([
             tasks(&value.active_tasks),
             tasks(&value.standby_tasks),
             tasks(&value.warmup_tasks),
@@ -301,15 +306,17 @@ impl Member {
             tasks(&value.warmup_tasks_pending_revocation),
         ]);
         let active = value.active_tasks.iter().chain(&value.active_tasks_pending_revocation);
-        let active = active.flat_map(each);
-        self.held_since = active.filter_map(|(task, since)| Some((task, since?))).collect();
+        let active = active.flat_map(tasks_with_epochs);
+        self.assignment_epochs = active.filter_map(|(task, since)| Some((task, since?))).collect();
     }
 }
 
 /// Iterates over the tasks of a record entry, each with its assignment epoch if the record has one.
-fn each<'a>(of: &'a CurrentTasks<'_>) -> impl Iterator<Item = (Task, Option<i32>)> + 'a {
-    let part: Arc<str> = Arc::from(of.subtopology_id);
+fn tasks_with_epochs<'a>(
+    of: &'a CurrentTasks<'_>,
+) -> impl Iterator<Item = (Task, Option<i32>)> + 'a {
+    let subtopology: Arc<str> = Arc::from(of.subtopology_id);
     let since = of.assignment_epochs.as_deref().unwrap_or_default();
     let tasks = of.partitions.iter().enumerate();
-    tasks.map(move |(at, index)| ((Arc::clone(&part), *index), since.get(at).copied()))
+    tasks.map(move |(at, index)| ((Arc::clone(&subtopology), *index), since.get(at).copied()))
 }

@@ -5,30 +5,32 @@ use std::collections::BTreeSet;
 use runtime::Nanos;
 
 use super::assign::{Candidate, assign};
-use super::persist::Line;
+use super::persist::RecordKey;
 use super::tasks::{Task, TaskSet, Tasks};
-use super::{Now, Streams};
+use super::{Now, StreamsGroup};
 
-impl Streams {
+impl StreamsGroup {
     /// Computes the target assignment for the current group epoch. It is empty while the topology
     /// is not ready.
     pub(super) fn assign(&mut self) {
         let members = self.members.values();
-        let candidates = members
-            .map(|member| Candidate { process: &member.who.process_id, before: &member.target });
+        let candidates = members.map(|member| Candidate {
+            process: &member.profile.process_id,
+            previous: &member.target,
+        });
         let candidates: Vec<Candidate<'_>> = candidates.collect();
-        let shares = match self.layout.is_ready() {
-            true => assign(&candidates, &self.layout.parts, self.copies),
+        let assignments = match self.layout.is_ready() {
+            true => assign(&candidates, &self.layout.subtopologies, self.standby_replicas),
             false => vec![Tasks::default(); candidates.len()],
         };
-        for ((id, member), share) in self.members.iter_mut().zip(shares) {
-            if member.target != share {
-                member.target = share;
-                self.unwritten.insert(Line::TargetMember(id.clone()));
+        for ((id, member), assignment) in self.members.iter_mut().zip(assignments) {
+            if member.target != assignment {
+                member.target = assignment;
+                self.dirty.insert(RecordKey::TargetMember(id.clone()));
             }
         }
         self.target_epoch = self.epoch;
-        self.unwritten.insert(Line::Target);
+        self.dirty.insert(RecordKey::Target);
     }
 
     /// Moves a member as far towards its target assignment as currently possible. Returns whether
@@ -44,39 +46,39 @@ impl Streams {
         if !member.revoking.is_empty() && still_has(&member.revoking) {
             return false;
         }
-        let dropped = member.held.without(&member.target);
-        let kept = member.held.common(&member.target);
-        let (held, revoking) = if !dropped.is_empty() && still_has(&dropped) {
+        let dropped = member.assigned.difference(&member.target);
+        let retained = member.assigned.intersection(&member.target);
+        let (assigned, revoking) = if !dropped.is_empty() && still_has(&dropped) {
             // The member keeps its epoch until it has revoked these tasks.
-            (kept, dropped)
+            (retained, dropped)
         } else {
-            let free = self.free(id, &member.target.without(&kept));
-            (kept.and(&free), Tasks::default())
+            let free = self.free(id, &member.target.difference(&retained));
+            (retained.union(&free), Tasks::default())
         };
         let Some(member) = self.members.get_mut(id) else { return false };
-        let got_other = member.held != held;
-        let moves_on = revoking.is_empty() && member.epoch != target_epoch;
-        if got_other || moves_on || member.revoking != revoking {
-            (member.held, member.revoking) = (held, revoking);
+        let assignment_changed = member.assigned != assigned;
+        let advances_epoch = revoking.is_empty() && member.epoch != target_epoch;
+        if assignment_changed || advances_epoch || member.revoking != revoking {
+            (member.assigned, member.revoking) = (assigned, revoking);
             // If the member must revoke more tasks, it gets a full rebalance timeout again.
-            member.revoke_until = None;
-            if moves_on {
+            member.revocation_deadline = None;
+            if advances_epoch {
                 member.set_epoch(target_epoch);
             }
-            member.note_held();
+            member.update_assignment_epochs();
             let id = self.members.get_key_value(id).map(|(id, _)| id.clone());
-            self.unwritten.extend(id.map(Line::CurrentMember));
+            self.dirty.extend(id.map(RecordKey::CurrentMember));
         }
-        got_other
+        assignment_changed
     }
 
     /// Returns the tasks in `wanted` that no other member blocks.
     fn free(&self, id: &str, wanted: &Tasks) -> Tasks {
-        let process = self.members.get(id).map_or("", |member| &member.who.process_id);
+        let process = self.members.get(id).map_or("", |member| &member.profile.process_id);
         let others = || self.members.iter().filter(|(other, _)| ***other != *id);
-        let free = |tasks: &TaskSet, to_work: bool| -> TaskSet {
+        let free = |tasks: &TaskSet, as_active: bool| -> TaskSet {
             let is_free =
-                |task: &&Task| others().all(|(_, other)| !other.blocks(task, to_work, process));
+                |task: &&Task| others().all(|(_, other)| !other.blocks(task, as_active, process));
             tasks.iter().filter(is_free).cloned().collect::<BTreeSet<_>>()
         };
         let [active, standby, warmup] = wanted.roles();
@@ -84,14 +86,14 @@ impl Streams {
     }
 
     /// Starts or clears the member's revocation timeout. Returns the deadline, if any.
-    pub(super) fn watch_revocation(&mut self, now: Now, id: &str) -> Option<Nanos> {
+    pub(super) fn update_revocation_deadline(&mut self, now: Now, id: &str) -> Option<Nanos> {
         let member = self.members.get_mut(id)?;
         if member.revoking.is_empty() {
-            member.revoke_until = None;
+            member.revocation_deadline = None;
         } else {
-            let until = now.at + member.who.rebalance_timeout;
-            member.revoke_until.get_or_insert(until);
+            let until = now.at + member.profile.rebalance_timeout;
+            member.revocation_deadline.get_or_insert(until);
         }
-        member.revoke_until
+        member.revocation_deadline
     }
 }

@@ -50,55 +50,58 @@ impl Tasks {
     }
 
     /// Whether `other` contains every task of `self` in the same role.
-    pub fn is_within(&self, other: &Self) -> bool {
+    pub fn is_subset(&self, other: &Self) -> bool {
         self.roles().iter().zip(other.roles()).all(|(one, other)| one.is_subset(other))
     }
 
     /// Returns the tasks that `other` also has in the same role.
-    pub fn common(&self, other: &Self) -> Self {
-        self.with(other, |one, other| one & other)
+    pub fn intersection(&self, other: &Self) -> Self {
+        self.combine(other, |one, other| one & other)
     }
 
     /// Returns the tasks that `other` does not have in the same role.
-    pub fn without(&self, other: &Self) -> Self {
-        self.with(other, |one, other| one - other)
+    pub fn difference(&self, other: &Self) -> Self {
+        self.combine(other, |one, other| one - other)
     }
 
     /// Returns the tasks of both, role by role.
-    pub fn and(&self, other: &Self) -> Self {
-        self.with(other, |one, other| one | other)
+    pub fn union(&self, other: &Self) -> Self {
+        self.combine(other, |one, other| one | other)
     }
 
-    fn with(&self, other: &Self, both: impl Fn(&TaskSet, &TaskSet) -> TaskSet) -> Self {
+    fn combine(&self, other: &Self, both: impl Fn(&TaskSet, &TaskSet) -> TaskSet) -> Self {
         let (one, other) = (self.roles(), other.roles());
         Self::of([both(one[0], other[0]), both(one[1], other[1]), both(one[2], other[2])])
     }
 }
 
 /// Groups partition indexes by subtopology.
-pub(crate) fn by_part(tasks: &TaskSet) -> impl Iterator<Item = (&Arc<str>, Vec<i32>)> {
+pub(crate) fn by_subtopology(tasks: &TaskSet) -> impl Iterator<Item = (&Arc<str>, Vec<i32>)> {
     let mut rest = tasks.iter().peekable();
     std::iter::from_fn(move || {
-        let (part, first) = rest.next()?;
+        let (subtopology, first) = rest.next()?;
         let mut indexes = vec![*first];
-        while let Some((_, index)) = rest.next_if(|(next, _)| next == part) {
+        while let Some((_, index)) = rest.next_if(|(next, _)| next == subtopology) {
             indexes.push(*index);
         }
-        Some((part, indexes))
+        Some((subtopology, indexes))
     })
 }
 
 /// Converts tasks to their wire form.
 pub fn to_ids(tasks: &TaskSet) -> Vec<TaskIds<'_>> {
-    let ids = by_part(tasks);
+    let ids = by_subtopology(tasks);
     ids.map(|(subtopology_id, partitions)| TaskIds { subtopology_id, partitions }).collect()
 }
 
 /// Converts tasks from their wire form.
 pub fn from_ids(ids: &[TaskIds<'_>]) -> TaskSet {
     let one = |ids: &TaskIds<'_>| {
-        let part: Arc<str> = Arc::from(ids.subtopology_id);
-        ids.partitions.iter().map(move |index| (Arc::clone(&part), *index)).collect::<Vec<_>>()
+        let subtopology: Arc<str> = Arc::from(ids.subtopology_id);
+        ids.partitions
+            .iter()
+            .map(move |index| (Arc::clone(&subtopology), *index))
+            .collect::<Vec<_>>()
     };
     ids.iter().flat_map(one).collect()
 }

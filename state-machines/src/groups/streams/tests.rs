@@ -15,37 +15,37 @@ use protocol::kafka::streams_group_heartbeat::{
 };
 
 use super::tasks::{Task, TaskSet};
-use super::topology::Part;
+use super::topology::ConfiguredSubtopology;
 use super::*;
 use crate::Records;
 use crate::scenario::scenarios;
 
+mod assignment;
 mod layout;
 mod random;
-mod sharing;
 
 /// The topics of a test, with their partition counts.
 #[derive(Debug, Default, Clone)]
-struct World {
+struct TestTopics {
     version: i64,
     topics: BTreeMap<String, u32>,
 }
 
-impl World {
+impl TestTopics {
     fn set(&mut self, name: &str, count: u32) {
         self.version += 1;
         self.topics.insert(name.to_owned(), count);
     }
 
     /// Creates the internal topics that a heartbeat reported as missing.
-    fn make(&mut self, missing: &[NewTopic]) {
+    fn create(&mut self, missing: &[NewTopic]) {
         for topic in missing {
             self.set(&topic.name, topic.partitions.unsigned_abs());
         }
     }
 }
 
-impl Topics for World {
+impl TopicCatalog for TestTopics {
     fn version(&self) -> i64 {
         self.version
     }
@@ -58,7 +58,7 @@ impl Topics for World {
         None
     }
 
-    fn each(&self, _visit: &mut dyn FnMut(&Rc<str>)) {}
+    fn for_each_name(&self, _visit: &mut dyn FnMut(&Rc<str>)) {}
 }
 
 fn topic(name: &str) -> StreamsTopic<'_> {
@@ -90,20 +90,20 @@ fn copy() -> StreamsTopology<'static> {
     StreamsTopology { epoch: 0, subtopologies: vec![part] }
 }
 
-fn rules() -> Rules {
-    Rules {
-        session: Duration::from_secs(45),
-        interval: Duration::from_secs(5),
-        delay: Duration::ZERO,
-        copies: 0,
+fn config() -> StreamsGroupConfig {
+    StreamsGroupConfig {
+        session_timeout: Duration::from_secs(45),
+        heartbeat_interval: Duration::from_secs(5),
+        initial_delay: Duration::ZERO,
+        standby_replicas: 0,
         size_max: 1000,
     }
 }
 
 /// Builds a heartbeat of a member that is the only thread of its process.
-fn beat(id: &str, epoch: i32) -> Beat {
+fn heartbeat(id: &str, epoch: i32) -> StreamsHeartbeat {
     let joins = epoch == 0;
-    Beat {
+    StreamsHeartbeat {
         member_id: Arc::from(id),
         epoch,
         instance_id: None,
@@ -117,7 +117,7 @@ fn beat(id: &str, epoch: i32) -> Beat {
         endpoint: None,
         tags: None,
         endpoints_epoch: 0,
-        stops_all: false,
+        shutdown_application: false,
     }
 }
 
@@ -138,8 +138,8 @@ fn read(text: &str) -> TaskSet {
 struct Disk(BTreeMap<Vec<u8>, Vec<u8>>);
 
 impl Disk {
-    fn take(&mut self, lines: &Records) {
-        for (key, value) in lines.each() {
+    fn apply(&mut self, records: &Records) {
+        for (key, value) in records.each() {
             match value {
                 Some(value) => self.0.insert(key.to_vec(), value.to_vec()),
                 None => self.0.remove(key),
@@ -147,21 +147,21 @@ impl Disk {
         }
     }
 
-    fn restore(&self, now: Now) -> Streams {
-        let mut group = Streams::new(Rc::from("g"), now);
+    fn restore(&self, now: Now) -> StreamsGroup {
+        let mut group = StreamsGroup::new(Rc::from("g"), now);
         for (key, value) in &self.0 {
             let Ok(GroupKey::Streams { about, .. }) = GroupKey::decode(key) else {
                 panic!("not our own key");
             };
             group.replay(about, Some(value)).expect("our own value");
         }
-        group.restored(now, rules().session);
+        group.finish_replay(now, config().session_timeout);
         group
     }
 }
 
 /// Formats the type and member ID of each record.
-fn show_lines(lines: &Records) -> String {
+fn show_records(records: &Records) -> String {
     let one = |(key, value): (&[u8], Option<&[u8]>)| {
         let name = match GroupKey::decode(key).expect("our own key") {
             GroupKey::Streams { about: StreamsKey::Member(id), .. } => format!("member {id}"),
@@ -174,16 +174,16 @@ fn show_lines(lines: &Records) -> String {
         };
         if value.is_some() { name } else { format!("no {name}") }
     };
-    lines.each().map(one).collect::<Vec<_>>().join(", ")
+    records.each().map(one).collect::<Vec<_>>().join(", ")
 }
 
 /// The group under test, with its clock, topic metadata and log.
-struct Stage {
-    rules: Rules,
-    group: Streams,
-    world: World,
+struct ScenarioRunner {
+    config: StreamsGroupConfig,
+    group: StreamsGroup,
+    world: TestTopics,
     at: Duration,
-    askers: BTreeMap<Asker, String>,
+    waiters: BTreeMap<WaiterId, String>,
     /// The last endpoint information epoch that each member received.
     endpoints: BTreeMap<String, i32>,
     disk: Disk,
@@ -192,15 +192,15 @@ struct Stage {
     out: String,
 }
 
-impl Stage {
+impl ScenarioRunner {
     fn new() -> Self {
         let now = Now { at: Nanos::ZERO, wall_ms: 0 };
         Self {
-            rules: rules(),
-            group: Streams::new(Rc::from("g"), now),
-            world: World::default(),
+            config: config(),
+            group: StreamsGroup::new(Rc::from("g"), now),
+            world: TestTopics::default(),
             at: Duration::ZERO,
-            askers: BTreeMap::new(),
+            waiters: BTreeMap::new(),
             endpoints: BTreeMap::new(),
             disk: Disk::default(),
             fails: false,
@@ -215,84 +215,85 @@ impl Stage {
 
     fn run(&mut self, words: &[&str]) {
         let [verb, rest @ ..] = words else { return };
-        let given =
+        let arg =
             |key: &str| rest.iter().find_map(|word| word.strip_prefix(key)?.strip_prefix('='));
-        let number = |key: &str| given(key).map(|text| text.parse::<i32>().expect("a number"));
+        let number = |key: &str| arg(key).map(|text| text.parse::<i32>().expect("a number"));
         let name = rest.first().copied().unwrap_or_default();
         let now = self.now();
         let mut actions = Vec::new();
         match *verb {
             "rules" => {
                 if let Some(copies) = number("copies") {
-                    self.rules.copies = copies.unsigned_abs() as usize;
+                    self.config.standby_replicas = copies.unsigned_abs() as usize;
                 }
                 if let Some(delay) = number("delay") {
-                    self.rules.delay = Duration::from_secs(u64::from(delay.unsigned_abs()));
+                    self.config.initial_delay =
+                        Duration::from_secs(u64::from(delay.unsigned_abs()));
                 }
             }
             "topic" => self.world.set(name, number("partitions").unwrap_or(0).unsigned_abs()),
-            "make" => self.world.make(&std::mem::take(&mut self.missing)),
+            "make" => self.world.create(&std::mem::take(&mut self.missing)),
             "beat" => {
                 let epoch = number("epoch").unwrap_or(0);
-                let mut beat = beat(name, epoch);
-                let active = given("owns").map(read);
-                let standby = given("copies").map(read).unwrap_or_default();
+                let mut heartbeat = heartbeat(name, epoch);
+                let active = arg("owns").map(read);
+                let standby = arg("copies").map(read).unwrap_or_default();
                 if let Some(active) = active {
-                    beat.owned = Some(Tasks { active, standby, warmup: TaskSet::new() });
+                    heartbeat.owned = Some(Tasks { active, standby, warmup: TaskSet::new() });
                 }
-                beat.instance_id = given("static").map(str::to_owned);
-                if let Some(thread) = given("as") {
-                    (beat.client_id, beat.process_id) =
+                heartbeat.instance_id = arg("static").map(str::to_owned);
+                if let Some(thread) = arg("as") {
+                    (heartbeat.client_id, heartbeat.process_id) =
                         (thread.to_owned(), Some(thread.to_owned()));
                 }
-                if let Some(process) = given("process") {
-                    beat.process_id = Some(process.to_owned());
+                if let Some(process) = arg("process") {
+                    heartbeat.process_id = Some(process.to_owned());
                 }
-                if given("app") == Some("copy") {
-                    beat.topology = Some(Topology::new(copy()).expect("a valid topology"));
+                if arg("app") == Some("copy") {
+                    heartbeat.topology = Some(Topology::new(copy()).expect("a valid topology"));
                 }
-                beat.endpoint = given("at").map(|host| (host.to_owned(), 80));
-                beat.stops_all = rest.contains(&"stop");
-                beat.endpoints_epoch = self.endpoints.get(name).copied().unwrap_or(0);
-                let asker = Asker::try_from(self.askers.len()).expect("few waiters");
-                self.askers.insert(asker, name.to_owned());
-                let with = (self.rules, &self.world as &dyn Topics);
-                self.group.heartbeat(now, asker, beat, with, &mut actions);
+                heartbeat.endpoint = arg("at").map(|host| (host.to_owned(), 80));
+                heartbeat.shutdown_application = rest.contains(&"stop");
+                heartbeat.endpoints_epoch = self.endpoints.get(name).copied().unwrap_or(0);
+                let waiter = WaiterId::try_from(self.waiters.len()).expect("few waiters");
+                self.waiters.insert(waiter, name.to_owned());
+                let with = (self.config, &self.world as &dyn TopicCatalog);
+                self.group.heartbeat(now, waiter, heartbeat, with, &mut actions);
             }
             "commit" => {
-                let of = given("of").unwrap_or_default().split(',').filter_map(|one| {
+                let of = arg("of").unwrap_or_default().split(',').filter_map(|one| {
                     let (topic, at) = one.split_once('/')?;
                     Some((topic, at.parse().ok()?))
                 });
                 let epoch = number("epoch").unwrap_or(-1);
-                let told = self.group.check_commit(name, epoch, of);
-                self.say(&format!("{:?}", told.err().unwrap_or(ErrorCode::None)));
+                let result = self.group.check_commit(name, epoch, of);
+                self.emit(&format!("{:?}", result.err().unwrap_or(ErrorCode::None)));
             }
             "wait" => self.wait(Duration::from_secs(name.parse().expect("a number"))),
             "disk" => self.fails = name == "fails",
             "restart" => self.group = self.disk.restore(now),
             "forget" => {
-                let mut lines = Records::default();
-                self.group.take_back(&mut lines).expect("short names");
-                self.disk.take(&lines);
+                let mut records = Records::default();
+                self.group.add_tombstones(&mut records).expect("short names");
+                self.disk.apply(&records);
             }
-            other => self.say(&format!("no such command: {other}")),
+            other => self.emit(&format!("no such command: {other}")),
         }
-        self.tell(actions);
+        self.report(actions);
         let members = self.group.members.iter().map(|(id, member)| {
             let some = |sign: &str, tasks: &TaskSet| match tasks.len() {
                 0 => String::new(),
                 _ => format!("{sign}{{{}}}", show(tasks)),
             };
             let revoking = member.revoking.roles().into_iter().flatten().cloned().collect();
-            let waits = if member.held == member.target { "" } else { "?" };
-            let active = show(&member.held.active);
-            let (copies, revoking) = (some("+", &member.held.standby), some("-", &revoking));
+            let waits = if member.assigned == member.target { "" } else { "?" };
+            let active = show(&member.assigned.active);
+            let (copies, revoking) = (some("+", &member.assigned.standby), some("-", &revoking));
             format!("{id}@{}{{{active}}}{copies}{revoking}{waits}", member.epoch)
         });
         let members = members.collect::<Vec<_>>().join(", ");
         let (epoch, target) = (self.group.epoch, self.group.target_epoch);
-        self.say(&format!("{} {epoch}/{target} [{members}]", self.group.state()));
+        self.emit(&format!("{} {epoch}/{target} [{members}]", self.group.state()));
     }
 
     /// Advances the clock, calling `tick` at each deadline.
@@ -307,82 +308,82 @@ impl Stage {
             let mut actions = Vec::new();
             let now = self.now();
             self.group.tick(now, &mut actions);
-            self.tell(actions);
+            self.report(actions);
         }
         self.at = until;
     }
 
-    fn tell(&mut self, actions: Vec<Action>) {
+    fn report(&mut self, actions: Vec<Action>) {
         let mut actions = VecDeque::from(actions);
         while let Some(action) = actions.pop_front() {
             match action {
-                Action::Tell(asker, Reply::Streams(told)) => {
-                    let who = self.askers.get(&asker).cloned().unwrap_or_default();
-                    self.endpoints.insert(who.clone(), told.endpoints_epoch);
-                    let told = self.show(*told);
-                    self.say(&format!("{who}: {told}"));
+                Action::Respond(waiter, Reply::Streams(result)) => {
+                    let client = self.waiters.get(&waiter).cloned().unwrap_or_default();
+                    self.endpoints.insert(client.clone(), result.endpoints_epoch);
+                    let result = self.show(*result);
+                    self.emit(&format!("{client}: {result}"));
                 }
-                Action::Tell(_, other) => self.say(&format!("{other:?}")),
-                Action::Write(write, lines) => {
-                    self.say(&format!("write {}", show_lines(&lines)));
+                Action::Respond(_, other) => self.emit(&format!("{other:?}")),
+                Action::Write(write, records) => {
+                    self.emit(&format!("write {}", show_records(&records)));
                     let outcome = match self.fails {
                         true => Err(ErrorCode::CoordinatorNotAvailable),
                         false => {
-                            self.disk.take(&lines);
+                            self.disk.apply(&records);
                             Ok(())
                         }
                     };
                     let mut more = Vec::new();
                     let now = self.now();
-                    self.group.written(now, write, outcome, &mut more);
+                    self.group.on_write_complete(now, write, outcome, &mut more);
                     actions.extend(more);
                 }
             }
         }
     }
 
-    fn show(&mut self, told: Told) -> String {
-        if told.code != ErrorCode::None {
-            return format!("{:?}", told.code);
+    fn show(&mut self, result: StreamsHeartbeatResult) -> String {
+        if result.code != ErrorCode::None {
+            return format!("{:?}", result.code);
         }
-        let mut text = format!("epoch {}", told.epoch);
-        if !told.interval.is_zero() && told.interval < self.rules.interval {
+        let mut text = format!("epoch {}", result.epoch);
+        if !result.interval.is_zero() && result.interval < self.config.heartbeat_interval {
             text += " soon";
         }
-        if let Some(tasks) = &told.tasks {
+        if let Some(tasks) = &result.tasks {
             text += &format!(" {{{}}}", show(&tasks.active));
             if !tasks.standby.is_empty() {
                 text += &format!("+{{{}}}", show(&tasks.standby));
             }
         }
-        for status in &told.statuses {
+        for status in &result.statuses {
             text += &format!(" {:?}", status.code);
         }
-        for topic in &told.missing {
+        for topic in &result.missing {
             text += &format!(" make {}/{}", topic.name, topic.partitions);
         }
-        for endpoint in told.endpoints.iter().flatten() {
-            let places = |places: &Places| {
+        for endpoint in result.endpoints.iter().flatten() {
+            let partitions = |partitions: &PartitionsByTopic| {
                 let one = |(topic, at): &(Arc<str>, Vec<i32>)| format!("{topic}{at:?}");
-                places.iter().map(one).collect::<Vec<_>>().join(" ")
+                partitions.iter().map(one).collect::<Vec<_>>().join(" ")
             };
-            text += &format!(" {} has {}", endpoint.address.0, places(&endpoint.active));
+            text += &format!(" {} has {}", endpoint.address.0, partitions(&endpoint.active));
         }
-        self.missing = told.missing;
+        self.missing = result.missing;
         text
     }
 
-    fn say(&mut self, line: &str) {
+    fn emit(&mut self, line: &str) {
         writeln!(self.out, "{line}").expect("writing to a String cannot fail");
     }
 }
 
 scenarios! {
-    Stage::new();
-    an_application_starts_and_grows
-    members_go_and_come_back
-    a_restart_keeps_the_members
-    states_have_copies
-    who_is_in_the_way
-    an_application_is_stopped_and_started_again
+    ScenarioRunner::new();
+    application_starts_and_scales_out
+    members_leave_and_rejoin
+    restart_keeps_members
+    standby_tasks
+    rejected_heartbeats_and_shutdown
+    application_shutdown_and_restart
 }

@@ -12,8 +12,8 @@ use protocol::kafka::streams_group_heartbeat::{
 };
 use protocol::reader::DecodeError;
 
-use super::super::consumer::{Refusal, Topics, hash};
-use super::{Obstacle, Status};
+use super::super::consumer::{GroupError, TopicCatalog, hash};
+use super::{Status, StatusCode};
 
 /// Maximum encoded size of a topology. It must fit comfortably in one record.
 const BYTES_MAX: usize = 512 * 1024;
@@ -44,25 +44,25 @@ impl Topology {
     ///
     /// # Errors
     /// `StreamsInvalidTopology` if the topology is inconsistent or too large.
-    pub fn new(mut told: StreamsTopology<'_>) -> Result<Self, Refusal> {
-        check(&told)?;
+    pub fn new(mut spec: StreamsTopology<'_>) -> Result<Self, GroupError> {
+        check(&spec)?;
         // Sort, so that equal topologies have equal encodings.
-        told.subtopologies.sort_by_key(|part| part.subtopology_id);
-        for part in &mut told.subtopologies {
-            for group in &mut part.copartition_groups {
+        spec.subtopologies.sort_by_key(|subtopology| subtopology.subtopology_id);
+        for subtopology in &mut spec.subtopologies {
+            for group in &mut subtopology.copartition_groups {
                 group.source_topics.sort_unstable();
                 group.repartition_source_topics.sort_unstable();
             }
-            let places = |group: &CopartitionGroup| {
+            let indexes = |group: &CopartitionGroup| {
                 (group.source_topics.clone(), group.repartition_source_topics.clone())
             };
-            part.copartition_groups.sort_by_cached_key(places);
+            subtopology.copartition_groups.sort_by_cached_key(indexes);
         }
         let mut bytes = Vec::new();
-        let written = told.write(&mut bytes).ok().filter(|()| bytes.len() <= BYTES_MAX);
+        let written = spec.write(&mut bytes).ok().filter(|()| bytes.len() <= BYTES_MAX);
         // The bytes are decoded repeatedly later, so check now that decoding succeeds.
-        let kept = written.and_then(|()| Self::read(&bytes).ok());
-        kept.ok_or(invalid("The topology is too large."))
+        let decoded = written.and_then(|()| Self::read(&bytes).ok());
+        decoded.ok_or(invalid("The topology is too large."))
     }
 
     /// Decodes a topology record.
@@ -70,65 +70,66 @@ impl Topology {
     /// # Errors
     /// The bytes are not a valid topology.
     pub(super) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let told = StreamsTopology::read(bytes)?;
+        let spec = StreamsTopology::read(bytes)?;
         let mut readers = BTreeMap::new();
-        for part in &told.subtopologies {
-            let id: Arc<str> = Arc::from(part.subtopology_id);
-            readers.extend(part.sources().map(|topic| (Arc::from(topic), Arc::clone(&id))));
+        for subtopology in &spec.subtopologies {
+            let id: Arc<str> = Arc::from(subtopology.subtopology_id);
+            readers.extend(subtopology.sources().map(|topic| (Arc::from(topic), Arc::clone(&id))));
         }
-        Ok(Self { bytes: Arc::from(bytes), epoch: told.epoch, readers })
+        Ok(Self { bytes: Arc::from(bytes), epoch: spec.epoch, readers })
     }
 
     /// Decodes the full topology.
-    pub fn told(&self) -> StreamsTopology<'_> {
+    pub fn decode(&self) -> StreamsTopology<'_> {
         // These bytes were decoded before. Should that ever fail, only this application is left
         // without tasks.
         StreamsTopology::read(&self.bytes).unwrap_or_default()
     }
 
     /// Returns the ID of the subtopology that reads `topic`.
-    pub(super) fn reader(&self, topic: &str) -> Option<&Arc<str>> {
+    pub(super) fn subtopology_of(&self, topic: &str) -> Option<&Arc<str>> {
         self.readers.get(topic)
     }
 }
 
-const fn invalid(message: &'static str) -> Refusal {
-    Refusal { code: ErrorCode::StreamsInvalidTopology, message }
+const fn invalid(message: &'static str) -> GroupError {
+    GroupError { code: ErrorCode::StreamsInvalidTopology, message }
 }
 
 /// Performs the validation that needs no topic metadata.
-fn check(told: &StreamsTopology<'_>) -> Result<(), Refusal> {
-    let written = told.subtopologies.iter().flat_map(|part| &part.repartition_sink_topics);
+fn check(spec: &StreamsTopology<'_>) -> Result<(), GroupError> {
+    let written =
+        spec.subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_sink_topics);
     let written: BTreeSet<&str> = written.copied().collect();
     let mut known = BTreeSet::new();
-    for part in &told.subtopologies {
-        if !known.insert(part.subtopology_id) {
+    for subtopology in &spec.subtopologies {
+        if !known.insert(subtopology.subtopology_id) {
             return Err(invalid("Two subtopologies have the same id."));
         }
-        if part.sources().next().is_none() {
+        if subtopology.sources().next().is_none() {
             return Err(invalid("A subtopology has no source topics."));
         }
-        if part.state_changelog_topics.iter().any(|topic| topic.partitions != 0) {
+        if subtopology.state_changelog_topics.iter().any(|topic| topic.partitions != 0) {
             return Err(invalid("Changelog topics must have an undefined partition count."));
         }
-        let own = &part.repartition_source_topics;
-        if own.iter().any(|topic| topic.partitions < 0) {
+        let internal = &subtopology.repartition_source_topics;
+        if internal.iter().any(|topic| topic.partitions < 0) {
             return Err(invalid("A repartition topic has a negative partition count."));
         }
-        if own.iter().any(|topic| topic.partitions == 0 && !written.contains(topic.name)) {
+        if internal.iter().any(|topic| topic.partitions == 0 && !written.contains(topic.name)) {
             return Err(invalid("A repartition source topic is never used as a sink topic."));
         }
-        let is_within = |places: &[i16], count: usize| {
-            places.iter().all(|place| usize::try_from(*place).is_ok_and(|place| place < count))
+        let is_within = |indexes: &[i16], count: usize| {
+            indexes.iter().all(|index| usize::try_from(*index).is_ok_and(|index| index < count))
         };
-        if !part.copartition_groups.iter().all(|group| {
-            is_within(&group.source_topics, part.source_topics.len())
-                && is_within(&group.repartition_source_topics, own.len())
+        if !subtopology.copartition_groups.iter().all(|group| {
+            is_within(&group.source_topics, subtopology.source_topics.len())
+                && is_within(&group.repartition_source_topics, internal.len())
         }) {
             return Err(invalid("A copartition group names a topic that is not there."));
         }
     }
-    if has_unresolvable_cycle(&told.subtopologies) {
+    if has_unresolvable_cycle(&spec.subtopologies) {
         return Err(invalid("The repartition topics form a cycle without a partition count."));
     }
     Ok(())
@@ -136,32 +137,36 @@ fn check(told: &StreamsTopology<'_>) -> Result<(), Refusal> {
 
 /// Whether the partition count of a repartition topic depends only on itself. As in Kafka, a cycle
 /// is valid if a source topic or a fixed partition count feeds it.
-fn has_unresolvable_cycle(parts: &[Subtopology<'_>]) -> bool {
+fn has_unresolvable_cycle(subtopologies: &[Subtopology<'_>]) -> bool {
     let mut readers: BTreeMap<&str, Vec<&Subtopology<'_>>> = BTreeMap::new();
     let mut resolved = BTreeSet::new();
-    for part in parts {
-        for topic in &part.repartition_source_topics {
-            readers.entry(topic.name).or_default().push(part);
+    for subtopology in subtopologies {
+        for topic in &subtopology.repartition_source_topics {
+            readers.entry(topic.name).or_default().push(subtopology);
             resolved.extend((topic.partitions > 0).then_some(topic.name));
         }
     }
-    let mut ready: Vec<_> = parts.iter().filter(|part| !part.source_topics.is_empty()).collect();
+    let mut ready: Vec<_> =
+        subtopologies.iter().filter(|subtopology| !subtopology.source_topics.is_empty()).collect();
     ready.extend(resolved.iter().filter_map(|name| readers.remove(name)).flatten());
     let mut visited = BTreeSet::new();
-    while let Some(part) = ready.pop() {
-        if visited.insert(part.subtopology_id) {
-            for &name in &part.repartition_sink_topics {
+    while let Some(subtopology) = ready.pop() {
+        if visited.insert(subtopology.subtopology_id) {
+            for &name in &subtopology.repartition_sink_topics {
                 resolved.insert(name);
                 ready.extend(readers.remove(name).into_iter().flatten());
             }
         }
     }
-    parts.iter().flat_map(|part| &part.repartition_sink_topics).any(|name| !resolved.contains(name))
+    subtopologies
+        .iter()
+        .flat_map(|subtopology| &subtopology.repartition_sink_topics)
+        .any(|name| !resolved.contains(name))
 }
 
 /// A subtopology, configured against the topic metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Part {
+pub(crate) struct ConfiguredSubtopology {
     /// The number of tasks, which is the largest partition count of the source topics.
     pub tasks: i32,
     /// Whether the tasks are stateful, that is, have changelog topics.
@@ -173,118 +178,131 @@ pub(crate) struct Part {
 /// A topology configured against the existing topics: its tasks and internal topics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Layout {
-    pub parts: BTreeMap<Arc<str>, Part>,
+    pub subtopologies: BTreeMap<Arc<str>, ConfiguredSubtopology>,
     /// The reason why no tasks can be assigned, if any.
-    pub obstacle: Option<Status>,
+    pub status: Option<Status>,
     /// The internal topics that must be created.
     pub missing: Vec<NewTopic>,
     /// The actual or required partition count of each internal topic.
-    pub own: BTreeMap<Arc<str>, i32>,
+    pub internal_topics: BTreeMap<Arc<str>, i32>,
 }
 
 impl Layout {
     /// Configures `topology` against the current topic metadata.
-    pub(super) fn new(topology: &Topology, topics: &dyn Topics) -> Self {
-        let told = topology.told();
-        let counts = Counts { topics, own: BTreeMap::new() };
+    pub(super) fn new(topology: &Topology, topics: &dyn TopicCatalog) -> Self {
+        let spec = topology.decode();
+        let counts = Counts { topics, internal: BTreeMap::new() };
         counts
-            .lay_out(&told)
-            .unwrap_or_else(|obstacle| Self { obstacle: Some(obstacle), ..Self::default() })
+            .lay_out(&spec)
+            .unwrap_or_else(|status| Self { status: Some(status), ..Self::default() })
     }
 
     /// Whether tasks can be assigned.
     pub(super) fn is_ready(&self) -> bool {
-        self.obstacle.is_none() && !self.parts.is_empty()
+        self.status.is_none() && !self.subtopologies.is_empty()
     }
 
     /// Returns a hash that changes whenever the tasks to assign change.
-    pub(super) fn fingerprint(&self) -> i64 {
-        let parts = self.parts.iter().flat_map(|(id, part)| {
-            let topics = part.topics.iter().flat_map(|(name, count)| {
+    pub(super) fn metadata_hash(&self) -> i64 {
+        let subtopologies = self.subtopologies.iter().flat_map(|(id, subtopology)| {
+            let topics = subtopology.topics.iter().flat_map(|(name, count)| {
                 name.bytes().chain(count.to_be_bytes()).collect::<Vec<_>>()
             });
-            let about = [u8::from(part.has_state)].into_iter().chain(part.tasks.to_be_bytes());
+            let about = [u8::from(subtopology.has_state)]
+                .into_iter()
+                .chain(subtopology.tasks.to_be_bytes());
             id.bytes().chain(about).chain(topics).collect::<Vec<_>>()
         });
-        hash([u8::from(self.is_ready())].into_iter().chain(parts))
+        hash([u8::from(self.is_ready())].into_iter().chain(subtopologies))
     }
 }
 
 /// Partition counts: the actual ones of existing topics, and the required ones of internal topics.
 struct Counts<'a> {
-    topics: &'a dyn Topics,
-    own: BTreeMap<&'a str, i32>,
+    topics: &'a dyn TopicCatalog,
+    internal: BTreeMap<&'a str, i32>,
 }
 
 impl<'a> Counts<'a> {
-    fn found(&self, name: &str) -> Option<i32> {
+    fn existing(&self, name: &str) -> Option<i32> {
         self.topics.find(name).and_then(|(_, count)| i32::try_from(count).ok())
     }
 
     fn get(&self, name: &str) -> Option<i32> {
-        self.own.get(name).copied().or_else(|| self.found(name))
+        self.internal.get(name).copied().or_else(|| self.existing(name))
     }
 
-    fn lay_out(mut self, told: &StreamsTopology<'a>) -> Result<Layout, Status> {
-        let parts = &told.subtopologies;
-        let own = parts.iter().flat_map(|part| &part.repartition_source_topics);
-        let own: BTreeMap<&'a str, i32> = own.map(|topic| (topic.name, topic.partitions)).collect();
-        let outer = parts.iter().flat_map(|part| &part.source_topics).copied();
-        let outer = outer.filter(|name| !own.contains_key(name));
-        let missing: BTreeSet<&str> = outer.filter(|name| self.found(name).is_none()).collect();
+    fn lay_out(mut self, spec: &StreamsTopology<'a>) -> Result<Layout, Status> {
+        let subtopologies = &spec.subtopologies;
+        let internal =
+            subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_source_topics);
+        let internal: BTreeMap<&'a str, i32> =
+            internal.map(|topic| (topic.name, topic.partitions)).collect();
+        let external =
+            subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics).copied();
+        let external = external.filter(|name| !internal.contains_key(name));
+        let missing: BTreeSet<&str> =
+            external.filter(|name| self.existing(name).is_none()).collect();
         if !missing.is_empty() {
             let names = Vec::from_iter(missing).join(", ");
             let detail = format!("Source topics {names} are missing.");
-            return Err(Status { code: Obstacle::MissingSourceTopics, detail });
+            return Err(Status { code: StatusCode::MissingSourceTopics, detail });
         }
-        self.own = own.into_iter().filter(|(_, count)| *count > 0).collect();
-        self.pass_on(parts)?;
-        for part in parts {
-            self.align(part)?;
+        self.internal = internal.into_iter().filter(|(_, count)| *count > 0).collect();
+        self.derive_repartition_counts(subtopologies)?;
+        for subtopology in subtopologies {
+            self.enforce_copartitioning(subtopology)?;
         }
         let (mut layout, mut tasks_all, mut read_all) = (Layout::default(), 0_i64, 0_i64);
-        for part in parts {
-            let topics = part.sources().map(|name| (Arc::from(name), self.get(name).unwrap_or(0)));
+        for subtopology in subtopologies {
+            let topics =
+                subtopology.sources().map(|name| (Arc::from(name), self.get(name).unwrap_or(0)));
             let topics: Vec<(Arc<str>, i32)> = topics.collect();
             let tasks = topics.iter().map(|(_, count)| *count).max().unwrap_or(0);
             tasks_all += i64::from(tasks);
             if tasks_all > TASKS_MAX {
-                return Err(uneven(format!("The application has more than {TASKS_MAX} tasks.")));
+                return Err(partitioning_error(format!(
+                    "The application has more than {TASKS_MAX} tasks."
+                )));
             }
             // Responses list each of these partitions.
             read_all += i64::from(tasks) * topics.len() as i64;
             if read_all > SOURCE_PARTITIONS_MAX {
-                return Err(uneven(format!(
+                return Err(partitioning_error(format!(
                     "The application reads more than {SOURCE_PARTITIONS_MAX} partitions."
                 )));
             }
-            let has_state = !part.state_changelog_topics.is_empty();
+            let has_state = !subtopology.state_changelog_topics.is_empty();
             // A source topic that is reused as a changelog does not have to be created.
-            let read = BTreeSet::from_iter(&part.source_topics);
-            let logs = part.state_changelog_topics.iter();
-            let logs = logs.filter(|log| !read.contains(&log.name));
-            let logs = logs.map(|log| (log, tasks));
-            let passed_on = part.repartition_source_topics.iter();
-            let passed_on = passed_on.map(|topic| (topic, self.get(topic.name).unwrap_or(tasks)));
-            for (topic, partitions) in passed_on.chain(logs) {
-                layout.own.insert(Arc::from(topic.name), partitions);
-                match self.found(topic.name) {
+            let read = BTreeSet::from_iter(&subtopology.source_topics);
+            let changelogs = subtopology.state_changelog_topics.iter();
+            let changelogs = changelogs.filter(|log| !read.contains(&log.name));
+            let changelogs = changelogs.map(|log| (log, tasks));
+            let repartition = subtopology.repartition_source_topics.iter();
+            let repartition =
+                repartition.map(|topic| (topic, self.get(topic.name).unwrap_or(tasks)));
+            for (topic, partitions) in repartition.chain(changelogs) {
+                layout.internal_topics.insert(Arc::from(topic.name), partitions);
+                match self.existing(topic.name) {
                     None => layout.missing.push(new_topic(topic, partitions)),
-                    Some(found) if found == partitions => {}
-                    Some(found) => {
-                        return Err(uneven(format!(
-                            "Existing topic {} has different number of partitions: expected {partitions}, found {found}",
+                    Some(existing) if existing == partitions => {}
+                    Some(existing) => {
+                        return Err(partitioning_error(format!(
+                            "Existing topic {} has different number of partitions: expected {partitions}, found {existing}",
                             topic.name
                         )));
                     }
                 }
             }
-            layout.parts.insert(Arc::from(part.subtopology_id), Part { tasks, has_state, topics });
+            layout.subtopologies.insert(
+                Arc::from(subtopology.subtopology_id),
+                ConfiguredSubtopology { tasks, has_state, topics },
+            );
         }
         if !layout.missing.is_empty() {
             let names: Vec<&str> = layout.missing.iter().map(|topic| topic.name.as_str()).collect();
             let detail = format!("Internal topics are missing: [{}]", names.join(", "));
-            layout.obstacle = Some(Status { code: Obstacle::MissingInternalTopics, detail });
+            layout.status = Some(Status { code: StatusCode::MissingInternalTopics, detail });
         }
         Ok(layout)
     }
@@ -292,53 +310,59 @@ impl<'a> Counts<'a> {
     /// Gives each repartition topic the largest partition count known so far among the inputs of
     /// the subtopology that writes it. Kafka loops over all subtopologies repeatedly; this visits,
     /// in the same order, only those whose inputs have become known.
-    fn pass_on(&mut self, parts: &[Subtopology<'a>]) -> Result<(), Status> {
+    fn derive_repartition_counts(
+        &mut self,
+        subtopologies: &[Subtopology<'a>],
+    ) -> Result<(), Status> {
         let mut readers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-        for (at, part) in parts.iter().enumerate() {
-            part.sources().for_each(|name| readers.entry(name).or_default().push(at));
+        for (at, subtopology) in subtopologies.iter().enumerate() {
+            subtopology.sources().for_each(|name| readers.entry(name).or_default().push(at));
         }
-        let mut due: BTreeSet<(usize, usize)> = (0..parts.len()).map(|at| (0, at)).collect();
-        let mut is_done = vec![false; parts.len()];
+        let mut due: BTreeSet<(usize, usize)> =
+            (0..subtopologies.len()).map(|at| (0, at)).collect();
+        let mut is_done = vec![false; subtopologies.len()];
         while let Some((round, at)) = due.pop_first() {
             if is_done[at] {
                 continue;
             }
-            let part = &parts[at];
-            let own = part.repartition_source_topics.iter();
-            let own = own.filter_map(|topic| self.own.get(topic.name).copied());
-            let outer = part.source_topics.iter().filter_map(|name| self.get(name));
-            let Some(largest) = own.chain(outer).max() else { continue };
+            let subtopology = &subtopologies[at];
+            let internal = subtopology.repartition_source_topics.iter();
+            let internal = internal.filter_map(|topic| self.internal.get(topic.name).copied());
+            let external = subtopology.source_topics.iter().filter_map(|name| self.get(name));
+            let Some(largest) = internal.chain(external).max() else { continue };
             is_done[at] = true;
-            for &name in &part.repartition_sink_topics {
-                if !self.own.contains_key(name) {
-                    self.own.insert(name, largest);
+            for &name in &subtopology.repartition_sink_topics {
+                if !self.internal.contains_key(name) {
+                    self.internal.insert(name, largest);
                     let next = readers.get(name).into_iter().flatten();
                     due.extend(next.map(|&next| (round + usize::from(next <= at), next)));
                 }
             }
         }
-        let mut written = parts.iter().flat_map(|part| &part.repartition_sink_topics);
-        if written.all(|name| self.own.contains_key(name)) {
+        let mut written =
+            subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_sink_topics);
+        if written.all(|name| self.internal.contains_key(name)) {
             return Ok(());
         }
-        Err(uneven("The subtopologies form a cycle.".to_owned()))
+        Err(partitioning_error("The subtopologies form a cycle.".to_owned()))
     }
 
     /// Checks that copartitioned topics have equal partition counts, and applies that count to
     /// their repartition topics.
-    fn align(&mut self, part: &Subtopology<'a>) -> Result<(), Status> {
-        for group in &part.copartition_groups {
-            let place = |place: &i16| usize::try_from(*place).ok();
-            let outer = group.source_topics.iter().filter_map(place);
-            let outer = outer.filter_map(|place| part.source_topics.get(place));
+    fn enforce_copartitioning(&mut self, subtopology: &Subtopology<'a>) -> Result<(), Status> {
+        for group in &subtopology.copartition_groups {
+            let index = |index: &i16| usize::try_from(*index).ok();
+            let external = group.source_topics.iter().filter_map(index);
+            let external = external.filter_map(|index| subtopology.source_topics.get(index));
             let mut given: BTreeMap<&str, i32> =
-                outer.filter_map(|name| Some((*name, self.get(name)?))).collect();
-            let own = group.repartition_source_topics.iter().filter_map(place);
-            let own = own.filter_map(|place| part.repartition_source_topics.get(place));
-            let own: Vec<&StreamsTopic<'a>> = own.collect();
-            let fixed = own.iter().filter(|topic| topic.partitions > 0);
+                external.filter_map(|name| Some((*name, self.get(name)?))).collect();
+            let internal = group.repartition_source_topics.iter().filter_map(index);
+            let internal =
+                internal.filter_map(|index| subtopology.repartition_source_topics.get(index));
+            let internal: Vec<&StreamsTopic<'a>> = internal.collect();
+            let fixed = internal.iter().filter(|topic| topic.partitions > 0);
             given.extend(fixed.map(|topic| (topic.name, topic.partitions)));
-            let largest = || own.iter().filter_map(|topic| self.get(topic.name)).max();
+            let largest = || internal.iter().filter_map(|topic| self.get(topic.name)).max();
             let Some(count) = given.values().next().copied().or_else(largest) else { continue };
             if given.values().any(|other| *other != count) {
                 let given = given.iter().map(|(name, count)| format!("{name}={count}"));
@@ -346,16 +370,16 @@ impl<'a> Counts<'a> {
                     "Following topics do not have the same number of partitions: [{{{}}}]",
                     given.collect::<Vec<_>>().join(", ")
                 );
-                return Err(uneven(detail));
+                return Err(partitioning_error(detail));
             }
-            self.own.extend(own.iter().map(|topic| (topic.name, count)));
+            self.internal.extend(internal.iter().map(|topic| (topic.name, count)));
         }
         Ok(())
     }
 }
 
-const fn uneven(detail: String) -> Status {
-    Status { code: Obstacle::IncorrectlyPartitionedTopics, detail }
+const fn partitioning_error(detail: String) -> Status {
+    Status { code: StatusCode::IncorrectlyPartitionedTopics, detail }
 }
 
 fn new_topic(topic: &StreamsTopic<'_>, partitions: i32) -> NewTopic {

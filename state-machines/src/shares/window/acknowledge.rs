@@ -4,7 +4,7 @@ use protocol::ErrorCode;
 use protocol::kafka::share_fetch::AcknowledgementBatch;
 use runtime::Nanos;
 
-use super::{Reason, Rules, State, Window};
+use super::{ArchiveReason, RecordState, Window, WindowConfig};
 
 /// The acknowledge type codes of the wire protocol.
 const GAP: i8 = 0;
@@ -15,22 +15,22 @@ const RENEW: i8 = 4;
 
 /// The error code and message with which acknowledgements are rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wrong {
+pub struct AcknowledgeError {
     pub code: ErrorCode,
     pub message: &'static str,
 }
 
-impl From<ErrorCode> for Wrong {
+impl From<ErrorCode> for AcknowledgeError {
     fn from(code: ErrorCode) -> Self {
         Self { code, message: "" }
     }
 }
 
-const fn bad(message: &'static str) -> Wrong {
-    Wrong { code: ErrorCode::InvalidRequest, message }
+const fn invalid_request(message: &'static str) -> AcknowledgeError {
+    AcknowledgeError { code: ErrorCode::InvalidRequest, message }
 }
 
-const NOT_ITS_OWN: Wrong = Wrong {
+const NOT_ACQUIRED_BY_MEMBER: AcknowledgeError = AcknowledgeError {
     code: ErrorCode::InvalidRecordState,
     message: "The record state is invalid. The acknowledgement of delivery could not be completed.",
 };
@@ -54,19 +54,19 @@ impl Window {
         now: Nanos,
         member: &str,
         batches: &[AcknowledgementBatch],
-        rules: &Rules,
-    ) -> Result<Acknowledged, Wrong> {
+        config: &WindowConfig,
+    ) -> Result<Acknowledged, AcknowledgeError> {
         let mut before = i64::MIN;
         for batch in batches {
-            self.check(member, batch, rules)?;
+            self.check(member, batch, config)?;
             if batch.first_offset <= before {
-                return Err(bad("The acknowledgement batches must be in order."));
+                return Err(invalid_request("The acknowledgement batches must be in order."));
             }
             before = batch.last_offset;
         }
-        let mut done = Acknowledged::default();
+        let mut counts = Acknowledged::default();
         let mut renews_only = true;
-        let (mut places, mut kinds) = (Vec::new(), Vec::new());
+        let (mut ranges, mut kinds) = (Vec::new(), Vec::new());
         for batch in batches {
             let mut first = batch.first_offset.max(self.floor());
             let runs = batch.acknowledge_types.chunk_by(|one, next| one == next);
@@ -83,32 +83,34 @@ impl Window {
                     let records = u64::try_from(run_last - first + 1).unwrap_or(0);
                     renews_only &= run[0] == RENEW;
                     match run[0] {
-                        ACCEPT => done.accepted += records,
-                        RELEASE => done.released += records,
-                        REJECT => done.rejected += records,
+                        ACCEPT => counts.accepted += records,
+                        RELEASE => counts.released += records,
+                        REJECT => counts.rejected += records,
                         _ => {}
                     }
-                    places.push((first, run_last));
+                    ranges.push((first, run_last));
                     kinds.push(run[0]);
                 }
                 run_first = run_last + 1;
             }
         }
-        let until = now + rules.lock;
-        self.spans.edit(&places, |number, span| {
+        let until = now + config.lock_duration;
+        self.spans.edit(&ranges, |number, span| {
             span.state = match (kinds[number], &span.state) {
-                (ACCEPT, _) => State::Accepted,
-                (RELEASE, _) => rules.after(now, span.count),
-                (REJECT, _) => rules.given_up(Reason::Rejected),
-                (RENEW, State::Acquired(owner, _)) => State::Acquired(owner.clone(), until),
-                _ => State::Archived,
+                (ACCEPT, _) => RecordState::Accepted,
+                (RELEASE, _) => config.state_after_release(now, span.count),
+                (REJECT, _) => config.archive_state(ArchiveReason::Rejected),
+                (RENEW, RecordState::Acquired(owner, _)) => {
+                    RecordState::Acquired(owner.clone(), until)
+                }
+                _ => RecordState::Archived,
             };
         });
-        self.came_back(&places);
+        self.on_records_returned(&ranges);
         if !renews_only {
             self.changed();
         }
-        Ok(done)
+        Ok(counts)
     }
 
     /// Returns the offset below which acknowledgements are ignored without an error.
@@ -120,37 +122,39 @@ impl Window {
         &self,
         member: &str,
         batch: &AcknowledgementBatch,
-        rules: &Rules,
-    ) -> Result<(), Wrong> {
+        config: &WindowConfig,
+    ) -> Result<(), AcknowledgeError> {
         let AcknowledgementBatch { first_offset: first, last_offset: last, acknowledge_types } =
             batch;
         if *first < 0 || first > last {
-            return Err(bad("The acknowledgement batch has no valid offsets."));
+            return Err(invalid_request("The acknowledgement batch has no valid offsets."));
         }
         let types = i64::try_from(acknowledge_types.len()).unwrap_or(i64::MAX);
         if types != 1 && last.checked_sub(*first).is_none_or(|more| more != types - 1) {
-            return Err(bad("There must be one acknowledge type for all records or one for each."));
+            return Err(invalid_request(
+                "There must be one acknowledge type for all records or one for each.",
+            ));
         }
         if acknowledge_types.iter().any(|one| !(GAP..=RENEW).contains(one)) {
-            return Err(bad("Unknown acknowledge type."));
+            return Err(invalid_request("Unknown acknowledge type."));
         }
-        if !rules.renews && acknowledge_types.contains(&RENEW) {
+        if !config.allow_renew && acknowledge_types.contains(&RENEW) {
             let message = "Lock renewal is not enabled for the group.";
-            return Err(Wrong { code: ErrorCode::InvalidRecordState, message });
+            return Err(AcknowledgeError { code: ErrorCode::InvalidRecordState, message });
         }
         if *last < self.floor() {
             return Ok(());
         }
         if *last >= self.end {
-            let never = bad("The records were never acquired.");
-            return Err(if *last < self.inherited_end { NOT_ITS_OWN } else { never });
+            let never = invalid_request("The records were never acquired.");
+            return Err(if *last < self.inherited_end { NOT_ACQUIRED_BY_MEMBER } else { never });
         }
-        let its = |state: &State| matches!(state, State::Acquired(owner, _) if **owner == *member);
+        let is_owned = |state: &RecordState| matches!(state, RecordState::Acquired(owner, _) if **owner == *member);
         let spans = self.spans.from((*first).max(self.floor())).iter();
-        if spans.take_while(|span| span.first <= *last).all(|span| its(&span.state)) {
+        if spans.take_while(|span| span.first <= *last).all(|span| is_owned(&span.state)) {
             Ok(())
         } else {
-            Err(NOT_ITS_OWN)
+            Err(NOT_ACQUIRED_BY_MEMBER)
         }
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use runtime::Nanos;
 
-use super::spans::Place;
-use super::{Rules, State, Window};
+use super::spans::OffsetRange;
+use super::{RecordState, Window, WindowConfig};
 
 /// The offset range of a batch, or of a single record, that was read from the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,9 +15,9 @@ pub struct Batch {
     pub last: i64,
     /// The batch holds records for members: it is neither a transaction marker nor part of an
     /// aborted transaction.
-    pub counts: bool,
+    pub is_deliverable: bool,
     /// The range had no available records when it was read, so it was not decoded.
-    pub is_closed: bool,
+    pub is_skipped: bool,
     /// The hash of the key, if this is a single record and the group orders by key.
     pub key: Option<u64>,
     /// The byte range of this single record among the records of its batch.
@@ -28,29 +28,37 @@ pub struct Batch {
 
 impl Batch {
     /// Describes a whole batch.
-    pub const fn whole(first: i64, last: i64, counts: bool) -> Self {
-        Self { first, last, counts, is_closed: false, key: None, bytes: (0, 0), not_before: None }
+    pub const fn whole(first: i64, last: i64, is_deliverable: bool) -> Self {
+        Self {
+            first,
+            last,
+            is_deliverable,
+            is_skipped: false,
+            key: None,
+            bytes: (0, 0),
+            not_before: None,
+        }
     }
 
     /// Describes a range that was not decoded.
-    pub const fn closed(first: i64, last: i64) -> Self {
-        Self { is_closed: true, ..Self::whole(first, last, true) }
+    pub const fn skipped(first: i64, last: i64) -> Self {
+        Self { is_skipped: true, ..Self::whole(first, last, true) }
     }
 }
 
 /// A member's request to acquire records.
 #[derive(Debug, Clone)]
-pub struct Ask {
+pub struct AcquireRequest {
     pub member: Arc<str>,
     /// The number of records requested.
     pub records: i64,
     /// Treat `records` as a strict limit. Otherwise the last batch is acquired whole.
-    pub exactly: bool,
+    pub strict_limit: bool,
 }
 
 /// A range of records acquired by a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Acquired {
+pub struct AcquiredRecords {
     pub first: i64,
     pub last: i64,
     /// The delivery count, including this delivery.
@@ -58,43 +66,43 @@ pub struct Acquired {
 }
 
 /// The state of one acquisition in progress.
-struct Taking<'a> {
+struct Acquisition<'a> {
     now: Nanos,
-    ask: &'a Ask,
-    rules: &'a Rules,
+    request: &'a AcquireRequest,
+    config: &'a WindowConfig,
     until: Nanos,
-    taken: Vec<Acquired>,
+    taken: Vec<AcquiredRecords>,
     records: i64,
     /// No record is available up to this offset.
     passed: i64,
     /// The ranges below `end` to update, and (in `changes`) their new state and delivery count.
-    places: Vec<Place>,
-    changes: Vec<(State, u16)>,
+    ranges: Vec<OffsetRange>,
+    changes: Vec<(RecordState, u16)>,
 }
 
-impl Taking<'_> {
+impl Acquisition<'_> {
     fn add(&mut self, first: i64, last: i64, count: u16) {
         self.records += last - first + 1;
         match self.taken.last_mut() {
             Some(before) if before.last + 1 == first && before.count == count => before.last = last,
-            _ => self.taken.push(Acquired { first, last, count }),
+            _ => self.taken.push(AcquiredRecords { first, last, count }),
         }
     }
 
-    fn change(&mut self, (first, last): Place, change: (State, u16)) {
-        match (self.places.last_mut(), self.changes.last()) {
+    fn change(&mut self, (first, last): OffsetRange, change: (RecordState, u16)) {
+        match (self.ranges.last_mut(), self.changes.last()) {
             (Some(before), Some(same)) if before.1 + 1 == first && *same == change => {
                 before.1 = last;
             }
             _ => {
-                self.places.push((first, last));
+                self.ranges.push((first, last));
                 self.changes.push(change);
             }
         }
     }
 
     fn is_enough(&self) -> bool {
-        self.records >= self.ask.records
+        self.records >= self.request.records
     }
 }
 
@@ -104,20 +112,20 @@ impl Window {
     pub fn acquire(
         &mut self,
         now: Nanos,
-        ask: &Ask,
+        request: &AcquireRequest,
         (from, batches): (i64, impl Iterator<Item = Batch>),
-        rules: &Rules,
-    ) -> Vec<Acquired> {
-        let until = now + rules.lock;
-        let mut taking = Taking {
+        config: &WindowConfig,
+    ) -> Vec<AcquiredRecords> {
+        let until = now + config.lock_duration;
+        let mut acquisition = Acquisition {
             now,
-            ask,
-            rules,
+            request,
+            config,
             until,
             taken: Vec::new(),
             records: 0,
             passed: -1,
-            places: Vec::new(),
+            ranges: Vec::new(),
             changes: Vec::new(),
         };
         let mut at = from.max(self.start);
@@ -125,38 +133,38 @@ impl Window {
             if at > self.end {
                 break;
             }
-            if batch.last <= taking.passed && batch.first <= at {
+            if batch.last <= acquisition.passed && batch.first <= at {
                 at = at.max(batch.last + 1);
                 continue;
             }
             // Compaction has removed the offsets before this batch.
-            self.pass_over(at, batch.first - 1);
+            self.archive_gap(at, batch.first - 1);
             at = at.max(batch.first);
-            if batch.is_closed {
+            if batch.is_skipped {
                 // Records that became available after the read are left for the next fetch.
-            } else if !batch.counts {
-                self.pass_over(at, batch.last);
-            } else if self.take(at, &batch, &mut taking).is_break() {
+            } else if !batch.is_deliverable {
+                self.archive_gap(at, batch.last);
+            } else if self.acquire_batch(at, &batch, &mut acquisition).is_break() {
                 break;
             }
             at = at.max(batch.last + 1);
-            if taking.is_enough() {
+            if acquisition.is_enough() {
                 break;
             }
         }
-        let changes = &taking.changes;
-        self.spans.edit(&taking.places, |number, span| {
+        let changes = &acquisition.changes;
+        self.spans.edit(&acquisition.ranges, |number, span| {
             (span.state, span.count) = changes[number].clone();
         });
-        if !taking.taken.is_empty() {
-            self.handed_at = now;
+        if !acquisition.taken.is_empty() {
+            self.last_acquired_at = now;
             self.wake_at = self.wake_at.min(until);
         }
-        taking.taken
+        acquisition.taken
     }
 
     /// Archives the offsets `first..=last`, which hold no deliverable records.
-    fn pass_over(&mut self, first: i64, last: i64) {
+    fn archive_gap(&mut self, first: i64, last: i64) {
         if first > last {
             return;
         }
@@ -164,14 +172,17 @@ impl Window {
         let mut any = false;
         if first < self.end {
             self.spans.edit(&[(first, last.min(self.end - 1))], |_, span| {
-                if matches!(span.state, State::Available | State::Resting(_) | State::Parked) {
-                    span.state = State::Archived;
+                if matches!(
+                    span.state,
+                    RecordState::Available | RecordState::Delayed(_) | RecordState::Parked
+                ) {
+                    span.state = RecordState::Archived;
                     any = true;
                 }
             });
         }
         self.unpark(&[(first, last)]);
-        self.extend(last, 0, State::Archived);
+        self.extend(last, 0, RecordState::Archived);
         if any || before != (self.end, self.start) {
             self.changed();
         }
@@ -179,17 +190,25 @@ impl Window {
 
     /// Defers a single record whose delivery time is in the future or whose key has an earlier
     /// unfinished record. Returns whether it did.
-    fn put_off(&mut self, at: i64, count: u16, batch: &Batch, taking: &mut Taking<'_>) -> bool {
+    fn defer(
+        &mut self,
+        at: i64,
+        count: u16,
+        batch: &Batch,
+        acquisition: &mut Acquisition<'_>,
+    ) -> bool {
         let state = if batch.key.is_some_and(|key| self.keys.must_wait(key, at, batch.bytes)) {
-            State::Parked
-        } else if let Some(until) = batch.not_before.filter(|it| *it > taking.now && count == 0) {
+            RecordState::Parked
+        } else if let Some(until) =
+            batch.not_before.filter(|it| *it > acquisition.now && count == 0)
+        {
             self.wake_at = self.wake_at.min(until);
-            State::Resting(until)
+            RecordState::Delayed(until)
         } else {
             return false;
         };
         if at < self.end {
-            taking.change((at, at), (state, count));
+            acquisition.change((at, at), (state, count));
         } else {
             self.extend(at, 0, state);
         }
@@ -197,7 +216,12 @@ impl Window {
     }
 
     /// Acquires the available records of `batch`, starting at offset `at`.
-    fn take(&mut self, mut at: i64, batch: &Batch, taking: &mut Taking<'_>) -> ControlFlow<()> {
+    fn acquire_batch(
+        &mut self,
+        mut at: i64,
+        batch: &Batch,
+        acquisition: &mut Acquisition<'_>,
+    ) -> ControlFlow<()> {
         let batch_records = batch.last - batch.first + 1;
         while at <= batch.last {
             let (part_last, count) = if at < self.end {
@@ -211,45 +235,46 @@ impl Window {
                     continue;
                 }
                 let part_last = span.last.min(batch.last);
-                if span.state != State::Available {
-                    taking.passed = span.last;
+                if span.state != RecordState::Available {
+                    acquisition.passed = span.last;
                     at = part_last + 1;
                     continue;
                 }
                 (part_last, span.count)
             } else {
                 // Even a large batch must not exceed the window's capacity.
-                let room = self.room(taking.rules);
-                if room <= 0 {
+                let capacity = self.capacity(acquisition.config);
+                if capacity <= 0 {
                     return ControlFlow::Break(());
                 }
-                (batch.last.min(at + room - 1), 0)
+                (batch.last.min(at + capacity - 1), 0)
             };
-            if self.put_off(at, count, batch, taking) {
+            if self.defer(at, count, batch, acquisition) {
                 at += 1;
                 continue;
             }
             let mut records = part_last - at + 1;
-            let portion = taking.rules.portion(count, batch_records);
+            let portion = acquisition.config.portion(count, batch_records);
             if let Some(portion) = portion {
-                if taking.records > 0 {
+                if acquisition.records > 0 {
                     // A limited portion is delivered in a response of its own.
                     return ControlFlow::Break(());
                 }
                 records = records.min(portion);
             }
-            if taking.ask.exactly {
-                records = records.min(taking.ask.records - taking.records);
+            if acquisition.request.strict_limit {
+                records = records.min(acquisition.request.records - acquisition.records);
             }
             let last = at + records - 1;
-            let state = State::Acquired(Arc::clone(&taking.ask.member), taking.until);
+            let state =
+                RecordState::Acquired(Arc::clone(&acquisition.request.member), acquisition.until);
             if at < self.end {
-                taking.change((at, last), (state, count + 1));
+                acquisition.change((at, last), (state, count + 1));
             } else {
                 self.extend(last, 1, state);
             }
-            taking.add(at, last, count + 1);
-            if portion.is_some() || taking.ask.exactly && taking.is_enough() {
+            acquisition.add(at, last, count + 1);
+            if portion.is_some() || acquisition.request.strict_limit && acquisition.is_enough() {
                 return ControlFlow::Break(());
             }
             at = last + 1;

@@ -1,7 +1,7 @@
 //! Stores record states as spans of consecutive records in the same state. A request updates many
 //! spans in one pass.
 
-use super::{SPANS_MAX, State};
+use super::{RecordState, SPANS_MAX};
 
 /// Consecutive records with the same state and delivery count.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub(super) struct Span {
     pub(super) last: i64,
     /// The delivery count.
     pub(super) count: u16,
-    pub(super) state: State,
+    pub(super) state: RecordState,
 }
 
 impl Span {
@@ -24,7 +24,7 @@ impl Span {
 }
 
 /// The first and last offset of a range of records, inclusive.
-pub type Place = (i64, i64);
+pub type OffsetRange = (i64, i64);
 
 /// Spans in offset order, without gaps. Adjacent spans differ in state or delivery count.
 #[derive(Debug, Clone, Default)]
@@ -37,7 +37,7 @@ pub(super) struct Spans {
 }
 
 /// Finished spans are merged whenever the number of spans has grown by this much.
-const JOIN_EVERY: usize = 64;
+const MERGE_EVERY: usize = 64;
 
 /// Appends a span, merging it into the last one if they match.
 fn push(all: &mut Vec<Span>, span: Span) {
@@ -77,16 +77,20 @@ impl Spans {
 
     /// Applies `change` to the records in `ranges`, which must be ascending. `change` also receives
     /// the index of the range.
-    pub(super) fn edit(&mut self, places: &[Place], mut change: impl FnMut(usize, &mut Span)) {
-        let (Some((first, _)), Some((_, last))) = (places.first(), places.last()) else { return };
+    pub(super) fn edit(
+        &mut self,
+        ranges: &[OffsetRange],
+        mut change: impl FnMut(usize, &mut Span),
+    ) {
+        let (Some((first, _)), Some((_, last))) = (ranges.first(), ranges.last()) else { return };
         // Include one more span on each side, because it may be merged.
         let from = self.index(*first).saturating_sub(1);
         let to = (self.index(*last) + 2).min(self.all.len());
-        let mut edited = Vec::with_capacity(to - from + 2 * places.len());
-        let mut places = places.iter().enumerate().peekable();
+        let mut edited = Vec::with_capacity(to - from + 2 * ranges.len());
+        let mut ranges = ranges.iter().enumerate().peekable();
         for mut span in self.all.drain(from..to) {
-            while places.next_if(|(_, (_, last))| *last < span.first).is_some() {}
-            while let Some((number, (first, last))) = places.peek()
+            while ranges.next_if(|(_, (_, last))| *last < span.first).is_some() {}
+            while let Some((number, (first, last))) = ranges.peek()
                 && *first <= span.last
             {
                 if *first > span.first {
@@ -102,7 +106,7 @@ impl Spans {
                 if span.first > span.last {
                     break;
                 }
-                places.next();
+                ranges.next();
             }
             if span.first <= span.last {
                 push(&mut edited, span);
@@ -112,22 +116,22 @@ impl Spans {
     }
 
     /// Removes the finished spans at the front. Returns the offset after them, if there were any.
-    pub(super) fn pass_finished(&mut self) -> Option<i64> {
+    pub(super) fn pop_finished(&mut self) -> Option<i64> {
         let finished = self.all.iter().take_while(|span| span.state.is_finished()).count();
         self.all.drain(..finished).next_back().map(|span| span.last + 1)
     }
 
     /// Periodically merges adjacent finished spans, dropping the distinction between accepted and
     /// archived. Otherwise they would accumulate behind a delayed record.
-    pub(super) fn join_finished(&mut self) {
+    pub(super) fn merge_finished(&mut self) {
         self.fewest = self.fewest.min(self.all.len());
-        if self.all.len() < (self.fewest + JOIN_EVERY).min(SPANS_MAX) {
+        if self.all.len() < (self.fewest + MERGE_EVERY).min(SPANS_MAX) {
             return;
         }
         self.all.dedup_by(|span, before| {
             let are_finished = span.state.is_finished() && before.state.is_finished();
             if are_finished {
-                (before.last, before.state) = (span.last, State::Archived);
+                (before.last, before.state) = (span.last, RecordState::Archived);
             }
             are_finished
         });
@@ -135,7 +139,7 @@ impl Spans {
     }
 
     /// Removes all records at or after `end`.
-    pub(super) fn clip(&mut self, end: i64) {
+    pub(super) fn truncate(&mut self, end: i64) {
         self.all.retain_mut(|span| {
             span.last = span.last.min(end - 1);
             span.first <= span.last

@@ -12,23 +12,23 @@ use crate::scenario::scenarios;
 
 mod random;
 
-fn rules() -> Rules {
-    Rules {
-        lock: Duration::from_secs(30),
-        deliveries_max: 5,
+fn config() -> WindowConfig {
+    WindowConfig {
+        lock_duration: Duration::from_secs(30),
+        delivery_count_limit: 5,
         width_max: Some(100),
         open_max: 100,
-        renews: true,
+        allow_renew: true,
         has_dead_letters: false,
-        rest: Duration::ZERO,
-        rest_max: Duration::from_secs(60),
+        redelivery_backoff: Duration::ZERO,
+        redelivery_backoff_max: Duration::from_secs(60),
     }
 }
 
 /// The window under test, with its clock and the batches of its log.
-struct Stage {
+struct ScenarioRunner {
     window: Window,
-    rules: Rules,
+    config: WindowConfig,
     now: Nanos,
     log: Vec<Batch>,
     out: String,
@@ -52,10 +52,10 @@ fn batch(text: &str) -> Batch {
     Batch::whole(first, last, plain.len() == text.len())
 }
 
-impl Stage {
+impl ScenarioRunner {
     fn new() -> Self {
-        let window = Window::restore(&Kept::default());
-        Self { window, rules: rules(), now: Nanos::ZERO, log: Vec::new(), out: String::new() }
+        let window = Window::restore(&ShareSnapshot::default());
+        Self { window, config: config(), now: Nanos::ZERO, log: Vec::new(), out: String::new() }
     }
 
     fn run(&mut self, words: &[&str]) {
@@ -70,58 +70,64 @@ impl Stage {
             "fetch" => self.fetch(rest),
             "ack" => self.acknowledge(rest),
             "leave" => {
-                let records = self.window.leave(self.now, rest[0], &self.rules);
-                self.say(&format!("{records} given back"));
+                let records = self.window.leave(self.now, rest[0], &self.config);
+                self.emit(&format!("{records} given back"));
             }
             "wait" => {
                 let seconds = rest[0].parse().expect("a number of seconds");
                 self.now = self.now + Duration::from_secs(seconds);
-                let records = self.window.tick(self.now, &self.rules);
-                self.say(&format!("{records} given back"));
+                let records = self.window.tick(self.now, &self.config);
+                self.emit(&format!("{records} given back"));
             }
             "trim" => {
                 let start = rest[0].parse().expect("an offset");
-                self.window.fit(start, i64::MAX);
+                self.window.clamp_to_log(start, i64::MAX);
             }
             "archived" => {
                 let (first, last) = range(rest[0]);
-                self.window.archived(&[Dead { first, last, count: 0, reason: Reason::Unknown }]);
+                self.window.mark_archived(&[ArchivingRange {
+                    first,
+                    last,
+                    count: 0,
+                    reason: ArchiveReason::Unknown,
+                }]);
             }
-            "restart" => self.window = Window::restore(&self.window.keep()),
-            other => self.say(&format!("no such command: {other}")),
+            "restart" => self.window = Window::restore(&self.window.snapshot()),
+            other => self.emit(&format!("no such command: {other}")),
         }
-        self.tell();
+        self.report();
     }
 
     fn set(&mut self, word: &str) {
         let (name, value) = word.split_once('=').expect("a rule");
         match name {
-            "limit" => self.rules.deliveries_max = value.parse().expect("a number"),
-            "width" => self.rules.width_max = Some(value.parse().expect("a number")),
-            "open" => self.rules.open_max = value.parse().expect("a number"),
-            "dead_letters" => self.rules.has_dead_letters = value == "yes",
+            "limit" => self.config.delivery_count_limit = value.parse().expect("a number"),
+            "width" => self.config.width_max = Some(value.parse().expect("a number")),
+            "open" => self.config.open_max = value.parse().expect("a number"),
+            "dead_letters" => self.config.has_dead_letters = value == "yes",
             "rest" => {
-                self.rules.rest = Duration::from_secs(value.parse().expect("a number"));
+                self.config.redelivery_backoff =
+                    Duration::from_secs(value.parse().expect("a number"));
             }
-            other => self.say(&format!("no such rule: {other}")),
+            other => self.emit(&format!("no such rule: {other}")),
         }
     }
 
     fn fetch(&mut self, rest: &[&str]) {
-        let ask = Ask {
+        let request = AcquireRequest {
             member: Arc::from(rest[0]),
             records: rest[1].parse().expect("a number"),
-            exactly: rest.get(2) == Some(&"exactly"),
+            strict_limit: rest.get(2) == Some(&"exactly"),
         };
-        let Some(from) = self.window.next(&self.rules) else {
-            return self.say("window is full");
+        let Some(from) = self.window.next_fetch_offset(&self.config) else {
+            return self.emit("window is full");
         };
         let batches = self.log.iter().copied().filter(|batch| batch.last >= from);
-        let got = self.window.acquire(self.now, &ask, (from, batches), &self.rules);
+        let got = self.window.acquire(self.now, &request, (from, batches), &self.config);
         let got: Vec<String> =
             got.iter().map(|it| format!("{}-{} x{}", it.first, it.last, it.count)).collect();
         let got = if got.is_empty() { "nothing".to_owned() } else { got.join(", ") };
-        self.say(&format!("{} gets {got}", rest[0]));
+        self.emit(&format!("{} gets {got}", rest[0]));
     }
 
     fn acknowledge(&mut self, rest: &[&str]) {
@@ -136,60 +142,61 @@ impl Stage {
         let (first_offset, last_offset) = range(rest[1]);
         let acknowledge_types = rest[2].split(',').map(kind).collect();
         let batch = AcknowledgementBatch { first_offset, last_offset, acknowledge_types };
-        let done = self.window.acknowledge(self.now, rest[0], &[batch], &self.rules);
-        if let Err(wrong) = done {
-            self.say(&format!("{:?}", wrong.code));
+        let done = self.window.acknowledge(self.now, rest[0], &[batch], &self.config);
+        if let Err(error) = done {
+            self.emit(&format!("{:?}", error.code));
         }
     }
 
-    fn tell(&mut self) {
+    fn report(&mut self) {
         let mut line = format!("{}..{}", self.window.start, self.window.end);
         for span in self.window.spans.iter() {
             let state = match &span.state {
-                State::Available => "free".to_owned(),
-                State::Resting(_) => "rests".to_owned(),
-                State::Parked => "parked".to_owned(),
-                State::Acquired(owner, _) => format!("{owner}'s"),
-                State::Accepted => "accepted".to_owned(),
-                State::Archiving(reason) => format!("{reason:?}").to_lowercase(),
-                State::Archived => "archived".to_owned(),
+                RecordState::Available => "free".to_owned(),
+                RecordState::Delayed(_) => "rests".to_owned(),
+                RecordState::Parked => "parked".to_owned(),
+                RecordState::Acquired(owner, _) => format!("{owner}'s"),
+                RecordState::Accepted => "accepted".to_owned(),
+                RecordState::Archiving(reason) => format!("{reason:?}").to_lowercase(),
+                RecordState::Archived => "archived".to_owned(),
             };
             write!(line, " {}-{} {state} x{}", span.first, span.last, span.count).expect("memory");
         }
-        self.say(&line);
+        self.emit(&line);
     }
 
-    fn say(&mut self, line: &str) {
+    fn emit(&mut self, line: &str) {
         writeln!(self.out, "{line}").expect("writing to a String cannot fail");
     }
 }
 
 scenarios! {
-    Stage::new();
-    records_are_handed_out_and_acknowledged
-    a_bad_record_costs_only_itself
-    locks_end_and_are_renewed
-    compaction_brings_nothing_back
-    gaps_and_markers_are_passed_over
-    a_full_window_waits
-    a_restart_forgets_who_has_what
-    given_up_records_are_dead_letters
-    records_rest_before_they_come_again
-    keys_are_kept_in_order
-    records_that_wait_hold_no_others_up
-    the_log_is_cut_beneath_dead_letters
+    ScenarioRunner::new();
+    acquire_and_acknowledge
+    poison_record_is_isolated
+    locks_expire_and_are_renewed
+    compaction_does_not_redeliver_finished_records
+    gaps_and_markers_are_skipped
+    full_window_blocks_acquisition
+    restart_releases_acquired_records
+    undeliverable_records_are_dead_lettered
+    redelivery_backoff
+    key_ordering
+    parked_records_do_not_block_others
+    retention_keeps_pending_dead_letters
 }
 
 #[test]
-fn what_makes_no_sense_changes_nothing() {
-    let ask = |window: &mut Window, member: &str| {
-        let ask = Ask { member: Arc::from(member), records: 10, exactly: false };
+fn invalid_acknowledgements_change_nothing() {
+    let acquire = |window: &mut Window, member: &str| {
+        let request =
+            AcquireRequest { member: Arc::from(member), records: 10, strict_limit: false };
         let log = [Batch::whole(0, 9, true)];
-        window.acquire(Nanos::ZERO, &ask, (0, log.into_iter()), &rules())
+        window.acquire(Nanos::ZERO, &request, (0, log.into_iter()), &config())
     };
-    let mut window = Window::restore(&Kept::default());
-    assert_eq!(ask(&mut window, "a").len(), 1);
-    let before = window.keep();
+    let mut window = Window::restore(&ShareSnapshot::default());
+    assert_eq!(acquire(&mut window, "a").len(), 1);
+    let before = window.snapshot();
     for (first_offset, last_offset, types, code) in [
         (0, 0, vec![], ErrorCode::InvalidRequest),
         (3, 2, vec![1], ErrorCode::InvalidRequest),
@@ -201,8 +208,8 @@ fn what_makes_no_sense_changes_nothing() {
         (0, 10, vec![1], ErrorCode::InvalidRequest),
     ] {
         let batch = AcknowledgementBatch { first_offset, last_offset, acknowledge_types: types };
-        let told = window.acknowledge(Nanos::ZERO, "a", std::slice::from_ref(&batch), &rules());
-        assert_eq!(told.map_err(|wrong| wrong.code), Err(code), "{batch:?}");
+        let result = window.acknowledge(Nanos::ZERO, "a", std::slice::from_ref(&batch), &config());
+        assert_eq!(result.map_err(|error| error.code), Err(code), "{batch:?}");
     }
     let one = |first_offset, last_offset| AcknowledgementBatch {
         first_offset,
@@ -211,20 +218,21 @@ fn what_makes_no_sense_changes_nothing() {
     };
     // Acknowledgements are atomic: the first batch is valid, but the second overlaps it.
     let twice = [one(0, 4), one(4, 5)];
-    assert!(window.acknowledge(Nanos::ZERO, "a", &twice, &rules()).is_err());
-    let others = window.acknowledge(Nanos::ZERO, "b", &[one(0, 0)], &rules());
-    assert_eq!(others.map_err(|wrong| wrong.code), Err(ErrorCode::InvalidRecordState));
-    assert_eq!(window.keep(), before);
+    assert!(window.acknowledge(Nanos::ZERO, "a", &twice, &config()).is_err());
+    let others = window.acknowledge(Nanos::ZERO, "b", &[one(0, 0)], &config());
+    assert_eq!(others.map_err(|error| error.code), Err(ErrorCode::InvalidRecordState));
+    assert_eq!(window.snapshot(), before);
 }
 
 #[test]
-fn a_little_room_in_a_busy_window_gathers_for_a_moment() {
-    let (rules, now) = (rules(), Nanos::ZERO + Duration::from_secs(1));
+fn fetch_waits_briefly_when_busy_window_has_little_capacity() {
+    let (config, now) = (config(), Nanos::ZERO + Duration::from_secs(1));
     let gathers = |in_flight: i64, wanted, log_end, later| {
-        let mut window = Window::restore(&Kept::default());
-        let ask = Ask { member: Arc::from("a"), records: in_flight, exactly: true };
-        window.acquire(now, &ask, (0, [Batch::whole(0, 99, true)].into_iter()), &rules);
-        window.gathers_until(now + later, wanted, log_end, &rules)
+        let mut window = Window::restore(&ShareSnapshot::default());
+        let request =
+            AcquireRequest { member: Arc::from("a"), records: in_flight, strict_limit: true };
+        window.acquire(now, &request, (0, [Batch::whole(0, 99, true)].into_iter()), &config);
+        window.gathers_until(now + later, wanted, log_end, &config)
     };
     assert_eq!(gathers(90, 50, 1_000, Duration::ZERO), Some(now + GATHER_MAX));
     assert_eq!(gathers(90, 50, 1_000, GATHER_MAX), None, "the delay has elapsed");
@@ -234,32 +242,33 @@ fn a_little_room_in_a_busy_window_gathers_for_a_moment() {
 }
 
 #[test]
-fn what_is_finished_behind_a_record_that_waits_takes_no_room() {
-    let mut stage = Stage::new();
-    (stage.rules.width_max, stage.rules.rest) = (None, Duration::from_secs(60));
-    let run = |stage: &mut Stage, commands: &str| {
-        stage.out.clear();
-        stage.log.truncate(2);
-        commands.split("; ").for_each(|it| stage.run(&it.split(' ').collect::<Vec<_>>()));
+fn finished_records_behind_a_delayed_record_use_no_capacity() {
+    let mut runner = ScenarioRunner::new();
+    (runner.config.width_max, runner.config.redelivery_backoff) = (None, Duration::from_secs(60));
+    let run = |runner: &mut ScenarioRunner, commands: &str| {
+        runner.out.clear();
+        runner.log.truncate(2);
+        commands.split("; ").for_each(|it| runner.run(&it.split(' ').collect::<Vec<_>>()));
     };
-    run(&mut stage, "log 0=a 1=a; fetch m 9; ack m 0 release");
-    for (at, verdict) in (2..1_000).zip(["accept", "reject"].iter().cycle()) {
-        run(&mut stage, &format!("log {at}=b; fetch m 9; ack m {at} {verdict}"));
-        assert!(stage.out.contains(&format!("m gets {at}-{at} x1")), "{}", stage.out);
-        assert!(stage.window.keep().batches.len() < 70 && stage.window.keys.len() < 10);
+    run(&mut runner, "log 0=a 1=a; fetch m 9; ack m 0 release");
+    for (at, ack_type) in (2..1_000).zip(["accept", "reject"].iter().cycle()) {
+        run(&mut runner, &format!("log {at}=b; fetch m 9; ack m {at} {ack_type}"));
+        assert!(runner.out.contains(&format!("m gets {at}-{at} x1")), "{}", runner.out);
+        assert!(runner.window.snapshot().batches.len() < 70 && runner.window.keys.len() < 10);
     }
-    run(&mut stage, "restart; fetch m 9; ack m 0 accept; fetch m 9; ack m 1 accept");
-    let got: Vec<_> = stage.out.lines().filter(|line| line.contains("gets")).collect();
-    assert_eq!((got, stage.window.start), (vec!["m gets 0-0 x2", "m gets 1-1 x1"], 1_000));
+    run(&mut runner, "restart; fetch m 9; ack m 0 accept; fetch m 9; ack m 1 accept");
+    let got: Vec<_> = runner.out.lines().filter(|line| line.contains("gets")).collect();
+    assert_eq!((got, runner.window.start), (vec!["m gets 0-0 x2", "m gets 1-1 x1"], 1_000));
 }
 
 #[test]
-fn what_an_earlier_leader_may_have_handed_out_is_late_not_invalid() {
-    let mut window = Window::restore(&Kept { start: 3, batches: Vec::new() }).inherited(10);
+fn ack_of_previous_leaders_delivery_gets_invalid_record_state() {
+    let mut window =
+        Window::restore(&ShareSnapshot { start: 3, batches: Vec::new() }).inherited(10);
     let mut accept = |last_offset| {
         let batch =
             AcknowledgementBatch { first_offset: 3, last_offset, acknowledge_types: vec![1] };
-        window.acknowledge(Nanos::ZERO, "a", &[batch], &rules()).map_err(|wrong| wrong.code)
+        window.acknowledge(Nanos::ZERO, "a", &[batch], &config()).map_err(|error| error.code)
     };
     assert_eq!(accept(9), Err(ErrorCode::InvalidRecordState));
     assert_eq!(accept(10), Err(ErrorCode::InvalidRequest));

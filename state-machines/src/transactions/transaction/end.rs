@@ -4,13 +4,16 @@ use protocol::ErrorCode;
 use protocol::mutation::{self, Bug};
 use runtime::Nanos;
 
-use super::{Action, Asker, EPOCH_EACH, EPOCH_LAST, Facts, NeedsId, Producer, State, Transaction};
+use super::{
+    Action, CLIENT_EPOCH_MAX, NeedsProducerId, ProducerIdAndEpoch, TRANSACTION_V2, Transaction,
+    TransactionMetadata, TxnState, WaiterId,
+};
 use crate::Now;
 
 /// An EndTxn request, as input to the state machine.
 #[derive(Debug, Clone, Copy)]
-pub struct End {
-    pub producer: Producer,
+pub struct EndTxnParams {
+    pub producer: ProducerIdAndEpoch,
     pub committed: bool,
     /// The client's transaction version; see [`TRANSACTION_V2`].
     pub version: i16,
@@ -23,11 +26,11 @@ pub struct End {
 pub const STALE_CONNECTION: ErrorCode = ErrorCode::NetworkException;
 
 /// How to handle an EndTxn request.
-enum Verdict {
-    Ends,
+enum Decision {
+    End,
     /// The transaction has already ended this way; the request is a retry after a lost response.
-    HasEnded,
-    Refused(ErrorCode),
+    AlreadyEnded,
+    Reject(ErrorCode),
 }
 
 impl Transaction {
@@ -39,70 +42,75 @@ impl Transaction {
     pub fn end(
         &mut self,
         now: Now,
-        asker: Asker,
-        request: End,
-        fresh: Option<i64>,
+        waiter: WaiterId,
+        request: EndTxnParams,
+        new_producer_id: Option<i64>,
         out: &mut Vec<Action>,
-    ) -> Result<(), NeedsId> {
-        let raises = request.version >= EPOCH_EACH;
-        let verdict = match self.writing {
-            Some(_) => Verdict::Refused(ErrorCode::ConcurrentTransactions),
-            None if raises => self.judge(request),
-            None => self.judge_classic(request),
+    ) -> Result<(), NeedsProducerId> {
+        let bumps_epoch = request.version >= TRANSACTION_V2;
+        let decision = match self.writing {
+            Some(_) => Decision::Reject(ErrorCode::ConcurrentTransactions),
+            None if bumps_epoch => self.decide_v2(request),
+            None => self.decide_v1(request),
         };
-        let answer = match verdict {
-            Verdict::Ends => {
-                let next = self.ended(now, (request.committed, request.version), raises, fresh)?;
-                let told = next.successor();
-                self.write(next, Some((asker, Ok(told))), out);
+        let response = match decision {
+            Decision::End => {
+                let next = self.prepared(
+                    now,
+                    (request.committed, request.version),
+                    bumps_epoch,
+                    new_producer_id,
+                )?;
+                let next_producer = next.successor();
+                self.write(next, Some((waiter, Ok(next_producer))), out);
                 return Ok(());
             }
-            Verdict::HasEnded => Ok(self.facts.successor()),
-            Verdict::Refused(code) => Err(code),
+            Decision::AlreadyEnded => Ok(self.metadata.successor()),
+            Decision::Reject(code) => Err(code),
         };
-        out.push(Action::Tell(asker, answer));
+        out.push(Action::Respond(waiter, response));
         Ok(())
     }
 
     /// Validates EndTxn under transaction version 2, where the epoch identifies the transaction.
-    fn judge(&self, request: End) -> Verdict {
-        let (facts, producer, committed) = (&self.facts, request.producer, request.committed);
+    fn decide_v2(&self, request: EndTxnParams) -> Decision {
+        let (metadata, producer, committed) = (&self.metadata, request.producer, request.committed);
         // The client retries with the last epoch of its old producer ID, having missed the new ID.
-        let ran_out = facts.epoch == 0
-            && facts.producer != producer.id
-            && facts.previous == producer.id
-            && producer.epoch == EPOCH_LAST;
-        if facts.producer != producer.id && !ran_out {
-            return Verdict::Refused(ErrorCode::InvalidProducerIdMapping);
+        let epochs_exhausted = metadata.epoch == 0
+            && metadata.producer != producer.id
+            && metadata.previous_producer_id == producer.id
+            && producer.epoch == CLIENT_EPOCH_MAX;
+        if metadata.producer != producer.id && !epochs_exhausted {
+            return Decision::Reject(ErrorCode::InvalidProducerIdMapping);
         }
-        let is_current = !ran_out && producer.epoch == facts.epoch;
-        let is_last = ran_out || producer.epoch == facts.epoch.saturating_sub(1);
-        let ended_so = match facts.state {
-            State::PrepareCommit | State::CompleteCommit => committed,
-            State::PrepareAbort | State::CompleteAbort => !committed,
-            State::Empty | State::Ongoing => false,
+        let is_current = !epochs_exhausted && producer.epoch == metadata.epoch;
+        let is_previous = epochs_exhausted || producer.epoch == metadata.epoch.saturating_sub(1);
+        let same_outcome = match metadata.state {
+            TxnState::PrepareCommit | TxnState::CompleteCommit => committed,
+            TxnState::PrepareAbort | TxnState::CompleteAbort => !committed,
+            TxnState::Empty | TxnState::Ongoing => false,
         };
-        match facts.state {
-            State::Ongoing if is_current => Verdict::Ends,
+        match metadata.state {
+            TxnState::Ongoing if is_current => Decision::End,
             // The next transaction must wait for this one's markers.
-            State::PrepareCommit | State::PrepareAbort if is_current => {
-                Verdict::Refused(ErrorCode::ConcurrentTransactions)
+            TxnState::PrepareCommit | TxnState::PrepareAbort if is_current => {
+                Decision::Reject(ErrorCode::ConcurrentTransactions)
             }
             // An empty transaction cannot be committed. An abort bumps the epoch, which fences
             // delayed batches.
-            State::Empty | State::CompleteCommit | State::CompleteAbort if is_current => {
+            TxnState::Empty | TxnState::CompleteCommit | TxnState::CompleteAbort if is_current => {
                 match committed {
-                    true => Verdict::Refused(ErrorCode::InvalidTxnState),
-                    false => Verdict::Ends,
+                    true => Decision::Reject(ErrorCode::InvalidTxnState),
+                    false => Decision::End,
                 }
             }
-            State::Empty | State::Ongoing => Verdict::Refused(ErrorCode::ProducerFenced),
-            _ if !is_last => Verdict::Refused(ErrorCode::ProducerFenced),
-            _ if !ended_so => Verdict::Refused(ErrorCode::InvalidTxnState),
-            State::PrepareCommit | State::PrepareAbort => {
-                Verdict::Refused(ErrorCode::ConcurrentTransactions)
+            TxnState::Empty | TxnState::Ongoing => Decision::Reject(ErrorCode::ProducerFenced),
+            _ if !is_previous => Decision::Reject(ErrorCode::ProducerFenced),
+            _ if !same_outcome => Decision::Reject(ErrorCode::InvalidTxnState),
+            TxnState::PrepareCommit | TxnState::PrepareAbort => {
+                Decision::Reject(ErrorCode::ConcurrentTransactions)
             }
-            State::CompleteCommit | State::CompleteAbort => Verdict::HasEnded,
+            TxnState::CompleteCommit | TxnState::CompleteAbort => Decision::AlreadyEnded,
         }
     }
 
@@ -114,31 +122,37 @@ impl Transaction {
     ///
     /// Connection pools and proxies also send valid requests on older connections, so the producer
     /// is not fenced: see [`STALE_CONNECTION`].
-    fn judge_classic(&self, request: End) -> Verdict {
-        let facts = &self.facts;
-        if request.producer.id != facts.producer {
-            return Verdict::Refused(ErrorCode::InvalidProducerIdMapping);
+    fn decide_v1(&self, request: EndTxnParams) -> Decision {
+        let metadata = &self.metadata;
+        if request.producer.id != metadata.producer {
+            return Decision::Reject(ErrorCode::InvalidProducerIdMapping);
         }
-        if request.producer.epoch != facts.epoch {
-            return Verdict::Refused(ErrorCode::ProducerFenced);
+        if request.producer.epoch != metadata.epoch {
+            return Decision::Reject(ErrorCode::ProducerFenced);
         }
-        match (facts.state, request.committed) {
-            (State::Ongoing, _) if request.connected < self.connected => {
-                Verdict::Refused(STALE_CONNECTION)
+        match (metadata.state, request.committed) {
+            (TxnState::Ongoing, _) if request.connected < self.connected => {
+                Decision::Reject(STALE_CONNECTION)
             }
-            (State::Ongoing, _) => Verdict::Ends,
-            (State::PrepareCommit, true) | (State::PrepareAbort, false) => {
-                Verdict::Refused(ErrorCode::ConcurrentTransactions)
+            (TxnState::Ongoing, _) => Decision::End,
+            (TxnState::PrepareCommit, true) | (TxnState::PrepareAbort, false) => {
+                Decision::Reject(ErrorCode::ConcurrentTransactions)
             }
-            (State::CompleteCommit, true) | (State::CompleteAbort, false) => Verdict::HasEnded,
-            _ => Verdict::Refused(ErrorCode::InvalidTxnState),
+            (TxnState::CompleteCommit, true) | (TxnState::CompleteAbort, false) => {
+                Decision::AlreadyEnded
+            }
+            _ => Decision::Reject(ErrorCode::InvalidTxnState),
         }
     }
 
     /// Returns the metadata that aborts the open transaction and fences its producer by bumping the
     /// epoch.
-    pub(super) fn fenced(&self, now: Now, fresh: Option<i64>) -> Result<Facts, NeedsId> {
-        self.ended(now, (false, self.facts.version), true, fresh)
+    pub(super) fn fenced(
+        &self,
+        now: Now,
+        new_producer_id: Option<i64>,
+    ) -> Result<TransactionMetadata, NeedsProducerId> {
+        self.prepared(now, (false, self.metadata.version), true, new_producer_id)
     }
 
     /// Like [`Self::fenced`] when no other producer takes over: the current one may recover by
@@ -146,32 +160,35 @@ impl Transaction {
     pub(super) fn aborted_recoverably(
         &self,
         now: Now,
-        fresh: Option<i64>,
-    ) -> Result<Facts, NeedsId> {
-        Ok(Facts { last_epoch: self.facts.epoch, ..self.fenced(now, fresh)? })
+        new_producer_id: Option<i64>,
+    ) -> Result<TransactionMetadata, NeedsProducerId> {
+        Ok(TransactionMetadata {
+            last_epoch: self.metadata.epoch,
+            ..self.fenced(now, new_producer_id)?
+        })
     }
 
-    fn ended(
+    fn prepared(
         &self,
         now: Now,
         (committed, version): (bool, i16),
-        raises: bool,
-        fresh: Option<i64>,
-    ) -> Result<Facts, NeedsId> {
-        let mut next = self.facts.clone();
-        next.state = if committed { State::PrepareCommit } else { State::PrepareAbort };
+        bumps_epoch: bool,
+        new_producer_id: Option<i64>,
+    ) -> Result<TransactionMetadata, NeedsProducerId> {
+        let mut next = self.metadata.clone();
+        next.state = if committed { TxnState::PrepareCommit } else { TxnState::PrepareAbort };
         next.version = version;
         next.updated_ms = now.wall_ms;
-        if self.facts.state != State::Ongoing {
+        if self.metadata.state != TxnState::Ongoing {
             next.started_ms = now.wall_ms;
         }
-        if raises {
-            if version >= EPOCH_EACH && self.facts.epoch >= EPOCH_LAST {
-                next.next = fresh.ok_or(NeedsId)?;
+        if bumps_epoch {
+            if version >= TRANSACTION_V2 && self.metadata.epoch >= CLIENT_EPOCH_MAX {
+                next.next_producer_id = new_producer_id.ok_or(NeedsProducerId)?;
             }
-            next.last_epoch = if version >= EPOCH_EACH { self.facts.epoch } else { -1 };
+            next.last_epoch = if version >= TRANSACTION_V2 { self.metadata.epoch } else { -1 };
             if !mutation::on(Bug::EpochNotBumped) {
-                next.epoch = self.facts.epoch.saturating_add(1);
+                next.epoch = self.metadata.epoch.saturating_add(1);
             }
         }
         Ok(next)

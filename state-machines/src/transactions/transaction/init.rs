@@ -4,16 +4,19 @@ use std::collections::BTreeSet;
 
 use protocol::ErrorCode;
 
-use super::{Action, Asker, EPOCH_LAST, Facts, NeedsId, Producer, State, Transaction};
+use super::{
+    Action, CLIENT_EPOCH_MAX, NeedsProducerId, ProducerIdAndEpoch, Transaction,
+    TransactionMetadata, TxnState, WaiterId,
+};
 use crate::Now;
 
 /// An InitProducerId request, as input to the state machine.
 #[derive(Debug, Clone, Copy)]
-pub struct Init {
+pub struct InitProducerParams {
     /// The transaction timeout that the producer requests.
     pub timeout_ms: i32,
     /// The producer's current ID and epoch, if it is recovering from an error (KIP-360).
-    pub known: Option<Producer>,
+    pub expected: Option<ProducerIdAndEpoch>,
 }
 
 impl Transaction {
@@ -26,35 +29,41 @@ impl Transaction {
     pub fn init(
         &mut self,
         now: Now,
-        asker: Asker,
-        request: Init,
-        fresh: Option<i64>,
+        waiter: WaiterId,
+        request: InitProducerParams,
+        new_producer_id: Option<i64>,
         out: &mut Vec<Action>,
-    ) -> Result<(), NeedsId> {
-        let refusal = if self.writing.is_some() {
+    ) -> Result<(), NeedsProducerId> {
+        let code = if self.writing.is_some() {
             ErrorCode::ConcurrentTransactions
-        } else if !self.knows(request.known) {
+        } else if !self.matches_producer(request.expected) {
             ErrorCode::ProducerFenced
         } else {
-            match self.facts.state {
-                State::PrepareCommit | State::PrepareAbort => ErrorCode::ConcurrentTransactions,
-                State::Ongoing => {
+            match self.metadata.state {
+                TxnState::PrepareCommit | TxnState::PrepareAbort => {
+                    ErrorCode::ConcurrentTransactions
+                }
+                TxnState::Ongoing => {
                     // Abort the open transaction first. The client retries after
                     // `ConcurrentTransactions`.
-                    let current = Producer { id: self.facts.producer, epoch: self.facts.epoch };
-                    let next = match request.known == Some(current) {
-                        true => self.aborted_recoverably(now, fresh)?,
-                        false => self.fenced(now, fresh)?,
+                    let current = ProducerIdAndEpoch {
+                        id: self.metadata.producer,
+                        epoch: self.metadata.epoch,
                     };
-                    let told = (asker, Err(ErrorCode::ConcurrentTransactions));
-                    self.write(next, Some(told), out);
+                    let next = match request.expected == Some(current) {
+                        true => self.aborted_recoverably(now, new_producer_id)?,
+                        false => self.fenced(now, new_producer_id)?,
+                    };
+                    let reply = (waiter, Err(ErrorCode::ConcurrentTransactions));
+                    self.write(next, Some(reply), out);
                     return Ok(());
                 }
-                State::Empty | State::CompleteCommit | State::CompleteAbort => {
-                    match self.renewed(now, request, fresh)? {
+                TxnState::Empty | TxnState::CompleteCommit | TxnState::CompleteAbort => {
+                    match self.renewed(now, request, new_producer_id)? {
                         Some(next) => {
-                            let told = Producer { id: next.producer, epoch: next.epoch };
-                            self.write(next, Some((asker, Ok(told))), out);
+                            let producer =
+                                ProducerIdAndEpoch { id: next.producer, epoch: next.epoch };
+                            self.write(next, Some((waiter, Ok(producer))), out);
                             return Ok(());
                         }
                         None => ErrorCode::ProducerFenced,
@@ -62,18 +71,18 @@ impl Transaction {
                 }
             }
         };
-        out.push(Action::Tell(asker, Err(refusal)));
+        out.push(Action::Respond(waiter, Err(code)));
         Ok(())
     }
 
     /// Whether the producer ID in the request, if any, belongs to this transactional ID. The epoch
     /// is validated later.
-    fn knows(&self, known: Option<Producer>) -> bool {
-        let facts = &self.facts;
-        known.is_none_or(|it| {
-            facts.epoch < 0
-                || it.id == facts.producer
-                || it.id == facts.previous && it.epoch >= EPOCH_LAST
+    fn matches_producer(&self, expected: Option<ProducerIdAndEpoch>) -> bool {
+        let metadata = &self.metadata;
+        expected.is_none_or(|it| {
+            metadata.epoch < 0
+                || it.id == metadata.producer
+                || it.id == metadata.previous_producer_id && it.epoch >= CLIENT_EPOCH_MAX
         })
     }
 
@@ -82,36 +91,39 @@ impl Transaction {
     fn renewed(
         &self,
         now: Now,
-        request: Init,
-        fresh: Option<i64>,
-    ) -> Result<Option<Facts>, NeedsId> {
-        let facts = &self.facts;
-        let known = request.known.map(|it| it.epoch);
-        let is_new = facts.epoch < 0;
+        request: InitProducerParams,
+        new_producer_id: Option<i64>,
+    ) -> Result<Option<TransactionMetadata>, NeedsProducerId> {
+        let metadata = &self.metadata;
+        let expected = request.expected.map(|it| it.epoch);
+        let is_new = metadata.epoch < 0;
         // An abort may have used the epoch that is reserved for fencing, which no client may get.
-        let is_current =
-            |epoch| epoch == facts.epoch || facts.epoch > EPOCH_LAST && epoch == facts.last_epoch;
-        let has_run_out = facts.epoch >= EPOCH_LAST && known.is_none_or(is_current);
-        let mut next = Facts {
-            state: State::Empty,
-            places: BTreeSet::new(),
+        let is_current = |epoch| {
+            epoch == metadata.epoch
+                || metadata.epoch > CLIENT_EPOCH_MAX && epoch == metadata.last_epoch
+        };
+        let epochs_exhausted =
+            metadata.epoch >= CLIENT_EPOCH_MAX && expected.is_none_or(is_current);
+        let mut next = TransactionMetadata {
+            state: TxnState::Empty,
+            partitions: BTreeSet::new(),
             timeout_ms: request.timeout_ms,
             started_ms: -1,
             updated_ms: now.wall_ms,
-            ..facts.clone()
+            ..metadata.clone()
         };
-        if is_new || has_run_out {
-            next.producer = fresh.ok_or(NeedsId)?;
-            next.previous = facts.producer;
+        if is_new || epochs_exhausted {
+            next.producer = new_producer_id.ok_or(NeedsProducerId)?;
+            next.previous_producer_id = metadata.producer;
             next.epoch = 0;
-            next.last_epoch = known.filter(|_| !is_new).unwrap_or(-1);
+            next.last_epoch = expected.filter(|_| !is_new).unwrap_or(-1);
             return Ok(Some(next));
         }
-        (next.epoch, next.last_epoch) = match known {
-            None => (facts.epoch + 1, -1),
-            Some(epoch) if epoch == facts.epoch => (facts.epoch + 1, facts.epoch),
+        (next.epoch, next.last_epoch) = match expected {
+            None => (metadata.epoch + 1, -1),
+            Some(epoch) if epoch == metadata.epoch => (metadata.epoch + 1, metadata.epoch),
             // The request is a retry after a lost response.
-            Some(epoch) if epoch == facts.last_epoch => (facts.epoch, facts.last_epoch),
+            Some(epoch) if epoch == metadata.last_epoch => (metadata.epoch, metadata.last_epoch),
             Some(_) => return Ok(None),
         };
         Ok(Some(next))

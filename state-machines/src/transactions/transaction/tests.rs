@@ -15,42 +15,42 @@ use super::*;
 use crate::scenario::scenarios;
 
 /// The transactional ID under test, its clock, and the name of each pending request.
-struct Stage {
+struct ScenarioRunner {
     transaction: Transaction,
     now_ms: i64,
-    askers: BTreeMap<Asker, String>,
+    waiters: BTreeMap<WaiterId, String>,
     /// The next unused producer ID.
-    fresh: i64,
+    new_producer_id: i64,
     /// The last committed record value, and the value being written.
     values: (Option<Vec<u8>>, Option<Vec<u8>>),
     out: String,
 }
 
-fn producer(text: &str) -> Producer {
+fn producer(text: &str) -> ProducerIdAndEpoch {
     let (id, epoch) = text.split_once('/').expect("an id and an epoch");
-    let producer = id.parse().and_then(|id| Ok(Producer { id, epoch: epoch.parse()? }));
+    let producer = id.parse().and_then(|id| Ok(ProducerIdAndEpoch { id, epoch: epoch.parse()? }));
     producer.expect("two numbers")
 }
 
-fn place(text: &str) -> Place {
+fn parse_partition(text: &str) -> NamedPartition {
     let (topic, index) = text.split_at(text.len() - 1);
     (Rc::from(topic), index.parse().expect("a partition of one digit"))
 }
 
-fn said(answer: &Answer) -> String {
-    match answer {
-        Ok(Producer { id, epoch }) => format!("{id}/{epoch}"),
+fn format_response(response: &TransactionResponse) -> String {
+    match response {
+        Ok(ProducerIdAndEpoch { id, epoch }) => format!("{id}/{epoch}"),
         Err(code) => format!("{code:?}"),
     }
 }
 
-impl Stage {
+impl ScenarioRunner {
     fn new() -> Self {
         Self {
             transaction: Transaction::new(),
             now_ms: 0,
-            askers: BTreeMap::new(),
-            fresh: 1_000,
+            waiters: BTreeMap::new(),
+            new_producer_id: 1_000,
             values: (None, None),
             out: String::new(),
         }
@@ -63,169 +63,206 @@ impl Stage {
     /// Runs `operation`, allocating a producer ID and retrying if it needs one.
     fn with_id(
         &mut self,
-        mut ask: impl FnMut(&mut Transaction, Now, Option<i64>) -> Result<(), NeedsId>,
+        mut operation: impl FnMut(&mut Transaction, Now, Option<i64>) -> Result<(), NeedsProducerId>,
     ) {
         let now = self.now();
-        if ask(&mut self.transaction, now, None) == Err(NeedsId) {
-            let fresh = self.fresh;
-            self.fresh += 1;
-            self.say(&format!("draws {fresh}"));
-            assert_eq!(ask(&mut self.transaction, now, Some(fresh)), Ok(()));
+        if operation(&mut self.transaction, now, None) == Err(NeedsProducerId) {
+            let new_producer_id = self.new_producer_id;
+            self.new_producer_id += 1;
+            self.emit(&format!("draws {new_producer_id}"));
+            assert_eq!(operation(&mut self.transaction, now, Some(new_producer_id)), Ok(()));
         }
     }
 
     fn run(&mut self, words: &[&str]) {
         let [verb, rest @ ..] = words else { return };
-        let given =
+        let arg =
             |key: &str| rest.iter().find_map(|word| word.strip_prefix(key)?.strip_prefix('='));
-        let asker = self.askers.len() as Asker;
-        let version = given("v").map_or(2, |text| text.parse().expect("a number"));
-        let connected = given("by").map_or(0, |text| text.parse().expect("a number"));
+        let waiter = self.waiters.len() as WaiterId;
+        let version = arg("v").map_or(2, |text| text.parse().expect("a number"));
+        let connected = arg("by").map_or(0, |text| text.parse().expect("a number"));
         let connected = Nanos::new(connected);
         let name = rest.first().copied().unwrap_or_default();
         let mut actions = Vec::new();
         let out = &mut actions;
         if matches!(*verb, "init" | "add" | "end") {
-            self.askers.insert(asker, format!("{name} {verb}"));
+            self.waiters.insert(waiter, format!("{name} {verb}"));
         }
         match *verb {
             "init" => {
-                let timeout = given("timeout").map_or(60, |text| text.parse().expect("a number"));
-                let request =
-                    Init { timeout_ms: timeout * 1_000, known: given("known").map(producer) };
-                self.with_id(|it, now, fresh| it.init(now, asker, request, fresh, out));
+                let timeout = arg("timeout").map_or(60, |text| text.parse().expect("a number"));
+                let request = InitProducerParams {
+                    timeout_ms: timeout * 1_000,
+                    expected: arg("known").map(producer),
+                };
+                self.with_id(|it, now, new_producer_id| {
+                    it.init(now, waiter, request, new_producer_id, out)
+                });
             }
             "add" => {
-                let places: Vec<Place> = rest[2].split(',').map(place).collect();
-                let joining = Joining { producer: producer(rest[1]), version, connected };
-                self.transaction.add(self.now(), asker, joining, &places, out);
+                let partitions: Vec<NamedPartition> =
+                    rest[2].split(',').map(parse_partition).collect();
+                let params =
+                    AddPartitionsParams { producer: producer(rest[1]), version, connected };
+                self.transaction.add(self.now(), waiter, params, &partitions, out);
             }
             "verify" => {
-                let told = self.transaction.verify(producer(name), &[place(rest[1])]);
-                self.say(&format!("{told:?}"));
+                let result = self.transaction.verify(producer(name), &[parse_partition(rest[1])]);
+                self.emit(&format!("{result:?}"));
             }
             "end" => {
                 let committed = rest[2] == "commit";
-                let request = End { producer: producer(rest[1]), committed, version, connected };
-                self.with_id(|it, now, fresh| it.end(now, asker, request, fresh, out));
+                let request =
+                    EndTxnParams { producer: producer(rest[1]), committed, version, connected };
+                self.with_id(|it, now, new_producer_id| {
+                    it.end(now, waiter, request, new_producer_id, out)
+                });
             }
             "written" => {
                 if let Some(value) = self.values.1.take() {
                     self.values.0 = Some(value);
                 }
-                self.transaction.written(self.now(), Ok(()), out);
+                self.transaction.on_write_complete(self.now(), Ok(()), out);
             }
             "unwritten" => {
                 self.values.1 = None;
                 let outcome = Err(ErrorCode::CoordinatorNotAvailable);
-                self.transaction.written(self.now(), outcome, out);
+                self.transaction.on_write_complete(self.now(), outcome, out);
             }
-            "marked" => self.transaction.marked(self.now(), &[place(name)], out),
+            "marked" => {
+                self.transaction.on_markers_written(self.now(), &[parse_partition(name)], out)
+            }
             "wait" => {
                 let seconds: i64 = name.parse().expect("a number of seconds");
                 self.now_ms += seconds * 1_000;
-                self.with_id(|it, now, fresh| it.tick(now, fresh, out).map(drop));
+                self.with_id(|it, now, new_producer_id| {
+                    it.tick(now, new_producer_id, out).map(drop)
+                });
             }
             "restart" => {
                 let value = self.values.0.as_ref().expect("something was written");
                 let value = TransactionLogValue::read(value).expect("our own record");
-                let facts = Facts::of(&value).expect("a known state");
-                self.transaction = Transaction::restore(facts);
+                let metadata = TransactionMetadata::of(&value).expect("a known state");
+                self.transaction = Transaction::restore(metadata);
                 self.transaction.resume(self.now(), out);
             }
             "stands" => {
-                let Producer { id, epoch } = producer(name);
-                let (state, timeout_ms) = (State::CompleteCommit, 10_000);
-                let facts =
-                    Facts { state, producer: id, epoch, timeout_ms, version, ..Facts::default() };
-                self.transaction = Transaction::restore(facts);
+                let ProducerIdAndEpoch { id, epoch } = producer(name);
+                let (state, timeout_ms) = (TxnState::CompleteCommit, 10_000);
+                let metadata = TransactionMetadata {
+                    state,
+                    producer: id,
+                    epoch,
+                    timeout_ms,
+                    version,
+                    ..TransactionMetadata::default()
+                };
+                self.transaction = Transaction::restore(metadata);
             }
-            other => self.say(&format!("no such command: {other}")),
+            other => self.emit(&format!("no such command: {other}")),
         }
-        self.tell(actions);
-        let facts = self.transaction.facts();
-        let places: Vec<String> =
-            facts.places.iter().map(|(topic, index)| format!("{topic}{index}")).collect();
-        let (state, id, epoch) = (facts.state.name(), facts.producer, facts.epoch);
-        self.say(&format!("{state} {id}/{epoch} [{}]", places.join(" ")));
+        self.report(actions);
+        let metadata = self.transaction.metadata();
+        let partitions: Vec<String> =
+            metadata.partitions.iter().map(|(topic, index)| format!("{topic}{index}")).collect();
+        let (state, id, epoch) = (metadata.state.name(), metadata.producer, metadata.epoch);
+        self.emit(&format!("{state} {id}/{epoch} [{}]", partitions.join(" ")));
     }
 
-    fn tell(&mut self, actions: Vec<Action>) {
+    fn report(&mut self, actions: Vec<Action>) {
         for action in actions {
             let line = match action {
-                Action::Tell(asker, answer) => {
-                    let who = self.askers.get_mut(&asker).map(std::mem::take);
-                    let who = who.filter(|who| !who.is_empty());
-                    format!("{}: {}", who.as_deref().unwrap_or("DUPLICATE RESPONSE"), said(&answer))
+                Action::Respond(waiter, response) => {
+                    let client = self.waiters.get_mut(&waiter).map(std::mem::take);
+                    let client = client.filter(|client| !client.is_empty());
+                    format!(
+                        "{}: {}",
+                        client.as_deref().unwrap_or("DUPLICATE RESPONSE"),
+                        format_response(&response)
+                    )
                 }
                 Action::Write(value) => {
                     let read = TransactionLogValue::read(&value).expect("our own record");
-                    let facts = Facts::of(&read).expect("a known state");
-                    let next = if facts.next < 0 {
+                    let metadata = TransactionMetadata::of(&read).expect("a known state");
+                    let next = if metadata.next_producer_id < 0 {
                         String::new()
                     } else {
-                        format!(" then {}", facts.next)
+                        format!(" then {}", metadata.next_producer_id)
                     };
                     self.values.1 = Some(value);
-                    format!("write {} {}/{}{next}", facts.state.name(), facts.producer, facts.epoch)
+                    format!(
+                        "write {} {}/{}{next}",
+                        metadata.state.name(),
+                        metadata.producer,
+                        metadata.epoch
+                    )
                 }
-                Action::Mark(marks) => {
-                    let verdict = if marks.committed { "commit" } else { "abort" };
-                    let Producer { id, epoch } = marks.producer;
-                    format!("mark {verdict} {id}/{epoch} in {} partitions", marks.places.len())
+                Action::WriteMarkers(txn_markers) => {
+                    let outcome = if txn_markers.committed { "commit" } else { "abort" };
+                    let ProducerIdAndEpoch { id, epoch } = txn_markers.producer;
+                    format!(
+                        "mark {outcome} {id}/{epoch} in {} partitions",
+                        txn_markers.partitions.len()
+                    )
                 }
             };
-            self.say(&line);
+            self.emit(&line);
         }
     }
 
-    fn say(&mut self, line: &str) {
+    fn emit(&mut self, line: &str) {
         writeln!(self.out, "{line}").expect("writing to a String cannot fail");
     }
 }
 
 scenarios! {
-    Stage::new();
-    an_epoch_for_each_transaction
-    one_epoch_for_all_transactions
-    an_end_that_comes_by_an_old_connection
-    a_second_producer_fences_the_first
-    a_transaction_takes_too_long
-    a_start_finishes_what_was_decided
-    the_disk_refuses
-    epochs_run_out
+    ScenarioRunner::new();
+    v2_bumps_epoch_per_transaction
+    v1_keeps_epoch_across_transactions
+    end_txn_on_stale_connection
+    new_producer_fences_previous
+    transaction_timeout
+    restart_completes_prepared_transaction
+    write_failures
+    epoch_exhaustion
     version_1_recovers_after_an_abort
 }
 
 /// Builds a transactional ID in `state`, with producer ID 7 and epoch 5.
-fn standing(state: State) -> Transaction {
-    let facts = Facts { state, producer: 7, epoch: 5, timeout_ms: 60_000, ..Facts::default() };
-    Transaction::restore(facts)
+fn transaction_in(state: TxnState) -> Transaction {
+    let metadata = TransactionMetadata {
+        state,
+        producer: 7,
+        epoch: 5,
+        timeout_ms: 60_000,
+        ..TransactionMetadata::default()
+    };
+    Transaction::restore(metadata)
 }
 
 /// Sends EndTxn, and returns the response's error code and whether the epoch was bumped.
-fn ended(state: State, epoch: i16, committed: bool, version: i16) -> (ErrorCode, bool) {
-    let mut transaction = standing(state);
+fn end_txn(state: TxnState, epoch: i16, committed: bool, version: i16) -> (ErrorCode, bool) {
+    let mut transaction = transaction_in(state);
     let (mut out, now) = (Vec::new(), Now { at: Nanos::ZERO, wall_ms: 1 });
-    let producer = Producer { id: 7, epoch };
-    let request = End { producer, committed, version, connected: Nanos::ZERO };
+    let producer = ProducerIdAndEpoch { id: 7, epoch };
+    let request = EndTxnParams { producer, committed, version, connected: Nanos::ZERO };
     assert_eq!(transaction.end(now, 0, request, None, &mut out), Ok(()));
     let begun = matches!(out.first(), Some(Action::Write(_)));
     if begun {
         out.clear();
-        transaction.written(now, Ok(()), &mut out);
+        transaction.on_write_complete(now, Ok(()), &mut out);
     }
-    let Some(Action::Tell(0, answer)) = out.first() else { panic!("no response: {out:?}") };
-    let rises = transaction.facts().epoch == 6;
-    assert_eq!(rises, begun && version >= 2, "{state:?} {epoch} {committed}");
-    (answer.err().unwrap_or(ErrorCode::None), rises)
+    let Some(Action::Respond(0, response)) = out.first() else { panic!("no response: {out:?}") };
+    let epoch_bumped = transaction.metadata().epoch == 6;
+    assert_eq!(epoch_bumped, begun && version >= 2, "{state:?} {epoch} {committed}");
+    (response.err().unwrap_or(ErrorCode::None), epoch_bumped)
 }
 
 #[test]
-fn transactions_end_as_in_kafkas_table() {
+fn end_txn_matches_kafkas_state_table() {
     use ErrorCode::ProducerFenced as Fenced;
     use ErrorCode::{ConcurrentTransactions as Wait, InvalidTxnState as Wrong, None as Fine};
-    use State::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
+    use TxnState::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
     // KIP-890. Columns: abort with the previous and the current epoch, then commit with the
     // previous and the current epoch.
     for (state, expected) in [
@@ -237,9 +274,9 @@ fn transactions_end_as_in_kafkas_table() {
         (PrepareAbort, [(Wait, false), (Wait, false), (Wrong, false), (Wait, false)]),
     ] {
         let requests = [(4, false), (5, false), (4, true), (5, true)];
-        let told = requests.map(|(epoch, committed)| ended(state, epoch, committed, 2));
-        assert_eq!(told, expected, "{state:?}");
-        assert_eq!(ended(state, 3, true, 2).0, Fenced, "{state:?}, stale epoch");
+        let result = requests.map(|(epoch, committed)| end_txn(state, epoch, committed, 2));
+        assert_eq!(result, expected, "{state:?}");
+        assert_eq!(end_txn(state, 3, true, 2).0, Fenced, "{state:?}, stale epoch");
     }
     // Before KIP-890: the results of abort and commit. Any other epoch is fenced.
     for (state, abort, commit) in [
@@ -250,8 +287,8 @@ fn transactions_end_as_in_kafkas_table() {
         (CompleteCommit, Wrong, Fine),
         (CompleteAbort, Fine, Wrong),
     ] {
-        assert_eq!(ended(state, 5, false, 0).0, abort, "{state:?}");
-        assert_eq!(ended(state, 5, true, 0).0, commit, "{state:?}");
-        assert_eq!(ended(state, 4, true, 0).0, Fenced, "{state:?}");
+        assert_eq!(end_txn(state, 5, false, 0).0, abort, "{state:?}");
+        assert_eq!(end_txn(state, 5, true, 0).0, commit, "{state:?}");
+        assert_eq!(end_txn(state, 4, true, 0).0, Fenced, "{state:?}");
     }
 }

@@ -31,18 +31,19 @@ fn config(ratio: f64, lag_min_ms: i64, lag_max_ms: i64) -> LogConfig {
 fn all_but_the_active_segment_can_be_compacted() {
     let state = log(&[100, 200, 300, 400]);
     let found = assess(&state, 40, &config(0.5, 0, i64::MAX), NOW).unwrap();
-    let expected = Backlog { from: 0, until: 30, clean_bytes: 0, dirty_bytes: 600, overdue: false };
+    let expected =
+        CompactionBacklog { from: 0, until: 30, clean_bytes: 0, dirty_bytes: 600, overdue: false };
     assert_eq!(found, expected);
     assert_eq!(assess(&state, 40, &LogConfig::default(), NOW), None);
     assert_eq!(assess(&log(&[100]), 40, &config(0.5, 0, i64::MAX), NOW), None);
 }
 
 #[test]
-fn what_is_clean_young_or_not_durable_waits() {
+fn clean_recent_and_non_durable_segments_are_skipped() {
     // cleaned │ durable │ min lag │ max lag │ now │ until, clean, dirty, overdue
-    type Found = Option<(i64, u64, u64, bool)>;
+    type Expected = Option<(i64, u64, u64, bool)>;
     let forever = i64::MAX;
-    let cases: [(i64, i64, i64, i64, i64, Found); 11] = [
+    let cases: [(i64, i64, i64, i64, i64, Expected); 11] = [
         (10, 40, 0, forever, NOW, Some((30, 100, 500, false))),
         (30, 40, 0, forever, NOW, None),
         // Compacted up to the middle of a segment.
@@ -67,8 +68,8 @@ fn what_is_clean_young_or_not_durable_waits() {
 }
 
 #[test]
-fn a_pass_is_due_when_the_ratio_is_passed_or_time_is_up() {
-    let backlog = |clean_bytes, dirty_bytes, overdue| Backlog {
+fn pass_is_due_above_dirty_ratio_or_after_max_lag() {
+    let backlog = |clean_bytes, dirty_bytes, overdue| CompactionBacklog {
         from: 0,
         until: 1,
         clean_bytes,
@@ -95,7 +96,7 @@ fn a_pass_is_due_when_the_ratio_is_passed_or_time_is_up() {
 }
 
 #[test]
-fn damage_is_not_written_anew() {
+fn range_with_quarantined_offsets_is_not_compacted() {
     let mut state = log(&[100, 200, 300, 400]);
     state.quarantine(12..14);
     assert_eq!(assess(&state, 40, &config(0.5, 0, i64::MAX), NOW), None);
@@ -105,7 +106,7 @@ fn damage_is_not_written_anew() {
 }
 
 #[test]
-fn neighbours_are_joined_up_to_the_size_of_a_segment() {
+fn adjacent_segments_are_grouped_up_to_segment_size() {
     let lengths = |lengths: &[u32], most| -> Vec<Vec<u32>> {
         let segments = log(lengths).segments.into_iter().collect();
         let groups = groups(segments, most);

@@ -8,18 +8,18 @@ const FILE: u64 = 16 * 4096;
 /// Builds a ring scan with one block per group.
 struct Ring {
     scan: RingScan,
-    next: Anchor,
+    next: ChainLink,
     incarnation: u32,
 }
 
 impl Ring {
     fn new() -> Self {
-        let next = Anchor { position: 0, sequence: 1, prev_hash: 0 };
+        let next = ChainLink { position: 0, sequence: 1, prev_hash: 0 };
         Self { scan: RingScan::default(), next, incarnation: 1 }
     }
 
     /// Appends a group whose `durable_upto` is `durable`.
-    fn push(&mut self, durable: u64) -> Found {
+    fn push(&mut self, durable: u64) -> ScannedGroup {
         let position = self.next.position;
         let header = GroupHeader {
             position,
@@ -34,56 +34,56 @@ impl Ring {
             wall_ms: 0,
             hash: (position + 1) * 1000 + u64::from(self.incarnation),
         };
-        let found = Found { header, slot: header.slot, at: (position % FILE) as u32 };
-        self.scan.groups.push(found);
-        self.next = Anchor {
+        let group = ScannedGroup { header, slot: header.slot, at: (position % FILE) as u32 };
+        self.scan.groups.push(group);
+        self.next = ChainLink {
             position: header.end(),
             sequence: header.sequence + 1,
             prev_hash: header.hash,
         };
-        found
+        group
     }
 
     fn lose(&mut self, sequence: u64) {
-        self.scan.groups.retain(|found| found.header.sequence != sequence);
+        self.scan.groups.retain(|group| group.header.sequence != sequence);
     }
 
     fn decide(&self) -> Chain {
-        let start = Start {
-            anchor: Anchor { position: 0, sequence: 1, prev_hash: 0 },
+        let start = ChainStart {
+            anchor: ChainLink { position: 0, sequence: 1, prev_hash: 0 },
             durable: 0,
             file_bytes: FILE,
             incarnation: 0,
         };
-        decide(&start, &self.scan, &BTreeSet::new())
+        build_chain(&start, &self.scan, &BTreeSet::new())
     }
 
     fn sequences(&self) -> Vec<u64> {
-        self.decide().groups.iter().map(|found| found.header.sequence).collect()
+        self.decide().groups.iter().map(|group| group.header.sequence).collect()
     }
 }
 
 #[test]
-fn an_empty_ring_ends_where_it_starts() {
+fn empty_ring_ends_at_its_start() {
     let chain = Ring::new().decide();
-    assert_eq!((chain.groups.len(), chain.ending), (0, Ending::Clean));
-    assert_eq!(chain.end, Anchor { position: 0, sequence: 1, prev_hash: 0 });
+    assert_eq!((chain.groups.len(), chain.ending), (0, ChainEnding::Clean));
+    assert_eq!(chain.end, ChainLink { position: 0, sequence: 1, prev_hash: 0 });
 }
 
 #[test]
-fn groups_in_a_row_all_count_and_cross_generations() {
+fn consecutive_groups_are_chained_across_generations() {
     let mut ring = Ring::new();
     for n in 0..40 {
         ring.push(n * 4096);
     }
     let chain = ring.decide();
-    assert_eq!((chain.groups.len(), chain.ending), (40, Ending::Clean));
+    assert_eq!((chain.groups.len(), chain.ending), (40, ChainEnding::Clean));
     assert_eq!(chain.end, ring.next);
     assert_eq!(chain.durable, 39 * 4096);
 }
 
 #[test]
-fn a_group_may_leave_the_rest_of_a_generation_unused() {
+fn group_may_skip_rest_of_generation() {
     let mut ring = Ring::new();
     ring.push(0);
     ring.next.position = FILE;
@@ -96,7 +96,7 @@ fn a_group_may_leave_the_rest_of_a_generation_unused() {
 }
 
 #[test]
-fn a_hole_above_the_durable_mark_is_a_torn_tail() {
+fn hole_above_durable_position_is_torn_tail() {
     // Three groups were in flight. The first was lost and the other two were written.
     let mut ring = Ring::new();
     for durable in [0, 4096, 4096 * 2, 4096 * 2, 4096 * 2] {
@@ -105,12 +105,12 @@ fn a_hole_above_the_durable_mark_is_a_torn_tail() {
     ring.lose(3);
     let chain = ring.decide();
     assert_eq!(chain.groups.len(), 2);
-    assert_eq!((chain.ending, chain.void), (Ending::Torn, 2));
+    assert_eq!((chain.ending, chain.discarded), (ChainEnding::Torn, 2));
     assert!(chain.gaps.is_empty());
 }
 
 #[test]
-fn a_hole_below_the_durable_mark_is_corruption_and_the_rest_is_kept() {
+fn hole_below_durable_position_is_corruption_and_later_groups_are_kept() {
     let mut ring = Ring::new();
     for n in 0..6 {
         ring.push(n * 4096);
@@ -118,31 +118,31 @@ fn a_hole_below_the_durable_mark_is_corruption_and_the_rest_is_kept() {
     ring.lose(3);
     let chain = ring.decide();
     assert_eq!(ring.sequences(), [1, 2, 4, 5, 6]);
-    assert_eq!(chain.ending, Ending::Clean);
+    assert_eq!(chain.ending, ChainEnding::Clean);
     let gap =
-        Gap { after: 2, from: 2 * 4096, to: 3 * 4096, groups: Some(1), cause: Cause::Damaged };
+        Gap { after: 2, from: 2 * 4096, to: 3 * 4096, groups: Some(1), cause: GapCause::Damaged };
     assert_eq!(chain.gaps, [gap]);
 }
 
 #[test]
-fn lost_groups_at_the_end_are_reported_when_the_superblock_knew_them() {
+fn lost_groups_below_superblock_durable_position_are_reported() {
     let mut ring = Ring::new();
     ring.push(0);
     ring.push(4096);
     ring.lose(2);
-    let start = Start {
-        anchor: Anchor { position: 0, sequence: 1, prev_hash: 0 },
+    let start = ChainStart {
+        anchor: ChainLink { position: 0, sequence: 1, prev_hash: 0 },
         durable: 2 * 4096,
         file_bytes: FILE,
         incarnation: 1,
     };
-    let chain = decide(&start, &ring.scan, &BTreeSet::new());
-    assert_eq!(chain.ending, Ending::Lost);
+    let chain = build_chain(&start, &ring.scan, &BTreeSet::new());
+    assert_eq!(chain.ending, ChainEnding::Lost);
     assert_eq!((chain.gaps[0].from, chain.gaps[0].to), (4096, 2 * 4096));
 }
 
 #[test]
-fn an_abandoned_tail_is_void_after_the_next_incarnation() {
+fn abandoned_tail_is_discarded_after_next_incarnation() {
     let mut ring = Ring::new();
     ring.push(0);
     let fork = ring.next;
@@ -150,7 +150,7 @@ fn an_abandoned_tail_is_void_after_the_next_incarnation() {
     ring.push(4096);
     ring.push(4096);
     // Group 2 is torn; 3 and 4 are intact. The broker restarts and writes at the fork.
-    ring.scan.groups.retain(|found| found.header.sequence != 2);
+    ring.scan.groups.retain(|group| group.header.sequence != 2);
     (ring.next, ring.incarnation) = (fork, 2);
     ring.push(4096);
     let chain = ring.decide();
@@ -165,18 +165,18 @@ fn an_abandoned_tail_is_void_after_the_next_incarnation() {
 }
 
 #[test]
-fn after_a_lost_opening_group_the_abandoned_tail_stays_void() {
+fn abandoned_tail_stays_discarded_when_opening_group_is_lost() {
     let mut ring = Ring::new();
     ring.push(0);
     let fork = ring.next;
     ring.push(4096);
     let abandoned = ring.push(4096);
-    ring.scan.groups.retain(|found| found.header.sequence != 2);
+    ring.scan.groups.retain(|group| group.header.sequence != 2);
     (ring.next, ring.incarnation) = (fork, 2);
     let opened = ring.push(4096);
     ring.push(2 * 4096);
     ring.push(3 * 4096);
-    ring.scan.groups.retain(|found| found.header != opened.header);
+    ring.scan.groups.retain(|group| group.header != opened.header);
     let chain = ring.decide();
     assert!(!chain.groups.contains(&abandoned));
     assert_eq!(ring.sequences(), [1, 3, 4]);
@@ -184,23 +184,23 @@ fn after_a_lost_opening_group_the_abandoned_tail_stays_void() {
 }
 
 #[test]
-fn a_group_with_a_broken_extent_above_the_mark_ends_the_chain() {
+fn corrupt_extent_above_durable_position_ends_chain() {
     let mut ring = Ring::new();
     ring.push(0);
     ring.push(4096);
     ring.push(4096);
-    let start = Start {
-        anchor: Anchor { position: 0, sequence: 1, prev_hash: 0 },
+    let start = ChainStart {
+        anchor: ChainLink { position: 0, sequence: 1, prev_hash: 0 },
         durable: 0,
         file_bytes: FILE,
         incarnation: 0,
     };
-    let chain = decide(&start, &ring.scan, &BTreeSet::from([2]));
-    assert_eq!((chain.groups.len(), chain.ending), (1, Ending::Torn));
+    let chain = build_chain(&start, &ring.scan, &BTreeSet::from([2]));
+    assert_eq!((chain.groups.len(), chain.ending), (1, ChainEnding::Torn));
 }
 
 #[test]
-fn a_link_that_does_not_fit_below_the_mark_is_a_discontinuity() {
+fn broken_link_below_durable_position_is_discontinuity() {
     let mut ring = Ring::new();
     ring.push(0);
     ring.next.prev_hash ^= 1;
@@ -208,21 +208,24 @@ fn a_link_that_does_not_fit_below_the_mark_is_a_discontinuity() {
     ring.push(2 * 4096);
     let chain = ring.decide();
     assert_eq!(chain.gaps.len(), 1);
-    assert_eq!(chain.gaps[0].cause, Cause::Discontinuous);
+    assert_eq!(chain.gaps[0].cause, GapCause::Discontinuous);
     assert_eq!(chain.groups.len(), 3);
 }
 
 #[test]
-fn of_two_groups_that_continue_the_chain_the_newer_incarnation_counts() {
+fn newer_incarnation_wins_when_two_groups_continue_chain() {
     // The extents of group 3 were corrupt, so the next incarnation continued in the next
     // generation.
     let mut ring = Ring::new();
     for durable in [0, 4096, 4096 * 2] {
         ring.push(durable);
     }
-    let void = ring.scan.groups[2];
-    ring.next =
-        Anchor { position: FILE, sequence: void.header.sequence, prev_hash: void.header.prev_hash };
+    let discarded = ring.scan.groups[2];
+    ring.next = ChainLink {
+        position: FILE,
+        sequence: discarded.header.sequence,
+        prev_hash: discarded.header.prev_hash,
+    };
     ring.incarnation = 2;
     for durable in [4096 * 2, FILE + 4096] {
         ring.push(durable);

@@ -7,9 +7,9 @@ use super::*;
 fn entries<'a>(bytes: &'a [u8], headers: &'a [u8]) -> Vec<Entry<'a>> {
     let run = Run { log: 3, segment: 100, first: 120, next: 130 };
     vec![
-        Entry::Bytes { run, position: 4096, kind: Carriage::Whole, bytes },
-        Entry::Bytes { run, position: 77, kind: Carriage::Continues, bytes: &[] },
-        Entry::Bytes { run, position: 8192, kind: Carriage::Repeated, bytes },
+        Entry::Bytes { run, position: 4096, kind: BytesKind::Whole, bytes },
+        Entry::Bytes { run, position: 77, kind: BytesKind::Continues, bytes: &[] },
+        Entry::Bytes { run, position: 8192, kind: BytesKind::Repeated, bytes },
         Entry::Extent { run, write_start: 4096, start: 5000, end: 8192, crc: 9, headers },
         Entry::Create { log: 1, topic: [9; 16], partition: 12, epoch: 4, first: 55 },
         Entry::Delete { log: 1, stray: true },
@@ -31,7 +31,7 @@ fn entries<'a>(bytes: &'a [u8], headers: &'a [u8]) -> Vec<Entry<'a>> {
 }
 
 #[test]
-fn every_entry_is_read_as_written() {
+fn every_entry_kind_round_trips() {
     let (bytes, headers) = (vec![1; 300], vec![2; HEADER_BYTES * 3]);
     let written = entries(&bytes, &headers);
     let mut out = Vec::new();
@@ -43,7 +43,7 @@ fn every_entry_is_read_as_written() {
 }
 
 #[test]
-fn an_unknown_kind_ends_the_reading() {
+fn unknown_entry_kind_stops_decoding() {
     let out = [99, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0];
     let read: Vec<_> = Entries::new(&out).collect();
     assert_eq!(read, [Err(EntryError::UnknownKind(99))]);

@@ -24,7 +24,7 @@ fn sealed(position: u64, payload: &[u8]) -> (GroupHeader, Vec<u8>) {
 }
 
 #[test]
-fn what_is_sealed_is_found() {
+fn sealed_group_round_trips() {
     for size in [0, 1, 3967, 3968, 3969, 20_000] {
         let (header, group) = sealed(40_960, &vec![0xab; size]);
         assert_eq!(GroupHeader::parse(&[5; 16], &group), Ok(header), "{size}");
@@ -33,7 +33,7 @@ fn what_is_sealed_is_found() {
 }
 
 #[test]
-fn a_flipped_bit_anywhere_is_seen() {
+fn any_flipped_bit_is_detected() {
     let (_, group) = sealed(4096, &[0xab; 5000]);
     for at in 0..GROUP_HEADER_BYTES + 5000 {
         let mut damaged = group.clone();
@@ -43,18 +43,18 @@ fn a_flipped_bit_anywhere_is_seen() {
 }
 
 #[test]
-fn a_zero_checksum_in_a_header_is_damage_not_the_end() {
+fn zero_checksum_is_damage_not_end_of_journal() {
     // Only an all-zero header marks the end. A header with just a zero checksum is a damaged group.
     let (_, mut group) = sealed(4096, &[1; 100]);
     group[8..16].fill(0);
-    assert_eq!(GroupHeader::parse(&[5; 16], &group), Err(NoGroup::Damaged));
-    assert_eq!(GroupHeader::parse(&[5; 16], &[0; 4096]), Err(NoGroup::Zero));
+    assert_eq!(GroupHeader::parse(&[5; 16], &group), Err(GroupParseError::Damaged));
+    assert_eq!(GroupHeader::parse(&[5; 16], &[0; 4096]), Err(GroupParseError::Zero));
 }
 
 #[test]
-fn other_journals_and_truncated_files_hold_no_group() {
+fn foreign_or_truncated_group_is_rejected() {
     let (_, group) = sealed(4096, &[1; 9000]);
-    assert_eq!(GroupHeader::parse(&[6; 16], &group), Err(NoGroup::Other));
-    assert_eq!(GroupHeader::parse(&[5; 16], &group[..4096]), Err(NoGroup::Damaged));
-    assert_eq!(GroupHeader::parse(&[5; 16], &group[..60]), Err(NoGroup::Other));
+    assert_eq!(GroupHeader::parse(&[6; 16], &group), Err(GroupParseError::Other));
+    assert_eq!(GroupHeader::parse(&[5; 16], &group[..4096]), Err(GroupParseError::Damaged));
+    assert_eq!(GroupHeader::parse(&[5; 16], &group[..60]), Err(GroupParseError::Other));
 }

@@ -25,7 +25,7 @@ fn put(file: &mut [u8], at: usize, position: u64, slot: u32) {
 }
 
 #[test]
-fn every_block_is_looked_at() {
+fn scan_finds_valid_misplaced_and_damaged_groups() {
     let mut file = vec![0u8; 16 * 4096];
     put(&mut file, 4096, 16 * 4096 + 4096, 2);
     put(&mut file, 5 * 4096, 5 * 4096, 2);

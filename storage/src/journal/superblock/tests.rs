@@ -10,7 +10,7 @@ fn block(sequence: u64) -> Superblock {
         parent_crc: 5,
         file_bytes: 1 << 23,
         checkpoint: 4,
-        replay: Anchor { position: 4096, sequence: 9, prev_hash: 77 },
+        replay: ChainLink { position: 4096, sequence: 9, prev_hash: 77 },
         durable: 8192,
         incarnation: 3,
         directory: [8; 16],
@@ -32,26 +32,26 @@ fn the_newest_intact_copy_is_chosen() {
     assert_eq!(Superblock::choose(&file), Ok((old, 2)));
     file[8192 + 50] ^= 1;
     file[12288 + 50] ^= 1;
-    assert_eq!(Superblock::choose(&file), Err(BadPage::Damaged));
-    assert_eq!(Superblock::choose(&file[..100]), Err(BadPage::Damaged));
+    assert_eq!(Superblock::choose(&file), Err(PageError::Damaged));
+    assert_eq!(Superblock::choose(&file[..100]), Err(PageError::Damaged));
 }
 
 #[test]
-fn another_version_is_no_damage() {
+fn other_version_is_not_reported_as_damage() {
     for version in [1u32, 3] {
         let mut page = block(1).encode();
         page[8..12].copy_from_slice(&version.to_le_bytes());
         page[12..16].fill(0);
-        sign(&mut page);
-        assert_eq!(Superblock::choose(&page), Err(BadPage::Version(version)));
+        write_checksum(&mut page);
+        assert_eq!(Superblock::choose(&page), Err(PageError::Version(version)));
     }
 }
 
 #[test]
-fn a_ring_file_size_that_cannot_be_is_damage() {
+fn invalid_ring_file_size_is_damage() {
     for size in [0, 4096, 3 << 20, 1 << 40] {
         let mut odd = Superblock { file_bytes: size, ..block(1) };
         let page = odd.encode();
-        assert_eq!(Superblock::decode(&page), Err(BadPage::Damaged), "{size}");
+        assert_eq!(Superblock::decode(&page), Err(PageError::Damaged), "{size}");
     }
 }

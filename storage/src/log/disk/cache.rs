@@ -8,7 +8,7 @@ use protocol::batch::HEADER_BYTES;
 use runtime::ReadBlock;
 use runtime::sync::Notify;
 
-use crate::log::read::Source;
+use crate::log::read::BatchSource;
 use crate::segment::index::{IndexEntry, IndexPage};
 
 /// Consecutive regions of a segment, read and verified.
@@ -25,7 +25,7 @@ pub(crate) struct Regions {
     pub(crate) block: ReadBlock,
 }
 
-impl Source for Regions {
+impl BatchSource for Regions {
     fn entries(&self) -> usize {
         self.entries.len()
     }
@@ -46,53 +46,53 @@ pub(crate) struct ReadCache {
     /// Recent disk readers, as (log id, next offset), to detect sequential reads.
     readers: RefCell<VecDeque<(u32, i64)>>,
     /// Read-aheads in flight.
-    coming: RefCell<Vec<Coming>>,
+    prefetches: RefCell<Vec<Prefetch>>,
 }
 
 /// A read-ahead in flight.
-struct Coming {
+struct Prefetch {
     log: u32,
     from: i64,
-    here: Rc<Notify>,
+    done: Rc<Notify>,
 }
 
 /// Maximum cached reads. Enough for one per lagging reader, as long as there are few.
-const REGIONS_KEPT: usize = 16;
+const CACHED_REGIONS_MAX: usize = 16;
 /// Maximum number of readers tracked for read-ahead.
-const READERS_KEPT: usize = 64;
+const TRACKED_READERS_MAX: usize = 64;
 /// Maximum concurrent read-aheads. Limited so that new ones do not evict those that were not
 /// consumed yet.
-const COMING_MAX: usize = REGIONS_KEPT / 2;
+const PREFETCHES_MAX: usize = CACHED_REGIONS_MAX / 2;
 /// Maximum number of cached index pages.
-const PAGES_KEPT: usize = 256;
+const CACHED_PAGES_MAX: usize = 256;
 
 impl ReadCache {
     pub(super) fn regions(&self, log: u32, base: i64, from: i64) -> Option<Rc<Regions>> {
-        let mut kept = self.regions.borrow_mut();
-        let at = kept.iter().position(|it| {
+        let mut cache = self.regions.borrow_mut();
+        let at = cache.iter().position(|it| {
             let first = it.entries.first().map_or(0, |entry| i64::from(entry.relative));
             it.log == log && it.base == base && (base + first..it.end_offset).contains(&from)
         })?;
-        let found = kept.remove(at)?;
-        kept.push_back(found.clone());
+        let found = cache.remove(at)?;
+        cache.push_back(found.clone());
         Some(found)
     }
 
-    pub(super) fn keep_regions(&self, regions: &Rc<Regions>) {
-        let mut kept = self.regions.borrow_mut();
-        kept.push_back(regions.clone());
-        if kept.len() > REGIONS_KEPT {
-            kept.pop_front();
+    pub(super) fn insert_regions(&self, regions: &Rc<Regions>) {
+        let mut cache = self.regions.borrow_mut();
+        cache.push_back(regions.clone());
+        if cache.len() > CACHED_REGIONS_MAX {
+            cache.pop_front();
         }
     }
 
     /// Records a read of `log` from `from` to `next`. Returns whether it continues an earlier read.
-    pub(super) fn goes_on(&self, log: u32, from: i64, next: i64) -> bool {
+    pub(super) fn record_read(&self, log: u32, from: i64, next: i64) -> bool {
         let mut readers = self.readers.borrow_mut();
         let known = readers.iter().rposition(|it| *it == (log, from));
         if let Some(at) = known {
             readers.remove(at);
-        } else if readers.len() >= READERS_KEPT {
+        } else if readers.len() >= TRACKED_READERS_MAX {
             readers.pop_front();
         }
         readers.push_back((log, next));
@@ -101,52 +101,52 @@ impl ReadCache {
 
     /// Registers a read-ahead of `log` at `from`, if one is allowed. If it returns true,
     /// [`Self::finish_prefetch`] must follow.
-    pub(super) fn comes(&self, log: u32, from: i64) -> bool {
-        let mut coming = self.coming.borrow_mut();
-        if coming.len() >= COMING_MAX || coming.iter().any(|it| it.log == log) {
+    pub(super) fn start_prefetch(&self, log: u32, from: i64) -> bool {
+        let mut prefetches = self.prefetches.borrow_mut();
+        if prefetches.len() >= PREFETCHES_MAX || prefetches.iter().any(|it| it.log == log) {
             return false;
         }
-        coming.push(Coming { log, from, here: Rc::new(Notify::new()) });
+        prefetches.push(Prefetch { log, from, done: Rc::new(Notify::new()) });
         true
     }
 
     /// Marks the read-ahead of `log` as finished, successfully or not, and wakes its waiters.
-    pub(super) fn is_here(&self, log: u32) {
-        let mut coming = self.coming.borrow_mut();
-        if let Some(at) = coming.iter().position(|it| it.log == log) {
-            coming.swap_remove(at).here.notify_all();
+    pub(super) fn finish_prefetch(&self, log: u32) {
+        let mut prefetches = self.prefetches.borrow_mut();
+        if let Some(at) = prefetches.iter().position(|it| it.log == log) {
+            prefetches.swap_remove(at).done.notify_all();
         }
     }
 
     /// Waits for a read-ahead of `log` at `from`. Returns whether there was one.
-    pub(super) async fn await_coming(&self, log: u32, from: i64) -> bool {
-        let here = {
-            let coming = self.coming.borrow();
-            let found = coming.iter().find(|it| it.log == log && it.from == from);
-            found.map(|it| Rc::clone(&it.here))
+    pub(super) async fn wait_for_prefetch(&self, log: u32, from: i64) -> bool {
+        let done = {
+            let prefetches = self.prefetches.borrow();
+            let found = prefetches.iter().find(|it| it.log == log && it.from == from);
+            found.map(|it| Rc::clone(&it.done))
         };
-        let Some(here) = here else { return false };
-        here.notified().await;
+        let Some(done) = done else { return false };
+        done.notified().await;
         true
     }
 
     pub(super) fn page(&self, log: u32, base: i64, number: u32) -> Option<Rc<IndexPage>> {
-        let mut kept = self.pages.borrow_mut();
+        let mut cache = self.pages.borrow_mut();
         let same = |it: &(u32, Rc<IndexPage>)| {
             it.0 == log && it.1.identity.base == base && it.1.number == number
         };
         // Search from the back, because recent pages are the most likely hits.
-        let at = kept.iter().rposition(same)?;
-        let found = kept.remove(at)?;
-        kept.push_back(found.clone());
+        let at = cache.iter().rposition(same)?;
+        let found = cache.remove(at)?;
+        cache.push_back(found.clone());
         Some(found.1)
     }
 
-    pub(super) fn keep_page(&self, log: u32, page: &Rc<IndexPage>) {
-        let mut kept = self.pages.borrow_mut();
-        kept.push_back((log, page.clone()));
-        if kept.len() > PAGES_KEPT {
-            kept.pop_front();
+    pub(super) fn insert_page(&self, log: u32, page: &Rc<IndexPage>) {
+        let mut cache = self.pages.borrow_mut();
+        cache.push_back((log, page.clone()));
+        if cache.len() > CACHED_PAGES_MAX {
+            cache.pop_front();
         }
     }
 

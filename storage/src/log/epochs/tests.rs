@@ -2,16 +2,16 @@
 
 use super::*;
 
-fn epochs() -> Epochs {
-    let mut it = Epochs::default();
+fn epochs() -> LeaderEpochCache {
+    let mut it = LeaderEpochCache::default();
     for (epoch, offset) in [(2, 0), (2, 5), (4, 10), (7, 20)] {
-        it.note(epoch, offset);
+        it.assign(epoch, offset);
     }
     it
 }
 
 #[test]
-fn ends_are_the_next_epochs_starts() {
+fn epoch_ends_at_start_of_next_epoch() {
     let it = epochs();
     assert_eq!(it.pairs(), [(2, 0), (4, 10), (7, 20)]);
     assert_eq!(it.end_of(7, 33), Some((7, 33)));
@@ -20,29 +20,29 @@ fn ends_are_the_next_epochs_starts() {
     assert_eq!(it.end_of(5, 33), Some((4, 20)));
     assert_eq!(it.end_of(1, 33), Some((1, 0)));
     assert_eq!(it.end_of(8, 33), None);
-    assert_eq!(Epochs::default().end_of(0, 0), None);
+    assert_eq!(LeaderEpochCache::default().end_of(0, 0), None);
 }
 
 #[test]
-fn an_epoch_that_wrote_nothing_is_replaced() {
+fn empty_epoch_is_replaced() {
     let mut it = epochs();
-    assert!(it.note(8, 20));
+    assert!(it.assign(8, 20));
     assert_eq!(it.pairs(), [(2, 0), (4, 10), (8, 20)]);
-    assert!(!it.note(3, 40));
+    assert!(!it.assign(3, 40));
 }
 
 #[test]
-fn trimming_keeps_the_epoch_in_force() {
+fn trim_keeps_epoch_that_covers_log_start() {
     let mut it = epochs();
     it.trim(15);
     assert_eq!(it.pairs(), [(4, 15), (7, 20)]);
     it.trim(20);
     assert_eq!(it.pairs(), [(7, 20)]);
-    assert!(it.fits(20) && !epochs().fits(19));
+    assert!(it.is_consistent(20) && !epochs().is_consistent(19));
 }
 
 #[test]
-fn cutting_forgets_who_wrote_behind() {
+fn truncate_removes_later_epochs() {
     let mut it = epochs();
     assert_eq!(it.last_written(33), Some(7));
     // Epoch 7 starts at offset 20 and has no records below it.
@@ -54,14 +54,14 @@ fn cutting_forgets_who_wrote_behind() {
 }
 
 #[test]
-fn an_epoch_that_wrote_nothing_claims_no_records_of_older_ones() {
+fn empty_epoch_does_not_claim_records_of_older_epochs() {
     let mut it = epochs();
-    it.note(9, 33);
-    it.wrote(7, 34, 33);
+    it.assign(9, 33);
+    it.record_write(7, 34, 33);
     assert_eq!(
         (it.latest(), it.last_written(35), it.end_of(7, 35)),
         (Some(7), Some(7), Some((7, 35)))
     );
-    it.wrote(8, 35, 35);
+    it.record_write(8, 35, 35);
     assert_eq!(it.end_of(7, 36), Some((7, 35)));
 }

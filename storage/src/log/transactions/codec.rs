@@ -1,7 +1,7 @@
 //! Encoding of transaction state in a partition record (`docs/format.md` 4.2).
 
-use super::{Aborted, Ended, Open, Transactions};
-use crate::bytes::{Decoder, Encode, Short};
+use super::{AbortedEntry, EndedTransaction, OpenTransaction, Transactions};
+use crate::bytes::{DecodeError, Decoder, Encode};
 
 /// Appends the four lists. Writes nothing if all are empty, so that the record of a log without
 /// transactions keeps its original format.
@@ -15,7 +15,7 @@ pub(crate) fn encode(out: &mut Vec<u8>, transactions: &Transactions) {
     }
     out.put_count(transactions.unsettled.len());
     for ended in &transactions.unsettled {
-        put_open(out, ended.producer, ended.was);
+        put_open(out, ended.producer, ended.transaction);
         out.put_i64(ended.marker);
     }
     out.put_count(transactions.aborted.len());
@@ -33,7 +33,7 @@ pub(crate) fn encode(out: &mut Vec<u8>, transactions: &Transactions) {
 }
 
 /// Decodes the output of [`encode`]. Empty input means no transaction state.
-pub(crate) fn decode(fields: &mut Decoder<'_>) -> Result<Transactions, Short> {
+pub(crate) fn decode(fields: &mut Decoder<'_>) -> Result<Transactions, DecodeError> {
     let mut transactions = Transactions::default();
     if fields.is_empty() {
         return Ok(transactions);
@@ -43,11 +43,15 @@ pub(crate) fn decode(fields: &mut Decoder<'_>) -> Result<Transactions, Short> {
         transactions.begin(producer, open);
     }
     for _ in 0..fields.count(28)? {
-        let (producer, was) = take_open(fields)?;
-        transactions.unsettled.push_back(Ended { producer, was, marker: fields.i64()? });
+        let (producer, transaction) = take_open(fields)?;
+        transactions.unsettled.push_back(EndedTransaction {
+            producer,
+            transaction,
+            marker: fields.i64()?,
+        });
     }
     for _ in 0..fields.count(32)? {
-        transactions.aborted.push_back(Aborted {
+        transactions.aborted.push_back(AbortedEntry {
             producer: fields.i64()?,
             first: fields.i64()?,
             marker: fields.i64()?,
@@ -60,15 +64,15 @@ pub(crate) fn decode(fields: &mut Decoder<'_>) -> Result<Transactions, Short> {
     Ok(transactions)
 }
 
-fn put_open(out: &mut Vec<u8>, producer: i64, open: Open) {
+fn put_open(out: &mut Vec<u8>, producer: i64, open: OpenTransaction) {
     out.put_i64(producer);
     out.put_i16(open.epoch);
     out.put_u16(0);
     out.put_i64(open.first);
 }
 
-fn take_open(fields: &mut Decoder<'_>) -> Result<(i64, Open), Short> {
+fn take_open(fields: &mut Decoder<'_>) -> Result<(i64, OpenTransaction), DecodeError> {
     let (producer, epoch) = (fields.i64()?, fields.i16()?);
     fields.u16()?;
-    Ok((producer, Open { epoch, first: fields.i64()? }))
+    Ok((producer, OpenTransaction { epoch, first: fields.i64()? }))
 }

@@ -36,7 +36,7 @@ fn read(log: &[Entry], settled: usize) -> (Option<i64>, Vec<(i64, i64, i64)>) {
 
 fn apply(transactions: &mut Transactions, at: i64, entry: Entry, settled: i64) {
     match entry {
-        Entry::Record(producer) => transactions.wrote(producer, 0, at),
+        Entry::Record(producer) => transactions.record_batch(producer, 0, at),
         Entry::Marker(producer, committed) => {
             let marker = Marker { committed, coordinator_epoch: 1 };
             transactions.end(producer, at, marker, settled);
@@ -45,13 +45,13 @@ fn apply(transactions: &mut Transactions, at: i64, entry: Entry, settled: i64) {
 }
 
 #[test]
-fn it_is_what_the_log_says_also_when_that_is_cut_back() {
+fn transaction_state_matches_log_scan_across_truncations() {
     let mut seed = 1_u64;
     let mut below = |limit: usize| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (seed >> 33) as usize % limit
     };
-    let (mut cut_markers, mut seen) = (0, 0);
+    let (mut truncated_markers, mut seen) = (0, 0);
     for _ in 0..300 {
         let (mut log, mut settled) = (Vec::new(), 0);
         let mut transactions = Transactions::default();
@@ -60,7 +60,7 @@ fn it_is_what_the_log_says_also_when_that_is_cut_back() {
                 0 => settled += below(log.len() - settled + 1),
                 1 => {
                     let end = settled + below(log.len() - settled + 1);
-                    cut_markers +=
+                    truncated_markers +=
                         log[end..].iter().filter(|it| matches!(it, Entry::Marker(..))).count();
                     log.truncate(end);
                     transactions.truncate(end as i64);
@@ -92,10 +92,10 @@ fn it_is_what_the_log_says_also_when_that_is_cut_back() {
             let all = transactions.all_aborted();
             for (at, entry) in (0..).zip(&log) {
                 let Entry::Record(producer) = *entry else { continue };
-                let goes = aborted.iter().any(|&(whose, first, marker)| {
-                    whose == producer && (first..marker).contains(&at)
-                });
-                assert_eq!(all.has(producer, at), goes, "{at} of {log:?}");
+                let is_aborted = aborted
+                    .iter()
+                    .any(|&(id, first, marker)| id == producer && (first..marker).contains(&at));
+                assert_eq!(all.contains(producer, at), is_aborted, "{at} of {log:?}");
             }
 
             let mut bytes = Vec::new();
@@ -104,5 +104,8 @@ fn it_is_what_the_log_says_also_when_that_is_cut_back() {
             assert_eq!(read, Ok(transactions.clone()));
         }
     }
-    assert!(cut_markers > 1_000 && seen > 1_000, "{cut_markers} markers truncated, {seen} seen");
+    assert!(
+        truncated_markers > 1_000 && seen > 1_000,
+        "{truncated_markers} markers truncated, {seen} seen"
+    );
 }

@@ -12,14 +12,14 @@ fn batch(base: i64, size: usize) -> Vec<u8> {
 }
 
 #[test]
-fn padding_of_every_width_is_stepped_over_for_any_offset() {
+fn padding_of_any_length_is_skipped_for_any_offset() {
     for base in [1i64, 255, 256, 1 << 16, 1 << 24, 1 << 31, 1 << 32, 1 << 40, 0x0102_0304_0506_0708]
     {
         for padding in 1..=80usize {
             let mut bytes = batch(base, 4096 - padding);
             bytes.resize(4096, 0);
             bytes.extend(batch(base + 1, 100));
-            let found: Vec<_> = Walk::new(&bytes, 0, base).map(|it| it.position).collect();
+            let found: Vec<_> = BatchIter::new(&bytes, 0, base).map(|it| it.position).collect();
             assert_eq!(found, [0, 4096], "offset {base}, {padding} bytes of padding");
         }
     }
@@ -28,9 +28,10 @@ fn padding_of_every_width_is_stepped_over_for_any_offset() {
 #[test]
 fn batches_back_to_back_from_offset_zero() {
     let bytes = [batch(0, 70), batch(1, 5000), batch(2, 61)].concat();
-    let found: Vec<_> = Walk::new(&bytes, 0, 0).map(|it| (it.position, it.bytes.len())).collect();
+    let found: Vec<_> =
+        BatchIter::new(&bytes, 0, 0).map(|it| (it.position, it.bytes.len())).collect();
     assert_eq!(found, [(0, 70), (70, 5000), (5070, 61)]);
     // A truncated batch is not returned.
-    assert_eq!(Walk::new(&bytes[..5000], 0, 0).count(), 1);
-    assert_eq!(Walk::new(&[0; 9000], 0, 0).count(), 0);
+    assert_eq!(BatchIter::new(&bytes[..5000], 0, 0).count(), 1);
+    assert_eq!(BatchIter::new(&[0; 9000], 0, 0).count(), 0);
 }

@@ -6,24 +6,24 @@ use protocol::batch::{BatchHeader, HEADER_BYTES};
 use protocol::crc::crc32c_append;
 use protocol::ids::{PartitionIndex, TopicId, TopicPartition};
 
-use super::{At, Replay};
+use super::{GroupContext, Replay};
 use crate::bytes::Decoder;
 use crate::checkpoint::{decode_record, decode_segment};
-use crate::journal::entry::{Carriage, Entry, Run};
+use crate::journal::entry::{BytesKind, Entry, Run};
 use crate::limits::{round_down, round_up};
 use crate::log::Log;
-use crate::log::state::{Lifecycle, LogState, Placement, SegmentState, crc_from_header};
-use crate::log::tail::Part;
+use crate::log::state::{BatchPlacement, Lifecycle, LogState, SegmentState, crc_from_header};
+use crate::log::tail::SegmentTail;
 use crate::log::transactions::Marker;
-use crate::segment::walk::{Walk, batch_bytes};
-use crate::store::Inner;
+use crate::segment::walk::{BatchIter, batch_bytes};
+use crate::store::StoreInner;
 use crate::store::report::RecoveryReport;
 
 /// Index interval used during replay, when the topic's configuration is not yet available.
 const INDEX_INTERVAL: u32 = 4096;
 
 /// The fields of an `Extent` entry other than its run.
-struct Placed<'a> {
+struct ExtentEntry<'a> {
     write_start: u32,
     start: u32,
     end: u32,
@@ -31,32 +31,37 @@ struct Placed<'a> {
 }
 
 /// The fields of a `Bytes` entry other than its run.
-struct Carried<'a> {
+struct BytesEntry<'a> {
     position: u32,
-    kind: Carriage,
+    kind: BytesKind,
     bytes: &'a [u8],
 }
 
 impl Replay {
-    pub(super) fn apply(&mut self, entry: &Entry<'_>, at: At, report: &mut RecoveryReport) {
+    pub(super) fn apply(
+        &mut self,
+        entry: &Entry<'_>,
+        at: GroupContext,
+        report: &mut RecoveryReport,
+    ) {
         match *entry {
             Entry::Bytes { run, position, kind, bytes } => {
-                let placed = Carried { position, kind, bytes };
-                if self.apply_bytes(&run, &placed, at, report) {
-                    self.holes.went_on(&run);
+                let bytes_entry = BytesEntry { position, kind, bytes };
+                if self.apply_bytes(&run, &bytes_entry, at, report) {
+                    self.holes.record_run(&run);
                 }
             }
             Entry::Extent { run, write_start, start, end, headers, .. } => {
-                let extent = Placed { write_start, start, end, headers };
+                let extent = ExtentEntry { write_start, start, end, headers };
                 self.apply_extent(&run, &extent, at, report);
-                self.holes.went_on(&run);
+                self.holes.record_run(&run);
             }
             Entry::Create { log, topic, partition, epoch, first } => {
                 let Some(index) = PartitionIndex::new(partition) else { return };
                 if self.log(log).is_none() && log >= self.inner.next_log.get() {
                     let partition = TopicPartition { topic: TopicId::new(topic), index };
                     let mut state = LogState::new(log, partition, epoch, first);
-                    state.epochs.note(epoch, first);
+                    state.epochs.assign(epoch, first);
                     self.add_log(state);
                 }
             }
@@ -65,63 +70,69 @@ impl Replay {
                     self.adopt(recorded.state, at);
                 }
             }
-            Entry::Delete { log, stray } => self.full(log, at, |log, inner| {
-                log.set_lifecycle(if stray { Lifecycle::Straying } else { Lifecycle::Deleting });
+            Entry::Delete { log, stray } => self.update_log(log, at, |log, inner| {
+                log.set_lifecycle(if stray {
+                    Lifecycle::MovingToStray
+                } else {
+                    Lifecycle::Deleting
+                });
                 let logs = &mut *inner.logs.borrow_mut();
                 if logs.get(&log.partition()).is_some_and(|it| it.id() == log.id()) {
                     logs.remove(&log.partition());
                 }
-                inner.going.borrow_mut().insert(log.partition());
+                inner.deleting.borrow_mut().insert(log.partition());
             }),
-            Entry::EpochStart { log, epoch, start } => self.state(log, at, |state| {
+            Entry::EpochStart { log, epoch, start } => self.update_state(log, at, |state| {
                 state.epoch = state.epoch.max(epoch);
-                state.epochs.note(epoch, start);
+                state.epochs.assign(epoch, start);
             }),
             Entry::Truncate { log, to, emptied, kept } => {
                 self.truncate(log, at, (to, emptied), kept);
             }
             Entry::Opened { .. } | Entry::CleanShutdown { .. } => {}
-            Entry::LogStart { log, to } => self.state(log, at, |state| {
+            Entry::LogStart { log, to } => self.update_state(log, at, |state| {
                 state.trim(to);
             }),
-            Entry::Roll { log, base, .. } => self.full(log, at, |log, _| {
+            Entry::Roll { log, base, .. } => self.update_log(log, at, |log, _| {
                 let rolled = log.with_state_mut(|state| {
-                    let news = state.active().is_none_or(|it| it.base < base || it.length > 0);
-                    if news {
+                    let is_new = state.active().is_none_or(|it| it.base < base || it.length > 0);
+                    if is_new {
                         state.roll(base, at.wall_ms);
                     }
-                    news
+                    is_new
                 });
                 if rolled {
-                    log.with_parts(|parts| {
-                        if let Some(part) = parts.back_mut() {
-                            part.pad();
-                            part.sealed = true;
+                    log.with_tails(|tails| {
+                        if let Some(tail) = tails.back_mut() {
+                            tail.pad();
+                            tail.sealed = true;
                         }
                     });
                 }
             }),
             Entry::HighWatermark { log, to } => {
-                self.state(log, at, |state| state.high_watermark = to);
+                self.update_state(log, at, |state| state.high_watermark = to);
             }
             Entry::Quarantine { log, first, next } => {
-                self.state(log, at, |state| state.quarantine(first..next));
+                self.update_state(log, at, |state| state.quarantine(first..next));
             }
             Entry::Swap { log, from, to, segment } => self.swap(log, at, from..to, segment),
-            Entry::Cleaned { log, to } => self.state(log, at, |state| state.was_cleaned(to)),
-            Entry::Disown { log, .. } => self.full(log, at, |log, inner| {
+            Entry::Cleaned { log, to } => {
+                self.update_state(log, at, |state| state.mark_cleaned(to))
+            }
+            Entry::Disown { log, .. } => self.update_log(log, at, |log, inner| {
                 let logs = &mut *inner.logs.borrow_mut();
                 if logs.get(&log.partition()).is_some_and(|it| it.id() == log.id()) {
                     logs.remove(&log.partition());
                 }
                 inner.by_id.borrow_mut().remove(&log.id());
-                inner.going.borrow_mut().remove(&log.partition());
+                inner.deleting.borrow_mut().remove(&log.partition());
             }),
         }
     }
 
     /// Runs `change` unless the checkpoint already reflects the entry.
-    fn full(&self, id: u32, at: At, change: impl FnOnce(&Log, &Inner)) {
+    fn update_log(&self, id: u32, at: GroupContext, change: impl FnOnce(&Log, &StoreInner)) {
         if self.is_reflected(id, at) {
             return;
         }
@@ -130,16 +141,16 @@ impl Replay {
         }
     }
 
-    fn state(&self, id: u32, at: At, change: impl FnOnce(&mut LogState)) {
-        self.full(id, at, |log, _| log.with_state_mut(change));
+    fn update_state(&self, id: u32, at: GroupContext, change: impl FnOnce(&mut LogState)) {
+        self.update_log(id, at, |log, _| log.with_state_mut(change));
     }
 
-    fn is_reflected(&self, id: u32, at: At) -> bool {
+    fn is_reflected(&self, id: u32, at: GroupContext) -> bool {
         self.as_of.get(&id).is_some_and(|as_of| at.sequence < *as_of)
     }
 
     /// Replays a `Swap`. The files of the replaced segments may still exist.
-    fn swap(&mut self, id: u32, at: At, bases: Range<i64>, segment: &[u8]) {
+    fn swap(&mut self, id: u32, at: GroupContext, bases: Range<i64>, segment: &[u8]) {
         if self.is_reflected(id, at) {
             return;
         }
@@ -153,9 +164,9 @@ impl Replay {
     /// Replays a `Truncate`. The log was fully flushed at that point, so everything replayed into
     /// memory so far is either in a segment or discarded. This holds even if the checkpoint already
     /// reflects the truncation.
-    fn truncate(&mut self, id: u32, at: At, (to, emptied): (i64, bool), kept: &[u8]) {
+    fn truncate(&mut self, id: u32, at: GroupContext, (to, emptied): (i64, bool), kept: &[u8]) {
         let Some(log) = self.log(id) else { return };
-        let bases: Vec<i64> = log.with_parts(|parts| parts.iter().map(|it| it.base).collect());
+        let bases: Vec<i64> = log.with_tails(|tails| tails.iter().map(|it| it.base).collect());
         for base in bases {
             log.forget_segment(&self.inner, base);
         }
@@ -163,7 +174,7 @@ impl Replay {
         if self.is_reflected(id, at) {
             log.with_state_mut(|state| {
                 for segment in &mut state.segments {
-                    if let Some(flushed) = self.recorded.remove(&(id, segment.base)) {
+                    if let Some(flushed) = self.checkpoint_flushed.remove(&(id, segment.base)) {
                         segment.flushed = flushed;
                     }
                 }
@@ -183,23 +194,23 @@ impl Replay {
                 }
             },
         };
-        let gone = log.with_state_mut(|state| {
-            let gone = match emptied {
+        let removed = log.with_state_mut(|state| {
+            let removed = match emptied {
                 true => state.start_at(to, at.wall_ms),
                 false => state.truncate(to, kept.clone(), at.wall_ms),
             };
             for segment in &mut state.segments {
                 segment.flushed = segment.flushed.max(round_up(segment.length));
             }
-            gone
+            removed
         });
-        let names = gone.iter().map(SegmentState::name).collect();
+        let names = removed.iter().map(SegmentState::name).collect();
         self.outcome.obsolete.push((log.clone(), names));
         self.outcome.shorter.extend(kept.map(|kept| (log, kept)));
     }
 
     /// Replays an `Adopt`, which replaces a log's whole state.
-    fn adopt(&mut self, state: LogState, at: At) {
+    fn adopt(&mut self, state: LogState, at: GroupContext) {
         if self.is_reflected(state.id, at) {
             return;
         }
@@ -208,13 +219,13 @@ impl Replay {
             return;
         };
         let world = self.inner.world.clone();
-        log.with_parts(|parts| {
-            parts.retain(|part| state.segment(part.base).is_some());
-            for part in parts.iter_mut() {
-                let length = state.segment(part.base).map_or(0, |it| it.length);
-                if part.append_at > length {
-                    part.cut(&world, length, |_, _| {});
-                    part.pad();
+        log.with_tails(|tails| {
+            tails.retain(|tail| state.segment(tail.base).is_some());
+            for tail in tails.iter_mut() {
+                let length = state.segment(tail.base).map_or(0, |it| it.length);
+                if tail.append_at > length {
+                    tail.truncate(&world, length, |_, _| {});
+                    tail.pad();
                 }
             }
         });
@@ -224,7 +235,13 @@ impl Replay {
 
     /// Rolls the run's segment if needed and quarantines any offsets missing before the run.
     /// Returns false if the log already contains the run.
-    fn begin_run(&mut self, log: &Log, run: &Run, at: At, report: &mut RecoveryReport) -> bool {
+    fn begin_run(
+        &mut self,
+        log: &Log,
+        run: &Run,
+        at: GroupContext,
+        report: &mut RecoveryReport,
+    ) -> bool {
         let end = log.with_state(|state| state.end);
         if run.next <= end {
             return false;
@@ -234,7 +251,7 @@ impl Replay {
             log.with_state_mut(|state| state.roll(run.segment, at.wall_ms));
         }
         if run.first > end {
-            self.lose(log, end, run.first, report);
+            self.mark_lost(log, end, run.first, report);
         }
         true
     }
@@ -243,17 +260,17 @@ impl Replay {
     fn apply_bytes(
         &mut self,
         run: &Run,
-        carried: &Carried<'_>,
-        at: At,
+        entry: &BytesEntry<'_>,
+        at: GroupContext,
         report: &mut RecoveryReport,
     ) -> bool {
-        let Carried { position, kind, bytes } = *carried;
+        let BytesEntry { position, kind, bytes } = *entry;
         let Some(log) = self.log(run.log) else { return true };
-        let new = kind == Carriage::Whole && !self.is_reflected(run.log, at);
+        let new = kind == BytesKind::Whole && !self.is_reflected(run.log, at);
         if new && self.begin_run(&log, run, at, report) {
             log.with_state_mut(|state| {
-                for placed in Walk::new(bytes, position, run.first) {
-                    let placement = Placement {
+                for placed in BatchIter::new(bytes, position, run.first) {
+                    let placement = BatchPlacement {
                         header: placed.header,
                         position: placed.position,
                         bytes: placed.bytes.len() as u32,
@@ -262,13 +279,13 @@ impl Replay {
                         marker: Marker::of(placed.header, &placed.bytes[HEADER_BYTES..]),
                         settled: 0,
                     };
-                    place(state, &placement, |crc| crc32c_append(crc, placed.bytes));
+                    apply_batch(state, &placement, |crc| crc32c_append(crc, placed.bytes));
                 }
             });
         }
-        let segment = |state: &LogState| state.segment(run.segment).and_then(in_journal);
+        let segment = |state: &LogState| state.segment(run.segment).and_then(journaled_range);
         let Some((flushed, length)) = log.with_state(segment) else { return true };
-        if kind == Carriage::Repeated && position as usize + bytes.len() > length as usize {
+        if kind == BytesKind::Repeated && position as usize + bytes.len() > length as usize {
             // The groups with the original bytes are damaged; that loss is reported for those
             // groups.
             return false;
@@ -279,26 +296,26 @@ impl Replay {
         };
         let position = position + skipped as u32;
         match kind {
-            Carriage::Whole => self.holes.skipped(&log, run, position),
-            Carriage::Repeated if append_at(&log, run.segment, flushed) < position => {
+            BytesKind::Whole => self.holes.check_gap(&log, run, position),
+            BytesKind::Repeated if append_at(&log, run.segment, flushed) < position => {
                 return false;
             }
-            Carriage::Continues | Carriage::Repeated => {}
+            BytesKind::Continues | BytesKind::Repeated => {}
         }
         self.holes.fill(run, position..position + bytes.len() as u32);
         let inner = self.inner.clone();
-        with_part(&log, run.segment, flushed, |part| {
-            let mut made = |start, capacity| {
-                inner.chunk_made((run.log, run.segment, start), capacity);
+        with_tail(&log, run.segment, flushed, |tail| {
+            let mut on_new_chunk = |start, capacity| {
+                inner.register_chunk((run.log, run.segment, start), capacity);
             };
-            if position < part.append_at {
-                part.cut(&inner.world, position, &mut made);
-            } else if position > part.append_at {
-                part.skip_to(&inner.world, position, &mut made);
+            if position < tail.append_at {
+                tail.truncate(&inner.world, position, &mut on_new_chunk);
+            } else if position > tail.append_at {
+                tail.skip_to(&inner.world, position, &mut on_new_chunk);
             }
             let chunk_bytes = bytes.len().clamp(4096, inner.config.tuning.chunk_bytes);
-            part.push(&inner.world, bytes, chunk_bytes, &mut made);
-            part.mark(at.generation, position, position + bytes.len() as u32);
+            tail.push(&inner.world, bytes, chunk_bytes, &mut on_new_chunk);
+            tail.mark_journaled(at.generation, position, position + bytes.len() as u32);
         });
         true
     }
@@ -306,11 +323,11 @@ impl Replay {
     fn apply_extent(
         &mut self,
         run: &Run,
-        extent: &Placed<'_>,
-        at: At,
+        extent: &ExtentEntry<'_>,
+        at: GroupContext,
         report: &mut RecoveryReport,
     ) {
-        let Placed { write_start, start, end, headers } = *extent;
+        let ExtentEntry { write_start, start, end, headers } = *extent;
         let Some(log) = self.log(run.log) else { return };
         if !self.is_reflected(run.log, at) && self.begin_run(&log, run, at, report) {
             log.with_state_mut(|state| {
@@ -318,7 +335,7 @@ impl Replay {
                 for header_bytes in headers.chunks_exact(HEADER_BYTES) {
                     let Some(header) = BatchHeader::peek(header_bytes) else { return };
                     let Some(bytes) = batch_bytes(header).map(|it| it as u32) else { return };
-                    let placement = Placement {
+                    let placement = BatchPlacement {
                         header,
                         position,
                         bytes,
@@ -329,27 +346,27 @@ impl Replay {
                         settled: 0,
                     };
                     let batch_crc = header.crc();
-                    place(state, &placement, |crc| {
+                    apply_batch(state, &placement, |crc| {
                         crc_from_header(crc, header_bytes, bytes, batch_crc)
                     });
                     position = position.saturating_add(bytes);
                 }
             });
         }
-        let segment = log.with_state(|state| state.segment(run.segment).and_then(in_journal));
+        let segment = log.with_state(|state| state.segment(run.segment).and_then(journaled_range));
         let Some((flushed, _)) = segment.filter(|(flushed, _)| *flushed < end) else { return };
-        self.holes.skipped(&log, run, write_start);
+        self.holes.check_gap(&log, run, write_start);
         if self.is_reflected(run.log, at) {
-            self.recorded.entry((run.log, run.segment)).or_insert(flushed);
+            self.checkpoint_flushed.entry((run.log, run.segment)).or_insert(flushed);
         }
         let inner = self.inner.clone();
-        let flushed = with_part(&log, run.segment, flushed, |part| {
-            part.named = true;
-            part.found(&inner.world, write_start, end, |start, capacity| {
-                inner.chunk_made((run.log, run.segment, start), capacity);
+        let flushed = with_tail(&log, run.segment, flushed, |tail| {
+            tail.name_is_durable = true;
+            tail.recover_extent(&inner.world, write_start, end, |start, capacity| {
+                inner.register_chunk((run.log, run.segment, start), capacity);
             });
-            part.mark(at.generation, start, end);
-            part.flushed
+            tail.mark_journaled(at.generation, start, end);
+            tail.flushed
         });
         log.with_state_mut(|state| {
             if let Some(segment) = state.segment_mut(run.segment) {
@@ -361,33 +378,33 @@ impl Replay {
 
 /// A segment's flushed position and length; the bytes between them are only in the journal. `None`
 /// if it was compacted, which makes its journal data obsolete.
-fn in_journal(segment: &SegmentState) -> Option<(u32, u32)> {
+fn journaled_range(segment: &SegmentState) -> Option<(u32, u32)> {
     (segment.generation == 0).then_some((segment.flushed, segment.length))
 }
 
 /// Applies a batch unless it overlaps data that the active segment already has.
-fn place(state: &mut LogState, placement: &Placement<'_>, crc: impl FnOnce(u32) -> u32) {
+fn apply_batch(state: &mut LogState, placement: &BatchPlacement<'_>, crc: impl FnOnce(u32) -> u32) {
     let fits = state.active().is_some_and(|it| it.length <= placement.position);
     if fits {
-        state.place(placement, crc);
+        state.apply_batch(placement, crc);
     }
 }
 
 /// The end position of a segment's in-memory data.
 pub(super) fn append_at(log: &Log, base: i64, flushed: u32) -> u32 {
-    log.with_parts(|parts| {
-        let part = parts.iter().find(|part| part.base == base);
-        part.map_or_else(|| round_down(flushed), |part| part.append_at)
+    log.with_tails(|tails| {
+        let tail = tails.iter().find(|tail| tail.base == base);
+        tail.map_or_else(|| round_down(flushed), |tail| tail.append_at)
     })
 }
 
 /// Calls `with` on a segment's tail, creating the tail if needed.
-fn with_part<R>(log: &Log, base: i64, flushed: u32, with: impl FnOnce(&mut Part) -> R) -> R {
-    log.with_parts(|parts| {
-        let at = parts.partition_point(|part| part.base < base);
-        if parts.get(at).is_none_or(|part| part.base != base) {
-            parts.insert(at, Part::new(base, round_down(flushed)));
+fn with_tail<R>(log: &Log, base: i64, flushed: u32, with: impl FnOnce(&mut SegmentTail) -> R) -> R {
+    log.with_tails(|tails| {
+        let at = tails.partition_point(|tail| tail.base < base);
+        if tails.get(at).is_none_or(|tail| tail.base != base) {
+            tails.insert(at, SegmentTail::new(base, round_down(flushed)));
         }
-        with(&mut parts[at])
+        with(&mut tails[at])
     })
 }

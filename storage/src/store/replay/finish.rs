@@ -5,12 +5,12 @@ use std::rc::Rc;
 use protocol::mutation::{self, Bug};
 use runtime::TaskClass;
 
-use super::{Outcome, Replay};
+use super::{Replay, ReplayOutcome};
 use crate::log::Log;
 use crate::log::state::SegmentState;
 use crate::segment::SegmentName;
-use crate::store::Inner;
-use crate::store::report::{RecoveryReport, Rule};
+use crate::store::StoreInner;
+use crate::store::report::{RecoveryReport, RecoveryRule};
 
 impl Replay {
     /// Finalizes and validates every log.
@@ -22,9 +22,9 @@ impl Replay {
     }
 
     fn finish_log(&mut self, log: &Log, report: &mut RecoveryReport) {
-        if log.is_going() {
+        if log.is_being_deleted() {
             // The log is being deleted, so drop its data.
-            log.with_parts(std::collections::VecDeque::clear);
+            log.with_tails(std::collections::VecDeque::clear);
             return;
         }
         let active = log.with_state(|state| state.active().map(|it| it.base));
@@ -34,60 +34,60 @@ impl Replay {
                 return Vec::new();
             }
             let start = state.log_start;
-            let gone = |it: &&SegmentState| it.end <= start && Some(it.base) != active;
-            let names = state.segments.iter().filter(gone).map(SegmentState::name).collect();
+            let is_obsolete = |it: &&SegmentState| it.end <= start && Some(it.base) != active;
+            let names = state.segments.iter().filter(is_obsolete).map(SegmentState::name).collect();
             state.segments.retain(|it| it.end > start || Some(it.base) == active);
             names
         });
         if !obsolete.is_empty() {
-            let is_gone = |base: i64| obsolete.iter().any(|it| it.base == base);
-            log.with_parts(|parts| parts.retain(|part| !is_gone(part.base)));
+            let is_removed = |base: i64| obsolete.iter().any(|it| it.base == base);
+            log.with_tails(|tails| tails.retain(|tail| !is_removed(tail.base)));
             self.outcome.obsolete.push((log.clone(), obsolete));
         }
         let mut unflushed = 0;
-        let held: Vec<(i64, u32)> = log.with_parts(|parts| {
-            for part in parts.iter_mut() {
-                if Some(part.base) != active {
-                    part.pad();
-                    part.sealed = true;
+        let tail_ends: Vec<(i64, u32)> = log.with_tails(|tails| {
+            for tail in tails.iter_mut() {
+                if Some(tail.base) != active {
+                    tail.pad();
+                    tail.sealed = true;
                 }
-                part.durable = part.append_at;
-                unflushed += u64::from(part.unflushed());
+                tail.durable = tail.append_at;
+                unflushed += u64::from(tail.unflushed());
             }
-            parts.iter().map(|part| (part.base, part.append_at)).collect()
+            tails.iter().map(|tail| (tail.base, tail.append_at)).collect()
         });
         self.inner.memory.unflushed.set(self.inner.memory.unflushed.get() + unflushed);
         // Find bytes that are in neither a segment file nor the journal.
         let missing: Vec<(i64, i64)> = log.with_state(|state| {
-            let owed = state.segments.iter().filter(|it| it.flushed < it.length);
-            let cut = owed.filter_map(|segment| {
-                let held = held.iter().find(|(base, _)| *base == segment.base);
-                let end = held.map_or(segment.flushed, |(_, end)| *end);
+            let unflushed_segments = state.segments.iter().filter(|it| it.flushed < it.length);
+            let missing_ranges = unflushed_segments.filter_map(|segment| {
+                let tail_ends = tail_ends.iter().find(|(base, _)| *base == segment.base);
+                let end = tail_ends.map_or(segment.flushed, |(_, end)| *end);
                 (end < segment.length).then(|| (first_beyond(segment, end), segment.end))
             });
-            cut.collect()
+            missing_ranges.collect()
         });
-        let holes = log.with_state(|state| self.holes.of(state));
+        let holes = log.with_state(|state| self.holes.take_missing(state));
         let holes = holes.into_iter().map(|lost| (lost.start, lost.end));
         for (first, next) in missing.into_iter().chain(holes) {
-            report.hit(Rule::R4);
-            self.lose(log, first, next, report);
+            report.count_rule(RecoveryRule::R4);
+            self.mark_lost(log, first, next, report);
         }
         self.check_log(log, report);
-        log.recovered(&self.inner);
+        log.finish_recovery(&self.inner);
         self.inner.update_dirty(log);
     }
 
     fn check_log(&self, log: &Log, report: &mut RecoveryReport) {
         log.with_state_mut(|state| {
-            if !state.epochs.fits(state.end) {
-                report.hit(Rule::R9);
-                let rebuilt = crate::log::epochs::Epochs::default();
+            if !state.epochs.is_consistent(state.end) {
+                report.count_rule(RecoveryRule::R9);
+                let rebuilt = crate::log::epochs::LeaderEpochCache::default();
                 state.epochs = rebuilt;
-                state.epochs.note(state.epoch, state.log_start);
+                state.epochs.assign(state.epoch, state.log_start);
             }
             if state.high_watermark > state.end {
-                report.hit(Rule::R11);
+                report.count_rule(RecoveryRule::R11);
                 state.high_watermark = state.end;
             }
             if mutation::on(Bug::ProducerStateNotRebuilt) {
@@ -95,7 +95,7 @@ impl Replay {
             }
         });
         if log.with_state(|state| state.end < state.log_start) {
-            report.hit(Rule::R12);
+            report.count_rule(RecoveryRule::R12);
             tracing::error!(partition = %log.partition(), "the log end offset is below the log start offset; taking the log offline");
             log.set_offline();
         }
@@ -112,20 +112,23 @@ pub(super) fn first_beyond(segment: &SegmentState, position: u32) -> i64 {
     before.map_or(segment.base, |it| segment.base + i64::from(it.relative))
 }
 
-impl Inner {
+impl StoreInner {
     /// Deletes and shortens the segment files that the previous run did not get to.
-    pub(crate) async fn finish_removals(&self, found: Outcome) {
+    pub(crate) async fn finish_removals(&self, outcome: ReplayOutcome) {
         // Skip deleted logs: their directory is removed as a whole, and may already belong to
         // another log.
-        for (log, mut names) in found.obsolete.into_iter().filter(|(log, _)| !log.is_going()) {
+        for (log, mut names) in
+            outcome.obsolete.into_iter().filter(|(log, _)| !log.is_being_deleted())
+        {
             // The segment that starts at a truncation point may have the same name as a removed
             // one.
-            names.retain(|name| !log.knows(*name));
+            names.retain(|name| !log.owns_segment(*name));
             self.remove_segment_files(&log, &names).await;
         }
-        for (log, segment) in found.shorter.into_iter().filter(|(log, _)| !log.is_going()) {
-            let is_there = log.with_state(|state| state.segment(segment.base) == Some(&segment));
-            if is_there {
+        for (log, segment) in outcome.shorter.into_iter().filter(|(log, _)| !log.is_being_deleted())
+        {
+            let is_current = log.with_state(|state| state.segment(segment.base) == Some(&segment));
+            if is_current {
                 self.shorten(&log, &segment).await;
             }
         }
@@ -133,14 +136,14 @@ impl Inner {
 
     /// Resumes interrupted log deletions.
     pub(crate) fn resume_deletions(self: &Rc<Self>) {
-        let going: Vec<Log> =
-            self.by_id.borrow().values().filter(|log| log.is_going()).cloned().collect();
-        for log in going {
+        let deleting: Vec<Log> =
+            self.by_id.borrow().values().filter(|log| log.is_being_deleted()).cloned().collect();
+        for log in deleting {
             if self.logs.borrow().contains_key(&log.partition()) {
                 // The partition was recreated, which is only possible after the old files were
                 // removed.
                 self.by_id.borrow_mut().remove(&log.id());
-                self.going.borrow_mut().remove(&log.partition());
+                self.deleting.borrow_mut().remove(&log.partition());
                 continue;
             }
             let (inner, world) = (self.clone(), self.world.clone());

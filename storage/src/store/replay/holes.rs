@@ -28,7 +28,7 @@ pub(super) struct Holes {
 
 impl Holes {
     /// Records that a run was replayed.
-    pub(super) fn went_on(&mut self, run: &Run) {
+    pub(super) fn record_run(&mut self, run: &Run) {
         self.next.insert(run.log, run.next);
     }
 
@@ -36,7 +36,7 @@ impl Holes {
     /// and offsets were skipped, the bytes in between are a hole; otherwise they are padding.
     ///
     /// The log end offset alone cannot reveal this, because the checkpoint may already include it.
-    pub(super) fn skipped(&mut self, log: &Log, run: &Run, position: u32) {
+    pub(super) fn check_gap(&mut self, log: &Log, run: &Run, position: u32) {
         let next = self.next.get(&run.log).copied();
         if next == Some(run.first) {
             return;
@@ -81,13 +81,13 @@ impl Holes {
 
     /// Takes a log's missing offset ranges, except those that are already quarantined or whose
     /// segment was compacted or removed.
-    pub(super) fn of(&mut self, state: &LogState) -> Vec<Range<i64>> {
+    pub(super) fn take_missing(&mut self, state: &LogState) -> Vec<Range<i64>> {
         let holes = self.holes.remove(&state.id).unwrap_or_default().into_iter();
-        let is_there = |hole: &Hole| {
+        let is_relevant = |hole: &Hole| {
             state.segment(hole.segment).is_some_and(|it| it.generation == 0)
                 && hole.offsets.end > state.log_start
         };
-        let offsets = holes.filter(is_there).map(|hole| hole.offsets);
+        let offsets = holes.filter(is_relevant).map(|hole| hole.offsets);
         let is_known = |lost: &Range<i64>| {
             let range = state.quarantined_at(lost.start);
             range.is_some_and(|it| it.end >= lost.end)

@@ -9,15 +9,15 @@ use runtime::{Chunk, World};
 
 use crate::checkpoint;
 use crate::config::StoreConfig;
-use crate::journal::entry::{BYTES_FIXED, Carriage, Entry, Run, put_bytes_front};
+use crate::journal::entry::{BYTES_FIXED, BytesKind, Entry, Run, put_bytes_front};
 use crate::journal::group::{GroupHeader, JournalId, TableRow, group_blocks};
-use crate::journal::superblock::Anchor;
+use crate::journal::superblock::ChainLink;
 use crate::limits::{BLOCK_BYTES, ENTRY_HEADER_BYTES, GROUP_HEADER_BYTES};
 use crate::log::Log;
 use crate::manifest::Manifest;
 use crate::store::files::Paths;
 use crate::store::init::{self, SLOTS_AT_START};
-use crate::store::writer::all;
+use crate::store::writer::join_all;
 
 /// The incarnation of the initial groups.
 const INCARNATION: u32 = 1;
@@ -26,13 +26,13 @@ const INCARNATION: u32 = 1;
 const FILES_AT_ONCE: usize = 3;
 
 /// A contiguous range of a segment's unflushed bytes, all in memory.
-struct Owed<'a> {
+struct UnflushedRange<'a> {
     log: &'a Log,
     run: Run,
     range: Range<u32>,
 }
 
-impl Owed<'_> {
+impl UnflushedRange<'_> {
     fn entry_bytes(&self) -> usize {
         ENTRY_HEADER_BYTES + BYTES_FIXED + self.range.len()
     }
@@ -40,29 +40,29 @@ impl Owed<'_> {
 
 /// The unflushed range of each of a log's segments. `None` if any range is not contiguous in
 /// memory.
-fn owed(log: &Log) -> Option<Vec<(i64, Range<u32>)>> {
-    if log.is_going() {
+fn unflushed_ranges(log: &Log) -> Option<Vec<(i64, Range<u32>)>> {
+    if log.is_being_deleted() {
         return Some(Vec::new());
     }
-    let owed: Vec<(i64, Range<u32>)> = log.with_state(|state| {
-        let short = state.segments.iter().filter(|it| it.flushed < it.length);
-        short.map(|it| (it.base, it.flushed..it.length)).collect()
+    let ranges: Vec<(i64, Range<u32>)> = log.with_state(|state| {
+        let unflushed = state.segments.iter().filter(|it| it.flushed < it.length);
+        unflushed.map(|it| (it.base, it.flushed..it.length)).collect()
     });
-    let is_held = |(base, range): &(i64, Range<u32>)| {
-        let until = log.with_part(*base, |part| part.held_until(range.start)).flatten();
+    let is_in_memory = |(base, range): &(i64, Range<u32>)| {
+        let until = log.with_tail(*base, |tail| tail.cached_until(range.start)).flatten();
         until.is_some_and(|until| until >= range.end)
     };
-    owed.iter().all(is_held).then_some(owed)
+    ranges.iter().all(is_in_memory).then_some(ranges)
 }
 
 /// The total size of `unflushed_ranges`.
-pub(super) fn owed_bytes(log: &Log) -> Option<u64> {
-    Some(owed(log)?.iter().map(|(_, range)| range.len() as u64).sum())
+pub(super) fn unflushed_bytes(log: &Log) -> Option<u64> {
+    Some(unflushed_ranges(log)?.iter().map(|(_, range)| range.len() as u64).sum())
 }
 
 /// Creates a shard's journal containing `logs`. On return it is durable, except for the entries of
 /// its parent directories. It takes effect when the manifest refers to its set.
-pub(super) async fn make(
+pub(super) async fn create_journal(
     world: &World,
     config: StoreConfig,
     manifest: &Manifest,
@@ -74,25 +74,25 @@ pub(super) async fn make(
     disk.create_dir_all(&paths.shard).await?;
     let mut superblock = init::first_superblock(world, &config, manifest.directory);
     let numbered = || logs.iter().zip(1u32..);
-    let owed: Vec<Owed<'_>> = numbered()
+    let ranges: Vec<UnflushedRange<'_>> = numbered()
         .flat_map(|(log, id)| {
             let end = log.log_end_offset().get();
             // Bytes that are still not in memory after the flush are lost, and are already
             // quarantined.
-            let owed = owed(log).unwrap_or_default().into_iter();
-            owed.map(move |(segment, range)| {
+            let ranges = unflushed_ranges(log).unwrap_or_default().into_iter();
+            ranges.map(move |(segment, range)| {
                 let run = Run { log: id, segment, first: end, next: end };
-                Owed { log, run, range }
+                UnflushedRange { log, run, range }
             })
         })
         .collect();
-    let ring = RefCell::new(Ring {
+    let ring = RefCell::new(RingBuilder {
         world,
         journal: superblock.journal,
         file_bytes: superblock.file_bytes,
         group_bytes: config.tuning.group_bytes,
         opening: Some(Entry::Opened { incarnation: INCARNATION, rules, end: 0, durable: 0 }),
-        rest: Some(&owed),
+        rest: Some(&ranges),
         files: 0,
         // Together with the last written file, this makes the usual initial number of ring files.
         unused: SLOTS_AT_START - 1,
@@ -106,9 +106,9 @@ pub(super) async fn make(
         }
         Ok(())
     });
-    all(writers).await?;
-    let Ring { next: end, files: ring_files, .. } = ring.into_inner();
-    let mut records = checkpoint::Writer::default();
+    join_all(writers).await?;
+    let RingBuilder { next: end, files: ring_files, .. } = ring.into_inner();
+    let mut records = checkpoint::CheckpointWriter::default();
     for (log, id) in numbered() {
         let mut state = log.with_state(Clone::clone);
         state.id = id;
@@ -147,7 +147,7 @@ async fn write_file(
 }
 
 /// Builds the contents of a new ring, one file at a time.
-struct Ring<'a> {
+struct RingBuilder<'a> {
     world: &'a World,
     journal: JournalId,
     file_bytes: u64,
@@ -155,15 +155,15 @@ struct Ring<'a> {
     /// The `Opened` entry, until the first group is built.
     opening: Option<Entry<'static>>,
     /// The ranges that are in no group yet. `None` once the last group is built.
-    rest: Option<&'a [Owed<'a>]>,
+    rest: Option<&'a [UnflushedRange<'a>]>,
     /// Number of files built so far, and of unused files still to add.
     files: u32,
     unused: u32,
-    next: Anchor,
+    next: ChainLink,
     rows: Vec<TableRow>,
 }
 
-impl Ring<'_> {
+impl RingBuilder<'_> {
     /// The slot of the next file, and its groups.
     fn next_file(&mut self) -> io::Result<Option<(u32, Vec<Chunk>)>> {
         if self.rest.is_none() {
@@ -184,20 +184,20 @@ impl Ring<'_> {
     fn next_group(&mut self, at: u64) -> io::Result<Option<Chunk>> {
         let Some(rest) = self.rest else { return Ok(None) };
         let mut bytes = 0;
-        let fits = |owed: &&Owed<'_>| {
-            bytes += owed.entry_bytes();
+        let fits = |range: &&UnflushedRange<'_>| {
+            bytes += range.entry_bytes();
             bytes <= self.group_bytes
         };
         // A single range may slightly exceed the group size.
         let count = rest.iter().take_while(fits).count().max(1).min(rest.len());
-        let (owed, later) = rest.split_at(count);
+        let (ranges, later) = rest.split_at(count);
         let closing =
             later.is_empty().then_some(Entry::CleanShutdown { sequence: self.next.sequence });
         let marks: Vec<&Entry<'_>> = self.opening.iter().chain(&closing).collect();
         let mut front = vec![0; GROUP_HEADER_BYTES];
         self.rows.iter().for_each(|row| row.encode(&mut front));
         marks.iter().for_each(|mark| mark.encode(&mut front));
-        let entries: usize = owed.iter().map(Owed::entry_bytes).sum();
+        let entries: usize = ranges.iter().map(UnflushedRange::entry_bytes).sum();
         let payload_bytes = front.len() - GROUP_HEADER_BYTES + entries;
         let group_bytes = u64::from(group_blocks(payload_bytes)) * u64::from(BLOCK_BYTES);
         if at > 0 && at + group_bytes > self.file_bytes {
@@ -206,12 +206,12 @@ impl Ring<'_> {
         let mut group = self.world.chunk(GROUP_HEADER_BYTES + payload_bytes);
         let push = |bytes: &[u8]| group.push(bytes).map(drop).map_err(io::Error::other);
         push(&front)?;
-        for Owed { log, run, range } in owed {
+        for UnflushedRange { log, run, range } in ranges {
             let mut front = Vec::with_capacity(ENTRY_HEADER_BYTES + BYTES_FIXED);
-            put_bytes_front(&mut front, run, range.start, Carriage::Repeated, range.len());
+            put_bytes_front(&mut front, run, range.start, BytesKind::Repeated, range.len());
             push(&front)?;
             let pushed =
-                log.with_part(run.segment, |part| part.bytes(range.clone()).try_for_each(push));
+                log.with_tail(run.segment, |tail| tail.bytes(range.clone()).try_for_each(push));
             pushed.unwrap_or(Ok(()))?;
         }
         group.pad_to_block();
@@ -224,14 +224,15 @@ impl Ring<'_> {
             prev_hash: self.next.prev_hash,
             durable_upto: 0,
             previous_count: self.rows.len() as u32,
-            entry_count: (marks.len() + owed.len()) as u32,
+            entry_count: (marks.len() + ranges.len()) as u32,
             wall_ms: self.world.wall_ms(),
             hash: 0,
         };
         let bytes = group.unique().expect("the group's chunk is not shared yet");
         let prev_hash = header.seal(&self.journal, bytes);
-        self.next = Anchor { position: header.end(), sequence: self.next.sequence + 1, prev_hash };
-        let rows = owed.iter().map(|Owed { run, .. }| run);
+        self.next =
+            ChainLink { position: header.end(), sequence: self.next.sequence + 1, prev_hash };
+        let rows = ranges.iter().map(|UnflushedRange { run, .. }| run);
         self.rows =
             rows.map(|run| TableRow { log: run.log, first: run.first, next: run.next }).collect();
         (self.opening, self.rest) = (None, closing.is_none().then_some(later));

@@ -6,7 +6,7 @@ use super::*;
 
 /// More data is in flight than the flush threshold allows.
 #[test]
-fn what_goes_straight_to_its_segment_is_written_once() {
+fn directly_written_data_is_not_written_again() {
     let sim = Sim::new(1);
     sim.run(async |world| {
         let (store, _) = open(&world).await;
@@ -15,7 +15,7 @@ fn what_goes_straight_to_its_segment_is_written_once() {
             append(&store, &log, 100_000).await;
         }
         let before = store.stats();
-        let tickets: Vec<_> = (0..40).map(|_| append_soon(&log, 100_000)).collect();
+        let tickets: Vec<_> = (0..40).map(|_| append_without_waiting(&log, 100_000)).collect();
         assert!(store.stats().unflushed_bytes > 2 * config().journal_bytes);
         for ticket in tickets {
             store.durable(ticket).await.unwrap();
@@ -30,7 +30,7 @@ fn what_goes_straight_to_its_segment_is_written_once() {
 
 /// Only the first run goes through the journal, because its segment is not preallocated yet.
 #[test]
-fn large_runs_find_room_in_their_segment_from_the_second_on() {
+fn large_runs_after_the_first_are_written_directly() {
     let sim = Sim::new(1);
     sim.run(async |world| {
         let (store, _) = open(&world).await;
@@ -52,7 +52,7 @@ fn large_runs_find_room_in_their_segment_from_the_second_on() {
 
 /// After a restart, replayed data that no reader needs is flushed and evicted.
 #[test]
-fn what_was_replayed_is_written_and_let_go() {
+fn replayed_data_is_flushed_and_evicted_when_idle() {
     let check = async |world: World| {
         // Everything fits in the cache, so nothing else would evict it.
         let config = StoreConfig { cache_bytes: 256 << 10, ..config() };
@@ -73,9 +73,9 @@ fn what_was_replayed_is_written_and_let_go() {
         let log = create(&store, 0).await;
         // Write few groups, so that no ring file is released and all are replayed.
         for _ in 0..20 {
-            let last = (0..10).map(|_| append_soon(&log, 500)).max().unwrap();
+            let last = (0..10).map(|_| append_without_waiting(&log, 500)).max().unwrap();
             store.durable(last).await.unwrap();
         }
     };
-    scene(fill, |_| (), check);
+    crash_scenario(fill, |_| (), check);
 }

@@ -8,15 +8,15 @@ use crate::manifest::Manifest;
 use crate::store::open::recover;
 
 #[test]
-fn r4_a_damaged_group_below_the_mark_costs_its_offsets_only() {
+fn r4_damaged_durable_group_loses_only_its_offsets() {
     // The groups are `Opened`, `Create`, then one per batch, so block 5 is the fourth batch.
     let damage = |disk: &SimDisk| disk.flip(RING, 5 * 4096 + 200, 3).unwrap();
-    scene(
+    crash_scenario(
         async |world| some_batches(world, 10).await,
         damage,
         async |world| {
             let (store, report) = open(&world).await;
-            assert_eq!(report.count(Rule::R4), 1, "{report:?}");
+            assert_eq!(report.count(RecoveryRule::R4), 1, "{report:?}");
             assert_eq!(report.lost.len(), 1);
             assert_eq!((report.lost[0].first, report.lost[0].next), (3, 4));
             let log = store.log(partition(0)).unwrap();
@@ -32,14 +32,18 @@ fn r4_a_damaged_group_below_the_mark_costs_its_offsets_only() {
 }
 
 #[test]
-fn r3_a_damaged_group_above_the_mark_is_a_torn_tail() {
+fn r3_damaged_group_above_durable_position_is_torn_tail() {
     let damage = |disk: &SimDisk| disk.flip(RING, 11 * 4096 + 200, 3).unwrap();
-    scene(
+    crash_scenario(
         async |world| some_batches(world, 10).await,
         damage,
         async |world| {
             let (store, report) = open(&world).await;
-            assert_eq!((report.count(Rule::R3), report.count(Rule::R4)), (1, 0), "{report:?}");
+            assert_eq!(
+                (report.count(RecoveryRule::R3), report.count(RecoveryRule::R4)),
+                (1, 0),
+                "{report:?}"
+            );
             assert!(report.lost.is_empty());
             assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (9, vec![]));
         },
@@ -47,44 +51,44 @@ fn r3_a_damaged_group_above_the_mark_is_a_torn_tail() {
 }
 
 #[test]
-fn r5_groups_in_each_others_place_are_not_believed() {
-    scene(
+fn r5_swapped_groups_are_rejected() {
+    crash_scenario(
         async |world| some_batches(world, 10).await,
         |disk| swap_blocks(disk, RING, 5, 6),
         async |world| {
             let (store, report) = open(&world).await;
-            assert_eq!(report.count(Rule::R5), 1, "{report:?}");
+            assert_eq!(report.count(RecoveryRule::R5), 1, "{report:?}");
             assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (8, vec![(3, 5)]));
         },
     );
 }
 
 #[test]
-fn r6_what_the_device_does_not_give_counts_as_damaged() {
+fn r6_unreadable_block_counts_as_damaged() {
     let damage = |disk: &SimDisk| {
         // Skip two reads of the manifest and one of the superblock. Then fail the read of the whole
         // ring file, and that of its sixth block.
         disk.fail_next(DiskOp::Read, 3, std::io::ErrorKind::Other);
         disk.fail_next(DiskOp::Read, 5, std::io::ErrorKind::Other);
     };
-    scene(
+    crash_scenario(
         async |world| some_batches(world, 10).await,
         damage,
         async |world| {
             let (store, report) = open(&world).await;
-            assert_eq!(report.count(Rule::R6), 1, "{report:?}");
+            assert_eq!(report.count(RecoveryRule::R6), 1, "{report:?}");
             assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (9, vec![(3, 4)]));
         },
     );
 }
 
 #[test]
-fn an_end_that_cannot_be_read_is_not_taken_for_the_end() {
+fn unreadable_journal_end_prevents_open() {
     let damage = |disk: &SimDisk| {
         let faults = DiskFaults { only: "ring-0".into(), read_error: 1.0, ..DiskFaults::instant() };
         disk.set_faults(faults);
     };
-    scene(
+    crash_scenario(
         async |world| some_batches(world, 10).await,
         damage,
         async |world| {
@@ -94,13 +98,13 @@ fn an_end_that_cannot_be_read_is_not_taken_for_the_end() {
 }
 
 #[test]
-fn a_superblock_with_no_intact_copy_keeps_the_shard_shut() {
+fn superblock_without_intact_copy_prevents_open() {
     let damage = |disk: &SimDisk| {
         for copy in 0..4 {
             disk.flip("/data/shards/0/superblock", copy * 4096 + 60, 1).unwrap();
         }
     };
-    scene(
+    crash_scenario(
         async |world| some_batches(world, 3).await,
         damage,
         async |world| {
@@ -110,10 +114,10 @@ fn a_superblock_with_no_intact_copy_keeps_the_shard_shut() {
 }
 
 #[test]
-fn a_ring_file_that_is_gone_or_short_keeps_the_shard_shut() {
+fn missing_or_short_ring_file_prevents_open() {
     // All groups are in the first file, and no checkpoint covers them.
-    let refused = |damage: fn(&SimDisk), expected: &'static str| {
-        scene(
+    let assert_open_fails = |damage: fn(&SimDisk), expected: &'static str| {
+        crash_scenario(
             async |world| some_batches(world, 3).await,
             damage,
             async |world| match try_open(&world).await {
@@ -125,24 +129,31 @@ fn a_ring_file_that_is_gone_or_short_keeps_the_shard_shut() {
             },
         );
     };
-    refused(|disk| disk.lose(RING).unwrap(), "ring-0 is missing");
-    refused(|disk| disk.plant(RING, &[0; 8192]).unwrap(), "ring-0 is shorter than it was");
-    refused(|disk| disk.lose("/data/shards/0/ring-3").unwrap(), "ring-3 is missing");
+    assert_open_fails(|disk| disk.lose(RING).unwrap(), "ring-0 is missing");
+    assert_open_fails(
+        |disk| disk.plant(RING, &[0; 8192]).unwrap(),
+        "ring-0 is shorter than it was",
+    );
+    assert_open_fails(|disk| disk.lose("/data/shards/0/ring-3").unwrap(), "ring-3 is missing");
 }
 
 #[test]
-fn a_ring_file_of_zeros_is_told_as_a_loss_until_a_start_has_ended() {
+fn zeroed_ring_file_is_reported_until_recovery_completes() {
     // All groups are in the first file, and no checkpoint covers them. Zeroing is also what the
     // error message for a missing file advises.
     let zeros = |disk: &SimDisk| disk.plant(RING, &vec![0; 256 << 10]).unwrap();
     let before = async |world| some_batches(world, 3).await;
-    scene(before, zeros, async |world: World| {
+    crash_scenario(before, zeros, async |world: World| {
         let manifest = Manifest::read(&world, Path::new("/data")).await.unwrap();
         for _ in 0..2 {
             // Simulate a start that is interrupted before it writes any group.
             let mut report = RecoveryReport::default();
             drop(recover(&world, config(), &manifest, &mut report).await.unwrap());
-            assert_eq!((report.lost_groups, report.count(Rule::R4)), (Some(1), 1), "{report:?}");
+            assert_eq!(
+                (report.lost_groups, report.count(RecoveryRule::R4)),
+                (Some(1), 1),
+                "{report:?}"
+            );
         }
         let (store, report) = open(&world).await;
         assert_eq!((report.lost_groups, report.logs), (Some(1), 0), "{report:?}");
@@ -155,14 +166,14 @@ fn a_ring_file_of_zeros_is_told_as_a_loss_until_a_start_has_ended() {
 }
 
 #[test]
-fn a_ring_of_an_older_release_may_begin_with_zeros() {
-    let as_it_was = |disk: &SimDisk| {
+fn ring_files_of_older_release_may_start_with_zeros() {
+    let downgrade = |disk: &SimDisk| {
         let path = "/data/shards/0/superblock";
         let mut bytes = disk.peek(path).unwrap();
         for copy in bytes.chunks_mut(4096) {
             copy[120..124].fill(0);
             copy[12..16].fill(0);
-            crate::journal::superblock::sign(copy);
+            crate::journal::superblock::write_checksum(copy);
         }
         disk.plant(path, &bytes).unwrap();
         for slot in 1..4 {
@@ -170,7 +181,7 @@ fn a_ring_of_an_older_release_may_begin_with_zeros() {
         }
     };
     let before = async |world| some_batches(world, 3).await;
-    scene(before, as_it_was, async |world: World| {
+    crash_scenario(before, downgrade, async |world: World| {
         let (store, report) = open(&world).await;
         assert_eq!(report.lost_groups, None, "{report:?}");
         assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (3, vec![]));
@@ -181,7 +192,7 @@ fn a_ring_of_an_older_release_may_begin_with_zeros() {
 }
 
 #[test]
-fn files_that_the_ring_grew_by_count_before_they_are_used() {
+fn new_ring_files_are_counted_before_use() {
     let before = async |world: World| {
         let (store, _) = open(&world).await;
         let log = create(&store, 0).await;
@@ -198,8 +209,8 @@ fn files_that_the_ring_grew_by_count_before_they_are_used() {
         let log = store.log(partition(0)).unwrap();
         assert_eq!(read_all(&log).await, (1, vec![]));
     };
-    scene(before, |_| {}, after);
-    scene(
+    crash_scenario(before, |_| {}, after);
+    crash_scenario(
         before,
         |disk| disk.lose("/data/shards/0/ring-5").unwrap(),
         async |world: World| {
@@ -211,7 +222,7 @@ fn files_that_the_ring_grew_by_count_before_they_are_used() {
         disk.plant("/data/shards/0/ring-6", &[7; 4096]).unwrap();
         disk.plant("/data/shards/0/ring-8", &[7; 4096]).unwrap();
     };
-    scene(before, uncounted, async |world: World| {
+    crash_scenario(before, uncounted, async |world: World| {
         let (store, _) = open(&world).await;
         assert_eq!(store.0.journal.ring.borrow().slots(), 7);
         assert_eq!(store.0.journal.superblock.borrow().ring_files, 7);
@@ -222,12 +233,12 @@ fn files_that_the_ring_grew_by_count_before_they_are_used() {
 }
 
 #[test]
-fn whoever_waited_for_room_is_not_refused() {
+fn append_after_waiting_for_capacity_is_not_rejected() {
     let sim = Sim::new(3);
     // Use a disk with latency, so that the limit is reached.
     sim.disk(NodeId(0)).set_faults(DiskFaults::default());
-    let refused = sim.run(async |world| {
-        let identity = Identity { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
+    let result = sim.run(async |world| {
+        let identity = DirectoryOwner { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
         drop(DataDir::open(&world, Path::new("/data"), &identity, 1).await.unwrap());
         let config = StoreConfig { unflushed_bytes: 128 << 10, ..config() };
         let (store, _) = Store::open(world.clone(), config).await.unwrap();
@@ -239,15 +250,15 @@ fn whoever_waited_for_room_is_not_refused() {
         // rejected.
         let mut most = 0;
         for request in 0..200 {
-            store.room().await.unwrap();
+            store.wait_for_capacity().await.unwrap();
             for log in logs.iter().cycle().skip(request * 8 % logs.len()).take(8) {
-                append_soon(log, 10_000);
+                append_without_waiting(log, 10_000);
             }
             most = most.max(store.stats().unflushed_bytes);
         }
         most
     });
-    let most = refused.expect("the simulation completes");
+    let most = result.expect("the simulation completes");
     // Unflushed data may exceed the limit by at most one request.
     assert!(most > 128 << 10, "{most}: the limit was never reached");
     assert!(most < (128 << 10) + 8 * 10_200, "{most}");
@@ -260,7 +271,7 @@ fn r19_a_journal_of_another_directory_is_not_opened() {
     other.run(async |world| some_batches(world, 1).await).expect("the simulation completes");
     let theirs = other.disk(NodeId(0)).peek("/data/manifest").unwrap();
     let damage = |disk: &SimDisk| disk.plant("/data/manifest", &theirs).unwrap();
-    scene(
+    crash_scenario(
         async |world| some_batches(world, 3).await,
         damage,
         async |world| {
@@ -277,7 +288,7 @@ fn r19_a_journal_of_another_shard_is_not_opened() {
             disk.plant(format!("/data/shards/1/{name}"), &bytes).unwrap();
         }
     };
-    scene(
+    crash_scenario(
         async |world| some_batches(world, 3).await,
         damage,
         async |world| {
@@ -290,7 +301,7 @@ fn r19_a_journal_of_another_shard_is_not_opened() {
 }
 
 #[test]
-fn a_slow_logs_bytes_are_repeated_in_the_journal_and_written_once_it_stands_still() {
+fn slow_log_tail_is_repeated_in_journal_and_flushed_once_idle() {
     let before = async |world: World| {
         let (store, _) = open(&world).await;
         let (hot, slow, still) =
@@ -312,7 +323,7 @@ fn a_slow_logs_bytes_are_repeated_in_the_journal_and_written_once_it_stands_stil
         assert!(!exists(1).await, "bytes were added in every lap");
         assert!(exists(2).await, "nothing was added");
     };
-    scene(
+    crash_scenario(
         before,
         |_| {},
         async |world| {
@@ -328,7 +339,7 @@ fn a_slow_logs_bytes_are_repeated_in_the_journal_and_written_once_it_stands_stil
 }
 
 #[test]
-fn a_clean_mark_is_worth_nothing_once_groups_follow() {
+fn clean_shutdown_marker_is_ignored_once_groups_follow() {
     let before = async |world: World| {
         some_batches(world.clone(), 2).await;
         let (store, _) = open(&world).await;
@@ -337,7 +348,7 @@ fn a_clean_mark_is_worth_nothing_once_groups_follow() {
         assert!(report.clean);
         append(&store, &store.log(partition(0)).unwrap(), 100).await;
     };
-    scene(
+    crash_scenario(
         before,
         |_| {},
         async |world| {
@@ -348,7 +359,7 @@ fn a_clean_mark_is_worth_nothing_once_groups_follow() {
 }
 
 #[test]
-fn a_short_write_is_written_again() {
+fn short_write_is_retried() {
     let sim = Sim::new(1);
     let disk = sim.disk(NodeId(0));
     disk.set_faults(DiskFaults::instant());
@@ -370,11 +381,12 @@ fn a_short_write_is_written_again() {
 }
 
 #[test]
-fn only_small_groups_that_follow_another_wait_for_the_interval() {
+fn group_interval_delays_only_small_consecutive_groups() {
     let interval = Duration::from_secs(1);
     Sim::new(1)
         .run(async |world| {
-            let identity = Identity { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
+            let identity =
+                DirectoryOwner { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
             drop(DataDir::open(&world, Path::new("/data"), &identity, 1).await.unwrap());
             let mut paced = config();
             paced.tuning.group_interval = interval;

@@ -5,9 +5,9 @@ use runtime::OpenOptions;
 use super::*;
 
 #[test]
-fn a_deleted_logs_extents_are_not_missed() {
+fn extents_of_deleted_log_are_not_treated_as_torn() {
     let segment = Path::new("/data/topics/07070707-0707-0707-0707-070707070707/1");
-    scene(
+    crash_scenario(
         async |world| {
             let (store, _) = open(&world).await;
             let (small, large) = (create(&store, 0).await, create(&store, 1).await);
@@ -16,19 +16,19 @@ fn a_deleted_logs_extents_are_not_missed() {
             store.flush().await.unwrap();
             // Write an extent, a record and the deletion in groups that do not record each other as
             // durable.
-            let ticket = append_soon(&large, 200_000);
-            append_soon(&small, 100);
+            let ticket = append_without_waiting(&large, 200_000);
+            append_without_waiting(&small, 100);
             store.delete(partition(1)).await.unwrap();
             assert!(store.is_durable(ticket));
             assert!(store.stats().direct_bytes > 0, "no direct write occurred");
             while world.disk().exists(segment).await.unwrap() {
-                world.turn().await;
+                world.yield_now().await;
             }
         },
         |_disk| {},
         async |world| {
             let (store, report) = open(&world).await;
-            assert_eq!(report.void_groups, 0, "{report:?}");
+            assert_eq!(report.discarded_groups, 0, "{report:?}");
             assert!(store.log(partition(1)).is_none(), "the deleted log reappeared");
             assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (1, vec![]));
         },
@@ -36,7 +36,7 @@ fn a_deleted_logs_extents_are_not_missed() {
 }
 
 #[test]
-fn what_the_superblock_says_is_durable_before_it_is_believed() {
+fn superblock_is_synced_before_it_is_used() {
     const SUPERBLOCK: &str = "/data/shards/0/superblock";
     for seed in 0..16 {
         let sim = Sim::new(seed);

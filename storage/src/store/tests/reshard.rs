@@ -6,12 +6,12 @@ use std::io;
 use super::*;
 
 async fn data_dir(world: &World) -> Result<DataDir, OpenError> {
-    let identity = Identity { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
+    let identity = DirectoryOwner { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
     DataDir::open(world, Path::new("/data"), &identity, 1).await
 }
 
 /// Changes the shard count and assigns all logs to the last shard.
-async fn change(world: &World, shards: u32) -> Result<crate::Resharded, OpenError> {
+async fn change(world: &World, shards: u32) -> Result<crate::ReshardReport, OpenError> {
     let mut dir = data_dir(world).await?;
     let changed = dir.set_shards(world, &config(), shards, |_| shards - 1).await?;
     DataDir::remove_old_journals(world, &config().dir).await?;
@@ -24,18 +24,22 @@ async fn open_last(world: &World, shards: u16) -> (Store, RecoveryReport) {
 }
 
 #[test]
-fn r4_what_a_journal_before_has_lost_is_told_and_stays_known() {
+fn r4_loss_in_old_journal_is_reported_and_stays_quarantined() {
     // As in the recovery tests, block 5 is the fourth batch.
     let damage = |disk: &SimDisk| disk.flip(RING, 5 * 4096 + 200, 3).unwrap();
-    scene(
+    crash_scenario(
         async |world| some_batches(world, 10).await,
         damage,
         async |world| {
             let changed = change(&world, 3).await.unwrap();
             let [report] = &changed.reports[..] else { panic!("one journal: {changed:?}") };
-            assert_eq!((report.count(Rule::R4), report.lost_groups), (1, Some(1)), "{report:?}");
+            assert_eq!(
+                (report.count(RecoveryRule::R4), report.lost_groups),
+                (1, Some(1)),
+                "{report:?}"
+            );
             assert_eq!((report.lost[0].first, report.lost[0].next), (3, 4));
-            assert_eq!((changed.logs, changed.doubtful), (1, vec![partition(0)]));
+            assert_eq!((changed.logs, changed.possibly_incomplete), (1, vec![partition(0)]));
             let (store, report) = open_last(&world, 3).await;
             assert!(report.clean && report.lost.is_empty(), "{report:?}");
             let log = store.log(partition(0)).unwrap();
@@ -47,7 +51,7 @@ fn r4_what_a_journal_before_has_lost_is_told_and_stays_known() {
 }
 
 #[test]
-fn a_manifest_that_is_older_than_its_journals_is_refused_and_they_stay() {
+fn manifest_older_than_journals_is_rejected_without_deleting_them() {
     let mut old = Vec::new();
     let sim = Sim::new(1);
     let disk = sim.disk(NodeId(0));
@@ -58,8 +62,8 @@ fn a_manifest_that_is_older_than_its_journals_is_refused_and_they_stay() {
     let new = disk.peek("/data/manifest").unwrap();
     assert!(disk.peek(RING).is_none(), "the old journal was not removed");
     disk.plant("/data/manifest", &old).unwrap();
-    let refused = sim.run(async |world| data_dir(&world).await.err()).unwrap();
-    assert!(matches!(refused, Some(OpenError::Manifest(_))), "{refused:?}");
+    let error = sim.run(async |world| data_dir(&world).await.err()).unwrap();
+    assert!(matches!(error, Some(OpenError::Manifest(_))), "{error:?}");
     disk.plant("/data/manifest", &new).unwrap();
     // A missing journal is not replaced by a new one either.
     let found = sim.run(async |world| {
@@ -71,8 +75,8 @@ fn a_manifest_that_is_older_than_its_journals_is_refused_and_they_stay() {
 }
 
 #[test]
-fn a_full_disk_leaves_the_number_as_it_was() {
-    scene(
+fn full_disk_leaves_shard_count_unchanged() {
+    crash_scenario(
         async |world| some_batches(world, 10).await,
         |disk| {
             // Enough space for the existing journal and half of another.
@@ -80,9 +84,9 @@ fn a_full_disk_leaves_the_number_as_it_was() {
             disk.set_faults(DiskFaults { capacity_bytes, ..DiskFaults::instant() });
         },
         async |world| {
-            let refused = change(&world, 2).await.expect_err("the disk is full");
+            let failure = change(&world, 2).await.expect_err("the disk is full");
             let is_full = |error: &io::Error| error.kind() == io::ErrorKind::StorageFull;
-            assert!(matches!(&refused, OpenError::Io { error, .. } if is_full(error)), "{refused}");
+            assert!(matches!(&failure, OpenError::Io { error, .. } if is_full(error)), "{failure}");
             let (store, _) = open(&world).await;
             assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (10, vec![]));
         },

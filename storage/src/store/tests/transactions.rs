@@ -10,7 +10,7 @@ use crate::{AbortedTransaction, AppendError, CompactionConfig, TransactionEnd};
 const NOW_MS: i64 = 1_700_000_000_000;
 
 fn context(now_ms: i64) -> AppendContext {
-    let (epoch, origin, max_timestamp) = (LeaderEpoch::ZERO, Origin::Client, None);
+    let (epoch, origin, max_timestamp) = (LeaderEpoch::ZERO, AppendOrigin::Client, None);
     AppendContext { epoch, now_ms, origin, max_timestamp }
 }
 
@@ -31,7 +31,7 @@ fn ended(id: i64, epoch: i16, committed: bool) -> TransactionEnd {
         epoch: ProducerEpoch::new(epoch).unwrap(),
         committed,
         coordinator_epoch: 3,
-        raises_epoch: false,
+        bumps_epoch: false,
     }
 }
 
@@ -41,7 +41,7 @@ fn end(log: &Log, id: i64, committed: bool) {
 
 /// Returns the first undecided offset, where `read_committed` consumers stop, and the aborted
 /// transactions below it.
-async fn seen(log: &Log) -> (Option<i64>, Vec<(i64, i64)>) {
+async fn committed_view(log: &Log) -> (Option<i64>, Vec<(i64, i64)>) {
     let settled = log.durable_offset();
     let undecided = log.first_undecided(settled);
     let (mut from, end) = (log.log_start_offset(), undecided.unwrap_or(settled));
@@ -59,7 +59,7 @@ async fn seen(log: &Log) -> (Option<i64>, Vec<(i64, i64)>) {
 
 /// Producer 1 commits, 2 aborts and 3 stays open. Large batches are written directly to the
 /// segment, so the journal has only their headers.
-async fn story(store: &Store, log: &Log) {
+async fn write_transactions(store: &Store, log: &Log) {
     for round in 0..12 {
         let bytes = if round % 3 == 0 { 80_000 } else { 100 };
         for id in [1, 2] {
@@ -80,15 +80,15 @@ async fn story(store: &Store, log: &Log) {
 }
 
 #[test]
-fn a_start_knows_what_was_open_and_what_was_aborted() {
+fn recovery_restores_open_and_aborted_transactions() {
     let before = std::rc::Rc::new(std::cell::RefCell::default());
     let noted = std::rc::Rc::clone(&before);
-    let after = scene(
+    let after = crash_scenario(
         async |world| {
             let (store, _) = open(&world).await;
             let log = create(&store, 0).await;
-            story(&store, &log).await;
-            let (undecided, aborted) = seen(&log).await;
+            write_transactions(&store, &log).await;
+            let (undecided, aborted) = committed_view(&log).await;
             assert_eq!(undecided, Some(log.log_end_offset().get() - 3), "3 is open");
             assert_eq!(aborted.len(), 12 + 6, "{aborted:?}");
             assert!(store.stats().direct_bytes > 0, "no direct write occurred");
@@ -97,21 +97,21 @@ fn a_start_knows_what_was_open_and_what_was_aborted() {
             write(&log, 2, 12, "k", 70_000).unwrap();
             end(&log, 2, false);
             store.durable(log.last_ticket()).await.unwrap();
-            *noted.borrow_mut() = (seen(&log).await, log.producers());
+            *noted.borrow_mut() = (committed_view(&log).await, log.producers());
         },
         |_| {},
         async |world| {
             let (store, report) = open(&world).await;
             assert!(report.lost.is_empty(), "{:?}", report.lost);
             let log = store.log(partition(0)).unwrap();
-            (seen(&log).await, log.producers())
+            (committed_view(&log).await, log.producers())
         },
     );
     assert_eq!(after, before.take());
 }
 
 #[test]
-fn markers_and_batches_of_older_epochs_and_strangers_to_the_transaction_are_refused() {
+fn stale_epochs_and_batches_outside_open_transaction_are_rejected() {
     let sim = Sim::new(1);
     sim.run(async |world| {
         let (store, _) = open(&world).await;
@@ -119,9 +119,9 @@ fn markers_and_batches_of_older_epochs_and_strangers_to_the_transaction_are_refu
         let end = |end: TransactionEnd| log.end_transaction(&end, context(NOW_MS)).map(drop);
         write(&log, 1, 0, "k", 10).unwrap();
         // With an epoch bump per transaction, this is a late marker of the previous one.
-        let late = TransactionEnd { raises_epoch: true, ..ended(1, 0, true) };
+        let late = TransactionEnd { bumps_epoch: true, ..ended(1, 0, true) };
         assert_eq!(end(late), Err(AppendError::ProducerFenced { current: 0 }));
-        let next = TransactionEnd { raises_epoch: true, ..ended(1, 1, true) };
+        let next = TransactionEnd { bumps_epoch: true, ..ended(1, 1, true) };
         assert_eq!(end(next), Ok(()));
         // A retry after a lost response succeeds.
         assert_eq!(end(next), Ok(()));
@@ -144,7 +144,7 @@ fn markers_and_batches_of_older_epochs_and_strangers_to_the_transaction_are_refu
 }
 
 /// Describes the remaining records and markers, in order.
-async fn left(log: &Log) -> Vec<String> {
+async fn remaining_records(log: &Log) -> Vec<String> {
     let (mut from, end) = (log.log_start_offset(), log.log_end_offset());
     let mut found = Vec::new();
     while from < end {
@@ -166,7 +166,7 @@ async fn left(log: &Log) -> Vec<String> {
 }
 
 #[test]
-fn compaction_takes_aborted_records_and_then_markers_and_waits_for_what_is_open() {
+fn compaction_removes_aborted_records_then_markers_and_stops_at_open_transaction() {
     let sim = Sim::new(1);
     sim.run(async |world| {
         let (store, _) = open(&world).await;
@@ -197,7 +197,7 @@ fn compaction_takes_aborted_records_and_then_markers_and_waits_for_what_is_open(
 
         while store.compact(NOW_MS).await.unwrap() {}
         let all = ["3: b", "1: c", "1 ends", "1: c", "1 ends"];
-        let found = left(&log).await;
+        let found = remaining_records(&log).await;
         assert_eq!(
             found[..3],
             ["1: a", "1 ends", "2 ends"],
@@ -211,7 +211,7 @@ fn compaction_takes_aborted_records_and_then_markers_and_waits_for_what_is_open(
         write(&log, 1, 4, "e", 3_000).unwrap();
         store.durable(log.last_ticket()).await.unwrap();
         while store.compact(NOW_MS + 5_000).await.unwrap() {}
-        let found = left(&log).await;
+        let found = remaining_records(&log).await;
         assert!(!found.contains(&"2 ends".to_owned()), "{found:?}");
         assert_eq!(found.iter().filter(|it| **it == "1: c").count(), 1, "{found:?}");
         assert!(found.contains(&"3 ends".to_owned()), "its record is there: {found:?}");
@@ -221,10 +221,10 @@ fn compaction_takes_aborted_records_and_then_markers_and_waits_for_what_is_open(
 }
 
 #[test]
-fn beyond_the_limit_a_producer_in_a_transaction_is_forgotten_last() {
+fn producer_with_open_transaction_is_evicted_last() {
     let sim = Sim::new(1);
     sim.run(async |world| {
-        let identity = Identity { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
+        let identity = DirectoryOwner { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
         drop(DataDir::open(&world, Path::new("/data"), &identity, 1).await.unwrap());
         let limited = StoreConfig { producers_max: 20, ..config() };
         let (store, _) = Store::open(world, limited).await.unwrap();

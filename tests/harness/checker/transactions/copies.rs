@@ -20,10 +20,10 @@ pub(super) fn exactly_once(view: &View<'_>, report: &mut Report) {
         let copied = copied.get(&(group, p));
         for (offset, value) in view.visible(p) {
             match (offset < next, copied.is_some_and(|copied| copied.contains(&offset))) {
-                (true, false) => report.found(Class::OffsetsWithoutRecords, || {
+                (true, false) => report.add_anomaly(Class::OffsetsWithoutRecords, || {
                     format!("{p} offset {offset}: {value} has no copy, and {group} is at {next}")
                 }),
-                (false, true) => report.found(Class::RecordsWithoutOffsets, || {
+                (false, true) => report.add_anomaly(Class::RecordsWithoutOffsets, || {
                     format!("{p} offset {offset}: {value} is copied, and {group} is at {next}")
                 }),
                 _ => {}
@@ -41,14 +41,14 @@ fn copies<'a>(view: &View<'a>, report: &mut Report) -> Copied<'a> {
             let offsets = copied.entry((group, &from.p)).or_default();
             let last = offsets.last().copied();
             if !offsets.insert(from.offset) {
-                report.found(Class::CopiedTwice, || {
+                report.add_anomaly(Class::CopiedTwice, || {
                     format!(
                         "{p} offset {offset}: {} of {} was copied again by {group}",
                         from.offset, from.p
                     )
                 });
             } else if last.is_some_and(|last| last > from.offset) {
-                report.found(Class::Reordered, || {
+                report.add_anomaly(Class::Reordered, || {
                     format!(
                         "{p} offset {offset}: {} of {} was copied out of order by {group}",
                         from.offset, from.p

@@ -1,5 +1,5 @@
 use super::*;
-use crate::history::transactions::{Place, Sent, Transaction};
+use crate::history::transactions::{RecordLocation, SentRecord, Transaction};
 
 const SOURCE: &str = "source/0";
 const OTHER: &str = "source/1";
@@ -20,20 +20,29 @@ const COPIES_ALL: usize = 10;
 const COPIES_DRAIN: usize = 11;
 const OFFSET: usize = 12;
 
-fn sent(p: &str, v: u64, offset: u64) -> Sent {
-    Sent { p: p.into(), v, offset: Some(offset), from: None }
+fn sent(p: &str, v: u64, offset: u64) -> SentRecord {
+    SentRecord { p: p.into(), v, offset: Some(offset), from: None }
 }
 
-fn copy(v: u64, offset: u64, from: u64) -> Sent {
-    let from = Some(Place { p: SOURCE.into(), offset: from });
-    Sent { from, ..sent(COPIES, v, offset) }
+fn copy(v: u64, offset: u64, from: u64) -> SentRecord {
+    let from = Some(RecordLocation { p: SOURCE.into(), offset: from });
+    SentRecord { from, ..sent(COPIES, v, offset) }
 }
 
 /// Builds a transaction that starts at `start` and requests its commit or abort 5 ns later.
-fn transaction(w: &str, began: u64, outcome: Outcome, r: Vec<Sent>) -> Entry {
+fn transaction(w: &str, start: u64, outcome: Outcome, r: Vec<SentRecord>) -> Entry {
     let group = r.iter().any(|sent| sent.from.is_some()).then(|| GROUP.into());
-    let (asked, ended, error) = (began + 5, began + 8, String::new());
-    Entry::Transaction(Transaction { w: w.into(), group, began, asked, ended, outcome, error, r })
+    let (requested, ended, error) = (start + 5, start + 8, String::new());
+    Entry::Transaction(Transaction {
+        w: w.into(),
+        group,
+        began: start,
+        end_requested: requested,
+        ended,
+        outcome,
+        error,
+        r,
+    })
 }
 
 fn poll(committed: bool, ended: u64, r: &[(u64, u64)]) -> Entry {
@@ -77,7 +86,7 @@ fn healthy() -> Vec<Entry> {
     ]
 }
 
-fn judge(history: &[Entry]) -> Report {
+fn check_history(history: &[Entry]) -> Report {
     check(history, Rules { committed_min: 2 })
 }
 
@@ -87,7 +96,7 @@ fn with(changes: impl IntoIterator<Item = (usize, Entry)>) -> Vec<Class> {
     for (position, entry) in changes {
         history[position] = entry;
     }
-    judge(&history).classes()
+    check_history(&history).classes()
 }
 
 /// Returns a modified copy of a transaction from the healthy history.
@@ -100,8 +109,8 @@ fn changed(position: usize, change: impl FnOnce(&mut Transaction)) -> (usize, En
 }
 
 #[test]
-fn a_healthy_history_passes() {
-    let report = judge(&healthy());
+fn healthy_history_passes() {
+    let report = check_history(&healthy());
     assert_eq!(report.classes(), []);
     assert!(report.passed());
     assert_eq!((report.committed, report.aborted, report.unknown), (4, 1, 0));
@@ -109,14 +118,14 @@ fn a_healthy_history_passes() {
 }
 
 #[test]
-fn a_line_of_a_client_is_read() {
+fn parses_client_history_line() {
     let line = r#"{"f":"transaction","w":"copier","group":"copiers","began":50,"asked":55,"ended":58,"outcome":"committed",
         "r":[{"p":"copies/0","v":102,"offset":3,"from":{"p":"source/0","offset":5}}]}"#;
     assert_eq!(serde_json::from_str::<Entry>(line).unwrap(), healthy()[COPIED_MORE]);
 }
 
 #[test]
-fn a_committed_transaction_that_is_not_there() {
+fn detects_lost_committed_transaction() {
     // The transaction's offsets are committed, but its records and markers are missing.
     let gone = drain(COPIES, true, &[(0, 100), (1, 101)]);
     assert_eq!(with([(COPIES_DRAIN, gone)]), [Class::Lost, Class::OffsetsWithoutRecords]);
@@ -125,12 +134,12 @@ fn a_committed_transaction_that_is_not_there() {
 }
 
 #[test]
-fn a_committed_transaction_with_a_part_aborted() {
+fn detects_partly_aborted_committed_transaction() {
     assert_eq!(with([(OTHER_DRAIN, drain(OTHER, true, &[(0, 2)]))]), [Class::Torn]);
 }
 
 #[test]
-fn a_transaction_of_which_nobody_knows_is_there_or_not() {
+fn transaction_with_unknown_outcome_must_be_atomic() {
     let unknown = || changed(SECOND, |it| it.outcome = Outcome::Unknown);
     assert_eq!(with([unknown()]), [Class::TooFew]);
     let torn = with([unknown(), (OTHER_DRAIN, drain(OTHER, true, &[(0, 2)]))]);
@@ -148,7 +157,7 @@ fn a_transaction_of_which_nobody_knows_is_there_or_not() {
 }
 
 #[test]
-fn a_record_of_an_aborted_transaction_is_read() {
+fn detects_read_of_aborted_record() {
     // Read by a consumer during the run.
     let read = poll(true, 60, &[(0, 1), (1, 3), (3, 4), (5, 5)]);
     assert_eq!(with([(POLL, read)]), [Class::AbortedRead]);
@@ -159,12 +168,13 @@ fn a_record_of_an_aborted_transaction_is_read() {
     let classes = with([group, short, (DRAIN, visible)]);
     assert!(classes.contains(&Class::AbortedRead), "{classes:?}");
     // Read by a copying group.
-    let copied = changed(COPIED, |it| it.r[1].from = Some(Place { p: SOURCE.into(), offset: 3 }));
+    let copied =
+        changed(COPIED, |it| it.r[1].from = Some(RecordLocation { p: SOURCE.into(), offset: 3 }));
     assert_eq!(with([copied]), [Class::AbortedRead, Class::OffsetsWithoutRecords]);
 }
 
 #[test]
-fn a_record_is_read_before_its_transaction_is_decided() {
+fn detects_read_before_commit() {
     assert_eq!(with([(POLL, poll(true, 34, &[(0, 1), (1, 3), (5, 5)]))]), [Class::PrematureRead]);
     // A `read_uncommitted` consumer may read a record before its commit.
     let all = [(0, 1), (1, 3), (3, 4), (5, 5)];
@@ -176,7 +186,7 @@ fn a_record_is_read_before_its_transaction_is_decided() {
 }
 
 #[test]
-fn a_value_that_nobody_sent_there() {
+fn detects_value_never_sent_to_partition() {
     let all = drain(OTHER, false, &[(0, 2), (2, 6), (7, crate::history::DAMAGED)]);
     assert_eq!(with([(OTHER_DRAIN - 1, all)]), [Class::Phantom]);
     let all = drain(OTHER, false, &[(0, 2), (2, 6), (7, 101)]);
@@ -184,13 +194,13 @@ fn a_value_that_nobody_sent_there() {
 }
 
 #[test]
-fn two_values_at_one_offset() {
+fn detects_two_values_at_one_offset() {
     let acknowledged = changed(ABORTED, |it| it.r[0].offset = Some(5));
     assert_eq!(with([acknowledged]), [Class::InconsistentOffset, Class::Duplicate]);
 }
 
 #[test]
-fn a_doubled_record() {
+fn detects_duplicate_record() {
     let twice = [(0, 2), (2, 6), (3, 6)];
     let changes =
         [(OTHER_DRAIN - 1, drain(OTHER, false, &twice)), (OTHER_DRAIN, drain(OTHER, true, &twice))];
@@ -198,13 +208,13 @@ fn a_doubled_record() {
 }
 
 #[test]
-fn an_acknowledged_record_of_an_aborted_transaction_is_gone() {
+fn detects_lost_acknowledged_record_of_aborted_transaction() {
     let all = drain(SOURCE, false, &[(0, 1), (1, 3), (5, 5)]);
     assert_eq!(with([(DRAIN_ALL, all)]), [Class::Unseen]);
 }
 
 #[test]
-fn a_record_was_read_and_is_gone() {
+fn detects_consumed_record_missing_from_final_log() {
     let unknown = changed(SECOND, |it| {
         it.outcome = Outcome::Unknown;
         it.r.iter_mut().for_each(|sent| sent.offset = None);
@@ -223,7 +233,7 @@ fn a_record_was_read_and_is_gone() {
 }
 
 #[test]
-fn transactions_and_records_in_another_order() {
+fn detects_reordered_records_and_transactions() {
     // Swap two records of one transaction.
     let records = changed(FIRST, |it| (it.r[0].v, it.r[2].v) = (3, 1));
     let swapped = [(0, 3), (1, 1), (5, 5)];
@@ -246,7 +256,7 @@ fn transactions_and_records_in_another_order() {
 }
 
 #[test]
-fn a_consumer_that_goes_back_or_skips() {
+fn detects_consumer_moving_backwards_or_skipping() {
     let back = poll(true, 60, &[(0, 1), (1, 3), (1, 3), (5, 5)]);
     assert_eq!(with([(POLL, back)]), [Class::NonmonotonicPoll]);
     assert_eq!(with([(POLL, poll(true, 60, &[(0, 1), (5, 5)]))]), [Class::PollSkip]);
@@ -254,7 +264,7 @@ fn a_consumer_that_goes_back_or_skips() {
 }
 
 #[test]
-fn a_group_that_goes_back() {
+fn detects_record_copied_twice() {
     let twice = changed(COPIED_MORE, |it| it.r.insert(0, copy(103, 4, 1)));
     let log = [(0, 100), (1, 101), (3, 102), (4, 103)];
     let (all, visible) = (drain(COPIES, false, &log), drain(COPIES, true, &log));
@@ -262,12 +272,12 @@ fn a_group_that_goes_back() {
 }
 
 #[test]
-fn records_without_their_offsets_and_offsets_without_their_records() {
+fn detects_records_and_offsets_committed_separately() {
     assert_eq!(with([(OFFSET, at(2))]), [Class::RecordsWithoutOffsets]);
     // A group that the broker no longer reports counts as having no committed offsets.
     let mut history = healthy();
     history.truncate(OFFSET);
-    assert_eq!(judge(&history).count(Class::RecordsWithoutOffsets), 3);
+    assert_eq!(check_history(&history).count(Class::RecordsWithoutOffsets), 3);
     let aborted = changed(COPIED_MORE, |it| it.outcome = Outcome::Aborted);
     let visible = drain(COPIES, true, &[(0, 100), (1, 101)]);
     let classes = with([aborted, (COPIES_DRAIN, visible)]);
@@ -275,19 +285,19 @@ fn records_without_their_offsets_and_offsets_without_their_records() {
 }
 
 #[test]
-fn a_partition_whose_committed_records_do_not_end() {
+fn detects_stuck_last_stable_offset() {
     let mut history = healthy();
     if let Entry::Drain { end, .. } = &mut history[DRAIN] {
         *end = 99;
     }
-    assert_eq!(judge(&history).classes(), [Class::Stuck]);
+    assert_eq!(check_history(&history).classes(), [Class::Stuck]);
 }
 
 #[test]
-fn a_run_that_proves_nothing() {
+fn incomplete_run_fails() {
     let mut history = healthy();
     history.remove(OTHER_DRAIN);
-    let report = judge(&history);
+    let report = check_history(&history);
     assert_eq!(report.count(Class::Undrained), 1);
     assert_eq!(check(&healthy(), Rules { committed_min: 3 }).count(Class::TooFew), 2);
     assert_eq!(check(&[], Rules { committed_min: 0 }).classes(), [Class::TooFew]);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::{Class, Report};
 use crate::history::Instant;
-use crate::history::transactions::{Entry, Outcome, Sent, Transaction};
+use crate::history::transactions::{Entry, Outcome, SentRecord, Transaction};
 
 /// The values, by offset, that a fresh consumer read from a partition.
 #[derive(Default)]
@@ -33,7 +33,7 @@ struct Reading<'a> {
 /// The whole history, indexed for the checks.
 pub(super) struct View<'a> {
     pub(super) transactions: Vec<&'a Transaction>,
-    sent: HashMap<u64, (&'a Transaction, &'a Sent)>,
+    sent: HashMap<u64, (&'a Transaction, &'a SentRecord)>,
     pub(super) partitions: BTreeMap<&'a str, Partition>,
     readings: Vec<Reading<'a>>,
     /// The committed offset of each group and partition.
@@ -96,7 +96,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns the transaction and the record that sent `value`.
-    pub(super) fn sender(&self, value: u64) -> Option<(&'a Transaction, &'a Sent)> {
+    pub(super) fn sender(&self, value: u64) -> Option<(&'a Transaction, &'a SentRecord)> {
         self.sent.get(&value).copied()
     }
 
@@ -109,7 +109,7 @@ impl<'a> View<'a> {
 }
 
 /// Checks that each value has one offset and each offset has one value.
-pub(super) fn places(view: &View<'_>, report: &mut Report) {
+pub(super) fn unique_offsets(view: &View<'_>, report: &mut Report) {
     let mut by_offset: BTreeMap<(&str, u64), BTreeSet<u64>> = BTreeMap::new();
     let mut see = |p, offset, value| {
         by_offset.entry((p, offset)).or_default().insert(value);
@@ -133,15 +133,16 @@ pub(super) fn places(view: &View<'_>, report: &mut Report) {
     let mut by_value: HashMap<u64, (&str, u64)> = HashMap::new();
     for ((p, offset), values) in &by_offset {
         if values.len() > 1 {
-            report.found(Class::InconsistentOffset, || {
+            report.add_anomaly(Class::InconsistentOffset, || {
                 format!("{p} offset {offset}: values {values:?}")
             });
         }
         for value in values {
             if view.sender(*value).is_none_or(|(_, sent)| sent.p != *p) {
-                report.found(Class::Phantom, || format!("{p} offset {offset}: value {value}"));
+                report
+                    .add_anomaly(Class::Phantom, || format!("{p} offset {offset}: value {value}"));
             } else if let Some((_, before)) = by_value.insert(*value, (p, *offset)) {
-                report.found(Class::Duplicate, || {
+                report.add_anomaly(Class::Duplicate, || {
                     format!("{p} value {value} at offsets {before} and {offset}")
                 });
             }
@@ -154,7 +155,7 @@ pub(super) fn ends(view: &View<'_>, report: &mut Report) {
     for (p, partition) in &view.partitions {
         match (&partition.all, &partition.committed) {
             (Some(all), Some(committed)) if committed.end < all.end => {
-                report.found(Class::Stuck, || {
+                report.add_anomaly(Class::Stuck, || {
                     format!(
                         "{p}: committed records end at {}, the log at {}",
                         committed.end, all.end
@@ -162,24 +163,24 @@ pub(super) fn ends(view: &View<'_>, report: &mut Report) {
                 });
             }
             (Some(_), Some(_)) => {}
-            _ => report.found(Class::Undrained, || format!("{p} was not drained")),
+            _ => report.add_anomaly(Class::Undrained, || format!("{p} was not drained")),
         }
     }
 }
 
 /// Checks that each transaction is visible entirely or not at all, matching the outcome its client
 /// received, and that every acknowledged record is stored either way.
-pub(super) fn decided(view: &View<'_>, report: &mut Report) {
+pub(super) fn atomic(view: &View<'_>, report: &mut Report) {
     let values =
         |log: Option<&Log>| log.map(|log| log.records.values().copied().collect::<Vec<u64>>());
-    let (mut visible, mut there) = (HashSet::new(), HashSet::new());
+    let (mut visible, mut stored) = (HashSet::new(), HashSet::new());
     for partition in view.partitions.values() {
         visible.extend(values(partition.committed.as_ref()).unwrap_or_default());
-        there.extend(values(partition.all.as_ref()).unwrap_or_default());
+        stored.extend(values(partition.all.as_ref()).unwrap_or_default());
     }
     for transaction in &view.transactions {
         let (w, all) = (&transaction.w, transaction.r.len());
-        let missing: Vec<&Sent> =
+        let missing: Vec<&SentRecord> =
             transaction.r.iter().filter(|sent| !visible.contains(&sent.v)).collect();
         let class = match transaction.outcome {
             _ if missing.is_empty() => None,
@@ -189,18 +190,20 @@ pub(super) fn decided(view: &View<'_>, report: &mut Report) {
             Outcome::Unknown | Outcome::Aborted => None,
         };
         if let Some(class) = class {
-            report.found(class, || {
-                let asked = transaction.asked;
+            report.add_anomaly(class, || {
+                let requested = transaction.end_requested;
                 format!(
-                    "{w}, end requested at {asked}: {} of {all} are missing, such as {:?}",
+                    "{w}, end requested at {requested}: {} of {all} are missing, such as {:?}",
                     missing.len(),
                     missing[0]
                 )
             });
         }
         for sent in transaction.r.iter().filter(|sent| sent.offset.is_some()) {
-            if !there.contains(&sent.v) {
-                report.found(Class::Unseen, || format!("{w}, {:?}: {sent:?}", transaction.outcome));
+            if !stored.contains(&sent.v) {
+                report.add_anomaly(Class::Unseen, || {
+                    format!("{w}, {:?}: {sent:?}", transaction.outcome)
+                });
             }
         }
     }
@@ -210,18 +213,18 @@ pub(super) fn decided(view: &View<'_>, report: &mut Report) {
 /// commit.
 pub(super) fn isolated(view: &View<'_>, report: &mut Report) {
     let mut aborted = BTreeSet::new();
-    let mut judge =
+    let mut check_read =
         |report: &mut Report, reader: &str, p, (offset, value), read: Option<Instant>| {
             let Some((transaction, _)) = view.sender(value) else { return };
             if transaction.outcome == Outcome::Aborted {
                 if aborted.insert((p, offset)) {
-                    report.found(Class::AbortedRead, || {
+                    report.add_anomaly(Class::AbortedRead, || {
                         format!("{p} offset {offset}: {value}, by {reader}")
                     });
                 }
-            } else if let Some(read) = read.filter(|read| *read < transaction.asked) {
-                report.found(Class::PrematureRead, || {
-                    let early = transaction.asked - read;
+            } else if let Some(read) = read.filter(|read| *read < transaction.end_requested) {
+                report.add_anomaly(Class::PrematureRead, || {
+                    let early = transaction.end_requested - read;
                     format!(
                         "{p} offset {offset}: {value}, by {reader}, {early} ns before its commit"
                     )
@@ -230,13 +233,13 @@ pub(super) fn isolated(view: &View<'_>, report: &mut Report) {
         };
     for reading in view.readings.iter().filter(|reading| reading.is_committed) {
         for (read, records) in &reading.polls {
-            records
-                .iter()
-                .for_each(|record| judge(report, reading.reader, reading.p, *record, Some(*read)));
+            records.iter().for_each(|record| {
+                check_read(report, reading.reader, reading.p, *record, Some(*read))
+            });
         }
     }
     for p in view.partitions.keys() {
-        view.visible(p).for_each(|record| judge(report, "the drain", *p, record, None));
+        view.visible(p).for_each(|record| check_read(report, "the drain", *p, record, None));
     }
     for transaction in &view.transactions {
         for from in transaction.r.iter().filter_map(|sent| sent.from.as_ref()) {
@@ -244,9 +247,11 @@ pub(super) fn isolated(view: &View<'_>, report: &mut Report) {
             let Some(all) = all else { continue };
             if let Some(value) = all.records.get(&from.offset) {
                 let read = Some(transaction.began);
-                judge(report, &transaction.w, from.p.as_str(), (from.offset, *value), read);
+                check_read(report, &transaction.w, from.p.as_str(), (from.offset, *value), read);
             } else {
-                report.found(Class::Vanished, || format!("{from:?}, copied by {}", transaction.w));
+                report.add_anomaly(Class::Vanished, || {
+                    format!("{from:?}, copied by {}", transaction.w)
+                });
             }
         }
     }
@@ -259,7 +264,7 @@ pub(super) fn sent_before_read(view: &View<'_>, report: &mut Report) {
             for (offset, value) in *records {
                 if view.sender(*value).is_some_and(|(transaction, _)| *read < transaction.began) {
                     let (p, reader) = (reading.p, reading.reader);
-                    report.found(Class::PrematureRead, || {
+                    report.add_anomaly(Class::PrematureRead, || {
                         format!("{p} offset {offset}: {value}, by {reader}, before it was sent")
                     });
                 }
@@ -276,7 +281,7 @@ pub(super) fn ordered(view: &View<'_>, report: &mut Report) {
             let Some((transaction, _)) = view.sender(*value) else { continue };
             let writer = transaction.w.as_str();
             if let Some(before) = newest.insert(writer, *value).filter(|before| before > value) {
-                report.found(Class::Reordered, || {
+                report.add_anomaly(Class::Reordered, || {
                     format!("{p} offset {offset}: {value} of {writer} comes after {before}")
                 });
             }
@@ -291,25 +296,25 @@ pub(super) fn polls(view: &View<'_>, report: &mut Report) {
         let log = partition
             .and_then(|it| if *is_committed { it.committed.as_ref() } else { it.all.as_ref() });
         let Some(log) = log else { continue };
-        let places: HashMap<u64, usize> = log.records.keys().copied().zip(0..).collect();
+        let ranks: HashMap<u64, usize> = log.records.keys().copied().zip(0..).collect();
         let mut next = 0;
         for (offset, value) in polls.iter().flat_map(|(_, records)| *records) {
-            let Some(here) = places.get(offset).copied() else {
+            let Some(here) = ranks.get(offset).copied() else {
                 let outcome = view.sender(*value).map(|(transaction, _)| transaction.outcome);
                 // A read of an aborted record is already reported as `AbortedRead`.
                 if !is_committed || outcome != Some(Outcome::Aborted) {
-                    report.found(Class::Vanished, || {
+                    report.add_anomaly(Class::Vanished, || {
                         format!("{p} offset {offset}: {value}, read by {reader}")
                     });
                 }
                 continue;
             };
             if here < next {
-                report.found(Class::NonmonotonicPoll, || {
+                report.add_anomaly(Class::NonmonotonicPoll, || {
                     format!("{p}: {reader} came back to offset {offset}")
                 });
             } else if here > next {
-                report.found(Class::PollSkip, || {
+                report.add_anomaly(Class::PollSkip, || {
                     format!("{p}: {reader} skipped {} records before offset {offset}", here - next)
                 });
             }

@@ -19,8 +19,8 @@ use super::{Stage, with_ratio};
 use crate::PeersError;
 use crate::client::{self, Outcome, Target};
 use crate::machine::Machine;
-use crate::plan::{Program, Told};
-use crate::run::{LOOK, Measured, Session, figures, rest, sync};
+use crate::plan::{Program, ProgramParams};
+use crate::run::{IDLE_SAMPLE, Measured, Session, figures, sample_idle, sync};
 use crate::system::{self, System};
 
 /// Warm-up time for the JIT compiler, shared by both systems.
@@ -40,7 +40,7 @@ impl Stage<'_> {
     ) -> Result<(), PeersError> {
         if let Some(backlog) = &load.backlog {
             let target = self.session.target(system, load.partitions, false)?;
-            let bytes = load.told.records as f64 * backlog.record_bytes as f64;
+            let bytes = load.params.records as f64 * backlog.record_bytes as f64;
             self.session.produce(system, &target, backlog, bytes)?;
             self.held.insert(system, target);
         }
@@ -56,23 +56,23 @@ impl Stage<'_> {
         system: System,
         load: &Program,
     ) -> Result<Measured, PeersError> {
-        let unordered = Told { ordered: false, ..load.told };
+        let unordered = ProgramParams { ordered: false, ..load.params };
         let wants = |key| self.workload.figures.iter().any(|figure| figure.key == key);
         let others = [
             ("rate_per_unordered", unordered),
-            ("rate_per_consumer", Told { plain: true, members: 1, ..unordered }),
+            ("rate_per_consumer", ProgramParams { plain: true, members: 1, ..unordered }),
         ];
         let other = others.into_iter().find(|(key, _)| system == System::Corelog && wants(*key));
-        let Some((key, told)) = other else { return self.run_program(system, load, &unordered) };
-        let other = self.run_program(system, load, &told)?;
-        Ok(with_ratio(self.run_program(system, load, &load.told)?, key, "records_per_s", &other))
+        let Some((key, params)) = other else { return self.run_program(system, load, &unordered) };
+        let other = self.run_program(system, load, &params)?;
+        Ok(with_ratio(self.run_program(system, load, &load.params)?, key, "records_per_s", &other))
     }
 
     fn run_program(
         &mut self,
         system: System,
         load: &Program,
-        told: &Told,
+        params: &ProgramParams,
     ) -> Result<Measured, PeersError> {
         let targets: Vec<Target> = match self.held.get(&system) {
             Some(held) => vec![held.clone()],
@@ -81,7 +81,7 @@ impl Stage<'_> {
                 .collect::<Result<_, _>>()?,
         };
         self.session.topics += 1;
-        let mut job = serde_json::to_value(told)?;
+        let mut job = serde_json::to_value(params)?;
         for (name, value) in [
             ("bootstrap", json!(self.session.get(system)?.bootstrap)),
             ("topics", targets.iter().map(|target| target.topic.as_str()).collect()),
@@ -114,7 +114,7 @@ pub(super) struct Process {
 
 /// A program's report for one run.
 #[derive(Debug, Deserialize)]
-struct Said {
+struct RunReport {
     figures: BTreeMap<String, f64>,
     /// Latency samples in nanoseconds, by name.
     nanos: BTreeMap<String, Vec<u64>>,
@@ -123,7 +123,7 @@ struct Said {
 impl Process {
     fn start(class: &str, cpu: Option<usize>) -> Result<Self, PeersError> {
         let class_path = format!("{}:{}", compiled()?.display(), reference::class_path().display());
-        let mut under = system::bound_to_us();
+        let mut under = system::kill_with_parent();
         if let Some(cpu) = cpu {
             under.extend(["taskset", "-c", &cpu.to_string()].map(Into::into));
         }
@@ -147,22 +147,22 @@ impl Process {
     ) -> Result<Measured, PeersError> {
         let pids = session.get(system)?.pids();
         sync()?;
-        let quiet = rest(LOOK)?;
+        let quiet = sample_idle(IDLE_SAMPLE)?;
         writeln!(self.input, "{job}")?;
-        self.hear("begin")?;
+        self.expect_line("begin")?;
         let (broker, machine) = (Usage::of_all(&pids)?, Machine::now()?);
         let client = Usage::of(self.child.id())?;
-        let said = self.line()?;
+        let line = self.line()?;
         let spell = Machine::now()?.since(&machine);
         let used = Usage::of_all(&pids)?.since(&broker);
         let client = Usage::of(self.child.id())?.since(&client);
-        let said: Said = serde_json::from_str(&said)
-            .map_err(|error| PeersError::Client(format!("{error}: {said}")))?;
-        self.hear("closed")?;
-        let after = rest(LOOK)?;
+        let report: RunReport = serde_json::from_str(&line)
+            .map_err(|error| PeersError::Client(format!("{error}: {report}")))?;
+        self.expect_line("closed")?;
+        let after = sample_idle(IDLE_SAMPLE)?;
 
-        let mut outcome = Outcome { figures: said.figures, ..Outcome::default() };
-        for (name, nanos) in said.nanos {
+        let mut outcome = Outcome { figures: report.figures, ..Outcome::default() };
+        for (name, nanos) in report.nanos {
             let mut times = client::histogram();
             nanos.into_iter().for_each(|it| times.saturating_record(it));
             outcome.set_latency(&name, &times);
@@ -178,7 +178,7 @@ impl Process {
         line.ok_or_else(|| PeersError::Client("the Java program ended; see program.log".into()))
     }
 
-    fn hear(&mut self, word: &str) -> Result<(), PeersError> {
+    fn expect_line(&mut self, word: &str) -> Result<(), PeersError> {
         let line = self.line()?;
         if line == word { Ok(()) } else { Err(PeersError::Client(format!("Java: {line}"))) }
     }

@@ -7,19 +7,19 @@ use super::cluster::{Cluster, Role};
 use super::disk::Item;
 
 /// Tracks the committed records and the offsets exposed to clients.
-pub(super) struct Witness {
+pub(super) struct Checker {
     /// Per partition: every record that any leader has reported as committed.
     committed: Vec<Vec<Item>>,
     /// Per partition: the newest leader epoch and the latest offset that a client has seen.
-    told: Vec<(i32, i64)>,
+    exposed: Vec<(i32, i64)>,
 }
 
-impl Witness {
+impl Checker {
     pub(super) fn new(parts: usize) -> Self {
-        Self { committed: vec![Vec::new(); parts], told: vec![(0, 0); parts] }
+        Self { committed: vec![Vec::new(); parts], exposed: vec![(0, 0); parts] }
     }
 
-    pub(super) fn look(&mut self, cluster: &Cluster) {
+    pub(super) fn check(&mut self, cluster: &Cluster) {
         for part in 0..cluster.parts {
             self.note_committed(cluster, part);
             self.check_members(cluster, part);
@@ -53,8 +53,8 @@ impl Witness {
     fn check_members(&self, cluster: &Cluster, part: usize) {
         let known = &self.committed[part];
         let Some(last) = known.last() else { return };
-        let seats = cluster.seats(part);
-        for member in seats.in_sync.iter().chain(&seats.eligible) {
+        let assignment = cluster.assignment(part);
+        for member in assignment.in_sync.iter().chain(&assignment.eligible) {
             let node = &cluster.nodes[member.get() as usize];
             if node.lost != Lost::Nothing {
                 // The broker is down and reports its loss before it can be elected.
@@ -95,27 +95,35 @@ impl Witness {
 
     /// Models a client that queries the latest offset and ignores leaders with an older epoch than
     /// it has seen.
-    pub(super) fn ask_for_end(&mut self, cluster: &mut Cluster, at: usize, part: usize) {
+    pub(super) fn query_latest_offset(&mut self, cluster: &mut Cluster, at: usize, part: usize) {
         let Role::Leads { leader, .. } = &cluster.nodes[at].replicas[part].role else { return };
-        let told = &mut self.told[part];
-        if leader.epoch().get() < told.0 {
+        let exposed = &mut self.exposed[part];
+        if leader.epoch().get() < exposed.0 {
             return;
         }
         if !leader.is_current() {
-            cluster.marks.note("a new leader's high watermark was not yet current");
+            cluster.coverage.note("a new leader's high watermark was not yet current");
             return;
         }
         let end = leader.high_watermark().get();
-        assert!(end >= told.1, "V5: a client saw latest offset {}, and now sees {end}", told.1);
-        *told = (leader.epoch().get(), end);
+        assert!(
+            end >= exposed.1,
+            "V5: a client saw latest offset {}, and now sees {end}",
+            exposed.1
+        );
+        *exposed = (leader.epoch().get(), end);
     }
 
     /// Final check after healing: all replicas are complete, and no acknowledged record is lost,
     /// duplicated or reordered.
     pub(super) fn finish(&self, cluster: &Cluster) {
         for part in 0..cluster.parts {
-            let seats = cluster.seats(part);
-            assert_eq!(seats.in_sync.len(), seats.replicas.len(), "not all replicas rejoined the ISR");
+            let assignment = cluster.assignment(part);
+            assert_eq!(
+                assignment.in_sync.len(),
+                assignment.replicas.len(),
+                "not all replicas rejoined the ISR"
+            );
             for node in &cluster.nodes {
                 let disk = &node.replicas[part].disk;
                 let first = &cluster.nodes[0].replicas[part].disk;
@@ -129,10 +137,10 @@ impl Witness {
                 sorted.dedup();
                 assert_eq!(sorted.len(), values.len(), "a record is duplicated");
                 for (offset, value) in &cluster.acked[part] {
-                    let there = disk.item(*offset).map(|it| it.value);
+                    let actual = disk.item(*offset).map(|it| it.value);
                     assert!(
-                        *offset < disk.start || there == Some(*value),
-                        "{value} was acknowledged at {offset}, where {there:?} is now"
+                        *offset < disk.start || actual == Some(*value),
+                        "{value} was acknowledged at {offset}, where {actual:?} is now"
                     );
                 }
             }

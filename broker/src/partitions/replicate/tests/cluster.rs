@@ -15,16 +15,16 @@ use protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicP
 use runtime::Nanos;
 
 use super::disk::{Disk, Item, offset};
-use super::{Dice, Marks};
-use crate::partitions::replicate::ends::{Ends, Position, Standing};
-use crate::partitions::replicate::follower::{Follower, Next, Told};
-use crate::partitions::replicate::leader::{Agreed, IsrRequest, Leader, Speaker};
+use super::{Coverage, Rng};
+use crate::partitions::replicate::follower::{Follower, FollowerAction, LeaderResponse};
+use crate::partitions::replicate::leader::{CommittedIsr, IsrRequest, Leader, PeerIdentity};
+use crate::partitions::replicate::log_bounds::{FollowerPosition, LogBounds, LogMatch};
 
 const TOPIC: TopicId = TopicId::new([1; 16]);
 /// Maximum number of records in one fetch response.
 const BATCH: usize = 4;
 /// Maximum time that a follower may lag.
-const PATIENCE: Duration = Duration::from_secs(3);
+const LAG_MAX: Duration = Duration::from_secs(3);
 
 pub(super) enum Role {
     Idle,
@@ -62,18 +62,18 @@ pub(super) struct Node {
 
 #[derive(Clone)]
 enum Packet {
-    Ask {
+    Fetch {
         to: usize,
         part: usize,
-        speaker: Speaker,
-        position: Position,
+        peer: PeerIdentity,
+        position: FollowerPosition,
     },
-    Answer {
+    FetchResponse {
         to: usize,
         part: usize,
         session: u64,
-        asked: Position,
-        told: Told,
+        position: FollowerPosition,
+        response: LeaderResponse,
         items: Vec<Item>,
     },
     IsrRequest {
@@ -83,7 +83,7 @@ enum Packet {
         part: usize,
         request: IsrRequest,
     },
-    Granted {
+    IsrResponse {
         to: usize,
         link: u64,
         part: usize,
@@ -93,7 +93,7 @@ enum Packet {
 }
 
 pub(super) struct Cluster {
-    pub(super) dice: Dice,
+    pub(super) rng: Rng,
     pub(super) now: Nanos,
     pub(super) nodes: Vec<Node>,
     pub(super) parts: usize,
@@ -105,20 +105,20 @@ pub(super) struct Cluster {
     next_value: u32,
     /// Per partition: offset and value of every acknowledged `acks=all` append.
     pub(super) acked: Vec<Vec<(i64, u32)>>,
-    pub(super) marks: Marks,
+    pub(super) coverage: Coverage,
     /// Whether fault injection has stopped.
     pub(super) is_calm: bool,
 }
 
-pub(super) fn place(part: usize) -> TopicPartition {
+pub(super) fn topic_partition(part: usize) -> TopicPartition {
     let index = PartitionIndex::new(part as i32).expect("few partitions");
     TopicPartition { topic: TOPIC, index }
 }
 
 impl Cluster {
-    pub(super) fn new(mut dice: Dice) -> Self {
-        let (count, parts) = (3 + dice.roll(3), if dice.one_in(4) { 2 } else { 1 });
-        let min = 1 + dice.roll(count.min(3));
+    pub(super) fn new(mut rng: Rng) -> Self {
+        let (count, parts) = (3 + rng.roll(3), if rng.one_in(4) { 2 } else { 1 });
+        let min = 1 + rng.roll(count.min(3));
         let rules = Controller { id: 1, at_start: BTreeMap::new(), partitions_max: 100 };
         let node = |id: usize| Node {
             id: BrokerId::new(id as i32).expect("a small number"),
@@ -134,7 +134,7 @@ impl Cluster {
                 .collect(),
         };
         let mut cluster = Self {
-            dice,
+            rng,
             now: Nanos::ZERO + Duration::from_secs(1),
             nodes: (0..count).map(node).collect(),
             parts,
@@ -145,14 +145,14 @@ impl Cluster {
             network: Vec::new(),
             next_value: 0,
             acked: vec![Vec::new(); parts],
-            marks: Marks::default(),
+            coverage: Coverage::default(),
             is_calm: false,
         };
         for node in 0..count {
             cluster.register(node);
             cluster.serve(node);
         }
-        let everybody: Vec<BrokerId> = cluster.nodes.iter().map(|node| node.id).collect();
+        let all_brokers: Vec<BrokerId> = cluster.nodes.iter().map(|node| node.id).collect();
         let value = min.to_string();
         let resource = Resource::Topic(TOPIC);
         let mut records = vec![
@@ -160,11 +160,11 @@ impl Cluster {
             Record::ConfigSet { resource, key: "min.insync.replicas".to_owned(), value },
         ];
         records.extend((0..parts).map(|part| {
-            let mut replicas = everybody.clone();
+            let mut replicas = all_brokers.clone();
             replicas.rotate_left(part);
             Record::Partition(PartitionRecord {
                 topic: TOPIC,
-                index: place(part).index,
+                index: topic_partition(part).index,
                 in_sync: replicas.clone(),
                 leader: replicas.first().copied(),
                 replicas,
@@ -197,7 +197,7 @@ impl Cluster {
     }
 
     fn decide(&mut self, command: Command) -> Reply {
-        let seed = self.dice.number();
+        let seed = self.rng.number();
         let Decision { records, reply } = self.rules.step(command, &self.image, seed);
         self.commit(records);
         reply
@@ -219,19 +219,19 @@ impl Cluster {
         };
         let lost = node.lost.clone();
         let last = |part| {
-            let seats = self.seats(part);
-            seats.in_sync[..] == [node.id] && !seats.eligible.is_empty()
+            let assignment = self.assignment(part);
+            assignment.in_sync[..] == [node.id] && !assignment.eligible.is_empty()
         };
         let is_known = self.image.topic(TOPIC).is_some();
         if is_known && lost != Lost::Nothing && (0..self.parts).any(last) {
-            self.marks.note("the last in-sync replica had lost records");
+            self.coverage.note("the last in-sync replica had lost records");
         }
         let reply = self.decide(Command::RegisterBroker(Registration { broker, lost }));
         let Reply::Registered(registered) = reply else {
             unreachable!("the reply matches the command")
         };
         let Ok(epoch) = registered else {
-            self.marks.note("a new disk had to wait until the old one was fenced");
+            self.coverage.note("a new disk had to wait until the old one was fenced");
             return;
         };
         let node = &mut self.nodes[at];
@@ -253,26 +253,26 @@ impl Cluster {
         let known = self.image.broker(broker).filter(|it| it.state != state);
         let Some(epoch) = known.map(|it| it.epoch) else { return };
         let parts = if self.image.topic(TOPIC).is_some() { 0..self.parts } else { 0..0 };
-        let before: Vec<_> = parts.map(|part| self.seats(part).clone()).collect();
+        let before: Vec<_> = parts.map(|part| self.assignment(part).clone()).collect();
         self.decide(Command::SetBrokerState { broker, epoch, state });
         for (part, before) in before.iter().enumerate() {
-            let leader = self.seats(part).leader;
+            let leader = self.assignment(part).leader;
             if leader.is_some_and(|it| before.eligible.contains(&it)) && before.leader != leader {
-                self.marks.note("an eligible replica led");
+                self.coverage.note("an eligible replica led");
             }
         }
     }
 
     /// The partition's state in the controller's metadata.
-    pub(super) fn seats(&self, part: usize) -> &Partition {
-        let TopicPartition { topic, index } = place(part);
+    pub(super) fn assignment(&self, part: usize) -> &Partition {
+        let TopicPartition { topic, index } = topic_partition(part);
         self.image.partition(topic, index).expect("it was created")
     }
 
     /// Applies up to `max_count` further metadata records on a broker.
-    pub(super) fn apply(&mut self, at: usize, most: usize) {
+    pub(super) fn apply(&mut self, at: usize, max_count: usize) {
         let from = self.nodes[at].applied;
-        let to = self.log.len().min(from.saturating_add(most));
+        let to = self.log.len().min(from.saturating_add(max_count));
         self.nodes[at].applied = to;
         // Only the last record of each partition matters.
         let mut newest = BTreeMap::new();
@@ -291,7 +291,7 @@ impl Cluster {
         let node = &mut self.nodes[at];
         let Replica { disk, role } = &mut node.replicas[part];
         let epoch = record.leader_epoch;
-        let agreed = Agreed {
+        let committed_isr = CommittedIsr {
             replicas: record.replicas.clone(),
             in_sync: record.in_sync.clone(),
             partition_epoch: record.partition_epoch,
@@ -301,16 +301,16 @@ impl Cluster {
             (Some(leader), Role::Leads { leader: machine, request, .. })
                 if leader == node.id && machine.epoch() == epoch =>
             {
-                let before = machine.agreed().partition_epoch;
-                machine.agree(agreed);
-                if machine.agreed().partition_epoch > before {
+                let before = machine.committed_isr().partition_epoch;
+                machine.update_isr(committed_isr);
+                if machine.committed_isr().partition_epoch > before {
                     *request = None;
                 }
             }
             (Some(leader), _) if leader == node.id => {
                 disk.begin_epoch(epoch.get());
                 let known = offset(disk.high_watermark);
-                let leader = Leader::new(self.now, (leader, epoch), agreed, disk, known);
+                let leader = Leader::new(self.now, (leader, epoch), committed_isr, disk, known);
                 *role =
                     Role::Leads { leader: Box::new(leader), request: None, waiting: Vec::new() };
             }
@@ -325,7 +325,7 @@ impl Cluster {
 
     /// The partition's effective minimum ISR size.
     pub(super) fn in_sync_min(&self, part: usize) -> usize {
-        self.seats(part).in_sync_min(self.configured_min())
+        self.assignment(part).in_sync_min(self.configured_min())
     }
 
     fn configured_min(&self) -> u32 {
@@ -337,8 +337,8 @@ impl Cluster {
     pub(super) fn append(&mut self, at: usize, part: usize) {
         let Replica { disk, role } = &mut self.nodes[at].replicas[part];
         let Role::Leads { leader, waiting, .. } = role else { return };
-        if !leader.has_enough() {
-            self.marks.note("an append was rejected for too few in-sync replicas");
+        if !leader.has_min_isr() {
+            self.coverage.note("an append was rejected for too few in-sync replicas");
             return;
         }
         self.next_value += 1;
@@ -362,7 +362,7 @@ impl Cluster {
             return;
         }
         let committed = leader.high_watermark().get();
-        if self.dice.one_in(4) {
+        if self.rng.one_in(4) {
             disk.high_watermark = committed;
         }
         let (done, left) = waiting.drain(..).partition(|end: &i64| *end <= committed);
@@ -375,21 +375,21 @@ impl Cluster {
     }
 
     /// Sends a follower's fetch, which also reports its durable offset.
-    pub(super) fn ask(&mut self, at: usize, part: usize) {
+    pub(super) fn send_fetch(&mut self, at: usize, part: usize) {
         let node = &self.nodes[at];
         let (Some(broker_epoch), Replica { disk, role }) = (node.epoch, &node.replicas[part])
         else {
             return;
         };
         let Role::Follows(follower) = role else { return };
-        let speaker = Speaker { broker: node.id, broker_epoch, session: node.session };
+        let peer = PeerIdentity { broker: node.id, broker_epoch, session: node.session };
         let to = follower.leader.get() as usize;
         let position = follower.position(disk);
-        self.network.push(Packet::Ask { to, part, speaker, position });
+        self.network.push(Packet::Fetch { to, part, peer, position });
     }
 
     /// Lets a leader check its ISR and send a change request.
-    pub(super) fn request(&mut self, at: usize, part: usize) {
+    pub(super) fn check_isr(&mut self, at: usize, part: usize) {
         let node = &mut self.nodes[at];
         let (link, Some(epoch)) = (node.link, node.epoch) else { return };
         let Replica { disk, role } = &mut node.replicas[part];
@@ -397,8 +397,8 @@ impl Cluster {
         if request.is_none() {
             // The leader's view of the other brokers may be stale, so treat every replica as
             // eligible.
-            let asked_for = leader.request(self.now, disk.end(), PATIENCE, |_| true);
-            *request = asked_for.map(|request| (request, u64::MAX));
+            let new_request = leader.next_isr_request(self.now, disk.end(), LAG_MAX, |_| true);
+            *request = new_request.map(|request| (request, u64::MAX));
         }
         if let Some((request, sent_over)) =
             request.as_mut().filter(|(_, sent_over)| *sent_over != link)
@@ -424,63 +424,78 @@ impl Cluster {
         if self.network.is_empty() {
             return;
         }
-        let packet = self.network.swap_remove(self.dice.roll(self.network.len()));
+        let packet = self.network.swap_remove(self.rng.roll(self.network.len()));
         if !self.is_calm {
-            if self.dice.one_in(12) {
+            if self.rng.one_in(12) {
                 return;
             }
             // Controller requests are never duplicated on one connection.
-            let may_repeat = matches!(packet, Packet::Ask { .. } | Packet::Answer { .. });
-            if may_repeat && self.dice.one_in(12) {
+            let may_repeat = matches!(packet, Packet::Fetch { .. } | Packet::FetchResponse { .. });
+            if may_repeat && self.rng.one_in(12) {
                 self.network.push(packet.clone());
             }
         }
         match packet {
-            Packet::Ask { to, part, speaker, position } => {
-                self.asked(to, part, speaker, &position);
+            Packet::Fetch { to, part, peer, position } => {
+                self.on_fetch(to, part, peer, &position);
             }
-            Packet::Answer { to, part, session, asked, told, items } => {
+            Packet::FetchResponse { to, part, session, position, response, items } => {
                 if self.nodes[to].is_up && self.nodes[to].session == session {
-                    self.answered(to, part, &asked, &told, &items);
+                    self.on_fetch_response(to, part, &position, &response, &items);
                 }
             }
             Packet::IsrRequest { from, epoch, link, part, request } => {
-                self.requested(from, epoch, link, part, request);
+                self.on_isr_request(from, epoch, link, part, request);
             }
-            Packet::Granted { to, link, part, request, state } => {
+            Packet::IsrResponse { to, link, part, request, state } => {
                 if self.nodes[to].is_up && self.nodes[to].link == link {
-                    self.granted(to, part, &request, state);
+                    self.on_isr_response(to, part, &request, state);
                 }
             }
         }
     }
 
-    pub(super) fn has_mail(&self) -> bool {
+    pub(super) fn has_packets(&self) -> bool {
         !self.network.is_empty()
     }
 
-    fn asked(&mut self, at: usize, part: usize, speaker: Speaker, position: &Position) {
+    fn on_fetch(
+        &mut self,
+        at: usize,
+        part: usize,
+        peer: PeerIdentity,
+        position: &FollowerPosition,
+    ) {
         let node = &mut self.nodes[at];
         if !node.is_up {
             return;
         }
         let Replica { disk, role } = &mut node.replicas[part];
-        let nothing =
-            |error| Told { error, high_watermark: offset(0), log_start: disk.start(), parts: None };
-        let (told, items) = match role {
+        let nothing = |error| LeaderResponse {
+            error,
+            high_watermark: offset(0),
+            log_start: disk.start(),
+            diverging_epoch: None,
+        };
+        let (response, items) = match role {
             Role::Leads { leader, .. } => {
-                let standing = leader.heard(self.now, speaker, position, disk);
-                let told =
-                    Told { high_watermark: leader.high_watermark(), ..nothing(ErrorCode::None) };
-                match standing {
-                    Ok(Standing::Meets) => (told, disk.from(position.end.get(), BATCH)),
-                    Ok(Standing::Parts { epoch, end }) => {
-                        self.marks.note("two logs diverged");
-                        (Told { parts: Some((epoch, end)), ..told }, Vec::new())
+                let log_match = leader.on_follower_fetch(self.now, peer, position, disk);
+                let response = LeaderResponse {
+                    high_watermark: leader.high_watermark(),
+                    ..nothing(ErrorCode::None)
+                };
+                match log_match {
+                    Ok(LogMatch::Matches) => (response, disk.from(position.end.get(), BATCH)),
+                    Ok(LogMatch::Diverges { epoch, end }) => {
+                        self.coverage.note("two logs diverged");
+                        (
+                            LeaderResponse { diverging_epoch: Some((epoch, end)), ..response },
+                            Vec::new(),
+                        )
                     }
-                    Ok(Standing::Outside) => (nothing(ErrorCode::OffsetOutOfRange), Vec::new()),
+                    Ok(LogMatch::OutOfRange) => (nothing(ErrorCode::OffsetOutOfRange), Vec::new()),
                     Err(error) => {
-                        self.marks.note(match error {
+                        self.coverage.note(match error {
                             ErrorCode::FencedLeaderEpoch => {
                                 "a follower with an older epoch was rejected"
                             }
@@ -495,50 +510,71 @@ impl Cluster {
             }
             Role::Idle | Role::Follows(_) => (nothing(ErrorCode::NotLeaderOrFollower), Vec::new()),
         };
-        let (to, session) = (speaker.broker.get() as usize, speaker.session);
-        self.network.push(Packet::Answer { to, part, session, asked: *position, told, items });
+        let (to, session) = (peer.broker.get() as usize, peer.session);
+        self.network.push(Packet::FetchResponse {
+            to,
+            part,
+            session,
+            position: *position,
+            response,
+            items,
+        });
         self.advance(at, part);
     }
 
-    fn answered(&mut self, at: usize, part: usize, asked: &Position, told: &Told, items: &[Item]) {
+    fn on_fetch_response(
+        &mut self,
+        at: usize,
+        part: usize,
+        position: &FollowerPosition,
+        response: &LeaderResponse,
+        items: &[Item],
+    ) {
         let Replica { disk, role } = &mut self.nodes[at].replicas[part];
         let Role::Follows(follower) = role else { return };
-        match follower.judge(asked, told, disk) {
-            Next::Take => {
+        match follower.on_response(position, response, disk) {
+            FollowerAction::Append => {
                 items.iter().for_each(|item| disk.push(*item));
-                follower.take_over(told, disk);
-                let start = told.log_start.get().min(disk.synced);
+                follower.update_high_watermark(response, disk);
+                let start = response.log_start.get().min(disk.synced);
                 if start > disk.start {
                     disk.trim(start);
                 }
-                if self.dice.one_in(4) {
+                if self.rng.one_in(4) {
                     disk.high_watermark = follower.high_watermark().get();
                 }
             }
-            Next::Truncate(to) => {
-                self.marks.note("a follower truncated");
+            FollowerAction::Truncate(to) => {
+                self.coverage.note("a follower truncated");
                 if to.get() < disk.synced {
-                    self.marks.note("a follower truncated what it had on disk");
+                    self.coverage.note("a follower truncated what it had on disk");
                 }
                 disk.truncate(to.get());
             }
-            Next::BeginAt(start) => {
-                self.marks.note("a follower restarted at its leader's log start offset");
+            FollowerAction::RestartAt(start) => {
+                self.coverage.note("a follower restarted at its leader's log start offset");
                 disk.begin_at(start.get());
             }
-            Next::Rest | Next::Nothing => return,
+            FollowerAction::BackOff | FollowerAction::Ignore => return,
         }
         // Fetch again, because more records may be available.
-        self.ask(at, part);
+        self.send_fetch(at, part);
     }
 
-    fn requested(&mut self, from: usize, epoch: i64, link: u64, part: usize, request: IsrRequest) {
+    fn on_isr_request(
+        &mut self,
+        from: usize,
+        epoch: i64,
+        link: u64,
+        part: usize,
+        request: IsrRequest,
+    ) {
         if self.links[&from] != link {
-            self.marks.note("a request arrived on an abandoned connection");
+            self.coverage.note("a request arrived on an abandoned connection");
             return;
         }
         let change = InSyncChange {
-            partition: place(part),
+            partition: topic_partition(part),
             leader_epoch: request.leader_epoch,
             partition_epoch: request.partition_epoch,
             in_sync: request.in_sync.clone(),
@@ -550,8 +586,8 @@ impl Cluster {
         };
         let state = states.pop().expect("one for each change");
         match &state {
-            Ok(_) => self.marks.note("a leader changed an ISR"),
-            Err(refusal) => self.marks.note(match refusal.code {
+            Ok(_) => self.coverage.note("a leader changed an ISR"),
+            Err(api_error) => self.coverage.note(match api_error.code {
                 ErrorCode::InvalidUpdateVersion | ErrorCode::FencedLeaderEpoch => {
                     "an ISR request was rejected as stale"
                 }
@@ -559,10 +595,10 @@ impl Cluster {
                 _ => "an ISR request was rejected",
             }),
         }
-        self.network.push(Packet::Granted { to: from, link, part, request, state });
+        self.network.push(Packet::IsrResponse { to: from, link, part, request, state });
     }
 
-    fn granted(
+    fn on_isr_response(
         &mut self,
         at: usize,
         part: usize,
@@ -579,8 +615,8 @@ impl Cluster {
         }
         *pending = None;
         // An accepted change arrives through the metadata.
-        if let Err(refusal) = state {
-            leader.refused(now, refusal.code);
+        if let Err(api_error) = state {
+            leader.on_isr_request_rejected(now, api_error.code);
         }
         self.advance(at, part);
     }
@@ -612,7 +648,7 @@ impl Cluster {
         for replica in &mut node.replicas {
             replica.disk = Disk::default();
         }
-        self.marks.note("a broker came back with an empty disk");
+        self.coverage.note("a broker came back with an empty disk");
     }
 
     /// Removes records from the end of one log of a stopped broker.
@@ -623,19 +659,19 @@ impl Cluster {
         }
         super::trace(|| format!("damage {at} {part}"));
         let disk = &mut node.replicas[part].disk;
-        let left = self.dice.roll(1 + (disk.end_offset() - disk.start) as usize) as i64;
+        let left = self.rng.roll(1 + (disk.end_offset() - disk.start) as usize) as i64;
         disk.truncate(disk.start + left);
-        node.lost = Lost::Logs(vec![place(part)]);
-        self.marks.note("a log lost records that were on its disk");
+        node.lost = Lost::Logs(vec![topic_partition(part)]);
+        self.coverage.note("a log lost records that were on its disk");
     }
 
     /// Deletes a random prefix of the committed records.
     pub(super) fn trim(&mut self, at: usize, part: usize) {
         let Replica { disk, role } = &mut self.nodes[at].replicas[part];
         let Role::Leads { leader, .. } = role else { return };
-        let most = leader.high_watermark().get().min(disk.synced) - disk.start;
-        if most > 0 {
-            disk.trim(disk.start + 1 + self.dice.roll(most as usize) as i64);
+        let max_count = leader.high_watermark().get().min(disk.synced) - disk.start;
+        if max_count > 0 {
+            disk.trim(disk.start + 1 + self.rng.roll(max_count as usize) as i64);
         }
     }
 }

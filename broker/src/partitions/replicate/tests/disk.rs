@@ -2,7 +2,7 @@
 
 use protocol::{LeaderEpoch, Offset};
 
-use crate::partitions::replicate::ends::Ends;
+use crate::partitions::replicate::log_bounds::LogBounds;
 
 /// A record: its leader epoch and its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +87,7 @@ impl Disk {
     }
 }
 
-impl Ends for Disk {
+impl LogBounds for Disk {
     fn start(&self) -> Offset {
         offset(self.start)
     }

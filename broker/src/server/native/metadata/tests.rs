@@ -36,7 +36,7 @@ fn image(topics: &[(String, i32)]) -> Image {
 fn pages(image: &Image, with_partitions: bool) -> Vec<Vec<String>> {
     let (mut pages, mut after) = (Vec::new(), "");
     loop {
-        let (listed, next) = page(image, &Rights::all(), after, with_partitions);
+        let (listed, next) = page(image, &Authorizer::allow_all(), after, with_partitions);
         let names = listed.iter().map(|it| match it {
             Listed::Known(topic) => topic.name.to_string(),
             Listed::Missing(code, _) => panic!("{code}"),
@@ -64,7 +64,7 @@ fn pages_hold_every_topic_once_and_in_order() {
 }
 
 #[test]
-fn a_page_ends_by_its_bytes_but_has_one_topic_at_least() {
+fn page_is_limited_by_size_but_has_at_least_one_topic() {
     // At 24 bytes per partition, the first topic exceeds a page and the next two fit in one.
     let image = image(&[("a".into(), 50_000), ("b".into(), 20_000), ("c".into(), 20_000)]);
     assert_eq!(pages(&image, true), [vec!["a".to_owned()], vec!["b".into(), "c".into()]]);

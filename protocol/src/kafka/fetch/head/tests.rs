@@ -10,7 +10,7 @@ fn versions() -> impl Iterator<Item = Version> {
 }
 
 /// Encodes the response with `FetchWriter` and splices the records in, as a vectored send would.
-fn gathered(response: &FetchResponse<'_>, version: Version) -> Result<Vec<u8>, EncodeError> {
+fn encode_spliced(response: &FetchResponse<'_>, version: Version) -> Result<Vec<u8>, EncodeError> {
     let mut buffer = b"before".to_vec();
     let head = FetchHead {
         throttle_time_ms: response.throttle_time_ms,
@@ -45,11 +45,11 @@ fn gathered(response: &FetchResponse<'_>, version: Version) -> Result<Vec<u8>, E
 fn check(response: &FetchResponse<'_>, version: Version) {
     let mut declared = Vec::new();
     let expected = response.encode(&mut declared, version).map(|()| declared);
-    assert_eq!(gathered(response, version), expected, "v{} {response:?}", version.number);
+    assert_eq!(encode_spliced(response, version), expected, "v{} {response:?}", version.number);
 }
 
 #[test]
-fn head_and_records_are_the_declared_response() {
+fn spliced_output_equals_the_encoded_response() {
     for version in versions() {
         // Test a full response, then reset each tagged field, because defaults change the tag
         // sections.
@@ -71,7 +71,7 @@ fn head_and_records_are_the_declared_response() {
 }
 
 #[test]
-fn a_tag_section_longer_than_127_bytes_gets_a_longer_length() {
+fn tag_section_over_127_bytes_gets_a_multi_byte_length() {
     let host = "h".repeat(5000);
     for count in [1, 3] {
         let endpoint = NodeEndpoint { node_id: 1, host: &host, port: 9092, rack: None };
@@ -82,7 +82,7 @@ fn a_tag_section_longer_than_127_bytes_gets_a_longer_length() {
 }
 
 #[test]
-fn what_old_versions_cannot_say_is_an_error_in_both() {
+fn fields_missing_in_old_versions_fail_in_both_encoders() {
     let version = Api::Fetch.version(4).expect("a served version");
     let with = |partition: PartitionData<'static>| FetchResponse {
         responses: vec![crate::kafka::fetch::FetchableTopicResponse {
@@ -94,14 +94,17 @@ fn what_old_versions_cannot_say_is_an_error_in_both() {
     };
     let replica = with(PartitionData { preferred_read_replica: 3, ..Default::default() });
     let field = "preferred_read_replica";
-    assert_eq!(gathered(&replica, version), Err(EncodeError::NotInVersion { field, version: 4 }));
+    assert_eq!(
+        encode_spliced(&replica, version),
+        Err(EncodeError::NotInVersion { field, version: 4 })
+    );
     check(&replica, version);
     let epoch = crate::kafka::fetch::EpochEndOffset { epoch: 1, end_offset: 2 };
     check(&with(PartitionData { diverging_epoch: epoch, ..Default::default() }), version);
 }
 
 #[test]
-fn another_number_than_announced_is_an_error() {
+fn wrong_topic_or_partition_count_is_an_error() {
     let version = Api::Fetch.newest();
     let mut buffer = Vec::new();
     let head = FetchHead { topic_count: 1, ..Default::default() };

@@ -51,7 +51,7 @@ fn check(bytes: &[u8]) {
 }
 
 #[test]
-fn the_walk_sees_what_the_declared_message_says() {
+fn walk_matches_the_decoded_request() {
     for version in versions() {
         for empty in [false, true] {
             let request = ProduceRequest::sample(&mut Sampler::new(true, empty), version);
@@ -69,7 +69,7 @@ fn the_walk_sees_what_the_declared_message_says() {
 }
 
 #[test]
-fn records_are_the_frames_own_bytes() {
+fn records_are_borrowed_from_the_frame() {
     let version = Api::Produce.newest();
     let mut bytes = Vec::new();
     ProduceRequest::sample(&mut Sampler::new(true, false), version)
@@ -88,12 +88,13 @@ fn records_are_the_frames_own_bytes() {
 }
 
 #[test]
-fn the_beginning_says_where_the_first_records_are() {
+fn first_records_offset_is_found_from_a_request_prefix() {
     for version in versions() {
         let mut bytes = Vec::new();
         let request = ProduceRequest::sample(&mut Sampler::new(true, false), version);
         request.encode(&mut bytes, version).expect("a sample fits its version");
-        let walk = ProduceWalk::new(&mut Reader::request(&bytes), version).expect("a valid request");
+        let walk =
+            ProduceWalk::new(&mut Reader::request(&bytes), version).expect("a valid request");
         let mut partitions = walk.topics().flat_map(|topic| topic.partitions());
         let first = partitions.next().and_then(|it| it.records).expect("a sample has records");
         let at = first.as_ptr().addr() - bytes.as_ptr().addr();
@@ -107,7 +108,7 @@ fn the_beginning_says_where_the_first_records_are() {
 }
 
 #[test]
-fn more_partitions_than_allowed_are_refused_over_all_topics_together() {
+fn partition_limit_applies_across_all_topics() {
     let version = Api::Produce.version(3).expect("a served version");
     let mut body = Vec::new();
     body.extend_from_slice(&[0xff, 0xff, 0, 1, 0, 0, 0, 1]);
@@ -117,14 +118,14 @@ fn more_partitions_than_allowed_are_refused_over_all_topics_together() {
         body.extend_from_slice(&50_001i32.to_be_bytes());
         body.resize(body.len() + 50_001 * 8, 0);
     }
-    let refused = ProduceWalk::new(&mut Reader::request(&body), version).expect_err("too many");
-    assert_eq!(refused, DecodeError::OverCap(Cap::Partitions));
+    let rejected = ProduceWalk::new(&mut Reader::request(&body), version).expect_err("too many");
+    assert_eq!(rejected, DecodeError::OverCap(Cap::Partitions));
     check(&body);
 }
 
 proptest::proptest! {
     #[test]
-    fn the_walk_and_the_declared_message_agree_on_garbage(
+    fn walk_and_decoder_agree_on_random_input(
         bytes in proptest::collection::vec(0u8..6, 0..96),
     ) {
         check(&bytes);

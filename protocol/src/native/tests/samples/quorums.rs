@@ -25,8 +25,8 @@ pub(super) const RAFT: raft::Message<'_> = raft::Message {
 
 pub(super) const PIECE: quorum::SnapshotPiece =
     quorum::SnapshotPiece { index: 9, position: 1 << 20, bytes_max: 5 };
-pub(super) const PIECE_ANSWER: quorum::SnapshotPieceAnswer =
-    quorum::SnapshotPieceAnswer { file_bytes: 3 << 20 };
+pub(super) const PIECE_RESPONSE: quorum::SnapshotPieceResponse =
+    quorum::SnapshotPieceResponse { file_bytes: 3 << 20 };
 pub(super) const GREETING: quorum::Greeting<'_> = quorum::Greeting {
     id: 3,
     disk: u64::MAX,
@@ -34,9 +34,9 @@ pub(super) const GREETING: quorum::Greeting<'_> = quorum::Greeting {
     cluster_id: Some("here"),
     quorum: "1@a:9500,3@c:9500",
 };
-pub(super) const QUORUM: quorum::Quorum<'_> =
-    quorum::Quorum { add: Some("4@d:9500"), remove: Some(3) };
-pub(super) const QUORUM_ANSWER: quorum::QuorumAnswer<'_> = quorum::QuorumAnswer {
+pub(super) const QUORUM: quorum::QuorumRequest<'_> =
+    quorum::QuorumRequest { add: Some("4@d:9500"), remove: Some(3) };
+pub(super) const QUORUM_RESPONSE: quorum::QuorumResponse<'_> = quorum::QuorumResponse {
     term: 4,
     commit: 99,
     members: &[

@@ -12,18 +12,18 @@ const CLIENTS: usize = 5;
 const TOPICS: [&str; 3] = ["a", "b", "c"];
 
 /// A small xorshift generator, so that each run is reproducible from its seed.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
-    fn roll(&mut self, sides: usize) -> usize {
+impl Rng {
+    fn below(&mut self, bound: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
-        (self.0 % sides as u64) as usize
+        (self.0 % bound as u64) as usize
     }
 
-    fn one_in(&mut self, many: usize) -> bool {
-        self.roll(many) == 0
+    fn one_in(&mut self, odds: usize) -> bool {
+        self.below(odds) == 0
     }
 }
 
@@ -33,53 +33,53 @@ impl Dice {
 struct Client {
     id: String,
     epoch: i32,
-    fixed: Option<String>,
+    instance_id: Option<String>,
     names: Vec<Rc<str>>,
-    expression: Option<Rc<str>>,
-    reads: Partitions,
+    topic_regex: Option<Rc<str>>,
+    consuming: Partitions,
     /// The last assignment that the client received.
-    given: Partitions,
+    assigned: Partitions,
     /// The ID of the client's in-flight request.
-    asked: Option<Asker>,
+    pending: Option<WaiterId>,
     /// The last request failed or got no response, so the next heartbeat must be a full request.
-    tells_all: bool,
+    send_full: bool,
     /// The in-flight request is a full request.
     is_full: bool,
     /// Set if the client uses the classic protocol.
-    classic: Option<Classic>,
+    classic: Option<ClassicClient>,
 }
 
 /// The state of a client that uses the classic protocol.
 #[derive(Debug, Default, Clone, Copy)]
-struct Classic {
+struct ClassicClient {
     /// The client keeps its partitions while it rejoins, and revokes only those it loses.
-    keeps: bool,
+    cooperative: bool,
     joins: bool,
     syncs: bool,
 }
 
 impl Client {
     /// Resets the client after it was fenced or removed from the group.
-    fn begin_anew(&mut self) {
+    fn reset(&mut self) {
         self.epoch = 0;
-        self.reads.clear();
-        self.given.clear();
-        self.tells_all = true;
+        self.consuming.clear();
+        self.assigned.clear();
+        self.send_full = true;
         if let Some(classic) = &mut self.classic {
             (classic.joins, classic.syncs) = (true, false);
         }
     }
 }
 
-struct Life {
-    dice: Dice,
-    rules: Rc<Rules>,
-    group: Consumer,
-    world: World,
+struct Simulation {
+    rng: Rng,
+    config: Rc<ConsumerGroupConfig>,
+    group: ConsumerGroup,
+    topics: TestTopics,
     at: Duration,
     clients: Vec<Client>,
-    asked: BTreeMap<Asker, usize>,
-    next_asker: Asker,
+    pending: BTreeMap<WaiterId, usize>,
+    next_waiter: WaiterId,
     next_id: usize,
     /// Records being written, and (in `disk`) the committed records.
     writing: VecDeque<(u64, Records)>,
@@ -88,24 +88,25 @@ struct Life {
     trace: String,
 }
 
-impl Life {
+impl Simulation {
     fn new(seed: u64) -> Self {
-        let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-        let rules = Rc::new(Rules { size_max: CLIENTS + dice.roll(3) * CLIENTS, ..rules() });
-        let mut world = World::default();
+        let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+        let config =
+            Rc::new(ConsumerGroupConfig { size_max: CLIENTS + rng.below(3) * CLIENTS, ..config() });
+        let mut topics = TestTopics::default();
         for topic in TOPICS {
-            world.set(topic, topic.as_bytes()[0], 1 + dice.roll(5) as u32);
+            topics.set(topic, topic.as_bytes()[0], 1 + rng.below(5) as u32);
         }
         let now = Now { at: Nanos::ZERO, wall_ms: 0 };
-        let mut life = Self {
+        let mut simulation = Self {
             clients: Vec::new(),
-            group: Consumer::new(Rc::from("g"), Rc::clone(&rules), false, now),
-            world,
-            dice,
-            rules,
+            group: ConsumerGroup::new(Rc::from("g"), Rc::clone(&config), false, now),
+            topics,
+            rng,
+            config,
             at: Duration::ZERO,
-            asked: BTreeMap::new(),
-            next_asker: 0,
+            pending: BTreeMap::new(),
+            next_waiter: 0,
             next_id: 0,
             writing: VecDeque::new(),
             disk: Disk::default(),
@@ -113,14 +114,14 @@ impl Life {
             trace: String::new(),
         };
         for number in 0..CLIENTS {
-            let fixed = (number < 2).then(|| format!("static-{number}"));
-            let mut client = Client { fixed, ..Client::default() };
-            client.id = life.new_id();
-            life.clients.push(client);
-            life.choose_protocol(number);
-            life.subscribe(number);
+            let instance_id = (number < 2).then(|| format!("static-{number}"));
+            let mut client = Client { instance_id, ..Client::default() };
+            client.id = simulation.new_id();
+            simulation.clients.push(client);
+            simulation.choose_protocol(number);
+            simulation.subscribe(number);
         }
-        life
+        simulation
     }
 
     fn new_id(&mut self) -> String {
@@ -129,24 +130,24 @@ impl Life {
     }
 
     /// Only consumer-protocol heartbeats detect new topics, so client 0 always uses that protocol.
-    fn choose_protocol(&mut self, who: usize) {
-        let is_classic = who > 0 && self.dice.one_in(2);
-        let keeps = self.dice.one_in(2);
-        self.clients[who].classic =
-            is_classic.then_some(Classic { keeps, joins: true, syncs: false });
+    fn choose_protocol(&mut self, client_index: usize) {
+        let is_classic = client_index > 0 && self.rng.one_in(2);
+        let cooperative = self.rng.one_in(2);
+        self.clients[client_index].classic =
+            is_classic.then_some(ClassicClient { cooperative, joins: true, syncs: false });
     }
 
-    fn subscribe(&mut self, who: usize) {
-        let dice = &mut self.dice;
-        let names = TOPICS.iter().filter(|_| dice.roll(3) > 0).map(|name| Rc::from(*name));
+    fn subscribe(&mut self, client_index: usize) {
+        let rng = &mut self.rng;
+        let names = TOPICS.iter().filter(|_| rng.below(3) > 0).map(|name| Rc::from(*name));
         let names = names.collect();
-        let client = &mut self.clients[who];
+        let client = &mut self.clients[client_index];
         client.names = names;
-        client.expression =
-            if self.dice.one_in(4) { Some(Rc::from("[ab]")) } else { Some(Rc::from("")) };
-        client.tells_all = true;
+        client.topic_regex =
+            if self.rng.one_in(4) { Some(Rc::from("[ab]")) } else { Some(Rc::from("")) };
+        client.send_full = true;
         if let Some(classic) = &mut client.classic {
-            client.expression = Some(Rc::from(""));
+            client.topic_regex = Some(Rc::from(""));
             (classic.joins, classic.syncs) = (true, false);
         }
         // An in-flight request does not include the new subscription.
@@ -158,117 +159,126 @@ impl Life {
     }
 
     fn step(&mut self) {
-        let who = self.dice.roll(CLIENTS);
-        match self.dice.roll(20) {
-            0..=8 => self.beat(who, true),
-            9..=11 => self.obey(who),
-            12..=14 => self.disk(true),
+        let client_index = self.rng.below(CLIENTS);
+        match self.rng.below(20) {
+            0..=8 => self.send_heartbeat(client_index, true),
+            9..=11 => self.apply_assignment(client_index),
+            12..=14 => self.complete_write(true),
             15 => {
-                let time = Duration::from_secs([1, 4, 11, 46][self.dice.roll(4)]);
+                let time = Duration::from_secs([1, 4, 11, 46][self.rng.below(4)]);
                 self.wait(time);
             }
-            16 => match self.dice.roll(3) {
-                0 => self.go(who),
+            16 => match self.rng.below(3) {
+                0 => self.leave(client_index),
                 1 => {
                     // The client crashes and a new process replaces it.
                     self.seen.insert("a client dies");
-                    self.clients[who].id = self.new_id();
-                    self.choose_protocol(who);
-                    self.clients[who].begin_anew();
-                    self.subscribe(who);
-                    self.clients[who].asked = None;
+                    self.clients[client_index].id = self.new_id();
+                    self.choose_protocol(client_index);
+                    self.clients[client_index].reset();
+                    self.subscribe(client_index);
+                    self.clients[client_index].pending = None;
                 }
-                _ => self.subscribe(who),
+                _ => self.subscribe(client_index),
             },
             17 => {
-                let topic = TOPICS[self.dice.roll(3)];
-                match self.world.topics.get(topic).copied() {
-                    Some(_) if self.dice.one_in(3) => self.world.drop(topic),
-                    Some((id, count)) => self.world.set(topic, id.get()[0], count + 1),
-                    None => self.world.set(topic, topic.as_bytes()[0] - 32, 2),
+                let topic = TOPICS[self.rng.below(3)];
+                match self.topics.topics.get(topic).copied() {
+                    Some(_) if self.rng.one_in(3) => self.topics.drop(topic),
+                    Some((id, count)) => self.topics.set(topic, id.get()[0], count + 1),
+                    None => self.topics.set(topic, topic.as_bytes()[0] - 32, 2),
                 }
             }
-            18 if self.dice.one_in(4) => self.restart(),
+            18 if self.rng.one_in(4) => self.restart(),
             _ => {
                 // The client abandons its request and ignores any late response.
-                let client = &mut self.clients[who];
-                if client.asked.take().is_some() {
-                    client.tells_all = true;
+                let client = &mut self.clients[client_index];
+                if client.pending.take().is_some() {
+                    client.send_full = true;
                 }
             }
         }
         self.check();
     }
 
-    fn beat(&mut self, who: usize, may_lose: bool) {
-        if self.clients[who].asked.is_some() {
+    fn send_heartbeat(&mut self, client_index: usize, may_lose: bool) {
+        if self.clients[client_index].pending.is_some() {
             return;
         }
-        if let Some(classic) = self.clients[who].classic {
-            self.beat_classic(who, classic, may_lose);
+        if let Some(classic) = self.clients[client_index].classic {
+            self.send_classic_request(client_index, classic, may_lose);
             return;
         }
         let now = self.now();
-        self.next_asker += 1;
-        let asker = self.next_asker;
-        let client = &mut self.clients[who];
-        client.asked = Some(asker);
+        self.next_waiter += 1;
+        let waiter = self.next_waiter;
+        let client = &mut self.clients[client_index];
+        client.pending = Some(waiter);
         let joins = client.epoch == 0;
-        let all = joins || client.tells_all || self.dice.one_in(4);
+        let all = joins || client.send_full || self.rng.one_in(4);
         // Like the Java client, report owned partitions only after applying the whole assignment.
-        let is_settled = client.reads == client.given;
-        let tells_owned = joins || is_settled && (all || self.dice.one_in(2));
-        client.is_full = all && tells_owned;
-        let beat = Beat {
+        let is_settled = client.consuming == client.assigned;
+        let sends_owned = joins || is_settled && (all || self.rng.one_in(2));
+        client.is_full = all && sends_owned;
+        let heartbeat = ConsumerHeartbeat {
             member_id: Rc::from(client.id.as_str()),
             epoch: client.epoch,
-            instance_id: client.fixed.as_deref().map(Rc::from),
+            instance_id: client.instance_id.as_deref().map(Rc::from),
             rack_id: None,
             client_id: Rc::from("c"),
             client_host: Rc::from("/h"),
             rebalance_timeout: all.then_some(Duration::from_secs(30)),
-            names: all.then(|| client.names.clone()),
-            expression: client.expression.clone().filter(|_| all),
+            topic_names: all.then(|| client.names.clone()),
+            topic_regex: client.topic_regex.clone().filter(|_| all),
             assignor: None,
-            owned: tells_owned.then(|| client.reads.clone()),
-            session: self.rules.session,
-            interval: self.rules.interval,
+            owned: sends_owned.then(|| client.consuming.clone()),
+            session_timeout: self.config.session_timeout,
+            heartbeat_interval: self.config.heartbeat_interval,
         };
-        if may_lose && self.dice.one_in(12) {
+        if may_lose && self.rng.one_in(12) {
             self.seen.insert("a request is lost");
             return;
         }
-        self.asked.insert(asker, who);
+        self.pending.insert(waiter, client_index);
         let mut out = Vec::new();
-        self.group.heartbeat(now, asker, beat, &self.world, &mut out);
-        self.hear(out, may_lose);
+        self.group.heartbeat(now, waiter, heartbeat, &self.topics, &mut out);
+        self.handle_actions(out, may_lose);
     }
 
     /// Sends a classic client's next request: JoinGroup, SyncGroup or Heartbeat.
-    fn beat_classic(&mut self, who: usize, classic: Classic, may_lose: bool) {
+    fn send_classic_request(
+        &mut self,
+        client_index: usize,
+        classic: ClassicClient,
+        may_lose: bool,
+    ) {
         let now = self.now();
-        self.next_asker += 1;
-        let asker = self.next_asker;
-        let new_id = if self.clients[who].fixed.is_some() { self.new_id() } else { String::new() };
-        let client = &mut self.clients[who];
-        let instance_id: Option<Rc<str>> = client.fixed.as_deref().map(Rc::from);
+        self.next_waiter += 1;
+        let waiter = self.next_waiter;
+        let new_id = if self.clients[client_index].instance_id.is_some() {
+            self.new_id()
+        } else {
+            String::new()
+        };
+        let client = &mut self.clients[client_index];
+        let instance_id: Option<Rc<str>> = client.instance_id.as_deref().map(Rc::from);
         let mut out = Vec::new();
-        if classic.joins && !classic.keeps {
-            client.reads.clear();
+        if classic.joins && !classic.cooperative {
+            client.consuming.clear();
         }
-        if may_lose && self.dice.one_in(12) {
+        if may_lose && self.rng.one_in(12) {
             self.seen.insert("a request is lost");
             if classic.joins || classic.syncs {
-                client.asked = Some(asker);
+                client.pending = Some(waiter);
             }
             return;
         }
         if classic.joins {
-            let owned = classic.keeps.then_some(&client.reads);
-            let data = self.world.subscription(&client.names, owned);
-            let is_new = client.epoch == 0 && client.fixed.is_some();
+            let owned = classic.cooperative.then_some(&client.consuming);
+            let data = self.topics.subscription(&client.names, owned);
+            let is_new = client.epoch == 0 && client.instance_id.is_some();
             let id = if is_new { "" } else { client.id.as_str() };
-            let join = Join {
+            let join = JoinParams {
                 member_id: Rc::from(id),
                 instance_id,
                 client_id: Rc::from("c"),
@@ -278,43 +288,46 @@ impl Life {
                 protocol_type: Rc::from("consumer"),
                 protocols: vec![(Rc::from("range"), data)],
                 new_id: Rc::from(new_id),
-                must_know_id: true,
-                can_skip: false,
+                require_known_member_id: true,
+                supports_skip_assignment: false,
             };
-            client.asked = Some(asker);
-            self.asked.insert(asker, who);
-            self.group.join(now, asker, join, &self.world, &mut out);
+            client.pending = Some(waiter);
+            self.pending.insert(waiter, client_index);
+            self.group.join(now, waiter, join, &self.topics, &mut out);
         } else if classic.syncs {
-            let sync = Sync {
+            let sync = SyncParams {
                 member_id: Rc::from(client.id.as_str()),
                 instance_id,
                 generation: client.epoch,
                 protocol_type: None,
                 protocol: None,
-                shares: Vec::new(),
+                assignments: Vec::new(),
             };
-            client.asked = Some(asker);
-            self.asked.insert(asker, who);
-            self.group.sync(now, asker, &sync, &self.world, &mut out);
+            client.pending = Some(waiter);
+            self.pending.insert(waiter, client_index);
+            self.group.sync(now, waiter, &sync, &self.topics, &mut out);
         } else {
-            let claim = Claim { member_id: &client.id, instance_id: client.fixed.as_deref() };
-            let told = self.group.classic_heartbeat(now, claim, client.epoch);
-            self.seen.insert(told.name());
-            match told {
+            let identity = MemberIdentity {
+                member_id: &client.id,
+                instance_id: client.instance_id.as_deref(),
+            };
+            let result = self.group.classic_heartbeat(now, identity, client.epoch);
+            self.seen.insert(result.name());
+            match result {
                 ErrorCode::None => {}
                 ErrorCode::RebalanceInProgress => {
-                    let classic = Classic { joins: true, syncs: false, ..classic };
-                    self.clients[who].classic = Some(classic);
+                    let classic = ClassicClient { joins: true, syncs: false, ..classic };
+                    self.clients[client_index].classic = Some(classic);
                 }
-                _ => self.clients[who].begin_anew(),
+                _ => self.clients[client_index].reset(),
             }
         }
-        self.hear(out, may_lose);
+        self.handle_actions(out, may_lose);
     }
 
     /// Handles a classic client's JoinGroup or SyncGroup response.
-    fn hear_classic(&mut self, who: usize, reply: Reply) {
-        let client = &mut self.clients[who];
+    fn handle_classic_response(&mut self, client_index: usize, reply: Reply) {
+        let client = &mut self.clients[client_index];
         let Some(classic) = &mut client.classic else { return };
         match reply {
             Reply::Joined(joined) => match joined.code {
@@ -325,123 +338,125 @@ impl Life {
                 }
                 ErrorCode::MemberIdRequired => client.id = joined.member_id,
                 ErrorCode::NotCoordinator => {}
-                _ => client.begin_anew(),
+                _ => client.reset(),
             },
             Reply::Synced(synced) => match synced.code {
                 ErrorCode::None => {
-                    client.given = self.world.share(&synced.share);
-                    let must_give_up = !client.reads.is_subset(&client.given);
-                    if must_give_up {
+                    client.assigned = self.topics.decode_assignment(&synced.assignment);
+                    let must_revoke = !client.consuming.is_subset(&client.assigned);
+                    if must_revoke {
                         self.seen.insert("a classic client gives up");
                     }
-                    client.reads = client.given.clone();
-                    (classic.joins, classic.syncs) = (must_give_up, false);
-                    client.tells_all = false;
+                    client.consuming = client.assigned.clone();
+                    (classic.joins, classic.syncs) = (must_revoke, false);
+                    client.send_full = false;
                 }
                 ErrorCode::RebalanceInProgress | ErrorCode::NotCoordinator => {
                     (classic.joins, classic.syncs) = (true, false);
                 }
-                _ => client.begin_anew(),
+                _ => client.reset(),
             },
-            Reply::Told(_) | Reply::Streams(_) => unreachable!("heartbeat response to a classic client"),
+            Reply::Heartbeat(_) | Reply::Streams(_) => {
+                unreachable!("heartbeat response to a classic client")
+            }
         }
     }
 
     /// Makes a client leave the group. A static member may leave temporarily.
-    fn go(&mut self, who: usize) {
+    fn leave(&mut self, client_index: usize) {
         let now = self.now();
         let id = self.new_id();
-        let client = &mut self.clients[who];
+        let client = &mut self.clients[client_index];
         if client.epoch <= 0 {
             return;
         }
         if client.classic.is_some() {
             let left = std::mem::replace(&mut client.id, id);
-            client.asked = None;
-            self.choose_protocol(who);
-            self.clients[who].begin_anew();
-            self.subscribe(who);
+            client.pending = None;
+            self.choose_protocol(client_index);
+            self.clients[client_index].reset();
+            self.subscribe(client_index);
             self.seen.insert("a classic client leaves");
             let mut out = Vec::new();
-            self.group.send_away(now, std::iter::once((left.as_str(), None)), &mut out);
-            self.hear(out, true);
+            self.group.remove_members(now, std::iter::once((left.as_str(), None)), &mut out);
+            self.handle_actions(out, true);
             return;
         }
-        let for_a_while = client.fixed.is_some() && self.dice.one_in(2);
-        let beat = Beat {
+        let temporarily = client.instance_id.is_some() && self.rng.one_in(2);
+        let heartbeat = ConsumerHeartbeat {
             member_id: Rc::from(client.id.as_str()),
-            epoch: if for_a_while { AWAY } else { LEAVE },
-            instance_id: client.fixed.as_deref().map(Rc::from),
+            epoch: if temporarily { LEAVE_GROUP_STATIC_EPOCH } else { LEAVE_GROUP_EPOCH },
+            instance_id: client.instance_id.as_deref().map(Rc::from),
             rack_id: None,
             client_id: Rc::from("c"),
             client_host: Rc::from("/h"),
             rebalance_timeout: None,
-            names: None,
-            expression: None,
+            topic_names: None,
+            topic_regex: None,
             assignor: None,
             owned: None,
-            session: self.rules.session,
-            interval: self.rules.interval,
+            session_timeout: self.config.session_timeout,
+            heartbeat_interval: self.config.heartbeat_interval,
         };
         client.id = id;
-        client.asked = None;
-        self.choose_protocol(who);
-        self.clients[who].begin_anew();
-        self.subscribe(who);
-        self.seen.insert(if for_a_while { "a client is restarting" } else { "a client leaves" });
-        self.next_asker += 1;
-        let asker = self.next_asker;
-        self.asked.insert(asker, who);
+        client.pending = None;
+        self.choose_protocol(client_index);
+        self.clients[client_index].reset();
+        self.subscribe(client_index);
+        self.seen.insert(if temporarily { "a client is restarting" } else { "a client leaves" });
+        self.next_waiter += 1;
+        let waiter = self.next_waiter;
+        self.pending.insert(waiter, client_index);
         let mut out = Vec::new();
-        self.group.heartbeat(now, asker, beat, &self.world, &mut out);
-        self.hear(out, true);
+        self.group.heartbeat(now, waiter, heartbeat, &self.topics, &mut out);
+        self.handle_actions(out, true);
     }
 
     /// Revokes the partitions that the client lost. If there are none, starts consuming the new
     /// assignment.
-    fn obey(&mut self, who: usize) {
-        let client = &mut self.clients[who];
+    fn apply_assignment(&mut self, client_index: usize) {
+        let client = &mut self.clients[client_index];
         if client.classic.is_some() {
             return;
         }
-        let kept: Partitions = &client.reads & &client.given;
-        if kept.len() < client.reads.len() {
-            client.reads = kept;
+        let retained: Partitions = &client.consuming & &client.assigned;
+        if retained.len() < client.consuming.len() {
+            client.consuming = retained;
             self.seen.insert("a client gives up");
         } else {
-            client.reads = client.given.clone();
+            client.consuming = client.assigned.clone();
         }
     }
 
     /// Completes the oldest pending write, successfully or with an error.
-    fn disk(&mut self, may_refuse: bool) {
-        let Some((write, lines)) = self.writing.pop_front() else { return };
+    fn complete_write(&mut self, may_fail: bool) {
+        let Some((write, records)) = self.writing.pop_front() else { return };
         let now = self.now();
         let mut out = Vec::new();
-        if may_refuse && self.dice.one_in(8) {
+        if may_fail && self.rng.one_in(8) {
             self.seen.insert("write fails");
-            self.group.written(now, write, Err(ErrorCode::NotCoordinator), &mut out);
+            self.group.on_write_complete(now, write, Err(ErrorCode::NotCoordinator), &mut out);
         } else {
-            self.disk.take(&lines);
-            self.group.written(now, write, Ok(()), &mut out);
+            self.disk.apply(&records);
+            self.group.on_write_complete(now, write, Ok(()), &mut out);
         }
-        self.hear(out, may_refuse);
+        self.handle_actions(out, may_fail);
     }
 
     /// Simulates a coordinator restart. A pending write may or may not have been committed.
     fn restart(&mut self) {
         self.seen.insert("a restart");
-        for (_, lines) in std::mem::take(&mut self.writing) {
-            if self.dice.one_in(2) {
-                self.disk.take(&lines);
+        for (_, records) in std::mem::take(&mut self.writing) {
+            if self.rng.one_in(2) {
+                self.disk.apply(&records);
             }
         }
-        self.asked.clear();
+        self.pending.clear();
         for client in &mut self.clients {
-            client.tells_all |= client.asked.take().is_some();
+            client.send_full |= client.pending.take().is_some();
         }
         let now = self.now();
-        self.group = self.disk.restore(&self.rules, now);
+        self.group = self.disk.restore(&self.config, now);
     }
 
     fn wait(&mut self, time: Duration) {
@@ -452,55 +467,57 @@ impl Life {
             let now = self.now();
             self.group.tick(now, &mut out);
             assert!(self.group.wake_at() > now.at, "tick did not advance the deadline");
-            self.hear(out, true);
+            self.handle_actions(out, true);
             self.check();
         }
         self.at = until;
     }
 
-    fn hear(&mut self, actions: Vec<Action>, may_lose: bool) {
+    fn handle_actions(&mut self, actions: Vec<Action>, may_lose: bool) {
         for action in actions {
             match action {
-                Action::Write(write, lines) => {
+                Action::Write(write, records) => {
                     assert!(self.writing.is_empty(), "two writes at once");
-                    self.writing.push_back((write, lines));
+                    self.writing.push_back((write, records));
                 }
-                Action::Tell(asker, reply) => {
-                    writeln!(self.trace, "{asker} {reply:?}").expect("writing to a String cannot fail");
-                    let who = self.asked.remove(&asker).expect("one response per request");
-                    let client = &mut self.clients[who];
-                    if client.asked != Some(asker) {
+                Action::Respond(waiter, reply) => {
+                    writeln!(self.trace, "{waiter} {reply:?}")
+                        .expect("writing to a String cannot fail");
+                    let client_index =
+                        self.pending.remove(&waiter).expect("one response per request");
+                    let client = &mut self.clients[client_index];
+                    if client.pending != Some(waiter) {
                         continue;
                     }
-                    if may_lose && self.dice.one_in(8) {
+                    if may_lose && self.rng.one_in(8) {
                         self.seen.insert("response is lost");
                         continue;
                     }
-                    client.asked = None;
-                    let told = match reply {
-                        Reply::Told(told) => told,
+                    client.pending = None;
+                    let result = match reply {
+                        Reply::Heartbeat(result) => result,
                         other => {
-                            self.hear_classic(who, other);
+                            self.handle_classic_response(client_index, other);
                             continue;
                         }
                     };
-                    self.seen.insert(told.code.name());
-                    match told.code {
+                    self.seen.insert(result.code.name());
+                    match result.code {
                         ErrorCode::None => {
-                            assert!(told.epoch >= client.epoch, "member epoch decreased");
-                            assert_eq!(told.member_id, client.id);
-                            client.epoch = told.epoch;
-                            client.tells_all &= !client.is_full;
-                            if let Some(assignment) = told.assignment {
-                                client.given = assignment;
+                            assert!(result.epoch >= client.epoch, "member epoch decreased");
+                            assert_eq!(result.member_id, client.id);
+                            client.epoch = result.epoch;
+                            client.send_full &= !client.is_full;
+                            if let Some(assignment) = result.assignment {
+                                client.assigned = assignment;
                             }
                         }
                         ErrorCode::FencedMemberEpoch
                         | ErrorCode::UnknownMemberId
                         | ErrorCode::UnreleasedInstanceId
                         | ErrorCode::FencedInstanceId
-                        | ErrorCode::GroupMaxSizeReached => client.begin_anew(),
-                        _ => client.tells_all = true,
+                        | ErrorCode::GroupMaxSizeReached => client.reset(),
+                        _ => client.send_full = true,
                     }
                 }
             }
@@ -522,21 +539,29 @@ impl Life {
             assert!(member.epoch <= group.target_epoch, "a member is ahead of its target");
             assert_eq!(member.state == MemberState::Revoking, !member.revoking.is_empty());
             let watched = member.state == MemberState::Revoking && member.classic.is_none();
-            assert_eq!(watched, member.revoke_until.is_some());
+            assert_eq!(watched, member.revocation_deadline.is_some());
             if let Some(name) = &member.instance_id {
-                assert_eq!(group.statics.get(name), Some(id), "instance ID maps to another member");
+                assert_eq!(
+                    group.static_members.get(name),
+                    Some(id),
+                    "instance ID maps to another member"
+                );
             }
         }
         assert_eq!(owners, group.owners, "owner index does not match the members");
         let names = group.members.values().filter(|member| member.instance_id.is_some()).count();
-        assert_eq!(names, group.statics.len(), "instance ID without a member");
+        assert_eq!(names, group.static_members.len(), "instance ID without a member");
         assert!(group.target_epoch <= group.epoch, "target epoch exceeds group epoch");
-        assert!(group.wake_at <= group.next_due(), "wake_at is later than the next deadline");
-        assert!(group.members.len() <= self.rules.size_max, "too many members");
+        assert!(group.wake_at <= group.next_deadline(), "wake_at is later than the next deadline");
+        assert!(group.members.len() <= self.config.size_max, "too many members");
         let waiting = group.waiting.iter().chain(group.writing.iter().flat_map(|one| &one.waiting));
-        let mut waiting: Vec<Asker> = waiting.map(|(asker, _)| *asker).collect();
+        let mut waiting: Vec<WaiterId> = waiting.map(|(waiter, _)| *waiter).collect();
         waiting.sort_unstable();
-        assert_eq!(self.asked.keys().copied().collect::<Vec<_>>(), waiting, "a pending request was lost");
+        assert_eq!(
+            self.pending.keys().copied().collect::<Vec<_>>(),
+            waiting,
+            "a pending request was lost"
+        );
         // The main invariant: no two members of the group consume the same partition.
         let mut readers: BTreeMap<TopicPartition, &str> = BTreeMap::new();
         let members = self
@@ -544,7 +569,7 @@ impl Life {
             .iter()
             .filter(|client| client.epoch > 0 && group.members.contains_key(client.id.as_str()));
         for client in members {
-            for partition in &client.reads {
+            for partition in &client.consuming {
                 let other = readers.insert(*partition, &client.id);
                 assert_eq!(other, None, "{partition} is also consumed by {}", client.id);
             }
@@ -555,49 +580,49 @@ impl Life {
     /// assigned.
     fn end(&mut self) {
         for client in &mut self.clients {
-            client.tells_all |= client.asked.take().is_some();
+            client.send_full |= client.pending.take().is_some();
         }
-        let mut rests = 0;
+        let mut stable_rounds = 0;
         for _ in 0..40 {
-            for who in 0..CLIENTS {
-                self.beat(who, false);
+            for client_index in 0..CLIENTS {
+                self.send_heartbeat(client_index, false);
                 while !self.writing.is_empty() {
-                    self.disk(false);
+                    self.complete_write(false);
                 }
-                self.obey(who);
-                self.obey(who);
+                self.apply_assignment(client_index);
+                self.apply_assignment(client_index);
                 self.check();
             }
             self.wait(Duration::from_secs(5));
             while !self.writing.is_empty() {
-                self.disk(false);
+                self.complete_write(false);
             }
-            let at_rest = self.group.state() == State::Stable
+            let is_stable = self.group.state() == ConsumerGroupState::Stable
                 && self.group.members.len() == CLIENTS
                 && self.clients.iter().all(|client| {
-                    client.reads == client.given
-                        && !client.tells_all
+                    client.consuming == client.assigned
+                        && !client.send_full
                         && client.classic.is_none_or(|one| !one.joins && !one.syncs)
                         && self.group.members.contains_key(client.id.as_str())
                 })
-                && self.now().at >= self.group.find_again;
+                && self.now().at >= self.group.next_regex_refresh;
             // Stay stable long enough for regular expressions to be resolved against the latest
             // topics.
-            rests = if at_rest { rests + 1 } else { 0 };
-            if rests == 4 {
+            stable_rounds = if is_stable { stable_rounds + 1 } else { 0 };
+            if stable_rounds == 4 {
                 break;
             }
         }
-        assert!(self.asked.is_empty(), "a request never got a response");
-        assert_eq!(self.group.state(), State::Stable, "the group did not stabilize");
+        assert!(self.pending.is_empty(), "a request never got a response");
+        assert_eq!(self.group.state(), ConsumerGroupState::Stable, "the group did not stabilize");
         assert_eq!(self.group.members.len(), CLIENTS, "a member is missing or stale");
         let mut wanted = Partitions::new();
         let mut read = Partitions::new();
         for client in &self.clients {
-            let finds = client.expression.as_deref() == Some("[ab]");
-            for (name, (id, count)) in &self.world.topics {
-                if client.names.contains(name) || finds && ["a", "b"].contains(&name.as_ref()) {
-                    wanted.extend(World::read(
+            let has_regex = client.topic_regex.as_deref() == Some("[ab]");
+            for (name, (id, count)) in &self.topics.topics {
+                if client.names.contains(name) || has_regex && ["a", "b"].contains(&name.as_ref()) {
+                    wanted.extend(TestTopics::read(
                         &(0..*count)
                             .map(|index| format!("{}:{index}", char::from(id.get()[0])))
                             .collect::<Vec<_>>()
@@ -606,28 +631,31 @@ impl Life {
                 }
             }
             let member = &self.group.members[client.id.as_str()];
-            assert_eq!(client.reads, member.target, "a client has not reached its target assignment");
-            read.extend(&client.reads);
+            assert_eq!(
+                client.consuming, member.target,
+                "a client has not reached its target assignment"
+            );
+            read.extend(&client.consuming);
         }
         assert_eq!(read, wanted, "a subscribed partition has no consumer");
-        assert_eq!(self.disk.restore(&self.rules, self.now()).owners, self.group.owners);
+        assert_eq!(self.disk.restore(&self.config, self.now()).owners, self.group.owners);
     }
 }
 
-fn live(seed: u64) -> Life {
-    let mut life = Life::new(seed);
+fn run_seed(seed: u64) -> Simulation {
+    let mut simulation = Simulation::new(seed);
     for _ in 0..STEPS {
-        life.step();
+        simulation.step();
     }
-    life.end();
-    life
+    simulation.end();
+    simulation
 }
 
 #[test]
-fn whatever_happens_no_partition_is_read_by_two() {
+fn no_partition_has_two_consumers_under_random_events() {
     let mut seen = BTreeSet::new();
     for seed in 1..=lives(2_000, 100_000) {
-        let outcome = std::panic::catch_unwind(|| live(seed).seen);
+        let outcome = std::panic::catch_unwind(|| run_seed(seed).seen);
         assert!(outcome.is_ok(), "seed {seed} failed; see the panic above");
         seen.extend(outcome.unwrap_or_default());
     }
@@ -655,9 +683,9 @@ fn whatever_happens_no_partition_is_read_by_two() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_life() {
+fn same_seed_produces_same_trace() {
     for seed in 1..=20 {
-        let (one, other) = (live(seed).trace, live(seed).trace);
+        let (one, other) = (run_seed(seed).trace, run_seed(seed).trace);
         assert!(!one.is_empty());
         assert_eq!(one, other, "seed {seed}");
     }

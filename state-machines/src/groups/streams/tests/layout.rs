@@ -5,50 +5,50 @@ use std::cell::Cell;
 use super::super::topology::Layout;
 use super::*;
 
-fn lay_out(told: StreamsTopology<'_>, topics: &[(&str, u32)]) -> Layout {
-    let mut world = World::default();
+fn lay_out(spec: StreamsTopology<'_>, topics: &[(&str, u32)]) -> Layout {
+    let mut world = TestTopics::default();
     topics.iter().for_each(|(name, count)| world.set(name, *count));
-    Layout::new(&Topology::new(told).expect("a valid topology"), &world)
+    Layout::new(&Topology::new(spec).expect("a valid topology"), &world)
 }
 
 /// Summarizes a layout: the task count of each subtopology, the blocking status, and the topics to
 /// create.
-fn said(told: StreamsTopology<'_>, topics: &[(&str, u32)]) -> String {
-    let layout = lay_out(told, topics);
-    let parts = layout.parts.iter().map(|(id, part)| format!("{id}={}", part.tasks));
+fn summary(spec: StreamsTopology<'_>, topics: &[(&str, u32)]) -> String {
+    let layout = lay_out(spec, topics);
+    let parts = layout.subtopologies.iter().map(|(id, part)| format!("{id}={}", part.tasks));
     let missing = layout.missing.iter().map(|it| format!("{}/{}", it.name, it.partitions));
-    let obstacle = layout.obstacle.iter().map(|it| format!("{:?}", it.code));
+    let obstacle = layout.status.iter().map(|it| format!("{:?}", it.code));
     parts.chain(obstacle).chain(missing).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn an_applications_own_topics_follow_from_those_that_it_reads() {
-    assert_eq!(said(word_count(), &[]), "MissingSourceTopics");
+fn internal_topic_partition_counts_follow_source_topics() {
+    assert_eq!(summary(word_count(), &[]), "MissingSourceTopics");
     let made = "0=3 1=3 MissingInternalTopics by-word/3 counts/3";
-    assert_eq!(said(word_count(), &[("words", 3)]), made);
+    assert_eq!(summary(word_count(), &[("words", 3)]), made);
     let all = [("words", 3), ("by-word", 3), ("counts", 3)];
-    assert_eq!(said(word_count(), &all), "0=3 1=3");
+    assert_eq!(summary(word_count(), &all), "0=3 1=3");
     let other = [("words", 3), ("by-word", 3), ("counts", 2)];
-    assert_eq!(said(word_count(), &other), "IncorrectlyPartitionedTopics");
+    assert_eq!(summary(word_count(), &other), "IncorrectlyPartitionedTopics");
     // The application may fix the partition count of a repartition topic.
     let mut fixed = word_count();
     fixed.subtopologies[1].repartition_source_topics[0].partitions = 5;
     assert_eq!(
-        said(fixed, &[("words", 3), ("by-word", 5)]),
+        summary(fixed, &[("words", 3), ("by-word", 5)]),
         "0=3 1=5 MissingInternalTopics counts/5"
     );
 }
 
 #[test]
-fn settings_and_replicas_are_those_that_the_client_wants() {
-    let mut told = word_count();
+fn internal_topics_use_client_configs_and_replication_factor() {
+    let mut spec = word_count();
     let config = protocol::kafka::streams_group_heartbeat::KeyValue {
         key: "cleanup.policy",
         value: "compact",
     };
-    let changelog = &mut told.subtopologies[1].state_changelog_topics[0];
+    let changelog = &mut spec.subtopologies[1].state_changelog_topics[0];
     (changelog.replication_factor, changelog.topic_configs) = (2, vec![config]);
-    let missing = lay_out(told, &[("words", 1), ("by-word", 1)]).missing;
+    let missing = lay_out(spec, &[("words", 1), ("by-word", 1)]).missing;
     let expected = NewTopic {
         name: "counts".to_owned(),
         partitions: 1,
@@ -62,72 +62,70 @@ fn settings_and_replicas_are_those_that_the_client_wants() {
 
 /// Builds a topology in which subtopology 1 joins (copartitions) the source and repartition topics
 /// with the given indexes.
-fn join(sources: &[i16], passed_on: &[i16]) -> StreamsTopology<'static> {
-    let mut told = word_count();
-    let part = &mut told.subtopologies[1];
+fn join(sources: &[i16], repartitioned: &[i16]) -> StreamsTopology<'static> {
+    let mut spec = word_count();
+    let part = &mut spec.subtopologies[1];
     part.source_topics = if sources.is_empty() { vec![] } else { vec!["people"] };
     part.copartition_groups = vec![CopartitionGroup {
         source_topics: sources.to_vec(),
         source_topic_regex: vec![],
-        repartition_source_topics: passed_on.to_vec(),
+        repartition_source_topics: repartitioned.to_vec(),
     }];
-    told
+    spec
 }
 
 #[test]
-fn topics_that_are_joined_have_the_same_number_of_partitions() {
+fn copartitioned_topics_have_equal_partition_counts() {
     let joined = join(&[0], &[0]);
     // The repartition topic takes the partition count of the topic it is joined with.
     let made = "0=2 1=6 MissingInternalTopics by-word/6 counts/6";
-    assert_eq!(said(joined.clone(), &[("words", 2), ("people", 6)]), made);
+    assert_eq!(summary(joined.clone(), &[("words", 2), ("people", 6)]), made);
     let mut fixed = joined;
     fixed.subtopologies[1].repartition_source_topics[0].partitions = 4;
-    let uneven = said(fixed, &[("words", 2), ("people", 6)]);
+    let uneven = summary(fixed, &[("words", 2), ("people", 6)]);
     assert_eq!(uneven, "IncorrectlyPartitionedTopics");
 }
 
 #[test]
-fn what_contradicts_itself_is_refused() {
-    let refused = |told: StreamsTopology<'_>| {
-        Topology::new(told).expect_err("an invalid topology").code
+fn inconsistent_topology_is_rejected() {
+    let is_rejected = |spec: StreamsTopology<'_>| {
+        Topology::new(spec).expect_err("an invalid topology").code
             == ErrorCode::StreamsInvalidTopology
     };
-    assert!(refused(join(&[1], &[0])) && refused(join(&[0], &[-1])));
+    assert!(is_rejected(join(&[1], &[0])) && is_rejected(join(&[0], &[-1])));
     let mut twice = word_count();
     twice.subtopologies[1].subtopology_id = "0";
-    assert!(refused(twice));
+    assert!(is_rejected(twice));
     let mut nothing = copy();
     nothing.subtopologies[0].source_topics.clear();
-    assert!(refused(nothing));
-    let mut unwritten = word_count();
-    unwritten.subtopologies.remove(0);
-    assert!(refused(unwritten));
+    assert!(is_rejected(nothing));
+    let mut no_producer = word_count();
+    no_producer.subtopologies.remove(0);
+    assert!(is_rejected(no_producer));
     // Subtopologies that read only from each other form a cycle.
-    let mut circle = word_count();
-    circle.subtopologies[0].source_topics.clear();
-    circle.subtopologies[0].repartition_source_topics = vec![topic("back")];
-    circle.subtopologies[1].repartition_sink_topics = vec!["back"];
-    assert!(refused(circle.clone()));
+    let mut cycle = word_count();
+    cycle.subtopologies[0].source_topics.clear();
+    cycle.subtopologies[0].repartition_source_topics = vec![topic("back")];
+    cycle.subtopologies[1].repartition_sink_topics = vec!["back"];
+    assert!(is_rejected(cycle.clone()));
     // A fixed partition count or a source topic resolves the cycle.
-    let mut fixed = circle.clone();
+    let mut fixed = cycle.clone();
     fixed.subtopologies[0].repartition_source_topics[0].partitions = 2;
-    assert!(said(fixed, &[]).starts_with("0=2 1=2 "));
-    circle.subtopologies[0].source_topics = vec!["words"];
-    assert!(said(circle, &[("words", 3)]).starts_with("0=3 1=3 "));
+    assert!(summary(fixed, &[]).starts_with("0=2 1=2 "));
+    cycle.subtopologies[0].source_topics = vec!["words"];
+    assert!(summary(cycle, &[("words", 3)]).starts_with("0=3 1=3 "));
 }
 
 #[test]
-fn the_same_topology_is_the_same_in_whatever_order_it_is_told() {
+fn topology_equality_ignores_subtopology_order() {
     let mut other = word_count();
     other.subtopologies.reverse();
     assert!(Topology::new(other).expect("valid") == Topology::new(word_count()).expect("valid"));
-    assert!(
-        Topology::new(copy()).expect("valid") != Topology::new(word_count()).expect("valid")
-    );
+    assert!(Topology::new(copy()).expect("valid") != Topology::new(word_count()).expect("valid"));
 }
 
 /// Builds a topology of stateless subtopologies, each with its own source topic.
-fn many_parts(topics: &[String]) -> StreamsTopology<'_> {
+fn many_subtopologies(topics: &[String]) -> StreamsTopology<'_> {
     let part = |topic| Subtopology {
         subtopology_id: topic,
         source_topics: vec![topic],
@@ -137,39 +135,39 @@ fn many_parts(topics: &[String]) -> StreamsTopology<'_> {
 }
 
 #[test]
-fn an_application_may_have_many_small_parts() {
+fn topology_may_have_many_small_subtopologies() {
     for count in [30, 200, 10_000] {
         let names: Vec<String> = (0..count).map(|number| number.to_string()).collect();
-        let topology = Topology::new(many_parts(&names)).expect("a valid topology");
-        assert_eq!(topology.told().subtopologies.len(), count);
+        let topology = Topology::new(many_subtopologies(&names)).expect("a valid topology");
+        assert_eq!(topology.decode().subtopologies.len(), count);
     }
 }
 
 #[test]
-fn there_are_no_more_tasks_than_can_be_written_down() {
+fn task_count_is_limited_to_what_fits_a_record() {
     let names: Vec<String> = (0..30).map(|number| number.to_string()).collect();
-    let said = |partitions| {
+    let summary = |partitions| {
         let topics: Vec<(&str, u32)> = names.iter().map(|name| (&**name, partitions)).collect();
-        let layout = lay_out(many_parts(&names), &topics);
-        (layout.is_ready(), layout.obstacle.map(|it| it.code))
+        let layout = lay_out(many_subtopologies(&names), &topics);
+        (layout.is_ready(), layout.status.map(|it| it.code))
     };
-    assert_eq!(said(1_000), (true, None));
-    assert_eq!(said(1_001), (false, Some(Obstacle::IncorrectlyPartitionedTopics)));
+    assert_eq!(summary(1_000), (true, None));
+    assert_eq!(summary(1_001), (false, Some(StatusCode::IncorrectlyPartitionedTopics)));
 }
 
 /// Topic metadata that counts lookups.
-struct Watched {
-    world: World,
-    looks: Cell<usize>,
+struct CountingTopics {
+    world: TestTopics,
+    lookups: Cell<usize>,
 }
 
-impl Topics for Watched {
+impl TopicCatalog for CountingTopics {
     fn version(&self) -> i64 {
         self.world.version()
     }
 
     fn find(&self, name: &str) -> Option<(TopicId, u32)> {
-        self.looks.set(self.looks.get() + 1);
+        self.lookups.set(self.lookups.get() + 1);
         self.world.find(name)
     }
 
@@ -177,13 +175,13 @@ impl Topics for Watched {
         self.world.name(id)
     }
 
-    fn each(&self, visit: &mut dyn FnMut(&Rc<str>)) {
-        self.world.each(visit);
+    fn for_each_name(&self, visit: &mut dyn FnMut(&Rc<str>)) {
+        self.world.for_each_name(visit);
     }
 }
 
 #[test]
-fn a_long_chain_of_parts_costs_no_more_than_its_length() {
+fn subtopology_chain_is_configured_in_linear_time() {
     const PARTS: usize = 500;
     // Each subtopology reads what the next one writes. Only the last reads an existing topic.
     let names: Vec<String> = (0..=PARTS).map(|number| format!("{number:03}")).collect();
@@ -196,11 +194,11 @@ fn a_long_chain_of_parts_costs_no_more_than_its_length() {
         repartition_sink_topics: vec![&pair[0]],
         ..Subtopology::default()
     });
-    let told = StreamsTopology { epoch: 0, subtopologies: parts.collect() };
-    let mut watched = Watched { world: World::default(), looks: Cell::new(0) };
-    watched.world.set(&names[PARTS], 3);
-    let layout = Layout::new(&Topology::new(told).expect("a valid topology"), &watched);
-    assert_eq!((layout.parts.len(), layout.own.len()), (PARTS, PARTS - 1));
-    assert!(layout.own.values().all(|count| *count == 3));
-    assert!(watched.looks.get() < 10 * PARTS, "{} lookups", watched.looks.get());
+    let spec = StreamsTopology { epoch: 0, subtopologies: parts.collect() };
+    let mut counting = CountingTopics { world: TestTopics::default(), lookups: Cell::new(0) };
+    counting.world.set(&names[PARTS], 3);
+    let layout = Layout::new(&Topology::new(spec).expect("a valid topology"), &counting);
+    assert_eq!((layout.subtopologies.len(), layout.internal_topics.len()), (PARTS, PARTS - 1));
+    assert!(layout.internal_topics.values().all(|count| *count == 3));
+    assert!(counting.lookups.get() < 10 * PARTS, "{} lookups", counting.lookups.get());
 }

@@ -17,17 +17,17 @@ use super::*;
 use crate::scenario::lives;
 
 /// A pseudo-random generator, so that each run is reproducible from its seed.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
-    fn roll(&mut self, below: u64) -> u64 {
+impl Rng {
+    fn below(&mut self, bound: u64) -> u64 {
         self.0 =
             self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % below
+        (self.0 >> 33) % bound
     }
 
     fn offset(&mut self, below: i64) -> i64 {
-        i64::try_from(self.roll(u64::try_from(below.max(1)).expect("positive"))).expect("small")
+        i64::try_from(self.below(u64::try_from(below.max(1)).expect("positive"))).expect("small")
     }
 }
 
@@ -40,9 +40,9 @@ struct Record {
     is_done: bool,
 }
 
-struct Life {
-    dice: Dice,
-    rules: Rules,
+struct Simulation {
+    rng: Rng,
+    config: WindowConfig,
     window: Window,
     now: Nanos,
     log: Vec<Batch>,
@@ -50,64 +50,72 @@ struct Life {
     log_start: i64,
 }
 
-impl Life {
+impl Simulation {
     fn new(seed: u64) -> Self {
-        let mut dice = Dice(seed);
-        let mut rules = rules();
-        rules.deliveries_max = 2 + u16::try_from(dice.roll(5)).expect("small");
-        let width = 5 + dice.offset(60);
-        rules.width_max = (dice.roll(2) == 0).then_some(width);
-        rules.open_max = 1 + dice.offset(width);
-        rules.has_dead_letters = dice.roll(2) == 0;
+        let mut rng = Rng(seed);
+        let mut config = config();
+        config.delivery_count_limit = 2 + u16::try_from(rng.below(5)).expect("small");
+        let width = 5 + rng.offset(60);
+        config.width_max = (rng.below(2) == 0).then_some(width);
+        config.open_max = 1 + rng.offset(width);
+        config.has_dead_letters = rng.below(2) == 0;
         let (mut log, mut next) = (Vec::new(), 0);
-        let keys = dice.roll(2) * 12;
+        let keys = rng.below(2) * 12;
         while next < 200 {
-            if dice.roll(8) == 0 {
-                next += 1 + dice.offset(5);
+            if rng.below(8) == 0 {
+                next += 1 + rng.offset(5);
             }
-            let last = if keys > 0 { next } else { next + dice.offset(12) };
-            let counts = dice.roll(10) > 0;
-            let key = (keys > 0 && counts).then(|| dice.roll(keys));
-            log.push(Batch { key, ..Batch::whole(next, last, counts) });
+            let last = if keys > 0 { next } else { next + rng.offset(12) };
+            let is_deliverable = rng.below(10) > 0;
+            let key = (keys > 0 && is_deliverable).then(|| rng.below(keys));
+            log.push(Batch { key, ..Batch::whole(next, last, is_deliverable) });
             next = last + 1;
         }
-        let window = Window::restore(&Kept::default());
+        let window = Window::restore(&ShareSnapshot::default());
         let (records, now) = (BTreeMap::new(), Nanos::ZERO);
-        Self { dice, rules, window, now, log, records, log_start: 0 }
+        Self { rng, config, window, now, log, records, log_start: 0 }
     }
 
     fn fetch(&mut self, member: &str) -> usize {
-        let ask = Ask {
+        let request = AcquireRequest {
             member: Arc::from(member),
-            records: 1 + self.dice.offset(30),
-            exactly: self.dice.roll(2) == 0,
+            records: 1 + self.rng.offset(30),
+            strict_limit: self.rng.below(2) == 0,
         };
-        let Some(from) = self.window.next(&self.rules) else { return 0 };
+        let Some(from) = self.window.next_fetch_offset(&self.config) else { return 0 };
         let start = self.log_start;
         let batches = self.log.iter().filter(|it| it.last >= from.max(start));
-        let looks = self.dice.roll(2) == 0;
-        let closed = |it: &Batch| !looks && self.window.free(it.first, it.last).is_empty();
+        let decodes = self.rng.below(2) == 0;
+        let closed =
+            |it: &Batch| !decodes && self.window.available_ranges(it.first, it.last).is_empty();
         let batches: Vec<Batch> =
-            batches.map(|it| Batch { is_closed: closed(it), ..*it }).collect();
-        let got = self.window.acquire(self.now, &ask, (from, batches.into_iter()), &self.rules);
-        let until = self.now + self.rules.lock;
+            batches.map(|it| Batch { is_skipped: closed(it), ..*it }).collect();
+        let got =
+            self.window.acquire(self.now, &request, (from, batches.into_iter()), &self.config);
+        let until = self.now + self.config.lock_duration;
         for one in &got {
             for offset in one.first..=one.last {
                 let batch = self.log.iter().find(|it| (it.first..=it.last).contains(&offset));
-                assert!(batch.is_some_and(|it| it.counts), "{offset} is not a deliverable record");
+                assert!(
+                    batch.is_some_and(|it| it.is_deliverable),
+                    "{offset} is not a deliverable record"
+                );
                 let record = self.records.entry(offset).or_default();
                 assert!(!record.is_done, "{offset} was delivered after it finished");
                 assert!(record.owner.is_none(), "{offset} was delivered while acquired");
                 record.deliveries += 1;
                 assert_eq!(one.count, record.deliveries - record.forgotten, "{offset}");
-                assert!(one.count <= self.rules.deliveries_max, "{offset} exceeds the delivery limit");
+                assert!(
+                    one.count <= self.config.delivery_count_limit,
+                    "{offset} exceeds the delivery limit"
+                );
                 record.owner = Some((member.to_owned(), until));
             }
         }
         got.iter().flat_map(|one| one.first..=one.last).for_each(|offset| self.check_key(offset));
-        if ask.exactly {
+        if request.strict_limit {
             let records: i64 = got.iter().map(|one| one.last - one.first + 1).sum();
-            assert!(records <= ask.records, "the record limit was exceeded");
+            assert!(records <= request.records, "the record limit was exceeded");
         }
         got.len()
     }
@@ -125,8 +133,8 @@ impl Life {
         }
     }
 
-    fn gave_back(&mut self, offset: i64) {
-        let limit = self.rules.deliveries_max;
+    fn mark_released(&mut self, offset: i64) {
+        let limit = self.config.delivery_count_limit;
         let record = self.records.entry(offset).or_default();
         record.owner = None;
         record.is_done |= record.deliveries - record.forgotten >= limit;
@@ -134,31 +142,35 @@ impl Life {
 
     fn acknowledge(&mut self, member: &str) {
         let start = self.window.start.max(self.log_start);
-        let first = start + self.dice.offset(self.window.end - start);
-        let last = first + self.dice.offset(6);
+        let first = start + self.rng.offset(self.window.end - start);
+        let last = first + self.rng.offset(6);
         let kinds: Vec<i8> =
-            (first..=last).map(|_| i8::try_from(self.dice.roll(5)).expect("small")).collect();
-        let types = if self.dice.roll(2) == 0 { vec![kinds[0]] } else { kinds };
+            (first..=last).map(|_| i8::try_from(self.rng.below(5)).expect("small")).collect();
+        let types = if self.rng.below(2) == 0 { vec![kinds[0]] } else { kinds };
         let batch = AcknowledgementBatch {
             first_offset: first,
             last_offset: last,
             acknowledge_types: types.clone(),
         };
-        let is_its = |offset: i64| {
+        let is_owned = |offset: i64| {
             let record = self.records.get(&offset);
             record.and_then(|it| it.owner.as_ref()).is_some_and(|(owner, _)| owner == member)
         };
-        let all_its = (first..=last).all(is_its);
-        let done = self.window.acknowledge(self.now, member, &[batch], &self.rules);
-        assert_eq!(done.is_ok(), all_its, "{member} acknowledges {types:?} for {first} to {last}: {done:?}");
-        if !all_its {
+        let all_owned = (first..=last).all(is_owned);
+        let done = self.window.acknowledge(self.now, member, &[batch], &self.config);
+        assert_eq!(
+            done.is_ok(),
+            all_owned,
+            "{member} acknowledges {types:?} for {first} to {last}: {done:?}"
+        );
+        if !all_owned {
             return;
         }
         for (offset, at) in (first..=last).zip(0..) {
             match types.get(at).unwrap_or(&types[0]) {
-                2 => self.gave_back(offset),
+                2 => self.mark_released(offset),
                 4 => {
-                    let until = self.now + self.rules.lock;
+                    let until = self.now + self.config.lock_duration;
                     let record = self.records.get_mut(&offset).expect("the member owns the record");
                     record.owner = Some((member.to_owned(), until));
                 }
@@ -174,42 +186,42 @@ impl Life {
         let records = self.records.iter();
         let over = records.filter(|(_, it)| it.owner.as_ref().is_some_and(|it| which(&it.0, it.1)));
         let over: Vec<i64> = over.map(|(offset, _)| *offset).collect();
-        over.into_iter().for_each(|offset| self.gave_back(offset));
+        over.into_iter().for_each(|offset| self.mark_released(offset));
     }
 
     fn step(&mut self) {
-        let member = ["a", "b", "c"][usize::try_from(self.dice.roll(3)).expect("small")];
-        match self.dice.roll(20) {
+        let member = ["a", "b", "c"][usize::try_from(self.rng.below(3)).expect("small")];
+        match self.rng.below(20) {
             0..8 => drop(self.fetch(member)),
             8..14 => self.acknowledge(member),
             14 => {
-                self.window.leave(self.now, member, &self.rules);
+                self.window.leave(self.now, member, &self.config);
                 self.release(|owner, _| owner == member);
             }
             15 | 16 => {
-                self.now = self.now + Duration::from_secs(self.dice.roll(25));
-                self.window.tick(self.now, &self.rules);
+                self.now = self.now + Duration::from_secs(self.rng.below(25));
+                self.window.tick(self.now, &self.config);
                 let now = self.now;
                 self.release(|_, until| until <= now);
             }
             17 => {
-                self.window = Window::restore(&self.window.keep());
+                self.window = Window::restore(&self.window.snapshot());
                 for record in self.records.values_mut().filter(|it| it.owner.is_some()) {
                     record.owner = None;
                     record.forgotten += 1;
                 }
             }
-            18 if self.dice.roll(5) == 0 => {
-                self.log_start = self.log_start.max(self.window.start + self.dice.offset(9));
-                let letters = self.window.dead();
-                self.window.fit(self.log_start, i64::MAX);
-                assert_eq!(self.window.dead(), letters);
+            18 if self.rng.below(5) == 0 => {
+                self.log_start = self.log_start.max(self.window.start + self.rng.offset(9));
+                let archiving = self.window.archiving_ranges();
+                self.window.clamp_to_log(self.log_start, i64::MAX);
+                assert_eq!(self.window.archiving_ranges(), archiving);
                 let start = self.log_start;
                 self.records.retain(|offset, _| *offset >= start);
             }
             _ => {
-                let dead = self.window.dead();
-                dead.chunks(2).for_each(|some| self.window.archived(some));
+                let dead = self.window.archiving_ranges();
+                dead.chunks(2).for_each(|some| self.window.mark_archived(some));
             }
         }
         self.check();
@@ -225,7 +237,7 @@ impl Life {
         }
         assert_eq!((at, open), (self.window.end, self.window.spans.open()));
         assert!(!self.window.spans.iter().next().is_some_and(|it| it.state.is_finished()));
-        assert_eq!(Window::restore(&self.window.keep()).keep(), self.window.keep());
+        assert_eq!(Window::restore(&self.window.snapshot()).snapshot(), self.window.snapshot());
     }
 
     /// Lets one member accept all remaining records, and checks that the window reaches the end of
@@ -233,11 +245,14 @@ impl Life {
     fn finish(&mut self) {
         let end = self.log.last().expect("there are batches").last + 1;
         for _ in 0..10_000 {
-            self.window.leave(self.now, "a", &self.rules);
-            self.window.leave(self.now, "b", &self.rules);
-            self.window.leave(self.now, "c", &self.rules);
+            self.window.leave(self.now, "a", &self.config);
+            self.window.leave(self.now, "b", &self.config);
+            self.window.leave(self.now, "c", &self.config);
             self.release(|_, _| true);
-            self.window.dead().chunks(3).for_each(|some| self.window.archived(some));
+            self.window
+                .archiving_ranges()
+                .chunks(3)
+                .for_each(|some| self.window.mark_archived(some));
             self.fetch("a");
             let owned: Vec<i64> = self
                 .records
@@ -251,7 +266,7 @@ impl Life {
                     last_offset: offset,
                     acknowledge_types: vec![1],
                 };
-                let done = self.window.acknowledge(self.now, "a", &[batch], &self.rules);
+                let done = self.window.acknowledge(self.now, "a", &[batch], &self.config);
                 done.expect("the member owns the record");
                 let record = self.records.get_mut(&offset).expect("the record is in the model");
                 (record.owner, record.is_done) = (None, true);
@@ -265,15 +280,15 @@ impl Life {
 }
 
 #[test]
-fn members_can_count_on_it_whatever_happens() {
+fn delivery_guarantees_hold_under_random_events() {
     for seed in 0..lives(500, 200_000) {
-        let lived = std::panic::catch_unwind(|| {
-            let mut life = Life::new(seed);
+        let outcome = std::panic::catch_unwind(|| {
+            let mut simulation = Simulation::new(seed);
             for _ in 0..150 {
-                life.step();
+                simulation.step();
             }
-            life.finish();
+            simulation.finish();
         });
-        assert!(lived.is_ok(), "seed {seed}");
+        assert!(outcome.is_ok(), "seed {seed}");
     }
 }

@@ -1,0 +1,160 @@
+//! A connection to the active controller that reconnects when it closes or the controller changes.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::{ChannelError, ClientError, ErrorCode, Peer, PeerConfig};
+use protocol::formats;
+use protocol::native::{Encoder, FrameError};
+use runtime::World;
+
+use crate::config::{Membership, StartError};
+use crate::shard::Shard;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Bounds of the exponential backoff between attempts.
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Minimum interval between repeats of the same warning.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A connection to the controller, dedicated to one kind of request.
+pub(super) struct ControllerConnection {
+    world: World,
+    config: PeerConfig,
+    coordinators: Vec<String>,
+    /// Index of the coordinator to try next.
+    next: Cell<usize>,
+    /// The controller's address, as reported by another coordinator.
+    hint: RefCell<Option<String>>,
+    peer: RefCell<Option<Peer>>,
+    backoff: Cell<Duration>,
+}
+
+impl ControllerConnection {
+    pub(super) fn new(shard: &Shard, membership: &Membership, purpose: &str) -> Self {
+        let node = &shard.node;
+        Self {
+            world: shard.world.clone(),
+            config: PeerConfig {
+                name: format!("broker-{}-{purpose}", node.broker_id),
+                cluster_id: Some(node.cluster_id.clone()),
+                connect_timeout: CONNECT_TIMEOUT,
+                trust: membership.trust(),
+            },
+            coordinators: membership.coordinators.clone(),
+            next: Cell::new(0),
+            hint: RefCell::default(),
+            peer: RefCell::default(),
+            backoff: Cell::new(BACKOFF_MIN),
+        }
+    }
+
+    /// Sends one request to the controller. If the peer is not the controller or does not respond,
+    /// the next call connects to another coordinator.
+    pub(super) async fn call(
+        &self,
+        timeout: Duration,
+        payload: Bytes,
+        encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
+    ) -> Result<Bytes, ClientError> {
+        let peer = self.peer().await?;
+        let payload = if payload.is_empty() { Vec::new() } else { vec![payload] };
+        let response = peer.call(timeout, payload, encode).await;
+        match &response {
+            Ok(_) => self.backoff.set(BACKOFF_MIN),
+            Err(ClientError::Rejected { code: ErrorCode::NotController, message }) => {
+                let named = message.clone().filter(|address| !address.is_empty());
+                *self.hint.borrow_mut() = named;
+                self.drop_peer();
+            }
+            Err(ClientError::Rejected { .. }) => {}
+            Err(_) => self.drop_peer(),
+        }
+        response
+    }
+
+    async fn peer(&self) -> Result<Peer, ClientError> {
+        let connected = self.peer.borrow().clone().filter(Peer::is_alive);
+        if let Some(peer) = connected {
+            return Ok(peer);
+        }
+        let hint = self.hint.borrow_mut().take();
+        let address = hint.unwrap_or_else(|| {
+            let next = self.next.get();
+            self.next.set((next + 1) % self.coordinators.len());
+            self.coordinators[next].clone()
+        });
+        let peer = Peer::connect(&self.world, &address, self.config.clone()).await?;
+        *self.peer.borrow_mut() = Some(peer.clone());
+        Ok(peer)
+    }
+
+    fn drop_peer(&self) {
+        *self.peer.borrow_mut() = None;
+    }
+
+    /// Drops the connection after a malformed response and returns the matching error.
+    pub(super) fn malformed(&self, what: String) -> ClientError {
+        self.drop_peer();
+        let address = "the controller".to_owned();
+        ClientError::Channel(ChannelError::Malformed { address, what })
+    }
+
+    /// Sleeps after a failure, with exponential backoff.
+    pub(super) async fn back_off(&self, world: &World, error: &ClientError) {
+        let backoff = self.backoff.get();
+        if backoff >= BACKOFF_MAX {
+            tracing::warn!(%error, "cannot reach the controller; retrying");
+        }
+        self.backoff.set((backoff * 2).min(BACKOFF_MAX));
+        // Add jitter so that brokers that lost the same controller do not all reconnect at once.
+        let half = backoff / 2;
+        let jitter = u32::try_from(world.random() % 1024).unwrap_or(0);
+        world.sleep(half + half * jitter / 1024).await;
+    }
+}
+
+/// Returns the cluster id from the first coordinator that responds, or `None` if the process is
+/// stopped first.
+///
+/// # Errors
+/// Fails if the cluster uses a format level that this release does not support.
+pub(crate) async fn find_cluster(
+    world: &World,
+    membership: &Membership,
+    name: &str,
+) -> Result<Option<String>, StartError> {
+    let config = PeerConfig {
+        name: name.to_owned(),
+        cluster_id: None,
+        connect_timeout: CONNECT_TIMEOUT,
+        trust: membership.trust(),
+    };
+    let mut last_logged = None;
+    loop {
+        for address in &membership.coordinators {
+            match Peer::connect(world, address, config.clone()).await {
+                Ok(peer) if peer.cluster_id().is_empty() => {}
+                Ok(peer) => {
+                    return match formats::too_new(peer.formats(), formats::NEWEST) {
+                        None => Ok(Some(peer.cluster_id().to_owned())),
+                        Some(why) => Err(StartError::Formats(why)),
+                    };
+                }
+                Err(error) => {
+                    let now = world.now();
+                    if last_logged.is_none_or(|last| now.since(last) > LOG_INTERVAL) {
+                        tracing::warn!(%error, "waiting for a coordinator");
+                        last_logged = Some(now);
+                    }
+                }
+            }
+            if world.is_stopping() {
+                return Ok(None);
+            }
+        }
+        world.sleep(BACKOFF_MAX / 4).await;
+    }
+}

@@ -1,0 +1,145 @@
+//! Forwards metadata changes to the controller and converts failures to API errors.
+
+use std::rc::Rc;
+
+use metadata::Image;
+use metadata::control::{Command, FEATURES, Refusal, Reply};
+use metadata::image::ApplyError;
+use metadata::record::{BrokerRecord, BrokerState, MemberKey};
+use protocol::ErrorCode;
+use protocol::formats::FORMATS;
+
+use crate::shard::view::NodeInfo;
+use crate::shard::{Shard, ShardGone};
+
+/// Why a metadata change failed or could not be applied on this broker.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChangeError {
+    /// The metadata records are inconsistent with this broker's image.
+    #[error(transparent)]
+    Inconsistent(#[from] ApplyError),
+    /// A shard has stopped.
+    #[error(transparent)]
+    Gone(#[from] ShardGone),
+    /// The cluster state could not be persisted in this broker's data directory.
+    #[error("{0}")]
+    Directory(String),
+    /// The cluster uses a format level that this release does not support.
+    #[error("the cluster's {0}")]
+    Formats(String),
+    /// The controller rejected the request.
+    #[error(transparent)]
+    Rejected(Refusal),
+    /// No controller is available, or the outcome of the request is unknown.
+    #[error("no response from the controller: {0}")]
+    NoController(String),
+    /// The broker is shutting down.
+    #[error("the broker is stopping")]
+    Stopping,
+}
+
+/// Sends a command to the controller and returns its reply once the change is durable and applied
+/// on every shard.
+///
+/// # Errors
+/// Fails if nothing was changed or the outcome is unknown. The error applies to every item of the
+/// request.
+pub(crate) async fn decide(shard: &Rc<Shard>, command: Command) -> Result<Reply, Refusal> {
+    shard.decide(command).await.map_err(|error| to_api_error(&error))
+}
+
+/// Returns the metadata image, first catching up with the controller if `has` is false for it. This
+/// lets a client use a topic right after creating it through another broker.
+pub(crate) async fn image_with(shard: &Rc<Shard>, has: impl Fn(&Image) -> bool) -> Rc<Image> {
+    let image = shard.view.image();
+    if has(&image) {
+        return image;
+    }
+    // An empty command acts as a barrier: it returns once all earlier metadata is applied here. If
+    // no controller responds, the client's own request reports the error.
+    let _reply = decide(shard, Command::Reassign(Vec::new())).await;
+    shard.view.image()
+}
+
+/// Converts a failed change to an error for the client. Kafka's Java clients retry on these codes.
+fn to_api_error(error: &ChangeError) -> Refusal {
+    let code = match error {
+        ChangeError::Rejected(api_error) => return api_error.clone(),
+        ChangeError::Gone(_) | ChangeError::NoController(_) | ChangeError::Stopping => {
+            ErrorCode::NotController
+        }
+        ChangeError::Inconsistent(_) | ChangeError::Directory(_) | ChangeError::Formats(_) => {
+            ErrorCode::KafkaStorageError
+        }
+    };
+    Refusal { code, message: error.to_string() }
+}
+
+/// The error returned when the controller's reply does not match the command, which indicates a
+/// bug.
+pub(crate) fn unexpected() -> Refusal {
+    Refusal {
+        code: ErrorCode::UnknownServerError,
+        message: "unexpected response from the controller".to_owned(),
+    }
+}
+
+/// Builds this broker's registration record.
+pub(crate) fn record_of(node: &NodeInfo, directory: [u8; 16]) -> BrokerRecord {
+    BrokerRecord {
+        broker: node.broker_id,
+        directory,
+        endpoints: node.endpoints.clone(),
+        rack: node.rack.clone(),
+        epoch: 0,
+        state: BrokerState::Serving,
+        served: 0,
+    }
+}
+
+/// Generates the cluster key with which brokers authenticate each other, if authorization is
+/// enabled and no key exists yet.
+///
+/// # Errors
+/// Fails if the system provides no random bytes or the controller cannot store the key.
+pub(crate) async fn ensure_node_key(shard: &Rc<Shard>) -> Result<(), Refusal> {
+    if shard.config.authorization.is_none() || shard.view.image().member_key().is_some() {
+        return Ok(());
+    }
+    let key = shard.world.secret().map_err(|error| Refusal {
+        code: ErrorCode::UnknownServerError,
+        message: format!("failed to generate a secret: {error}"),
+    })?;
+    decide(shard, Command::SetMemberKey(MemberKey(key))).await.map(drop)
+}
+
+/// Finalizes every feature that has no level yet. The format level is excluded, because only
+/// operators raise it.
+///
+/// # Errors
+/// Fails if the controller cannot store a feature level.
+pub(crate) async fn finalize_features(shard: &Rc<Shard>) -> Result<(), Refusal> {
+    let image = shard.view.image();
+    let undecided = |name: &str| name != FORMATS && image.feature(name).is_none();
+    for (name, levels) in FEATURES.iter().filter(|(name, _)| undecided(name)) {
+        decide(shard, Command::SetFeature((*name).to_owned(), *levels.end())).await?;
+    }
+    Ok(())
+}
+
+/// Passes the items that are `Ok` to `run` as one batch. Returns one result per item, in the
+/// original order.
+pub(crate) async fn run_valid<Q, T>(
+    items: impl Iterator<Item = Result<Q, Refusal>>,
+    run: impl AsyncFnOnce(Vec<Q>) -> Vec<Result<T, Refusal>>,
+) -> Vec<Result<T, Refusal>> {
+    let mut valid = Vec::new();
+    let checks: Vec<Result<(), Refusal>> =
+        items.map(|item| item.map(|item| valid.push(item))).collect();
+    let results = if valid.is_empty() { Vec::new() } else { run(valid).await };
+    let mut results = results.into_iter();
+    let missing = || Err(unexpected());
+    let one =
+        |check: Result<(), Refusal>| check.and_then(|()| results.next().unwrap_or_else(missing));
+    checks.into_iter().map(one).collect()
+}

@@ -1,0 +1,300 @@
+//! The persister: reads and writes share-partition state at its share coordinator. That may be on
+//! this shard, on another shard, or on another broker, which is reached with Kafka's share group
+//! state RPCs.
+//!
+//! Retriable errors are retried until the write timeout, because the share coordinator may be
+//! moving.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_lite::future::or;
+use protocol::kafka::delete_share_group_state::{
+    DeleteShareGroupStateRequest, DeleteStatePartition, DeleteStateTopic,
+};
+use protocol::kafka::read_share_group_state::{
+    ReadShareGroupStateRequest, ReadStatePartition, ReadStateTopic,
+};
+use protocol::kafka::write_share_group_state::{
+    WriteShareGroupStateRequest, WriteStatePartition, WriteStateTopic,
+};
+use protocol::{BrokerId, ErrorCode, TopicPartition};
+use runtime::sync::oneshot;
+
+use super::states::{ShareCoordinatorPartition, SharePartitionKey, ShareStateMachine};
+use super::window::ShareSnapshot;
+use crate::coordinators::engine;
+use crate::shard::Shard;
+
+/// The initial retry backoff. It doubles with each retry.
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// An operation on a share-partition's stored state.
+#[derive(Debug, Clone)]
+enum StateOperation {
+    /// Read the state as the partition leader with this leader epoch.
+    Read(i32),
+    /// Write the state with this leader epoch and state epoch.
+    Write(i32, i32, ShareSnapshot),
+    Delete,
+}
+
+/// The stored snapshot, if any, and its state epoch.
+type StoredState = (Option<ShareSnapshot>, i32);
+
+/// Reads a share-partition's stored state. See [`ShareCoordinatorPartition::read`].
+///
+/// # Errors
+/// The leader epoch is fenced, or the share coordinator stays unavailable until the timeout.
+pub(crate) async fn read(
+    shard: &Rc<Shard>,
+    key: &SharePartitionKey,
+    leader_epoch: i32,
+) -> Result<StoredState, ErrorCode> {
+    with_retries(shard, key, StateOperation::Read(leader_epoch)).await
+}
+
+/// Writes a share-partition's state, and returns once all in-sync replicas have it. See
+/// [`ShareCoordinatorPartition::write_snapshot`].
+///
+/// # Errors
+/// The leader epoch or state epoch is fenced, or the write keeps failing until the timeout.
+pub(crate) async fn write(
+    shard: &Rc<Shard>,
+    key: &SharePartitionKey,
+    (leader_epoch, epoch): (i32, i32),
+    snapshot: ShareSnapshot,
+) -> Result<(), ErrorCode> {
+    with_retries(shard, key, StateOperation::Write(leader_epoch, epoch, snapshot)).await.map(drop)
+}
+
+/// Deletes a share-partition's stored state.
+///
+/// # Errors
+/// The write keeps failing until the timeout.
+pub(crate) async fn delete(shard: &Rc<Shard>, key: &SharePartitionKey) -> Result<(), ErrorCode> {
+    with_retries(shard, key, StateOperation::Delete).await.map(drop)
+}
+
+async fn with_retries(
+    shard: &Rc<Shard>,
+    key: &SharePartitionKey,
+    operation: StateOperation,
+) -> Result<StoredState, ErrorCode> {
+    let deadline = shard.world.now() + shard.shares.settings.write_timeout;
+    let mut backoff = RETRY_BACKOFF;
+    loop {
+        let done = attempt(shard, key, operation.clone()).await;
+        let is_retriable = matches!(
+            done,
+            Err(ErrorCode::CoordinatorLoadInProgress
+                | ErrorCode::CoordinatorNotAvailable
+                | ErrorCode::NotCoordinator
+                | ErrorCode::NetworkException)
+        );
+        if !is_retriable || shard.world.now() + backoff > deadline || shard.is_stopping() {
+            return done;
+        }
+        let _outcome = shard.world.timeout(backoff, shard.until_stopping()).await;
+        backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
+    }
+}
+
+async fn attempt(
+    shard: &Rc<Shard>,
+    key: &SharePartitionKey,
+    operation: StateOperation,
+) -> Result<StoredState, ErrorCode> {
+    super::create_topic(shard).await?;
+    let text = key.coordinator_key();
+    let state_partition =
+        engine::partition_of::<ShareStateMachine>(shard, &text).ok_or(ErrorCode::NotCoordinator)?;
+    let leader = || {
+        let image = shard.view.image();
+        image
+            .partition(state_partition.topic, state_partition.index)
+            .and_then(|assignment| assignment.leader)
+    };
+    match leader() {
+        None => Err(ErrorCode::CoordinatorNotAvailable),
+        Some(broker_id) if broker_id != shard.node.broker_id => {
+            // A stalled share coordinator is replaced long before the request to it times out.
+            let replaced = async {
+                while leader() == Some(broker_id) {
+                    shard.view.until_advanced().await;
+                }
+                Err(ErrorCode::NotCoordinator)
+            };
+            or(execute_remotely(shard, broker_id, key, operation), replaced).await
+        }
+        Some(_) => execute_locally(shard, key.clone(), operation).await,
+    }
+}
+
+/// Runs the operation on the local shard that leads the state's `__share_group_state` partition.
+async fn execute_locally(
+    shard: &Rc<Shard>,
+    key: SharePartitionKey,
+    operation: StateOperation,
+) -> Result<StoredState, ErrorCode> {
+    let text = key.coordinator_key();
+    engine::with_coordinator(
+        shard,
+        &text,
+        move |owner_shard, context: Rc<ShareCoordinatorPartition>| {
+            // Start outside the future, so that writes are processed in arrival order.
+            let started = begin(&owner_shard, &context, key, operation);
+            async move {
+                match started? {
+                    Started::Read(read) => Ok(read),
+                    Started::Write(done) => {
+                        let written = done.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
+                        written.map(|()| (None, 0))
+                    }
+                }
+            }
+        },
+    )
+    .await
+}
+
+enum Started {
+    Read(StoredState),
+    Write(runtime::sync::OneshotReceiver<Result<(), ErrorCode>>),
+}
+
+fn begin(
+    shard: &Shard,
+    context: &ShareCoordinatorPartition,
+    key: SharePartitionKey,
+    operation: StateOperation,
+) -> Result<Started, ErrorCode> {
+    match operation {
+        StateOperation::Read(leader_epoch) => context.read(&key, leader_epoch).map(Started::Read),
+        StateOperation::Write(leader_epoch, epoch, snapshot) => {
+            context.write_snapshot(shard, key, (leader_epoch, epoch), snapshot).map(Started::Write)
+        }
+        StateOperation::Delete => {
+            let (done, response) = oneshot();
+            context.delete(shard, key, Some(done));
+            Ok(Started::Write(response))
+        }
+    }
+}
+
+/// Sends the operation to the broker that leads the state's `__share_group_state` partition.
+async fn execute_remotely(
+    shard: &Rc<Shard>,
+    leader: BrokerId,
+    key: &SharePartitionKey,
+    operation: StateOperation,
+) -> Result<StoredState, ErrorCode> {
+    let TopicPartition { topic: topic_id, index } = key.partition;
+    let (group_id, partition) = (&*key.group, index.get());
+    let to_result = |code: ErrorCode, read: StoredState| match code {
+        ErrorCode::None => Ok(read),
+        code => Err(code),
+    };
+    let empty = Err(ErrorCode::UnknownServerError);
+    match operation {
+        StateOperation::Read(leader_epoch) => {
+            let partitions = vec![ReadStatePartition { partition, leader_epoch }];
+            let topics = vec![ReadStateTopic { topic_id, partitions }];
+            let request = ReadShareGroupStateRequest { group_id, topics };
+            let read = shard.network.peers.send_request(shard, leader, &request, |response| {
+                let all = response.results.into_iter().flat_map(|topic| topic.partitions);
+                all.last().map_or(empty, |it| {
+                    let snapshot =
+                        ShareSnapshot { start: it.start_offset, batches: it.state_batches };
+                    to_result(
+                        it.error_code,
+                        (Some(snapshot).filter(|it| it.start >= 0), it.state_epoch),
+                    )
+                })
+            });
+            read.await?
+        }
+        StateOperation::Write(leader_epoch, state_epoch, snapshot) => {
+            let partitions = vec![WriteStatePartition {
+                partition,
+                state_epoch,
+                leader_epoch,
+                start_offset: snapshot.start,
+                delivery_complete_count: i32::try_from(snapshot.finished()).unwrap_or(i32::MAX),
+                state_batches: snapshot.batches,
+            }];
+            let topics = vec![WriteStateTopic { topic_id, partitions }];
+            let request = WriteShareGroupStateRequest { group_id, topics };
+            let written = shard.network.peers.send_request(shard, leader, &request, |response| {
+                let all = response.results.into_iter().flat_map(|topic| topic.partitions);
+                all.last().map_or(empty, |it| to_result(it.error_code, (None, 0)))
+            });
+            written.await?
+        }
+        StateOperation::Delete => {
+            let partitions = vec![DeleteStatePartition { partition }];
+            let topics = vec![DeleteStateTopic { topic_id, partitions }];
+            let request = DeleteShareGroupStateRequest { group_id, topics };
+            let written = shard.network.peers.send_request(shard, leader, &request, |response| {
+                let all = response.results.into_iter().flat_map(|topic| topic.partitions);
+                all.last().map_or(empty, |it| to_result(it.error_code, (None, 0)))
+            });
+            written.await?
+        }
+    }
+}
+
+/// Serves another broker's ReadShareGroupState request. See [`read`].
+///
+/// # Errors
+/// The leader epoch is fenced, or this broker is not the share coordinator.
+pub(crate) async fn read_local_state(
+    shard: &Rc<Shard>,
+    group: &str,
+    partition: TopicPartition,
+    leader_epoch: i32,
+) -> Result<(Option<ShareSnapshot>, i32), ErrorCode> {
+    execute_locally(
+        shard,
+        SharePartitionKey { group: Arc::from(group), partition },
+        StateOperation::Read(leader_epoch),
+    )
+    .await
+}
+
+/// Serves another broker's WriteShareGroupState request. See [`write`].
+///
+/// # Errors
+/// The leader epoch or state epoch is fenced, or this broker is not the share coordinator.
+pub(crate) async fn write_local_state(
+    shard: &Rc<Shard>,
+    group: &str,
+    partition: TopicPartition,
+    (leader_epoch, epoch): (i32, i32),
+    snapshot: ShareSnapshot,
+) -> Result<(), ErrorCode> {
+    let key = SharePartitionKey { group: Arc::from(group), partition };
+    execute_locally(shard, key, StateOperation::Write(leader_epoch, epoch, snapshot))
+        .await
+        .map(drop)
+}
+
+/// Serves another broker's DeleteShareGroupState request.
+///
+/// # Errors
+/// This broker is not the share coordinator, or the write fails.
+pub(crate) async fn delete_local_state(
+    shard: &Rc<Shard>,
+    group: &str,
+    partition: TopicPartition,
+) -> Result<(), ErrorCode> {
+    execute_locally(
+        shard,
+        SharePartitionKey { group: Arc::from(group), partition },
+        StateOperation::Delete,
+    )
+    .await
+    .map(drop)
+}

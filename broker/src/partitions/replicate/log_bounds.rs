@@ -1,0 +1,84 @@
+//! The offsets and leader epochs of a log, which is all that replicas compare.
+
+use protocol::mutation::{self, Bug};
+use protocol::{LeaderEpoch, Offset};
+
+/// The properties of a log that replication needs.
+pub(crate) trait LogBounds {
+    /// The log start offset.
+    fn start(&self) -> Offset;
+    /// The log end offset: the offset after the last record.
+    fn end(&self) -> Offset;
+    /// The offset below which every record is on this broker's disk.
+    fn durable(&self) -> Offset;
+    /// The leader epoch of the last record, or `None` if the log is empty.
+    fn last_epoch(&self) -> Option<LeaderEpoch>;
+    /// Returns the largest leader epoch in the log that is at most `epoch`, and its end offset
+    /// (KIP-101). `None` if there is no such epoch.
+    fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)>;
+}
+
+impl LogBounds for storage::Log {
+    fn start(&self) -> Offset {
+        self.log_start_offset()
+    }
+    fn end(&self) -> Offset {
+        self.log_end_offset()
+    }
+    fn durable(&self) -> Offset {
+        self.durable_offset()
+    }
+    fn last_epoch(&self) -> Option<LeaderEpoch> {
+        Self::last_epoch(self)
+    }
+    fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        Self::epoch_end(self, epoch)
+    }
+}
+
+/// A follower's position in its log, as reported to the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FollowerPosition {
+    /// The leader epoch in which the follower is fetching.
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// The follower's log end offset, which is its fetch offset.
+    pub(crate) end: Offset,
+    /// The leader epoch of the follower's last record.
+    pub(crate) last_epoch: Option<LeaderEpoch>,
+    /// The offset below which the follower's log is durable.
+    pub(crate) durable: Offset,
+}
+
+/// The result of comparing a follower's log with the leader's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LogMatch {
+    /// The logs are identical up to the follower's end offset.
+    Matches,
+    /// The logs diverge before the follower's end offset. `epoch` is the last epoch that they may
+    /// share, and it ends at `end` in the leader's log.
+    Diverges { epoch: LeaderEpoch, end: Offset },
+    /// The follower's log does not overlap the leader's retained log, so the follower must restart
+    /// from the leader's log start offset.
+    OutOfRange,
+}
+
+impl LogMatch {
+    /// Compares a follower's position with the leader's log (KIP-101, KIP-279, KIP-595).
+    pub(crate) fn of(position: &FollowerPosition, log: &impl LogBounds) -> Self {
+        if position.end < log.start() {
+            return Self::OutOfRange;
+        }
+        let Some(last_epoch) = position.last_epoch else {
+            return if position.end <= log.end() { Self::Matches } else { Self::OutOfRange };
+        };
+        if mutation::on(Bug::LeaderEpochNotChecked) && position.end <= log.end() {
+            return Self::Matches;
+        }
+        match log.epoch_end(last_epoch) {
+            Some((epoch, end)) if epoch == last_epoch && position.end <= end => Self::Matches,
+            Some((epoch, end)) => Self::Diverges { epoch, end },
+            // The leader's log includes its own epoch, so no follower can have a newer one.
+            None => Self::OutOfRange,
+        }
+    }
+}

@@ -1,0 +1,548 @@
+//! SASL authentication: required before a client's requests are served, and again when its session
+//! expires (KIP-368).
+//!
+//! Both wire protocols use Kafka's SASL messages. After a version 0 SaslHandshake, which older
+//! clients send, the tokens are raw: length-prefixed and not wrapped in a request (KIP-43, before
+//! KIP-152).
+//!
+//! A failed authentication gets `SASL_AUTHENTICATION_FAILED` after an increasing delay, and the
+//! connection is closed. Neither the response nor its timing reveals whether the user exists.
+
+use std::cell::{Cell, RefCell};
+use std::future::ready;
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::time::Duration;
+
+use metadata::image::ScramCredentials;
+use metadata::{ScramCredential, ScramMechanism};
+use protocol::ErrorCode;
+use protocol::kafka::Api;
+use protocol::kafka::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
+use protocol::kafka::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
+use protocol::reader::{DecodeError, Reader};
+use protocol::wire::{EncodeError, Version, Wire};
+use runtime::{Nanos, ShardId};
+use security::scram::Server;
+use security::scram::{self, ScramError};
+use security::{plain, token};
+
+use crate::config::Mechanism;
+use crate::partitions::response::EncodedResponse;
+use crate::server::audit;
+use crate::server::caller::{Caller, Principal};
+use crate::server::connection::{Connection, RequestOutcome};
+use crate::server::pending::PendingResponse;
+use crate::shard::Shard;
+use crate::shard::listener::{ListenerState, WireProtocol};
+use crate::shard::metrics::{Count, Stage};
+
+/// Maximum request size before authentication. With its length prefix it fits the connection's own
+/// buffer, so unauthenticated clients use none of the request memory that producers need.
+pub(crate) const UNAUTHENTICATED_BYTES_MAX: u32 = 64 * 1024 - 4;
+
+/// The only failure message that a client receives.
+const FAILED: &str = "Authentication failed: Invalid username or password";
+
+/// The SASL authentication state of one connection.
+pub(crate) struct SaslSession {
+    /// When the session expires; `None` before the first authentication.
+    expires_at: Cell<Option<Nanos>>,
+    step: RefCell<Step>,
+    /// Whether the next frame is a raw SASL token rather than a request.
+    is_raw: Cell<bool>,
+    /// The authenticated identity. Re-authentication must use the same mechanism and user.
+    identity: RefCell<Option<Authenticated>>,
+}
+
+/// The message that the SASL exchange expects next.
+enum Step {
+    /// A SaslHandshake that selects the mechanism.
+    Handshake,
+    /// The mechanism's first message.
+    Begin(Mechanism),
+    /// The client's final SCRAM message, with its proof.
+    Prove(Mechanism, Box<Server>),
+    /// The client's acknowledgement of the OAUTHBEARER error (RFC 7628).
+    AcknowledgeError,
+}
+
+/// The result of a successful authentication.
+struct Authenticated {
+    mechanism: Mechanism,
+    user: String,
+    /// The SCRAM credential used, for password mechanisms. The session ends if it is changed or
+    /// deleted.
+    credential: Option<(ScramMechanism, ScramCredential)>,
+    /// The remaining validity of the token, if it expires.
+    valid_for: Option<Duration>,
+}
+
+/// The result of processing one SASL token.
+enum Outcome {
+    /// The exchange continues; holds the server's challenge.
+    Continue(Vec<u8>),
+    /// Authentication succeeded; holds the server's final message.
+    Done(Authenticated, Vec<u8>),
+    /// Authentication failed; holds the claimed user name and the reason.
+    Failed(String, String),
+}
+
+impl SaslSession {
+    /// Creates an unauthenticated session.
+    pub(crate) fn new() -> Self {
+        Self {
+            expires_at: Cell::new(None),
+            step: RefCell::new(Step::Handshake),
+            is_raw: Cell::new(false),
+            identity: RefCell::default(),
+        }
+    }
+
+    /// Returns true if the request must go to [`handle`]: it is a SASL request, or it requires
+    /// authentication that is missing.
+    pub(crate) fn intercepts(&self, api: Api, now: Nanos) -> bool {
+        match api {
+            Api::SaslHandshake | Api::SaslAuthenticate => true,
+            // Clients send ApiVersions before the handshake.
+            Api::ApiVersions if self.is_unauthenticated() => {
+                !matches!(*self.step.borrow(), Step::Handshake)
+            }
+            _ => !self.is_valid(now),
+        }
+    }
+
+    /// Returns true if the next frame must go to [`handle_raw`].
+    pub(crate) fn is_raw(&self) -> bool {
+        self.is_raw.get()
+    }
+
+    /// Returns true if the client is authenticated and its session has not expired.
+    pub(crate) fn is_valid(&self, now: Nanos) -> bool {
+        self.expires_at.get().is_some_and(|until| now < until)
+    }
+
+    /// The reason for closing a connection that sends a request without a valid session.
+    pub(crate) fn close_reason(&self) -> &'static str {
+        match self.is_unauthenticated() {
+            true => "a request before authentication",
+            false => "a request after the SASL session expired",
+        }
+    }
+
+    /// Returns true if the client has never authenticated on this connection.
+    pub(crate) fn is_unauthenticated(&self) -> bool {
+        self.expires_at.get().is_none()
+    }
+
+    /// Returns true if the credential that the session was authenticated with is still current.
+    pub(crate) fn is_credential_current(&self, credentials: &ScramCredentials) -> bool {
+        self.identity
+            .borrow()
+            .as_ref()
+            .is_none_or(|identity| identity.is_credential_current(credentials))
+    }
+}
+
+impl Authenticated {
+    fn is_credential_current(&self, credentials: &ScramCredentials) -> bool {
+        self.credential.as_ref().is_none_or(|(mechanism, credential)| {
+            credentials.get(&(self.user.clone(), *mechanism)) == Some(credential)
+        })
+    }
+}
+
+/// A SASL request from either wire protocol.
+pub(crate) struct SaslRequest<'a> {
+    pub(crate) connection: &'a Connection,
+    pub(crate) api: Api,
+    pub(crate) version: Version,
+    /// The request body, without its header.
+    pub(crate) body: &'a [u8],
+}
+
+/// The body of a SASL response.
+pub(crate) struct SaslResponse {
+    pub(crate) body: Vec<u8>,
+    /// Whether to close the connection after this response.
+    pub(crate) is_last: bool,
+}
+
+impl SaslResponse {
+    /// Returns the connection's next action, given this response in its frame.
+    pub(crate) fn handled(&self, response: EncodedResponse) -> RequestOutcome {
+        let response = PendingResponse::Ready(response);
+        match self.is_last {
+            false => RequestOutcome::Respond(response, Stage::OtherTotal),
+            true => RequestOutcome::RespondAndClose(response, Stage::OtherTotal),
+        }
+    }
+}
+
+/// A SASL request that cannot be decoded, or a response that cannot be encoded.
+#[derive(Debug, thiserror::Error)]
+enum CodecError {
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error(transparent)]
+    Encode(#[from] EncodeError),
+}
+
+impl<'a> SaslRequest<'a> {
+    fn decode<T: Wire<'a>>(&self) -> Result<T, CodecError> {
+        Ok(T::decode(&mut Reader::request(self.body), self.version)?)
+    }
+
+    fn reply<'r, T: Wire<'r>>(
+        &self,
+        response: &T,
+        is_last: bool,
+    ) -> Result<SaslResponse, CodecError> {
+        let mut body = Vec::new();
+        response.encode(&mut body, self.version)?;
+        Ok(SaslResponse { body, is_last })
+    }
+}
+
+/// Handles a request on a connection that is unauthenticated or re-authenticating.
+///
+/// # Errors
+/// Returns the reason for closing the connection if the request is malformed or is not a SASL
+/// request.
+pub(crate) async fn handle(
+    sasl_session: &SaslSession,
+    message: &SaslRequest<'_>,
+) -> Result<SaslResponse, &'static str> {
+    let result = match message.api {
+        Api::SaslHandshake => handshake(sasl_session, message),
+        Api::SaslAuthenticate => authenticate(sasl_session, message).await,
+        _ => return Err(sasl_session.close_reason()),
+    };
+    result.map_err(|error| {
+        tracing::info!(peer = %message.connection.peer, %error, "malformed SASL request");
+        "malformed SASL request"
+    })
+}
+
+/// Handles SaslHandshake, which selects the mechanism.
+fn handshake(
+    sasl_session: &SaslSession,
+    message: &SaslRequest<'_>,
+) -> Result<SaslResponse, CodecError> {
+    let body = message.decode::<SaslHandshakeRequest<'_>>()?;
+    let listener = Rc::clone(&message.connection.caller().listener);
+    let known = &listener.mechanisms;
+    let mechanisms = known.iter().map(|mechanism| mechanism.name()).collect();
+    let chosen = known.iter().find(|mechanism| mechanism.name() == body.mechanism);
+    let identity = sasl_session.identity.borrow();
+    let is_other = |mechanism: Mechanism| {
+        identity.as_ref().is_some_and(|identity| identity.mechanism != mechanism)
+    };
+    let is_raw = message.version.number == 0;
+    let error_code = match chosen {
+        // Raw tokens cannot be carried in native frames, or interleaved with responses during
+        // re-authentication.
+        _ if is_raw
+            && (listener.wire_protocol != WireProtocol::Kafka
+                || !sasl_session.is_unauthenticated()) =>
+        {
+            ErrorCode::UnsupportedVersion
+        }
+        None => ErrorCode::UnsupportedSaslMechanism,
+        Some(mechanism) if is_other(*mechanism) => ErrorCode::IllegalSaslState,
+        Some(mechanism) => {
+            *sasl_session.step.borrow_mut() = Step::Begin(*mechanism);
+            sasl_session.is_raw.set(is_raw);
+            ErrorCode::None
+        }
+    };
+    message.reply(&SaslHandshakeResponse { error_code, mechanisms }, error_code.is_error())
+}
+
+/// Handles SaslAuthenticate, which carries one token of the mechanism.
+async fn authenticate(
+    sasl_session: &SaslSession,
+    message: &SaslRequest<'_>,
+) -> Result<SaslResponse, CodecError> {
+    let body = message.decode::<SaslAuthenticateRequest<'_>>()?;
+    match exchange(sasl_session, message.connection, body.auth_bytes).await {
+        Ok((response, lifetime)) => {
+            let millis = |it: Duration| i64::try_from(it.as_millis()).unwrap_or(i64::MAX);
+            let body = SaslAuthenticateResponse {
+                auth_bytes: &response,
+                session_lifetime_ms: lifetime.map_or(0, millis),
+                ..Default::default()
+            };
+            message.reply(&body, false)
+        }
+        Err((error_code, reason)) => {
+            let error_message = Some(reason);
+            let body = SaslAuthenticateResponse { error_code, error_message, ..Default::default() };
+            message.reply(&body, true)
+        }
+    }
+}
+
+/// Handles a raw SASL token. This framing cannot express an error, so a failure closes the
+/// connection, as in Kafka.
+pub(crate) async fn handle_raw(
+    sasl_session: &SaslSession,
+    connection: &Connection,
+    token_bytes: &[u8],
+) -> RequestOutcome {
+    let Ok((response, _)) = exchange(sasl_session, connection, token_bytes).await else {
+        return RequestOutcome::Close("authentication failed");
+    };
+    sasl_session.is_raw.set(sasl_session.is_unauthenticated());
+    let length = u32::try_from(response.len()).unwrap_or(u32::MAX).to_be_bytes();
+    let response = EncodedResponse::new([&length[..], &response].concat());
+    RequestOutcome::Respond(PendingResponse::Ready(response), Stage::OtherTotal)
+}
+
+/// Processes one SASL token. Returns the server's token and, if authentication is complete, the
+/// session lifetime.
+///
+/// # Errors
+/// Returns the error code and message for the client if authentication fails or no handshake came
+/// first.
+async fn exchange(
+    sasl_session: &SaslSession,
+    connection: &Connection,
+    token_bytes: &[u8],
+) -> Result<(Vec<u8>, Option<Duration>), (ErrorCode, &'static str)> {
+    let (shard, listener) = (&connection.shard, Rc::clone(&connection.caller().listener));
+    let began = shard.world.now();
+    let step = sasl_session.step.replace(Step::Handshake);
+    let outcome = match step {
+        Step::Handshake => {
+            let reason = "SaslAuthenticate request received before SaslHandshake";
+            return Err((ErrorCode::IllegalSaslState, reason));
+        }
+        Step::Begin(Mechanism::Plain) => verify_password(shard, token_bytes).await,
+        Step::Begin(Mechanism::OauthBearer) => {
+            verify_token(shard, sasl_session, &listener, token_bytes)
+        }
+        Step::AcknowledgeError => return Err((ErrorCode::SaslAuthenticationFailed, FAILED)),
+        Step::Begin(mechanism) => begin_scram(shard, sasl_session, mechanism, token_bytes),
+        Step::Prove(mechanism, server) => finish_scram(mechanism, *server, token_bytes),
+    };
+    let peer = connection.peer;
+    if let Outcome::Done(identity, _) = &outcome
+        && sasl_session.is_unauthenticated()
+    {
+        delay_success(shard, (peer.ip(), &identity.user), began).await;
+    }
+    let outcome = match outcome {
+        Outcome::Done(identity, _)
+            if !identity.is_credential_current(shard.view.image().scram_credentials()) =>
+        {
+            Outcome::Failed(identity.user, "the password changed during authentication".to_owned())
+        }
+        Outcome::Done(identity, _) if is_different_user(sasl_session, &identity) => {
+            Outcome::Failed(identity.user, "re-authentication as a different user".to_owned())
+        }
+        outcome => outcome,
+    };
+    match outcome {
+        Outcome::Continue(response) => Ok((response, None)),
+        Outcome::Done(identity, response) => {
+            let lifetime =
+                [shard.config.reauth_max(), identity.valid_for].into_iter().flatten().min();
+            shard.metrics.add(Count::Authenticated, 1);
+            audit::authenticated(shard, peer, &identity.user, identity.mechanism.name());
+            let valid_for = lifetime.unwrap_or(Duration::MAX);
+            sasl_session.expires_at.set(Some(shard.world.now() + valid_for));
+            let principal = Principal::user(&identity.user);
+            let connected = connection.caller().connected;
+            connection.admit(Caller::new(principal, (peer, connected), listener));
+            *sasl_session.identity.borrow_mut() = Some(identity);
+            Ok((response, lifetime))
+        }
+        Outcome::Failed(user, reason) => {
+            audit::authentication_failed(shard, peer, &user, &reason);
+            delay_failure(shard, (peer.ip(), &user), began).await;
+            if matches!(*sasl_session.step.borrow(), Step::AcknowledgeError) {
+                return Ok((token::INVALID_TOKEN_CHALLENGE.to_vec(), None));
+            }
+            Err((ErrorCode::SaslAuthenticationFailed, FAILED))
+        }
+    }
+}
+
+/// Authenticates a user name and password in PLAIN format, for HTTP Basic, and returns the user. A
+/// failure is delayed as in SASL.
+pub(crate) async fn authenticate_basic(
+    shard: &Rc<Shard>,
+    peer: SocketAddr,
+    plain: &[u8],
+) -> Option<String> {
+    let began = shard.world.now();
+    match verify_password(shard, plain).await {
+        Outcome::Done(identity, _) => {
+            delay_success(shard, (peer.ip(), &identity.user), began).await;
+            Some(identity.user)
+        }
+        Outcome::Continue(_) => None,
+        Outcome::Failed(user, reason) => {
+            audit::authentication_failed(shard, peer, &user, &reason);
+            delay_failure(shard, (peer.ip(), &user), began).await;
+            None
+        }
+    }
+}
+
+/// Records a failed authentication and waits out its delay. The delay is measured from `began`,
+/// because the time spent hashing would reveal information about the user.
+async fn delay_failure(shard: &Rc<Shard>, (from, user): (IpAddr, &str), began: Nanos) {
+    shard.metrics.add(Count::AuthenticationFailed, 1);
+    let name = user.to_owned();
+    let record = move |target_shard: Rc<Shard>| {
+        ready(target_shard.network.auth_throttle.failed(from, &name, began))
+    };
+    // Shard 0 is unreachable only during shutdown, when no delay is needed.
+    let delay = shard.on(ShardId(0), record).await.unwrap_or_default();
+    shard.world.sleep_until(began + delay).await;
+}
+
+/// Delays a success that follows failures as long as a failure. Otherwise an attacker could treat
+/// any slow response as a wrong guess without waiting for it.
+async fn delay_success(shard: &Rc<Shard>, (from, user): (IpAddr, &str), began: Nanos) {
+    let name = user.to_owned();
+    let delayed = shard.on(ShardId(0), move |target_shard: Rc<Shard>| async move {
+        if let Some(delay) = target_shard.network.auth_throttle.current_delay(from, &name, began) {
+            target_shard.world.sleep_until(began + delay).await;
+            target_shard.network.auth_throttle.clear(from, &name);
+        }
+    });
+    delayed.await.unwrap_or_default();
+}
+
+fn is_different_user(sasl_session: &SaslSession, now: &Authenticated) -> bool {
+    sasl_session.identity.borrow().as_ref().is_some_and(|before| before.user != now.user)
+}
+
+/// PLAIN: verifies the password against a SCRAM credential, on another thread because hashing takes
+/// milliseconds.
+async fn verify_password(shard: &Rc<Shard>, message: &[u8]) -> Outcome {
+    let Some((user, password)) = plain::parse(message) else {
+        return Outcome::Failed(String::new(), "malformed PLAIN message".to_owned());
+    };
+    let image = shard.view.image();
+    let mut hashes = ScramMechanism::ALL.into_iter();
+    let found = hashes.find_map(|it| image.scram(&user, it).map(|found| (it, found.clone())));
+    let exists = found.is_some();
+    let (mechanism, credential) = found.unwrap_or_else(|| {
+        let mechanism = ScramMechanism::Sha256;
+        (mechanism, scram::decoy(mechanism, decoy_key(shard).as_slice(), &user))
+    });
+    let checked = credential.clone();
+    let _permit = shard.network.auth_throttle.passwords.acquire(1).await;
+    let check = move || scram::has_password(mechanism, &checked, &password);
+    match shard.world.blocking(check).await {
+        Ok(true) if exists => {
+            let credential = Some((mechanism, credential));
+            let identity =
+                Authenticated { mechanism: Mechanism::Plain, user, credential, valid_for: None };
+            Outcome::Done(identity, Vec::new())
+        }
+        Ok(_) => Outcome::Failed(user, "wrong credentials".to_owned()),
+        Err(panicked) => Outcome::Failed(user, panicked.to_string()),
+    }
+}
+
+/// OAUTHBEARER: validates the token with the keys already loaded. An invalid token first gets an
+/// error challenge, as clients expect (RFC 7628).
+fn verify_token(
+    shard: &Rc<Shard>,
+    sasl_session: &SaslSession,
+    listener: &ListenerState,
+    message: &[u8],
+) -> Outcome {
+    let reject = |reason: String| {
+        *sasl_session.step.borrow_mut() = Step::AcknowledgeError;
+        Outcome::Failed(String::new(), reason)
+    };
+    let Some(tokens) = &listener.tokens else {
+        return reject("no token signing keys are configured".to_owned());
+    };
+    let Some(token) = token::parse(message) else {
+        return reject("malformed OAUTHBEARER message".to_owned());
+    };
+    let keys = tokens.keys.borrow().clone();
+    let now_ms = shard.world.wall_ms();
+    match keys.check(&token, &tokens.expected, now_ms) {
+        Ok(bearer) => {
+            let left = u64::try_from(bearer.expires_ms.saturating_sub(now_ms)).unwrap_or(0);
+            // A token accepted only because of clock skew gets a 1 ms session, since 0 would mean
+            // unlimited.
+            let valid_for = Some(Duration::from_millis(left.max(1)));
+            let mechanism = Mechanism::OauthBearer;
+            let identity =
+                Authenticated { mechanism, user: bearer.user, credential: None, valid_for };
+            Outcome::Done(identity, Vec::new())
+        }
+        Err(error) => {
+            if keys.lacks_key_of(&token) {
+                let name = listener.name.clone();
+                // Trigger a JWKS refresh on shard 0 without waiting for it; the client will retry.
+                if shard.id == ShardId(0) {
+                    shard.report_unknown_token_key(&name);
+                } else {
+                    drop(shard.send(ShardId(0), move |target_shard| {
+                        target_shard.report_unknown_token_key(&name);
+                        async {}
+                    }));
+                }
+            }
+            reject(error.to_string())
+        }
+    }
+}
+
+fn decoy_key(shard: &Shard) -> Vec<u8> {
+    // Until the first credential exists, there are no real users to hide among decoys.
+    shard.view.image().decoy_key().map(|key| key.0.clone()).unwrap_or_default()
+}
+
+fn hash_of(mechanism: Mechanism) -> ScramMechanism {
+    match mechanism {
+        Mechanism::ScramSha512 => ScramMechanism::Sha512,
+        Mechanism::Plain | Mechanism::ScramSha256 | Mechanism::OauthBearer => {
+            ScramMechanism::Sha256
+        }
+    }
+}
+
+fn begin_scram(
+    shard: &Shard,
+    sasl_session: &SaslSession,
+    mechanism: Mechanism,
+    message: &[u8],
+) -> Outcome {
+    let image = shard.view.image();
+    let hash = hash_of(mechanism);
+    let find = |user: &str| image.scram(user, hash).cloned();
+    match Server::begin(hash, message, &decoy_key(shard), find) {
+        Ok((server, response)) => {
+            *sasl_session.step.borrow_mut() = Step::Prove(mechanism, Box::new(server));
+            Outcome::Continue(response.into_bytes())
+        }
+        Err(error) => Outcome::Failed(String::new(), error.to_string()),
+    }
+}
+
+fn finish_scram(mechanism: Mechanism, server: Server, message: &[u8]) -> Outcome {
+    let user = server.user().to_owned();
+    let credential = Some((hash_of(mechanism), server.credential().clone()));
+    match server.finish(message) {
+        Ok(response) => Outcome::Done(
+            Authenticated { mechanism, user, credential, valid_for: None },
+            response.into_bytes(),
+        ),
+        Err(
+            error @ (ScramError::Malformed
+            | ScramError::Unsupported
+            | ScramError::InvalidCredentials),
+        ) => Outcome::Failed(user, error.to_string()),
+    }
+}

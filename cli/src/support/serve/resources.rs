@@ -1,0 +1,146 @@
+//! Default shard count and memory budgets, derived from the CPU and memory limits of the process.
+
+use std::collections::BTreeSet;
+
+use broker::config::Limits;
+use runtime::ResourceLimits;
+
+/// Upper bound on the default cache size, in bytes.
+const CACHES_MAX: u64 = 1 << 30;
+/// The memory of a transactional id; about 700 bytes were measured.
+const TRANSACTIONAL_ID_BYTES: usize = 768;
+/// An estimate for a group with a few members and offsets.
+const GROUP_BYTES: usize = 4 << 10;
+/// An estimate for a connection with TLS and small requests.
+const CONNECTION_BYTES: usize = 32 << 10;
+
+/// Returns one shard per whole CPU. Logs a warning if the CPU limit has a fractional part.
+pub(super) fn shards(allowance: &ResourceLimits) -> usize {
+    let shards = allowance.whole_cpus();
+    if let Some(advice) = advice(allowance) {
+        tracing::warn!(shards, "{advice}");
+    }
+    shards
+}
+
+/// Returns a warning if the CPU limit is not a whole number.
+pub(crate) fn advice(allowance: &ResourceLimits) -> Option<String> {
+    let fraction = allowance.cpu_fraction();
+    let limit = allowance.cpu_quota.filter(|_| fraction > 0)? as f64 / 1000.0;
+    Some(if limit < 1.0 {
+        format!(
+            "the CPU limit is {limit}: the kernel throttles the broker in every scheduling period, and clients wait \
+             meanwhile; give it a whole CPU"
+        )
+    } else {
+        format!(
+            "the CPU limit is {limit}, of which {} is left over: a shard needs a whole CPU",
+            fraction as f64 / 1000.0
+        )
+    })
+}
+
+/// Returns the default cache size in bytes: a quarter of the memory, capped so that a laptop stays
+/// usable.
+pub(super) fn caches(allowance: &ResourceLimits) -> u64 {
+    (allowance.memory_bytes / 4).min(CACHES_MAX)
+}
+
+/// Derives from the available memory the limits whose keys are not `explicit` in the file.
+///
+/// Requests and responses under way get an eighth each at most, so that they fit beside the caches.
+/// Counts that Kafka does not limit grow with the memory, and never fall below their defaults.
+/// Connections take at most half of `open_files`, because logs need file descriptors too.
+pub(super) fn limits(
+    mut limits: Limits,
+    explicit: &BTreeSet<String>,
+    allowance: &ResourceLimits,
+    shards: usize,
+    open_files: usize,
+) -> Limits {
+    let share = allowance.memory_bytes / 8 / shards as u64;
+    for (key, limit) in [
+        ("request-memory-bytes", &mut limits.request_memory_bytes),
+        ("fetch-memory-bytes", &mut limits.fetch_memory_bytes),
+    ] {
+        if !explicit.contains(key) {
+            *limit = share.min(*limit);
+        }
+    }
+    let eighth = usize::try_from(allowance.memory_bytes / 8).unwrap_or(usize::MAX);
+    let connections = (eighth / 2 / CONNECTION_BYTES).min(open_files / 2);
+    for (key, limit, derived) in [
+        (
+            "transactional-ids-max",
+            &mut limits.transactional_ids_max,
+            eighth / TRANSACTIONAL_ID_BYTES,
+        ),
+        ("groups-max", &mut limits.groups_max, eighth / 2 / GROUP_BYTES),
+        ("connections-max", &mut limits.connections_max, connections),
+        ("connections-per-ip-max", &mut limits.connections_per_ip_max, connections / 2),
+        ("waiting-fetches-max", &mut limits.waiting_fetches_max, connections),
+    ] {
+        if !explicit.contains(key) {
+            *limit = derived.max(*limit);
+        }
+    }
+    limits
+}
+
+/// The hard limit of open files, up to which the runtime raises the soft one; 0 if it is unknown.
+pub(super) fn open_files() -> usize {
+    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
+    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
+    line.and_then(|line| line.split_whitespace().nth(1)?.parse().ok()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use broker::config::FileConfig;
+
+    use super::*;
+
+    fn allowance(cpu_quota: Option<u64>, memory_bytes: u64) -> ResourceLimits {
+        ResourceLimits { cpus: 8, cpu_quota, memory_bytes, is_memory_limited: true }
+    }
+
+    fn derived(lines: &str, allowance: &ResourceLimits, shards: usize) -> Limits {
+        let file = FileConfig::parse(&format!("[limits]\n{lines}")).expect("valid keys");
+        limits(file.limits, &file.explicit_limits, allowance, shards, 65_536)
+    }
+
+    #[test]
+    fn counts_follow_the_memory_unless_the_file_sets_them() {
+        let counts = |lines, memory_bytes| {
+            let it = derived(lines, &allowance(None, memory_bytes), 2);
+            [it.transactional_ids_max, it.groups_max, it.connections_max, it.connections_per_ip_max]
+        };
+        assert_eq!(counts("", 256 << 20), [100_000, 10_000, 10_000, 5_000]);
+        // A week of a Flink sink with two subtasks and a checkpoint every 10 s takes 120,960 ids.
+        assert_eq!(counts("", 1 << 30), [174_762, 16_384, 10_000, 5_000]);
+        assert_eq!(counts("", 64 << 30), [11_184_810, 1_048_576, 32_768, 16_384]);
+        assert_eq!(counts("transactional-ids-max = 100000", 64 << 30)[0], 100_000);
+    }
+
+    #[test]
+    fn buffer_limits_shrink_to_fit_small_container() {
+        let small = allowance(Some(2000), 512 << 20);
+        assert_eq!((shards(&small), caches(&small)), (2, 128 << 20));
+        let limits = derived("fetch-memory-bytes = 104857600", &small, 2);
+        assert_eq!(limits.request_memory_bytes, 32 << 20);
+        assert_eq!(limits.fetch_memory_bytes, 100 << 20, "an explicit setting is kept");
+
+        let large = allowance(None, 64 << 30);
+        assert_eq!((shards(&large), caches(&large)), (8, 1 << 30));
+        let limits = derived("", &large, 8);
+        assert_eq!(limits.request_memory_bytes, Limits::default().request_memory_bytes);
+    }
+
+    #[test]
+    fn fractional_cpu_limit_produces_warning() {
+        let advice = |quota| advice(&allowance(quota, 1 << 30)).unwrap_or_default();
+        assert!(advice(Some(1500)).contains("1.5, of which 0.5 is left over"));
+        assert!(advice(Some(250)).contains("give it a whole CPU"));
+        assert_eq!(advice(Some(3000)) + &advice(None), "");
+    }
+}

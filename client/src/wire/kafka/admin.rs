@@ -1,0 +1,197 @@
+//! Kafka admin requests for topics: create, delete, add partitions, describe and alter settings,
+//! delete records.
+
+use protocol::error_code::ErrorCode;
+use protocol::kafka::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
+use protocol::kafka::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use protocol::kafka::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use protocol::kafka::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use protocol::kafka::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
+};
+use protocol::kafka::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use protocol::native::configs::Resource;
+
+use super::super::{ApiStatus, ClientError, OffsetPart};
+use super::{KafkaConnection, Reply};
+use crate::admin::model::{ConfigChange, ConfigEntry, ConfigSource, NewTopic};
+
+/// Kafka's config resource types and IncrementalAlterConfigs operations.
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+
+fn status(error: ErrorCode, message: Option<&str>) -> ApiStatus {
+    ApiStatus { error, message: message.map(str::to_owned) }
+}
+
+impl KafkaConnection {
+    fn timeout_ms(&self) -> i32 {
+        i32::try_from(self.shared.timeout.as_millis()).unwrap_or(i32::MAX)
+    }
+
+    /// Closes the connection and returns the error for a response that omits the requested
+    /// resource.
+    fn missing_from_response(&self, about: &str) -> ClientError {
+        self.channel().malformed(format!("the response has no entry for {about:?}")).into()
+    }
+
+    pub(crate) async fn create_topic(&self, topic: &NewTopic) -> Result<ApiStatus, ClientError> {
+        let configs = topic.configs.iter();
+        let request = CreateTopicsRequest {
+            topics: vec![CreatableTopic {
+                name: &topic.name,
+                num_partitions: topic.partitions.unwrap_or(-1),
+                replication_factor: topic.replication_factor.unwrap_or(-1),
+                assignments: Vec::new(),
+                configs: configs
+                    .map(|(name, value)| CreatableTopicConfig { name, value: Some(value) })
+                    .collect(),
+            }],
+            timeout_ms: self.timeout_ms(),
+            validate_only: topic.validate_only,
+        };
+        let reply = self.shared.call(&request).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        let result = body.topics.iter().find(|result| result.name == topic.name);
+        let result = result.ok_or_else(|| self.missing_from_response(&topic.name))?;
+        Ok(status(result.error_code, result.error_message))
+    }
+
+    pub(crate) async fn delete_topic(&self, name: &str) -> Result<ApiStatus, ClientError> {
+        let version = self.shared.version(protocol::kafka::Api::DeleteTopics)?;
+        let by_state = version.number >= 6;
+        let request = DeleteTopicsRequest {
+            topics: if by_state {
+                vec![DeleteTopicState { name: Some(name), ..Default::default() }]
+            } else {
+                Vec::new()
+            },
+            topic_names: if by_state { Vec::new() } else { vec![name] },
+            timeout_ms: self.timeout_ms(),
+        };
+        let reply = self.shared.call(&request).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        let result = body.responses.iter().find(|result| result.name == Some(name));
+        let result = result.ok_or_else(|| self.missing_from_response(name))?;
+        Ok(status(result.error_code, result.error_message))
+    }
+
+    pub(crate) async fn create_partitions(
+        &self,
+        name: &str,
+        count: i32,
+    ) -> Result<ApiStatus, ClientError> {
+        let request = CreatePartitionsRequest {
+            topics: vec![CreatePartitionsTopic { name, count, assignments: None }],
+            timeout_ms: self.timeout_ms(),
+            validate_only: false,
+        };
+        let reply = self.shared.call(&request).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        let result = body.results.iter().find(|result| result.name == name);
+        let result = result.ok_or_else(|| self.missing_from_response(name))?;
+        Ok(status(result.error_code, result.error_message))
+    }
+
+    pub(crate) async fn describe_configs(
+        &self,
+        resource: Resource<'_>,
+    ) -> Result<Result<Vec<ConfigEntry>, ApiStatus>, ClientError> {
+        let (resource_type, name) = wire_resource(resource);
+        let request = DescribeConfigsRequest {
+            resources: vec![DescribeConfigsResource {
+                resource_type,
+                resource_name: name,
+                configuration_keys: None,
+            }],
+            include_synonyms: false,
+            include_documentation: false,
+        };
+        let reply = self.shared.call(&request).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        let result = body.results.iter().find(|result| result.resource_name == name);
+        let result = result.ok_or_else(|| self.missing_from_response(name))?;
+        if result.error_code.is_error() {
+            return Ok(Err(status(result.error_code, result.error_message)));
+        }
+        Ok(Ok(result.configs.iter().map(entry).collect()))
+    }
+
+    pub(crate) async fn alter_configs(
+        &self,
+        resource: Resource<'_>,
+        changes: &[ConfigChange],
+    ) -> Result<ApiStatus, ClientError> {
+        let (resource_type, name) = wire_resource(resource);
+        let configs = changes.iter().map(|change| match change {
+            ConfigChange::Set(name, value) => {
+                AlterableConfig { name, config_operation: SET, value: Some(value) }
+            }
+            ConfigChange::Reset(name) => {
+                AlterableConfig { name, config_operation: DELETE, value: None }
+            }
+        });
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![AlterConfigsResource {
+                resource_type,
+                resource_name: name,
+                configs: configs.collect(),
+            }],
+            validate_only: false,
+        };
+        let reply = self.shared.call(&request).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        let result = body.responses.iter().find(|result| result.resource_name == name);
+        let result = result.ok_or_else(|| self.missing_from_response(name))?;
+        Ok(status(result.error_code, result.error_message))
+    }
+
+    pub(crate) async fn delete_records(
+        &self,
+        part: &OffsetPart,
+        offset: i64,
+    ) -> Result<Result<i64, ApiStatus>, ClientError> {
+        let partition = DeleteRecordsPartition { partition_index: part.partition, offset };
+        let request = DeleteRecordsRequest {
+            topics: vec![DeleteRecordsTopic {
+                name: &part.topic.name,
+                partitions: vec![partition],
+            }],
+            timeout_ms: self.timeout_ms(),
+        };
+        let reply = self.shared.call(&request).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        let mut results = body.topics.iter().flat_map(|topic| &topic.partitions);
+        let result = results.find(|result| result.partition_index == part.partition);
+        let result = result.ok_or_else(|| self.missing_from_response(&part.topic.name))?;
+        if result.error_code.is_error() {
+            return Ok(Err(status(result.error_code, None)));
+        }
+        Ok(Ok(result.low_watermark))
+    }
+}
+
+/// Returns a resource's type code and name as sent on the wire.
+fn wire_resource(resource: Resource<'_>) -> (i8, &str) {
+    match resource {
+        Resource::Topic(name) => (TOPIC, name),
+        Resource::Broker(id) => (BROKER, id),
+        Resource::Unknown(number, name) => (number.cast_signed(), name),
+    }
+}
+
+fn entry(config: &DescribeConfigsResourceResult<'_>) -> ConfigEntry {
+    ConfigEntry {
+        name: config.name.to_owned(),
+        value: config.value.map(str::to_owned),
+        source: ConfigSource::from_code(config.config_source.into()),
+        is_read_only: config.read_only,
+        is_sensitive: config.is_sensitive,
+    }
+}

@@ -1,0 +1,248 @@
+//! Kafka Produce, Fetch and ListOffsets requests.
+
+use std::collections::BTreeMap;
+
+use protocol::kafka::Api;
+use protocol::kafka::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use protocol::kafka::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::kafka::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::wire::Version;
+
+use super::super::{
+    AbortedTransaction, Acks, Admission, ChannelError, ClientError, Expect, FetchLimits, FetchPart,
+    FetchedPart, Isolation, OffsetPart, OffsetResult, Pending, ProducePart, ProduceResult,
+    TransactionVersion, TransactionalWriter,
+};
+use super::{KafkaConnection, Reply, TopicKey, check_error_code, version_of};
+use crate::view::TopicRef;
+
+/// The first API versions that identify topics by id.
+const PRODUCE_BY_ID: i16 = 13;
+const FETCH_BY_ID: i16 = 13;
+
+/// The last Produce version that does not add partitions to a transaction implicitly (KIP-890).
+const PRODUCE_TRANSACTION_V1_MAX: i16 = 11;
+
+/// An in-flight produce request.
+pub(crate) struct PendingProduce {
+    pending: Pending,
+    version: Version,
+    expect: Expect,
+}
+
+/// A request's partitions grouped by topic, as on the wire, with each one's index in the caller's
+/// list.
+struct Grouped<'a> {
+    topics: BTreeMap<TopicKey<'a>, (&'a TopicRef, Vec<usize>)>,
+    indexes: BTreeMap<(TopicKey<'a>, i32), usize>,
+}
+
+impl<'a> Grouped<'a> {
+    fn new(parts: impl Iterator<Item = (&'a TopicRef, i32)>, by_id: bool) -> Self {
+        let mut grouped = Self { topics: BTreeMap::new(), indexes: BTreeMap::new() };
+        for (index, (topic, partition)) in parts.enumerate() {
+            let key = if by_id { TopicKey::Id(topic.id) } else { TopicKey::Name(&topic.name) };
+            grouped.topics.entry(key).or_insert_with(|| (topic, Vec::new())).1.push(index);
+            grouped.indexes.insert((key, partition), index);
+        }
+        grouped
+    }
+
+    /// Returns the caller's index for a partition in the response, or `None` if it was not
+    /// requested.
+    fn index_of(&self, key: TopicKey<'_>, partition: i32) -> Option<usize> {
+        self.indexes.get(&(key, partition)).copied()
+    }
+}
+
+/// Returns the negotiated version, or the last name-based version if any topic has no id.
+fn by_id_or_older(negotiated: Version, api: Api, first_by_id: i16, has_ids: bool) -> Version {
+    if has_ids || negotiated.number < first_by_id {
+        negotiated
+    } else {
+        version_of(api, first_by_id - 1)
+    }
+}
+
+impl KafkaConnection {
+    pub(crate) fn submit_produce(
+        &self,
+        admission: Admission,
+        (acks, writer): (Acks, Option<&TransactionalWriter>),
+        parts: &[ProducePart],
+    ) -> Result<PendingProduce, ChannelError> {
+        let mut negotiated = self.shared.version(Api::Produce)?;
+        if writer.is_some_and(|writer| writer.version == TransactionVersion::V1) {
+            negotiated =
+                version_of(Api::Produce, negotiated.number.min(PRODUCE_TRANSACTION_V1_MAX));
+        }
+        let has_ids = parts.iter().all(|part| !part.topic.id.is_zero());
+        let version = by_id_or_older(negotiated, Api::Produce, PRODUCE_BY_ID, has_ids);
+        let by_id = version.number >= PRODUCE_BY_ID;
+        let grouped = Grouped::new(parts.iter().map(|it| (&*it.topic, it.partition)), by_id);
+        let partition = |index: &usize| PartitionProduceData {
+            index: parts[*index].partition,
+            records: Some(&parts[*index].batch),
+        };
+        let topics = grouped.topics.values().map(|(topic, indexes)| TopicProduceData {
+            name: if by_id { "" } else { &topic.name },
+            topic_id: topic.id,
+            partition_data: indexes.iter().map(partition).collect(),
+        });
+        let request = ProduceRequest {
+            transactional_id: writer.map(|writer| &*writer.id),
+            acks: acks.wire(),
+            timeout_ms: i32::try_from(self.shared.timeout.as_millis()).unwrap_or(i32::MAX),
+            topic_data: topics.collect(),
+        };
+        let expect = if acks == Acks::None { Expect::Nothing } else { Expect::Response };
+        let pending = self.shared.submit(admission, expect, &request, version)?;
+        Ok(PendingProduce { pending, version, expect })
+    }
+
+    pub(crate) async fn await_produce(
+        &self,
+        pending: PendingProduce,
+        parts: &[ProducePart],
+    ) -> Result<Vec<Option<ProduceResult>>, ChannelError> {
+        let PendingProduce { pending, version, expect } = pending;
+        // The broker may use the whole request timeout, so allow extra time for the response to
+        // arrive.
+        let timeout = self.shared.timeout + self.shared.timeout / 4;
+        let reply: Reply<ProduceRequest<'_>> = self.shared.reply(pending, version, timeout).await?;
+        let mut outcomes = vec![None; parts.len()];
+        if expect == Expect::Nothing {
+            return Ok(outcomes);
+        }
+        let body = self.shared.read(&reply, Reply::body)?;
+        let by_id = version.number >= PRODUCE_BY_ID;
+        let grouped = Grouped::new(parts.iter().map(|it| (&*it.topic, it.partition)), by_id);
+        for topic in &body.responses {
+            let key = key_of(by_id, topic.topic_id, topic.name);
+            for result in &topic.partition_responses {
+                let Some(index) = grouped.index_of(key, result.index) else { continue };
+                let record_error = result.record_errors.first();
+                let detail = record_error.and_then(|error| error.batch_index_error_message);
+                outcomes[index] = Some(ProduceResult {
+                    error: result.error_code,
+                    message: result.error_message.or(detail).map(str::to_owned),
+                    base_offset: result.base_offset,
+                    log_append_time_ms: result.log_append_time_ms,
+                });
+            }
+        }
+        Ok(outcomes)
+    }
+
+    pub(crate) async fn fetch(
+        &self,
+        limits: FetchLimits,
+        parts: &[FetchPart],
+    ) -> Result<Vec<Option<FetchedPart>>, ClientError> {
+        let negotiated = self.shared.version(Api::Fetch)?;
+        let has_ids = parts.iter().all(|part| !part.topic.id.is_zero());
+        let version = by_id_or_older(negotiated, Api::Fetch, FETCH_BY_ID, has_ids);
+        let by_id = version.number >= FETCH_BY_ID;
+        let grouped = Grouped::new(parts.iter().map(|it| (&*it.topic, it.partition)), by_id);
+        let partition = |index: &usize| FetchPartition {
+            partition: parts[*index].partition,
+            current_leader_epoch: parts[*index].leader_epoch,
+            fetch_offset: parts[*index].offset,
+            partition_max_bytes: limits.partition_bytes_max,
+            ..Default::default()
+        };
+        let topics = grouped.topics.values().map(|(topic, indexes)| FetchTopic {
+            topic: if by_id { "" } else { &topic.name },
+            topic_id: topic.id,
+            partitions: indexes.iter().map(partition).collect(),
+        });
+        let request = FetchRequest {
+            max_wait_ms: limits.wait_ms,
+            min_bytes: limits.bytes_min,
+            max_bytes: limits.bytes_max,
+            isolation_level: level(limits.isolation),
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        let wait = std::time::Duration::from_millis(limits.wait_ms.unsigned_abs().into());
+        let admission = self.channel().admit().await;
+        let pending = self.shared.submit(admission, Expect::Response, &request, version)?;
+        let timeout = self.shared.timeout + wait;
+        let reply: Reply<FetchRequest<'_>> = self.shared.reply(pending, version, timeout).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        check_error_code(body.error_code, None)?;
+        let mut outcomes = vec![None; parts.len()];
+        for topic in &body.responses {
+            let key = key_of(by_id, topic.topic_id, topic.topic);
+            for result in &topic.partitions {
+                let Some(index) = grouped.index_of(key, result.partition_index) else { continue };
+                let records = result.records.unwrap_or_default();
+                let aborted =
+                    result.aborted_transactions.iter().flatten().map(|it| AbortedTransaction {
+                        producer_id: it.producer_id,
+                        first_offset: it.first_offset,
+                    });
+                outcomes[index] = Some(FetchedPart {
+                    error: result.error_code,
+                    readable_end: match limits.isolation {
+                        Isolation::Uncommitted => result.high_watermark,
+                        Isolation::Committed => result.last_stable_offset,
+                    },
+                    aborted: aborted.collect(),
+                    records: reply.frame.slice_ref(records),
+                });
+            }
+        }
+        Ok(outcomes)
+    }
+
+    pub(crate) async fn list_offsets(
+        &self,
+        isolation: Isolation,
+        parts: &[OffsetPart],
+    ) -> Result<Vec<Option<OffsetResult>>, ClientError> {
+        let grouped = Grouped::new(parts.iter().map(|it| (&*it.topic, it.partition)), false);
+        let partition = |index: &usize| ListOffsetsPartition {
+            partition_index: parts[*index].partition,
+            timestamp: parts[*index].timestamp,
+            ..Default::default()
+        };
+        let topics = grouped.topics.values().map(|(topic, indexes)| ListOffsetsTopic {
+            name: &topic.name,
+            partitions: indexes.iter().map(partition).collect(),
+        });
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            isolation_level: level(isolation),
+            topics: topics.collect(),
+            timeout_ms: i32::try_from(self.shared.timeout.as_millis()).unwrap_or(i32::MAX),
+        };
+        let reply = self.shared.call(&request).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        let mut outcomes = vec![None; parts.len()];
+        for topic in &body.topics {
+            for result in &topic.partitions {
+                let key = TopicKey::Name(topic.name);
+                let Some(index) = grouped.index_of(key, result.partition_index) else { continue };
+                outcomes[index] = Some(OffsetResult {
+                    error: result.error_code,
+                    offset: result.offset,
+                    timestamp: result.timestamp,
+                });
+            }
+        }
+        Ok(outcomes)
+    }
+}
+
+/// Returns the `isolation_level` wire value.
+fn level(isolation: Isolation) -> i8 {
+    match isolation {
+        Isolation::Uncommitted => 0,
+        Isolation::Committed => 1,
+    }
+}
+
+fn key_of(by_id: bool, id: protocol::ids::TopicId, name: &str) -> TopicKey<'_> {
+    if by_id { TopicKey::Id(id) } else { TopicKey::Name(name) }
+}

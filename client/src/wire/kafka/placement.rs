@@ -1,0 +1,170 @@
+//! Kafka admin requests for the quorum, log sizes, reassignments and leader elections.
+
+use std::collections::BTreeMap;
+
+use protocol::error_code::ErrorCode;
+use protocol::kafka::add_raft_voter::{AddRaftVoterRequest, VoterListener};
+use protocol::kafka::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use protocol::kafka::describe_log_dirs::DescribeLogDirsRequest;
+use protocol::kafka::describe_quorum::{DescribeQuorumRequest, QuorumPartition, QuorumTopic};
+use protocol::kafka::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use protocol::kafka::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use protocol::kafka::remove_raft_voter::RemoveRaftVoterRequest;
+
+use super::super::ClientError;
+use super::{KafkaConnection, Reply, check_error_code};
+use crate::admin::placement::{NamedPartition, PartitionReassignment, QuorumMember};
+
+/// The topic name that DescribeQuorum uses for the metadata log.
+const METADATA: &str = "__cluster_metadata";
+const UNCLEAN: i8 = 1;
+/// Kafka's conventional name of the controller listener.
+const CONTROLLER: &str = "CONTROLLER";
+const QUORUM_TIMEOUT_MS: i32 = 5_000;
+
+impl KafkaConnection {
+    pub(crate) async fn describe_quorum(&self) -> Result<Vec<QuorumMember>, ClientError> {
+        let partitions = vec![QuorumPartition { partition_index: 0 }];
+        let topics = vec![QuorumTopic { topic_name: METADATA, partitions }];
+        let reply = self.shared.call(&DescribeQuorumRequest { topics }).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        check_error_code(body.error_code, body.error_message)?;
+        let state = body.topics.first().and_then(|topic| topic.partitions.first());
+        let state =
+            state.ok_or_else(|| self.channel().malformed("the response contains no quorum"))?;
+        check_error_code(state.error_code, state.error_message)?;
+        let voters = state.current_voters.iter().map(|voter| (voter, true));
+        let all = voters.chain(state.observers.iter().map(|observer| (observer, false)));
+        Ok(all
+            .map(|(member, is_voter)| QuorumMember {
+                id: member.replica_id,
+                is_leader: member.replica_id == state.leader_id,
+                is_voter,
+                log_end_offset: member.log_end_offset,
+            })
+            .collect())
+    }
+
+    pub(crate) async fn add_coordinator(
+        &self,
+        id: i32,
+        (host, port): (&str, u16),
+    ) -> Result<(), ClientError> {
+        let request = AddRaftVoterRequest {
+            timeout_ms: QUORUM_TIMEOUT_MS,
+            voter_id: id,
+            listeners: vec![VoterListener { name: CONTROLLER, host, port }],
+            ..AddRaftVoterRequest::default()
+        };
+        let reply = self.shared.call(&request).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        check_error_code(body.error_code, body.error_message)
+    }
+
+    pub(crate) async fn remove_coordinator(&self, id: i32) -> Result<(), ClientError> {
+        let request = RemoveRaftVoterRequest { voter_id: id, ..RemoveRaftVoterRequest::default() };
+        let reply = self.shared.call(&request).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        check_error_code(body.error_code, body.error_message)
+    }
+
+    /// Returns the size in bytes of every replica on this broker.
+    pub(crate) async fn log_bytes(&self) -> Result<Vec<(NamedPartition, u64)>, ClientError> {
+        let reply = self.shared.call(&DescribeLogDirsRequest { topics: None }).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        check_error_code(body.error_code, None)?;
+        let topics = body.results.iter().flat_map(|directory| &directory.topics);
+        Ok(topics
+            .flat_map(|topic| {
+                topic.partitions.iter().map(|partition| {
+                    let key = (topic.name.to_owned(), partition.partition_index);
+                    (key, u64::try_from(partition.partition_size).unwrap_or(0))
+                })
+            })
+            .collect())
+    }
+
+    pub(crate) async fn list_reassignments(
+        &self,
+    ) -> Result<Vec<PartitionReassignment>, ClientError> {
+        let reply = self.shared.call(&ListPartitionReassignmentsRequest::default()).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        check_error_code(body.error_code, body.error_message)?;
+        Ok(body
+            .topics
+            .iter()
+            .flat_map(|topic| {
+                topic.partitions.iter().map(|partition| PartitionReassignment {
+                    partition: (topic.name.to_owned(), partition.partition_index),
+                    adding: partition.adding_replicas.clone(),
+                    removing: partition.removing_replicas.clone(),
+                })
+            })
+            .collect())
+    }
+
+    pub(crate) async fn reassign(
+        &self,
+        moves: &[(NamedPartition, Option<Vec<i32>>)],
+    ) -> Result<(), ClientError> {
+        let mut topics: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
+        for ((topic, partition), replicas) in moves {
+            topics.entry(topic).or_default().push(ReassignablePartition {
+                partition_index: *partition,
+                replicas: replicas.clone(),
+            });
+        }
+        let topics = topics.into_iter();
+        let request = AlterPartitionReassignmentsRequest {
+            topics: topics
+                .map(|(name, partitions)| ReassignableTopic { name, partitions })
+                .collect(),
+            ..Default::default()
+        };
+        let reply = self.shared.call(&request).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        check_error_code(body.error_code, body.error_message)?;
+        let mut results = body.responses.iter().flat_map(|topic| &topic.partitions);
+        results.try_for_each(|result| check_error_code(result.error_code, result.error_message))
+    }
+
+    /// Runs an unclean election for `targets` or, if `None`, a preferred election for all
+    /// partitions. Returns the number of leaders elected.
+    pub(crate) async fn elect(
+        &self,
+        targets: Option<&[NamedPartition]>,
+    ) -> Result<usize, ClientError> {
+        let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+        for (topic, partition) in targets.unwrap_or_default() {
+            topics.entry(topic).or_default().push(*partition);
+        }
+        let topics = topics.into_iter();
+        let request = ElectLeadersRequest {
+            election_type: if targets.is_some() { UNCLEAN } else { 0 },
+            topic_partitions: targets.map(|_| {
+                topics.map(|(topic, partitions)| TopicPartitions { topic, partitions }).collect()
+            }),
+            ..Default::default()
+        };
+        let reply = self.shared.call(&request).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        check_error_code(body.error_code, None)?;
+        let mut elected = 0;
+        for result in body.replica_election_results.iter().flat_map(|topic| &topic.partition_result)
+        {
+            match result.error_code {
+                ErrorCode::ElectionNotNeeded => {}
+                // When electing for all partitions, an unavailable preferred replica is not an
+                // error.
+                ErrorCode::PreferredLeaderNotAvailable if targets.is_none() => {}
+                code => {
+                    check_error_code(code, result.error_message)?;
+                    elected += 1;
+                }
+            }
+        }
+        Ok(elected)
+    }
+}

@@ -1,0 +1,95 @@
+//! A coordinator embedded in a broker process. `corelog dev` runs one as a single-node quorum.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::mpsc::channel;
+
+use runtime::{RunningShards, ShardsConfig, block_on, start_shards};
+
+use crate::ballot::{BallotFile, StoredBallot};
+use crate::config::{CoordinatorConfig, Quorum, StartError};
+use crate::known_quorum::KnownQuorum;
+use crate::run::{Event, serve};
+
+/// Size of the embedded coordinator's buffer pool.
+const POOL_BYTES: usize = 4 << 20;
+
+/// A coordinator that runs in the caller's process, on its own thread.
+pub struct EmbeddedCoordinator {
+    running: RunningShards<Result<(), StartError>>,
+    /// The address that the coordinator listens on.
+    pub address: SocketAddr,
+    /// The ID of the coordinator's cluster.
+    pub cluster_id: String,
+}
+
+impl EmbeddedCoordinator {
+    /// Starts the coordinator and blocks until it has joined or created its cluster.
+    ///
+    /// # Errors
+    /// Fails if the thread cannot be started, the address cannot be bound, the data directory is
+    /// unusable, or the coordinator stops before joining.
+    pub fn start(config: CoordinatorConfig) -> Result<Self, StartError> {
+        let name = "coordinator".to_owned();
+        let (io, pool_bytes) = (config.io, POOL_BYTES);
+        let shards = ShardsConfig { name, io, pool_bytes, ..ShardsConfig::default() };
+        let (sender, events) = channel();
+        let running = start_shards(&shards, move |context| {
+            let (config, sender) = (config.clone(), sender.clone());
+            // Later events are dropped, because the receiver is gone by then.
+            async move { serve(context.world, config, move |event| drop(sender.send(event))).await }
+        });
+        let running = running.map_err(StartError::Machine)?;
+        let (mut address, mut cluster_id) = (None, None);
+        while let Ok(event) = events.recv() {
+            match event {
+                Event::Listening(listening) => address = Some(listening),
+                Event::Joined(joined) => cluster_id = Some(joined),
+            }
+            if let (Some(address), Some(cluster_id)) = (address, &cluster_id) {
+                return Ok(Self { running, address, cluster_id: cluster_id.clone() });
+            }
+        }
+        let ended: Result<(), _> =
+            running.join().map_err(StartError::Machine)?.into_iter().collect();
+        ended.and(Err(StartError::Failed("shutdown was requested during startup".to_owned())))
+    }
+
+    /// Stops the coordinator and waits for its thread to exit.
+    ///
+    /// # Errors
+    /// Returns the error with which the coordinator had already failed, or which occurred during
+    /// shutdown.
+    pub fn stop(self) -> Result<(), StartError> {
+        self.running.stop();
+        self.running.join().map_err(StartError::Machine)?.into_iter().collect()
+    }
+}
+
+/// Whether the coordinator data directory `dir` already belongs to a cluster. Can be called before
+/// the coordinator starts.
+///
+/// # Errors
+/// Fails if the ballot file cannot be read.
+pub fn has_cluster(dir: &Path) -> Result<bool, StartError> {
+    let path = dir.join("ballot");
+    let read = block_on(|world| async move { BallotFile::read(&world, &path).await });
+    let failed = |error| StartError::Disk { dir: dir.to_owned(), error };
+    Ok(match read.and_then(|found| found).map_err(failed)? {
+        StoredBallot::Intact(ballot) => !ballot.cluster_id.is_empty(),
+        StoredBallot::Missing => false,
+        StoredBallot::Doubtful => true,
+    })
+}
+
+/// The last known quorum recorded in the coordinator data directory `dir`; empty if the coordinator
+/// has never run.
+///
+/// # Errors
+/// Fails if the quorum file cannot be read.
+pub fn known_quorum(dir: &Path) -> Result<Quorum, StartError> {
+    let owned_dir = dir.to_owned();
+    let read = block_on(|world| async move { KnownQuorum::new(&world, &owned_dir).read().await });
+    let failed = |error| StartError::Disk { dir: dir.to_owned(), error };
+    read.and_then(|found| found).map_err(failed)
+}

@@ -1,0 +1,189 @@
+//! Recomputes a partition's leader, ISR and eligible replicas after a change to a broker or to the
+//! partition.
+//!
+//! Every command that modifies a partition passes through here, which keeps the sets consistent: an
+//! inactive broker leaves the ISR unless it is the last member; a reassignment completes once its
+//! replicas are in sync; the first qualified replica becomes the leader; eligible replicas are kept
+//! only while nothing can be committed (KIP-966); and with `unclean.leader.election.enable`, any
+//! live replica is elected if no other can be.
+
+use metadata::config::topic_key;
+use metadata::image::{Topic, in_sync_min};
+use metadata::record::{BrokerState, PartitionRecord, Record};
+use protocol::{BrokerId, TopicPartition};
+
+use super::Draft;
+
+/// The config for the minimum ISR size needed to commit records.
+pub(super) const MIN_IN_SYNC: &str = "min.insync.replicas";
+/// The config that allows electing an out-of-sync leader, at the risk of data loss.
+pub(super) const UNCLEAN: &str = "unclean.leader.election.enable";
+
+/// A partition and the topic configs that govern its leader and ISR.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PartitionPolicy {
+    pub(super) id: TopicPartition,
+    /// `min.insync.replicas`.
+    pub(super) in_sync_min: u32,
+    /// `unclean.leader.election.enable`.
+    pub(super) unclean: bool,
+}
+
+impl Draft<'_> {
+    /// Returns a broker's state. An unregistered broker counts as fenced.
+    pub(super) fn state(&self, broker: BrokerId) -> BrokerState {
+        self.image.broker(broker).map_or(BrokerState::Fenced, |broker| broker.state)
+    }
+
+    /// Whether a broker is active: neither fenced nor shutting down.
+    pub(super) fn is_active(&self, broker: BrokerId) -> bool {
+        self.state(broker) == BrokerState::Serving
+    }
+
+    /// The `min.insync.replicas` of a topic.
+    pub(super) fn configured_min(&self, topic: &Topic) -> u32 {
+        let key = topic_key(MIN_IN_SYNC).expect("the table of topic configs has it");
+        let layers = self.controller.layers(&self.image);
+        let (value, _) = layers.topic_value(Some(&topic.configs), key);
+        value.trim().parse().unwrap_or(1)
+    }
+
+    /// Returns the policy of partition `id`, from its topic's configs.
+    pub(super) fn policy_for(&self, id: TopicPartition, topic: &Topic) -> PartitionPolicy {
+        let key = topic_key(UNCLEAN).expect("the table of topic configs has it");
+        let layers = self.controller.layers(&self.image);
+        let (unclean, _) = layers.topic_value(Some(&topic.configs), key);
+        let unclean = unclean.trim().eq_ignore_ascii_case("true");
+        PartitionPolicy { id, in_sync_min: self.configured_min(topic), unclean }
+    }
+
+    /// Returns the policies of all partitions that match `predicate`.
+    pub(super) fn policies_where(
+        &self,
+        predicate: impl Fn(&super::Partition) -> bool,
+    ) -> Vec<PartitionPolicy> {
+        let mut policies = Vec::new();
+        for topic in self.image.topics() {
+            let picked = topic.indexed().filter(|(_, partition)| predicate(partition));
+            let mut picked = picked.map(|(index, _)| TopicPartition { topic: topic.id, index });
+            if let Some(first) = picked.next() {
+                // Configs are looked up once for all partitions of a topic.
+                let first = self.policy_for(first, topic);
+                policies.push(first);
+                policies.extend(picked.map(|id| PartitionPolicy { id, ..first }));
+            }
+        }
+        policies
+    }
+
+    /// Applies `change` to a partition, recomputes its leader and ISR, and adds a record if
+    /// anything changed.
+    pub(super) fn update_partition(
+        &mut self,
+        policy: PartitionPolicy,
+        change: impl FnOnce(&mut PartitionRecord),
+    ) {
+        let id = policy.id;
+        let Some(partition) = self.image.partition(id.topic, id.index) else { return };
+        let before = partition.to_record(id.topic, id.index);
+        let mut after = before.clone();
+        change(&mut after);
+        reconcile(&mut after, |broker| self.state(broker), policy);
+        if after == before {
+            return;
+        }
+        // Removing a replica also bumps the leader epoch, so that its old progress reports are
+        // ignored if it returns.
+        let replica_removed = before.replicas.iter().any(|broker| !after.replicas.contains(broker));
+        if after.leader != before.leader || replica_removed {
+            after.leader_epoch =
+                before.leader_epoch.next().expect("leaders change less than 2^31 times");
+        }
+        let epoch = before.partition_epoch.checked_add(1);
+        after.partition_epoch = epoch.expect("a partition changes less than 2^31 times");
+        self.add_record(Record::Partition(after));
+    }
+}
+
+/// Makes a partition's leader and replica sets consistent. The caller must put replicas that left
+/// `in_sync` with all committed records into `eligible`; this function decides whether they stay
+/// there.
+fn reconcile(
+    record: &mut PartitionRecord,
+    state: impl Fn(BrokerId) -> BrokerState,
+    policy: PartitionPolicy,
+) {
+    let configured_min = policy.in_sync_min;
+    let is_active = |broker: &BrokerId| state(*broker) == BrokerState::Serving;
+    if record.in_sync.iter().any(is_active) {
+        let (staying, leaving) = record.in_sync.drain(..).partition(is_active);
+        record.in_sync = staying;
+        record.eligible.extend::<Vec<BrokerId>>(leaving);
+    }
+    complete_reassignment(record, configured_min);
+    elect(record, &state);
+    if record.leader.is_none() && policy.unclean {
+        elect_unclean(record, is_active);
+    }
+
+    let min = in_sync_min(record.replicas.len(), record.adding.len(), configured_min);
+    let mut eligible = std::mem::take(&mut record.eligible);
+    if record.in_sync.len() < min {
+        eligible
+            .retain(|broker| record.replicas.contains(broker) && !record.in_sync.contains(broker));
+        eligible.sort_unstable();
+        eligible.dedup();
+        record.eligible = eligible;
+    }
+}
+
+/// Completes the reassignment once all added replicas are in sync and the ISR meets its minimum
+/// without the removed ones.
+fn complete_reassignment(record: &mut PartitionRecord, configured_min: u32) {
+    if record.target.is_empty() {
+        return;
+    }
+    let stays = |broker: &BrokerId| record.target.contains(broker);
+    let kept = record.in_sync.iter().filter(|broker| stays(broker)).count();
+    let joined = record.adding.iter().all(|broker| record.in_sync.contains(broker));
+    if joined && kept >= in_sync_min(record.target.len(), 0, configured_min) {
+        record.replicas = std::mem::take(&mut record.target);
+        record.adding.clear();
+        let replicas = &record.replicas;
+        record.in_sync.retain(|broker| replicas.contains(broker));
+    }
+}
+
+/// Keeps the current leader if it qualifies; otherwise elects the first replica that does.
+fn elect(record: &mut PartitionRecord, state: &impl Fn(BrokerId) -> BrokerState) {
+    let in_sync = |wanted: BrokerState| {
+        let current_leader = record.leader.filter(|leader| record.replicas.contains(leader));
+        let candidates = current_leader.iter().chain(&record.replicas);
+        let mut qualified =
+            candidates.filter(|it| record.in_sync.contains(it) && state(**it) == wanted);
+        qualified.next().copied()
+    };
+    // A broker in controlled shutdown keeps leading while no other replica can.
+    record.leader = in_sync(BrokerState::Serving).or_else(|| in_sync(BrokerState::Leaving));
+    if record.leader.is_some() {
+        return;
+    }
+    let eligible = |broker: &&BrokerId| {
+        record.eligible.contains(broker) && state(**broker) == BrokerState::Serving
+    };
+    if let Some(leader) = record.replicas.iter().find(eligible).copied() {
+        record.leader = Some(leader);
+        record.eligible.append(&mut record.in_sync);
+        record.in_sync = vec![leader];
+    }
+}
+
+/// Elects the first active replica, even if it lacks committed records. Its log becomes
+/// authoritative.
+fn elect_unclean(record: &mut PartitionRecord, is_active: impl Fn(&BrokerId) -> bool) {
+    if let Some(winner) = record.replicas.iter().copied().find(|it| is_active(it)) {
+        record.leader = Some(winner);
+        record.in_sync = vec![winner];
+        record.eligible.clear();
+    }
+}

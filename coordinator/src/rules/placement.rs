@@ -1,0 +1,214 @@
+//! Replica placement for new partitions: balanced across brokers and racks, or assigned manually.
+
+use std::collections::BTreeMap;
+
+use metadata::image::Broker;
+use metadata::record::{BrokerState, PartitionRecord, Record, Resource};
+use protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
+
+use super::{Draft, Refusal};
+
+impl Draft<'_> {
+    /// Assigns `count` new partitions with `factor` replicas each. Leaders and replicas are
+    /// balanced, and each partition's replicas span as many racks as possible.
+    ///
+    /// Assignment starts at the broker with the fewest leaderships and proceeds round-robin. Each
+    /// round shifts the followers by one more position, so that a failed broker's leaderships do
+    /// not all move to the same broker.
+    pub(super) fn assign_replicas(
+        &mut self,
+        count: usize,
+        factor: usize,
+    ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+        let brokers = self.ring();
+        if factor > brokers.len() {
+            return Err(self.too_few_brokers(factor, brokers.len()));
+        }
+        let random_start = (self.seed.next() % brokers.len().max(1) as u64) as usize;
+        let rotated = |position: usize| (random_start + position) % brokers.len();
+        let leaderships = self.leaderships();
+        let leads = |at: &usize| leaderships.get(&brokers[*at].0).copied().unwrap_or(0);
+        let start = (0..brokers.len()).map(rotated).min_by_key(leads).unwrap_or(0);
+        let shift = (self.seed.next() % brokers.len().max(1) as u64) as usize;
+        let replicas = |position: usize| {
+            let leader = (start + position) % brokers.len();
+            choose(&brokers, leader, shift + position / brokers.len(), factor)
+        };
+        Ok((0..count).map(replicas).collect())
+    }
+
+    /// Returns the brokers that may receive new replicas, with their racks, ordered so that racks
+    /// alternate where possible.
+    fn ring(&self) -> Vec<BrokerRack> {
+        let mut racks: BTreeMap<Option<&str>, Vec<BrokerId>> = BTreeMap::new();
+        let may_hold =
+            |it: &&Broker| it.state == BrokerState::Serving && !self.is_cordoned(it.broker);
+        for broker in self.image.brokers().filter(may_hold) {
+            racks.entry(broker.rack.as_deref()).or_default().push(broker.broker);
+        }
+        let most = racks.values().map(Vec::len).max().unwrap_or(0);
+        let rows = (0..most).flat_map(|row| {
+            racks.iter().filter_map(move |(rack, brokers)| Some((*brokers.get(row)?, *rack)))
+        });
+        rows.map(|(broker, rack)| (broker, rack.map(str::to_owned))).collect()
+    }
+
+    /// Whether an operator has cordoned the broker, excluding it from new assignments (KIP-1066).
+    fn is_cordoned(&self, broker: BrokerId) -> bool {
+        let own = self.image.configs(&Resource::Broker(broker));
+        own.and_then(|own| own.get("cordoned.log.dirs")).is_some_and(|dirs| !dirs.is_empty())
+    }
+
+    fn too_few_brokers(&self, factor: usize, serving: usize) -> Refusal {
+        let registered = self.image.brokers().count();
+        let available = if serving == registered {
+            format!("{serving} broker(s) are registered")
+        } else {
+            format!("{serving} of {registered} registered broker(s) are active and accept replicas")
+        };
+        Refusal::new(
+            ErrorCode::InvalidReplicationFactor,
+            format!(
+                "Unable to replicate the partition {factor} time(s): The target replication factor of {factor} \
+                 cannot be reached because only {available} or some brokers have \
+                 all their log directories cordoned."
+            ),
+        )
+    }
+
+    /// Validates a manual replica assignment for one partition.
+    pub(super) fn check_assignment(
+        &self,
+        brokers: &[i32],
+        factor: Option<usize>,
+    ) -> Result<Vec<BrokerId>, Refusal> {
+        let reject =
+            |message: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+        if brokers.is_empty() {
+            return reject(
+                "The manual partition assignment includes an empty replica list.".into(),
+            );
+        }
+        let mut replicas = Vec::with_capacity(brokers.len());
+        for &number in brokers {
+            let Some(broker) = BrokerId::new(number).filter(|&id| self.image.broker(id).is_some())
+            else {
+                return reject(format!(
+                    "The manual partition assignment includes broker {number}, but no such broker is registered."
+                ));
+            };
+            if replicas.contains(&broker) {
+                return reject(format!(
+                    "The manual partition assignment includes the broker {number} more than once."
+                ));
+            }
+            replicas.push(broker);
+        }
+        if !replicas.iter().any(|it| self.is_active(*it)) {
+            return reject(
+                "All brokers specified in the manual partition assignment are fenced or in controlled shutdown."
+                    .into(),
+            );
+        }
+        match factor {
+            Some(factor) if factor != replicas.len() => reject(format!(
+                "The manual partition assignment includes a partition with {} replica(s), but this is not \
+                 consistent with previous partitions, which have {factor} replica(s).",
+                replicas.len()
+            )),
+            _ => Ok(replicas),
+        }
+    }
+
+    /// Adds the records for new partitions, starting at index `first`. All active replicas are in
+    /// sync, and the first of them is the leader.
+    pub(super) fn create_partitions(
+        &mut self,
+        topic: TopicId,
+        first: usize,
+        assignments: Vec<Vec<BrokerId>>,
+    ) {
+        for (position, replicas) in assignments.into_iter().enumerate() {
+            let index = i32::try_from(first + position).ok().and_then(PartitionIndex::new);
+            let in_sync = replicas.iter().copied().filter(|broker| self.is_active(*broker));
+            let in_sync: Vec<BrokerId> = in_sync.collect();
+            let leader = in_sync.first().copied();
+            if let Some(leader) = leader {
+                *self.leaderships().entry(leader).or_default() += 1;
+            }
+            self.add_record(Record::Partition(PartitionRecord {
+                topic,
+                index: index.expect("a cluster has far fewer partitions than 2^31"),
+                replicas,
+                in_sync,
+                leader,
+                leader_epoch: LeaderEpoch::ZERO,
+                partition_epoch: 0,
+                eligible: Vec::new(),
+                target: Vec::new(),
+                adding: Vec::new(),
+            }));
+        }
+    }
+
+    /// Returns the number of partitions that each broker leads, computed once per request.
+    fn leaderships(&mut self) -> &mut BTreeMap<BrokerId, usize> {
+        let image = &self.image;
+        self.leaderships.get_or_insert_with(|| {
+            let mut counts = BTreeMap::new();
+            for partition in image.topics().flat_map(|topic| &topic.partitions) {
+                if let Some(leader) = partition.leader {
+                    *counts.entry(leader).or_default() += 1;
+                }
+            }
+            counts
+        })
+    }
+
+    /// Checks that adding `count` partitions stays within the per-request and cluster limits.
+    pub(super) fn check_partition_limits(
+        &self,
+        count: usize,
+        in_request: usize,
+    ) -> Result<(), Refusal> {
+        if count.saturating_add(in_request) > super::PARTITIONS_PER_REQUEST {
+            return Err(Refusal::new(
+                ErrorCode::PolicyViolation,
+                "Excessively large number of partitions per request.",
+            ));
+        }
+        let (held, most) = (self.image.partition_count(), self.controller.partitions_max);
+        if held.saturating_add(count) > most {
+            return Err(Refusal::new(
+                ErrorCode::PolicyViolation,
+                format!(
+                    "The cluster has {held} partitions and may have {most}: {count} more are too many. \
+                     The limit is {} for each shard of a broker.",
+                    super::PARTITIONS_PER_SHARD
+                ),
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// A broker and its rack.
+type BrokerRack = (BrokerId, Option<String>);
+
+/// Chooses one partition's replicas: the leader, then repeatedly the next broker on the ring whose
+/// rack has the fewest replicas so far.
+fn choose(ring: &[BrokerRack], leader: usize, shift: usize, factor: usize) -> Vec<BrokerId> {
+    let mut chosen: Vec<&BrokerRack> = vec![&ring[leader]];
+    let others = ring.len() - 1;
+    while chosen.len() < factor {
+        let after =
+            (0..others).map(|nth| &ring[(leader + 1 + (shift + nth) % others) % ring.len()]);
+        let free = after.filter(|(broker, _)| chosen.iter().all(|(held, _)| held != broker));
+        let replicas_in_rack =
+            |(_, rack): &&BrokerRack| chosen.iter().filter(|(_, held)| held == rack).count();
+        let next =
+            free.min_by_key(replicas_in_rack).expect("the factor is no larger than the ring");
+        chosen.push(next);
+    }
+    chosen.into_iter().map(|(broker, _)| *broker).collect()
+}

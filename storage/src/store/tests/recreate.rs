@@ -1,0 +1,97 @@
+//! Tests of deleting and recreating a partition: cleanup of the old log must not touch the new
+//! log's files.
+
+use std::time::Duration;
+
+use super::*;
+
+/// Opens the store of a second shard in the same directory.
+async fn open_second(world: &World) -> Store {
+    let mut config = config();
+    config.shard = ShardId(1);
+    Store::open(world.clone(), config).await.expect("the store opens").0
+}
+
+async fn until_removed(world: &World, store: &Store) {
+    while store.has_files_of(partition(0)) {
+        world.sleep(Duration::from_millis(1)).await;
+    }
+}
+
+#[test]
+fn partition_recreated_on_another_shard_survives_restart() {
+    crash_scenario(
+        async |world| {
+            let (first, second) = (open(&world).await.0, open_second(&world).await);
+            let log = create(&first, 0).await;
+            append(&first, &log, 100).await;
+            first.flush().await.unwrap();
+            first.begin_delete(partition(0)).unwrap();
+            assert!(first.log(partition(0)).is_none(), "the log is removed immediately");
+            until_removed(&world, &first).await;
+            let log = create(&second, 0).await;
+            append(&second, &log, 100).await;
+            second.flush().await.unwrap();
+        },
+        |_disk| {},
+        async |world| {
+            let first = open(&world).await.0;
+            until_removed(&world, &first).await;
+            let second = open_second(&world).await;
+            let log = second.log(partition(0)).unwrap();
+            assert_eq!(
+                read_all(&log).await,
+                (1, vec![]),
+                "the new log's files were deleted with the old log"
+            );
+        },
+    );
+}
+
+#[test]
+fn truncation_of_deleted_log_is_not_replayed_on_recreated_log() {
+    crash_scenario(
+        async |world| {
+            let (store, _) = open(&world).await;
+            let log = create(&store, 0).await;
+            append(&store, &log, 100).await;
+            store.flush().await.unwrap();
+            log.start_at(Offset::new(5).unwrap()).await.unwrap();
+            store.delete(partition(0)).await.unwrap();
+            until_removed(&world, &store).await;
+            let log = create(&store, 0).await;
+            // Large enough for a direct write, so the journal does not contain the data.
+            append(&store, &log, 200_000).await;
+        },
+        |_disk| {},
+        async |world| {
+            let (store, _) = open(&world).await;
+            let log = store.log(partition(0)).unwrap();
+            assert_eq!(
+                read_all(&log).await,
+                (1, vec![]),
+                "the new log's first segment was deleted"
+            );
+        },
+    );
+}
+
+#[test]
+fn failed_directory_removal_is_retried() {
+    let sim = Sim::new(1);
+    let disk = sim.disk(NodeId(0));
+    disk.set_faults(DiskFaults::instant());
+    let removed = sim.run(async |world| {
+        let (store, _) = open(&world).await;
+        let log = create(&store, 0).await;
+        append(&store, &log, 100).await;
+        store.flush().await.unwrap();
+        disk.fail_next(DiskOp::Name, 0, std::io::ErrorKind::Other);
+        store.delete(partition(0)).await.unwrap();
+        let began = world.now();
+        until_removed(&world, &store).await;
+        create(&store, 0).await;
+        world.now().since(began)
+    });
+    assert!(removed.unwrap() >= Duration::from_secs(1), "the injected failure did not occur");
+}
