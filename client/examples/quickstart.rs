@@ -61,7 +61,8 @@ async fn run(world: World, config: ClusterConfig) -> Result<(), Box<dyn Error>> 
         Err(error) => return Err(error.into()),
     }
 
-    // Idempotent and acks=all by default: when a receipt resolves, the record is on disk exactly once.
+    // Idempotent and acks=all by default: when a receipt resolves, the record is on disk exactly
+    // once.
     let config = ProducerConfig { compression: Compression::Lz4, ..ProducerConfig::default() };
     let producer = Producer::new(&cluster, config)?;
     let mut receipts = Vec::new();

@@ -1,9 +1,9 @@
 //! The level of a cluster's formats: what its members may write to disks, and say to each other.
 //!
-//! A program reads every level up to the newest that it knows, and writes that of the cluster. The level rises only when an
-//! operator says so (`corelog cluster finalize`); until then there is a way back to the release before. Whatever changes
-//! bytes that an older program would read begins a row here, and asks `metadata::Image::formats`
-//! before it writes them.
+//! A program reads every level up to the newest that it knows, and writes that of the cluster. The
+//! level rises only when an operator says so (`corelog cluster finalize`); until then there is a
+//! way back to the release before. Whatever changes bytes that an older program would read begins a
+//! row here, and asks `metadata::Image::formats` before it writes them.
 
 /// The name of the feature that holds the format level, as shown by Kafka's tools.
 pub const FORMATS: &str = "corelog.version";

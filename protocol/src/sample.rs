@@ -25,7 +25,8 @@ impl Sampler {
         Self { drawn: 0, flag: true, empty: false, items, terse: true }
     }
 
-    /// A number from 1 to 120, so that it fits every type; a message rarely has more fields than that.
+    /// A number from 1 to 120, so that it fits every type; a message rarely has more fields than
+    /// that.
     pub fn number(&mut self) -> i64 {
         self.drawn += 1;
         (self.drawn - 1) % 120 + 1

@@ -4,13 +4,13 @@
 //! [`Outcome`] from its standard output. The client's CPU and memory are therefore measured
 //! separately, and every run starts with a fresh client as well as a fresh topic.
 
+mod authentication;
 mod bench;
 mod consume;
 mod device;
 mod drain;
 mod java;
 mod latency;
-mod authentication;
 #[cfg(feature = "nats")]
 pub(crate) mod nats;
 #[cfg(not(feature = "nats"))]
@@ -31,8 +31,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::PeersError;
 
-pub(crate) use bench::BenchJob;
 pub(crate) use authentication::AuthenticationJob;
+pub(crate) use bench::BenchJob;
 pub(crate) use stalled::StalledJob;
 pub(crate) use transactions::TransactionsJob;
 

@@ -42,7 +42,10 @@ pub(crate) struct Listeners {
 }
 
 /// Starts a broker in an empty directory and creates the user and its ACLs.
-pub(crate) fn start(system: System, cpu: Option<usize>) -> Result<(Running, Listeners), PeersError> {
+pub(crate) fn start(
+    system: System,
+    cpu: Option<usize>,
+) -> Result<(Running, Listeners), PeersError> {
     let mut plan = system::plan(system, &format!("{}-secured", system.name()), cpu)?;
     let mut seeded = SeededRng::new(u64::from(std::process::id()) * 2_654_435_761 + 18);
     let folder = plan.dir.with_extension("certificates");
@@ -140,7 +143,10 @@ impl Listeners {
         let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
         let jaas_config = format!("{module} required username=\"{USER}\" password=\"{PASSWORD}\";");
         let settings = [
-            ("security.protocol", if listener == ListenerKind::Tls { "SASL_SSL" } else { "SASL_PLAINTEXT" }),
+            (
+                "security.protocol",
+                if listener == ListenerKind::Tls { "SASL_SSL" } else { "SASL_PLAINTEXT" },
+            ),
             ("sasl.mechanism", "SCRAM-SHA-512"),
             ("sasl.jaas.config", &jaas_config),
             ("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384"),

@@ -60,7 +60,8 @@ impl Machine {
     }
 }
 
-/// Busy and stolen ticks of all CPUs together: `cpu user nice system idle iowait irq softirq steal`.
+/// Busy and stolen ticks of all CPUs together:
+/// `cpu user nice system idle iowait irq softirq steal`.
 fn busy(stat: &str) -> (u64, u64) {
     let line = stat.lines().next().unwrap_or_default();
     let fields: Vec<u64> =

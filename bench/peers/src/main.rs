@@ -5,8 +5,8 @@
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "this is a command line tool")]
 
 mod client;
-mod listeners;
 mod failover;
+mod listeners;
 mod machine;
 mod members;
 mod plan;

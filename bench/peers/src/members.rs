@@ -42,7 +42,9 @@ impl Members {
             return Ok(Self::Corelog(Cluster::start(&dir, shape, &mut seeded)?));
         }
         let plans: io::Result<Vec<LaunchPlan>> = (1..=COUNT)
-            .map(|id| LaunchPlan::new(BrokerKind::Kafka, &dir.join(format!("broker-{id}")), &mut seeded))
+            .map(|id| {
+                LaunchPlan::new(BrokerKind::Kafka, &dir.join(format!("broker-{id}")), &mut seeded)
+            })
             .collect();
         let plans = plans?;
         let voters: Vec<String> =
@@ -91,7 +93,9 @@ impl Members {
     pub(crate) fn kill(&mut self, id: i32) -> Result<(), PeersError> {
         match self {
             Self::Corelog(cluster) => cluster.brokers[broker_index(id)].kill()?,
-            Self::Kafka(members) => members[broker_index(id)].1.take().map_or(Ok(()), Broker::kill)?,
+            Self::Kafka(members) => {
+                members[broker_index(id)].1.take().map_or(Ok(()), Broker::kill)?
+            }
         }
         Ok(())
     }

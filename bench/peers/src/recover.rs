@@ -92,7 +92,8 @@ fn once(
 
     let began = Instant::now();
     let mut broker = Broker::launch(&plan)?;
-    let took = acknowledged(&fast_retry_producer(&target)?, &target)?.duration_since(began).as_secs_f64();
+    let took =
+        acknowledged(&fast_retry_producer(&target)?, &target)?.duration_since(began).as_secs_f64();
     broker.await_ready(&plan)?;
     let mut figures = BTreeMap::from([("first_ack_s".to_owned(), took)]);
     let mut set = |name: &str, value: f64| figures.insert(name.to_owned(), value);

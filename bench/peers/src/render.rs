@@ -71,8 +71,9 @@ fn result(workload: &Workload, figure: &Figure, runs: &[&RunRow]) -> Option<Resu
         _ => ours.iter().filter_map(|(pair, ours)| Some(ours / theirs.get(pair)?)).collect(),
     };
     let summary = Summary::of(&judged)?;
-    let status =
-        figure.limit.map_or("", |limit| TargetStatus::of(&summary, limit, figure.more_is_better).word());
+    let status = figure
+        .limit
+        .map_or("", |limit| TargetStatus::of(&summary, limit, figure.more_is_better).word());
     let middle = |system, key| Some(Summary::of(&list(runs, system, key))?.median);
     Some(ResultRow {
         number: workload.number,
@@ -155,7 +156,8 @@ pub(crate) fn table(rows: &[Row]) -> String {
         })
         .collect();
     let count = |word: &str| statuses.iter().filter(|status| **status == word).count();
-    let words = [TargetStatus::Met, TargetStatus::Barely, TargetStatus::Missed].map(TargetStatus::word);
+    let words =
+        [TargetStatus::Met, TargetStatus::Barely, TargetStatus::Missed].map(TargetStatus::word);
     let counts = words.map(|word| format!("{} {word}", count(word)));
     text.push_str(&format!("\n{} targets: {}.\n", statuses.len(), counts.join(", ")));
     text

@@ -388,7 +388,10 @@ impl Session {
         command.arg("client").arg(serde_json::to_string(&job)?);
         let output = command.stdin(Stdio::null()).stderr(Stdio::inherit()).output()?;
         if !output.status.success() {
-            return Err(PeersError::Client(format!("the client process failed with {}", output.status)));
+            return Err(PeersError::Client(format!(
+                "the client process failed with {}",
+                output.status
+            )));
         }
         Ok(serde_json::from_slice(&output.stdout)?)
     }

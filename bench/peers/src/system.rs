@@ -106,7 +106,11 @@ pub(crate) fn scratch() -> PathBuf {
 }
 
 /// Builds the launch plan for a broker in the directory `name`, which is emptied first.
-pub(crate) fn plan(system: System, name: &str, cpu: Option<usize>) -> Result<LaunchPlan, PeersError> {
+pub(crate) fn plan(
+    system: System,
+    name: &str,
+    cpu: Option<usize>,
+) -> Result<LaunchPlan, PeersError> {
     let dir = scratch().join(name);
     if dir.exists() {
         fs::remove_dir_all(&dir)?;

@@ -8,8 +8,8 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::fmt::format::{self, Writer};
 
-/// Writes log lines of `level` and above to standard error, unless `CORELOG_LOG` says otherwise (as `RUST_LOG` does
-/// elsewhere: `debug`, or `info,broker=trace`).
+/// Writes log lines of `level` and above to standard error, unless `CORELOG_LOG` says otherwise (as
+/// `RUST_LOG` does elsewhere: `debug`, or `info,broker=trace`).
 ///
 /// Audit lines are written at every level; only a directive such as `audit=off` changes that.
 pub(crate) fn to_stderr(level: &str) {

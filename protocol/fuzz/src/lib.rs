@@ -56,7 +56,11 @@ const CODEC_BYTES: usize = 1 << 20;
 
 /// Decompresses `packed` and asserts that allocation stays within the input bound plus the output
 /// limit and the codec's buffers. Returns `None` if decompression fails.
-pub fn decompress_bounded(codec: Compression, packed: &[u8], limit_bytes: usize) -> Option<Vec<u8>> {
+pub fn decompress_bounded(
+    codec: Compression,
+    packed: &[u8],
+    limit_bytes: usize,
+) -> Option<Vec<u8>> {
     let mut output = Vec::new();
     // The buffer doubles when it grows, so all allocations total at most twice the final size.
     let base = 2 * limit_bytes + CODEC_BYTES;

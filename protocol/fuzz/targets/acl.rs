@@ -4,7 +4,8 @@
 
 use libfuzzer_sys::fuzz_target;
 use metadata::acl::{
-    Acl, AclFilter, Acls, AclEntry, Operation, Pattern, PatternFilter, Permission, ResourceType, Subject, AclDecision,
+    Acl, AclDecision, AclEntry, AclFilter, Acls, Operation, Pattern, PatternFilter, Permission,
+    ResourceType, Subject,
 };
 
 const PRINCIPALS: [&str; 3] = ["User:a", "User:b", "User:*"];
@@ -54,22 +55,42 @@ fuzz_target!(|input: &[u8]| {
         Pattern::Prefixed => name.starts_with(&acl.name),
     };
     let applicable: Vec<&Acl> = rules.iter().filter(matches_resource).collect();
-    let has_permission = |permission| applicable.iter().any(|it| it.entry.permission == permission && applies_to(it, operation));
+    let has_permission = |permission| {
+        applicable.iter().any(|it| it.entry.permission == permission && applies_to(it, operation))
+    };
     match acls.decide(SUBJECT, operation, resource, name) {
-        AclDecision::Denied(by) => assert!(has_permission(Permission::Deny) && acls.contains(&by.to_acl(resource))),
-        AclDecision::Allowed(by) => {
-            assert!(!has_permission(Permission::Deny) && has_permission(Permission::Allow) && acls.contains(&by.to_acl(resource)));
+        AclDecision::Denied(by) => {
+            assert!(has_permission(Permission::Deny) && acls.contains(&by.to_acl(resource)))
         }
-        AclDecision::NoMatch => assert!(!applicable.is_empty() && !has_permission(Permission::Deny) && !has_permission(Permission::Allow)),
+        AclDecision::Allowed(by) => {
+            assert!(
+                !has_permission(Permission::Deny)
+                    && has_permission(Permission::Allow)
+                    && acls.contains(&by.to_acl(resource))
+            );
+        }
+        AclDecision::NoMatch => assert!(
+            !applicable.is_empty()
+                && !has_permission(Permission::Deny)
+                && !has_permission(Permission::Allow)
+        ),
         AclDecision::NoRule => assert!(applicable.is_empty()),
     }
     let _any = acls.allow_any(SUBJECT, operation, resource);
 
     let pattern = PatternFilter::new((mode % 4 + 1) as i8).expect("pattern types 1 to 4 are valid");
-    let filter = AclFilter { resource: Some(resource), pattern, name: Some(name.into()), ..AclFilter::default() };
+    let filter = AclFilter {
+        resource: Some(resource),
+        pattern,
+        name: Some(name.into()),
+        ..AclFilter::default()
+    };
     let found: Vec<Acl> = acls.matching(&filter).collect();
     if pattern == PatternFilter::Match {
-        assert!(applicable.iter().all(|acl| found.contains(acl)) && found.iter().all(|acl| applicable.contains(&acl)));
+        assert!(
+            applicable.iter().all(|acl| found.contains(acl))
+                && found.iter().all(|acl| applicable.contains(&acl))
+        );
     }
     found.iter().for_each(|acl| acls.remove(acl));
     assert!(acls.matching(&filter).next().is_none());

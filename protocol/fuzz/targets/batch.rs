@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 use protocol::batch::builder::BatchBuilder;
 use protocol::batch::compress::output_limit;
 use protocol::batch::records::{Header, Records};
-use protocol::batch::{CRC_AT, CRC_COVERS_FROM, HEADER_BYTES, NO_TIMESTAMP, Restamp, RecordStats};
+use protocol::batch::{CRC_AT, CRC_COVERS_FROM, HEADER_BYTES, NO_TIMESTAMP, RecordStats, Restamp};
 use protocol::crc::crc32c;
 use protocol::{
     CheckedBatch, Compression, LeaderEpoch, Offset, ProducerEpoch, ProducerId, RawBatch,

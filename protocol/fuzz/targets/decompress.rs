@@ -27,7 +27,10 @@ fuzz_target!(|input: &[u8]| {
     bounded(&packed, 0, |it| check_framing(codec, it)).expect("our own framing");
     let whole = decompress_bounded(codec, &packed, bytes.len().max(1)).expect("our own stream");
     assert_eq!(whole, bytes);
-    assert_eq!(decompress_bounded(codec, &packed, limit_bytes).is_some(), bytes.len() <= limit_bytes);
+    assert_eq!(
+        decompress_bounded(codec, &packed, limit_bytes).is_some(),
+        bytes.len() <= limit_bytes
+    );
     if choice & 2 != 0 && !packed.is_empty() {
         let at = usize::from(u16::from_le_bytes([at_low, at_high])) % packed.len();
         packed[at] = to;

@@ -40,7 +40,9 @@ fn split_chunked(stream: &[u8], mut lengths: u32) -> SplitResult {
                 frames.push(frame.len());
                 start += 4 + frame.len();
             }
-            Ok(NextFrame::Partial { .. }) if end == stream.len() => return (frames, Ok(end - start)),
+            Ok(NextFrame::Partial { .. }) if end == stream.len() => {
+                return (frames, Ok(end - start));
+            }
             Ok(NextFrame::Partial { .. }) => {
                 lengths = lengths.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
                 end = stream.len().min(end + 1 + (lengths >> 26) as usize);

@@ -11,7 +11,9 @@ use security::{plain, token};
 /// Starts a SCRAM exchange against a credential that matches no password.
 fn server(first: &[u8]) -> Result<(Server, String), ScramError> {
     let mechanism = ScramMechanism::Sha256;
-    Server::begin(mechanism, first, b"key", |_| Some(credential(mechanism, &[7; 32], b"salt", ITERATIONS)))
+    Server::begin(mechanism, first, b"key", |_| {
+        Some(credential(mechanism, &[7; 32], b"salt", ITERATIONS))
+    })
 }
 
 fuzz_target!(|input: &[u8]| {
@@ -38,7 +40,8 @@ fuzz_target!(|input: &[u8]| {
             }
         }
         _ => {
-            let (client, _) = Client::begin(ScramMechanism::Sha256, "user", &Secret::new("p".into()));
+            let (client, _) =
+                Client::begin(ScramMechanism::Sha256, "user", &Secret::new("p".into()));
             assert!(client.prove(message).is_err(), "its nonce cannot be guessed");
         }
     }

@@ -13,15 +13,21 @@ fuzz_target!(|input: &[u8]| {
         }
         return;
     }
-    let Some((rules, name)) = std::str::from_utf8(message).ok().and_then(|it| it.split_once('\n')) else { return };
+    let Some((rules, name)) = std::str::from_utf8(message).ok().and_then(|it| it.split_once('\n'))
+    else {
+        return;
+    };
     match MappingRules::parse(rules) {
         Ok(parsed) => {
             let user = parsed.apply(name);
             // The first matching rule wins, so appending a rule does not change the result.
-            if let (Some(user), Ok(more)) = (user, MappingRules::parse(&format!("{rules},DEFAULT"))) {
+            if let (Some(user), Ok(more)) = (user, MappingRules::parse(&format!("{rules},DEFAULT")))
+            {
                 assert_eq!(more.apply(name), Some(user));
             }
         }
-        Err(error) => assert!(!error.to_string().contains('\n'), "the error must fit on one log line"),
+        Err(error) => {
+            assert!(!error.to_string().contains('\n'), "the error must fit on one log line")
+        }
     }
 });

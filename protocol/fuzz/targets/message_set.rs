@@ -61,7 +61,8 @@ fuzz_target!(|input: &[u8]| {
     check_framing(batch.compression(), batch.record_bytes()).expect("valid framing");
     // A record is never larger than the message that it was converted from.
     let most_bytes = set.len() + BUDGET_BYTES - budget;
-    let records = decompress_bounded(batch.compression(), batch.record_bytes(), most_bytes).expect("bounded");
+    let records =
+        decompress_bounded(batch.compression(), batch.record_bytes(), most_bytes).expect("bounded");
     let walk = batch.walk_decompressed(&records).expect("valid records");
     assert_eq!(walk.max_timestamp, batch.max_timestamp());
 });

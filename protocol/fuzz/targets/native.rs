@@ -7,7 +7,9 @@ use fuzz::bounded;
 use libfuzzer_sys::fuzz_target;
 use protocol::crc::{crc32c, crc32c_append};
 use protocol::native::visit::visit;
-use protocol::native::{Encoder, Frame, FrameError, PREFIX_BYTES, frame_size, error_response::ErrorResponse};
+use protocol::native::{
+    Encoder, Frame, FrameError, PREFIX_BYTES, error_response::ErrorResponse, frame_size,
+};
 
 /// Allocation allowance for the FlatBuffers verifier's error trace, in bytes.
 const TRACE_BYTES: usize = 16 * 1024;
@@ -45,9 +47,13 @@ fuzz_target!(|input: &[u8]| {
         // A frame of unknown kind must still be able to get an error response.
         Err(FrameError::UnknownKind { correlation, .. }) => {
             let mut encoder = Encoder::new();
-            let error_response =
-                ErrorResponse { code: read.expect_err("matched as an error").code(), message: "unknown kind" };
-            let response = error_response.encode(correlation, &mut encoder).expect("an error response is small");
+            let error_response = ErrorResponse {
+                code: read.expect_err("matched as an error").code(),
+                message: "unknown kind",
+            };
+            let response = error_response
+                .encode(correlation, &mut encoder)
+                .expect("an error response is small");
             let response = Frame::parse(response).expect("our own frame");
             assert_eq!(ErrorResponse::read(&response), Ok(Some(error_response)));
         }

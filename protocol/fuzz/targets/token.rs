@@ -25,7 +25,11 @@ static ISSUER: LazyLock<Issuer> = LazyLock::new(|| {
     let key = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("random numbers");
     let key = EcdsaKeyPair::from_pkcs8(algorithm, key.as_ref(), &random).expect("its own key");
     let (x, y) = key.public_key().as_ref()[1..].split_at(32);
-    let set = format!(r#"{{"keys":[{{"kty":"EC","crv":"P-256","kid":"1","x":"{}","y":"{}"}}]}}"#, url(x), url(y));
+    let set = format!(
+        r#"{{"keys":[{{"kty":"EC","crv":"P-256","kid":"1","x":"{}","y":"{}"}}]}}"#,
+        url(x),
+        url(y)
+    );
     let expected = ExpectedClaims {
         issuer: Some("us".into()),
         audience: vec!["kafka".into()],
@@ -46,7 +50,8 @@ fuzz_target!(|input: &[u8]| {
         // Arbitrary claims with a valid signature.
         0 => {
             let signed = format!("{}.{}", url(br#"{"alg":"ES256","kid":"1"}"#), url(message));
-            let signature = issuer.key.sign(&issuer.random, signed.as_bytes()).expect("random numbers");
+            let signature =
+                issuer.key.sign(&issuer.random, signed.as_bytes()).expect("random numbers");
             let token = Secret::new(format!("{signed}.{}", url(signature.as_ref())));
             if let Ok(bearer) = issuer.keys.check(&token, &issuer.expected, NOW_MS) {
                 assert!(!bearer.user.trim().is_empty());
@@ -57,7 +62,10 @@ fuzz_target!(|input: &[u8]| {
             let Ok(text) = std::str::from_utf8(message) else { return };
             let token = Secret::new(text.to_owned());
             let _named = issuer.keys.lacks_key_of(&token);
-            assert!(issuer.keys.check(&token, &issuer.expected, NOW_MS).is_err(), "an unsigned token must be rejected");
+            assert!(
+                issuer.keys.check(&token, &issuer.expected, NOW_MS).is_err(),
+                "an unsigned token must be rejected"
+            );
         }
         _ => {
             if let Ok(keys) = KeySet::parse(message) {

@@ -61,8 +61,8 @@ macro_rules! apis {
     };
 }
 
-/// Gives the macro `$rows_to` one row for each API: its key and name, the versions served, the first
-/// flexible one, and the file and the names of its messages.
+/// Gives the macro `$rows_to` one row for each API: its key and name, the versions served, the
+/// first flexible one, and the file and the names of its messages.
 macro_rules! for_each_api {
     ($rows_to:ident) => {
         $rows_to! {

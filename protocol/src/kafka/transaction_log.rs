@@ -106,7 +106,8 @@ mod tests {
         };
         let mut bytes = Vec::new();
         value.write(&mut bytes).expect("a short name");
-        // Version; producer, epoch, timeout, status; one topic with one partition; two times; tag 2.
+        // Version; producer, epoch, timeout, status; one topic with one partition; two times;
+        // tag 2.
         let expected = [
             &[0, 1, 0, 0, 0, 0, 0, 0, 0, 7, 0, 3, 0, 0, 0xea, 0x60, 1][..],
             &[2, 2, b't', 2, 0, 0, 0, 2, 0],

@@ -70,7 +70,8 @@ fn array_claim_is_checked_against_input_limits_and_budget() {
 
 #[test]
 fn a_tag_section_is_walked_field_by_field() {
-    // Three fields: 1 with two bytes, 7 empty, 9 with one byte; then a byte that is not of the section.
+    // Three fields: 1 with two bytes, 7 empty, 9 with one byte; then a byte that is not of the
+    // section.
     let bytes = [3, 1, 2, 0xaa, 0xbb, 7, 0, 9, 1, 0xcc, 0x55];
     let mut from = Reader::request(&bytes);
     let mut seen = Vec::new();

@@ -77,7 +77,8 @@ impl ResourceLimits {
 fn groups(own: &str, mounts: &str, controller: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for line in own.lines() {
-        // "4:cpu,cpuacct:/path" in version 1, "0::/path" in version 2, which has one tree for all controllers.
+        // "4:cpu,cpuacct:/path" in version 1, "0::/path" in version 2, which has one tree for all
+        // controllers.
         let mut parts = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
         let mount = if controllers.is_empty() {

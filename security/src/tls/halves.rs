@@ -99,7 +99,8 @@ impl Receiver {
 
     /// Reads from the socket once.
     async fn receive(&mut self) -> io::Result<usize> {
-        // The write half uses the session during the read, so the read gets only the spare capacity.
+        // The write half uses the session during the read, so the read gets only the spare
+        // capacity.
         let mut spare = {
             let session = &mut *self.session.borrow_mut();
             let buffered = session.incoming.len();

@@ -112,12 +112,17 @@ fn tls_error(error: rustls::Error) -> io::Error {
 }
 
 /// Connects, authenticates, sends one request and disconnects.
-fn connect_and_authenticate(job: &AuthenticationJob, config: &Arc<ClientConfig>, keys: &OnceLock<Keys>) -> io::Result<()> {
+fn connect_and_authenticate(
+    job: &AuthenticationJob,
+    config: &Arc<ClientConfig>,
+    keys: &OnceLock<Keys>,
+) -> io::Result<()> {
     let stream = TcpStream::connect(&job.address)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     let mut stream = StreamOwned::new(connection(config)?, stream);
-    let response = send_request(&mut stream, SASL_HANDSHAKE, 1, &Bytes::default().text("SCRAM-SHA-512"))?;
+    let response =
+        send_request(&mut stream, SASL_HANDSHAKE, 1, &Bytes::default().text("SCRAM-SHA-512"))?;
     succeeded(&response)?;
 
     let nonce: [u8; 18] = ring::rand::generate(&ring::rand::SystemRandom::new())
@@ -172,7 +177,10 @@ fn authenticate(stream: &mut (impl Read + Write), message: &str) -> io::Result<S
 fn succeeded(response: &[u8]) -> io::Result<()> {
     match response.first_chunk() {
         Some([0, 0]) => Ok(()),
-        _ => Err(io::Error::other(format!("request rejected: {}", String::from_utf8_lossy(response)))),
+        _ => Err(io::Error::other(format!(
+            "request rejected: {}",
+            String::from_utf8_lossy(response)
+        ))),
     }
 }
 

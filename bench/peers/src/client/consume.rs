@@ -95,7 +95,9 @@ pub(crate) fn drain(
     while !left.is_empty() {
         let Some(message) = consumer.poll(Duration::from_secs(1)) else {
             if Instant::now() > deadline {
-                return Err(PeersError::Client("timed out before reaching the end of the topic".into()));
+                return Err(PeersError::Client(
+                    "timed out before reaching the end of the topic".into(),
+                ));
             }
             continue;
         };

@@ -16,7 +16,8 @@ use crate::PeersError;
 
 pub(crate) fn run(job: &DrainJob) -> Result<Outcome, PeersError> {
     let started = Instant::now();
-    let producer = produce::producer(&job.target, &job.producer, ProducerStats::new(started, true))?;
+    let producer =
+        produce::producer(&job.target, &job.producer, ProducerStats::new(started, true))?;
     let consumer = consume::consumer(&job.target, &job.consumer)?;
     let partitions = || 0..job.target.partitions;
     let mut left = consume::ends(&consumer, &job.target.topic, partitions())?;
@@ -62,7 +63,11 @@ pub(super) fn set_ratio(outcome: &mut Outcome) {
 }
 
 /// Stores the latencies recorded so far in `outcome` and resets the histogram.
-pub(super) fn take_latency(producer: &BaseProducer<ProducerStats>, outcome: &mut Outcome, name: &str) {
+pub(super) fn take_latency(
+    producer: &BaseProducer<ProducerStats>,
+    outcome: &mut Outcome,
+    name: &str,
+) {
     if let Some(latency) = &producer.context().latency
         && let Ok(mut latency) = latency.lock()
     {

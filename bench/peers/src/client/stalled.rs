@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::produce::{self, ProducerStats};
-use super::{Outcome, Settings, Target, drain, authentication};
+use super::{Outcome, Settings, Target, authentication, drain};
 use crate::PeersError;
 
 /// The period over which the stalled connections are opened, at a steady rate.
@@ -38,7 +38,8 @@ pub(crate) struct StalledJob {
 
 pub(crate) fn run(job: &StalledJob) -> Result<Outcome, PeersError> {
     let started = Instant::now();
-    let producer = produce::producer(&job.target, &job.settings, ProducerStats::new(started, true))?;
+    let producer =
+        produce::producer(&job.target, &job.settings, ProducerStats::new(started, true))?;
     let stop = AtomicBool::new(false);
     let mut outcome = Outcome::default();
     thread::scope(|scope| {
@@ -70,7 +71,10 @@ pub(crate) fn run(job: &StalledJob) -> Result<Outcome, PeersError> {
     outcome.set("records", seconds * job.rate as f64);
     let held = outcome.figures.get("others_held").copied().unwrap_or(0.0);
     if held < 0.9 * job.others as f64 {
-        return Err(PeersError::Client(format!("only {held} of {} stalled connections stayed open", job.others)));
+        return Err(PeersError::Client(format!(
+            "only {held} of {} stalled connections stayed open",
+            job.others
+        )));
     }
     Ok(outcome)
 }

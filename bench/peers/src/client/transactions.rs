@@ -60,7 +60,8 @@ pub(crate) fn run(job: &TransactionsJob) -> Result<Outcome, PeersError> {
                 let record: BaseRecord<'_, [u8], [u8]> = BaseRecord::to(&job.target.topic);
                 let sent = producer.send(record.partition(0).payload(&value[..]));
                 sent.map_err(|(error, _)| error)?;
-                let lost = |_| PeersError::Client("timed out waiting for an acknowledgement".into());
+                let lost =
+                    |_| PeersError::Client("timed out waiting for an acknowledgement".into());
                 if let Some(error) = delivered.recv_timeout(LIMIT).map_err(lost)? {
                     return Err(error.into());
                 }

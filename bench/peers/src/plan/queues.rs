@@ -2,8 +2,8 @@
 
 use super::program::seconds;
 use super::{
-    BULK, CPU_PER_MILLION, Figure, Load, Produce, Program, RECORDS, ProgramParams, Workload, absolute,
-    beside, faster, kafka,
+    BULK, CPU_PER_MILLION, Figure, Load, Produce, Program, ProgramParams, RECORDS, Workload,
+    absolute, beside, faster, kafka,
 };
 
 const NUMBER: u8 = 17;
@@ -29,7 +29,8 @@ pub(super) fn workloads() -> Vec<Workload> {
         seconds(NUMBER, name, text, queue(params, 0), figures)
     };
     let synced = |name, text, members| {
-        let params = ProgramParams { members, records: 500_000, synced: true, ..ProgramParams::default() };
+        let params =
+            ProgramParams { members, records: 500_000, synced: true, ..ProgramParams::default() };
         let figures = vec![faster(RECORDS, 3.0), kafka(CPU_PER_MILLION, 0.35)];
         seconds(NUMBER, name, text, queue(params, 0), figures)
     };
@@ -47,7 +48,12 @@ pub(super) fn workloads() -> Vec<Workload> {
                 measures_latency: true,
                 ..Program::new(
                     "Deliveries",
-                    ProgramParams { record_bytes: 1_024, rate: 2_000, members: 4, ..ProgramParams::default() },
+                    ProgramParams {
+                        record_bytes: 1_024,
+                        rate: 2_000,
+                        members: 4,
+                        ..ProgramParams::default()
+                    },
                 )
             }),
             vec![
@@ -60,7 +66,12 @@ pub(super) fn workloads() -> Vec<Workload> {
             "queue-ordered",
             "16 members, 10,000 keys in order (Kafka: without order)",
             queue(
-                ProgramParams { members: 16, records: 7_000_000, ordered: true, ..ProgramParams::default() },
+                ProgramParams {
+                    members: 16,
+                    records: 7_000_000,
+                    ordered: true,
+                    ..ProgramParams::default()
+                },
                 10_000,
             ),
             vec![

@@ -14,7 +14,8 @@ pub(super) fn workloads() -> Vec<Workload> {
     };
     let params = ProgramParams { record_bytes: 1_024, records: 1, ..ProgramParams::default() };
     let thousand = |name, text, record_bytes| {
-        let program = Program::new("Transactions", ProgramParams { records: 1_000, record_bytes, ..params });
+        let program =
+            Program::new("Transactions", ProgramParams { records: 1_000, record_bytes, ..params });
         let load = Load::Program(Program { partitions: 10, measures_latency: true, ..program });
         let figures = vec![
             kafka(("commit_p99_us", "p99 us of a commit"), 0.5),

@@ -134,7 +134,9 @@ impl<'a> Stage<'a> {
                 self.measure_once(system, &target, &job)
             }
             Load::Secured(load) => self.secured(system, load),
-            Load::Recover => Err(PeersError::Plan("the recovery workload is run separately".into())),
+            Load::Recover => {
+                Err(PeersError::Plan("the recovery workload is run separately".into()))
+            }
         }
     }
 

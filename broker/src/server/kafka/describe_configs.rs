@@ -1,4 +1,5 @@
-//! DescribeConfigs (key 32), versions 0 to 4: every config of topics and brokers, and where its value was set.
+//! DescribeConfigs (key 32), versions 0 to 4: every config of topics and brokers, and where its
+//! value was set.
 //!
 //! All keys are listed, also those nobody has set: tools compare the list with what they want.
 

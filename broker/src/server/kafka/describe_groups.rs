@@ -1,6 +1,7 @@
 //! DescribeGroups (key 15), versions 0 to 6: the state and members of classic groups.
 //!
-//! From version 6 an unknown group is an error (KIP-1043); earlier versions report it as `ArchivingRange`.
+//! From version 6 an unknown group is an error (KIP-1043); earlier versions report it as
+//! `ArchivingRange`.
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;

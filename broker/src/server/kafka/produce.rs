@@ -1,7 +1,8 @@
 //! Produce (key 0), versions 0 to 13: append one record batch to each of some partitions.
 //!
-//! 9 flexible; 12 has partitions join the producer's transaction by themselves (KIP-890); 13 names topics by id.
-//! Versions 0 to 2 may carry message sets of formats 0 and 1, which are converted to a batch.
+//! 9 flexible; 12 has partitions join the producer's transaction by themselves (KIP-890); 13 names
+//! topics by id. Versions 0 to 2 may carry message sets of formats 0 and 1, which are converted to
+//! a batch.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

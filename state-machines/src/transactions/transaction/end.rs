@@ -116,9 +116,9 @@ impl Transaction {
 
     /// Without that, only what the state says can tell a repeated request from a wrong one.
     ///
-    /// A request that was held up on the way could decide about a later transaction (KAFKA-17754). A client gives up the
-    /// connection of a request that it no longer waits for: what comes by an older connection than the one over which the
-    /// transaction has grown is not meant for it.
+    /// A request that was held up on the way could decide about a later transaction (KAFKA-17754).
+    /// A client gives up the connection of a request that it no longer waits for: what comes by an
+    /// older connection than the one over which the transaction has grown is not meant for it.
     ///
     /// Connection pools and proxies also send valid requests on older connections, so the producer
     /// is not fenced: see [`STALE_CONNECTION`].

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Stage, with_ratio};
 use crate::PeersError;
-use crate::client::{ConsumeJob, Job, AuthenticationJob, StalledJob, Target};
+use crate::client::{AuthenticationJob, ConsumeJob, Job, StalledJob, Target};
 use crate::listeners::{ListenerKind, Listeners, PASSWORD, USER};
 use crate::plan::{self, Produce, Secured, WITHOUT_TLS};
 use crate::run::{Measured, produce_job};
@@ -21,7 +21,12 @@ impl Stage<'_> {
             return self.run_on_listener(system, load, ListenerKind::Tls);
         }
         let plain = self.run_on_listener(system, load, ListenerKind::SaslPlaintext)?;
-        Ok(with_ratio(self.run_on_listener(system, load, ListenerKind::Tls)?, WITHOUT_TLS, "cpu_s_per_gb", &plain))
+        Ok(with_ratio(
+            self.run_on_listener(system, load, ListenerKind::Tls)?,
+            WITHOUT_TLS,
+            "cpu_s_per_gb",
+            &plain,
+        ))
     }
 
     fn run_on_listener(
@@ -31,13 +36,15 @@ impl Stage<'_> {
         listener: ListenerKind,
     ) -> Result<Measured, PeersError> {
         let listeners = self.session.listeners.get(&system).cloned();
-        let listeners = listeners.ok_or_else(|| PeersError::Plan("the broker has no secured listeners".into()))?;
+        let listeners = listeners
+            .ok_or_else(|| PeersError::Plan("the broker has no secured listeners".into()))?;
         let seconds = Duration::from_secs_f64(self.amount);
         let (address, ca) = (listeners.address(listener), listeners.ca.clone());
         match load {
             Secured::Produce(load) => {
                 let target = self.session.target(system, load.partitions, false)?;
-                let mut job = produce_job(&via_listener(&target, &listeners, listener), load, self.amount);
+                let mut job =
+                    produce_job(&via_listener(&target, &listeners, listener), load, self.amount);
                 job.settings.extend(listeners.settings(listener));
                 self.measure_once(system, &target, &Job::Produce(job))
             }
@@ -57,8 +64,14 @@ impl Stage<'_> {
             }
             Secured::Authentication { clients } => {
                 let (user, password) = (USER.to_owned(), PASSWORD.to_owned());
-                let job =
-                    AuthenticationJob { address, ca, user, password, clients: *clients, duration: seconds };
+                let job = AuthenticationJob {
+                    address,
+                    ca,
+                    user,
+                    password,
+                    clients: *clients,
+                    duration: seconds,
+                };
                 self.session.measure(system, &Job::Authentication(job))
             }
             Secured::Stalled { others, rate } => {
