@@ -1,4 +1,4 @@
-//! `corelog log verify`: checks a data directory against `docs/format.md`.
+//! `corelog log verify`: checks a data directory against `docs/internals/format.md`.
 //!
 //! The verifier shares no code with the broker's storage engine, so a misreading of the format is
 //! unlikely to occur in both. It is read-only and follows the journal as recovery does: superblock,

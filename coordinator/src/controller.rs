@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use metadata::control::{Command, Election, Refusal, Registration, Reply};
+use metadata::control::{Command, Election, CommandError, Registration, Reply};
 use metadata::record::{BrokerRecord, BrokerState};
 use metadata::{Image, Record};
 use protocol::{BrokerId, ErrorCode, Offset};
@@ -153,13 +153,13 @@ impl Controller {
         &self,
         image: &Image,
         request: &BrokerRecord,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         let known = image.broker(request.broker).filter(|it| it.directory != request.directory);
         let sessions = self.sessions.borrow();
         let session = known.and_then(|known| sessions.get(&known.broker));
         if session.is_some_and(|it| it.expires_at > self.node.world.now()) {
             let message = format!("Another broker with id {} is alive.", request.broker);
-            return Err(Refusal { code: ErrorCode::DuplicateBrokerRegistration, message });
+            return Err(CommandError { code: ErrorCode::DuplicateBrokerRegistration, message });
         }
         Ok(())
     }

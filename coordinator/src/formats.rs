@@ -2,7 +2,7 @@
 //! level.
 
 use metadata::Image;
-use metadata::control::{Command, FeatureUpdate, Refusal};
+use metadata::control::{Command, FeatureUpdate, CommandError};
 use protocol::{ErrorCode, formats};
 
 use crate::controller::Controller;
@@ -18,7 +18,7 @@ pub(crate) fn raised_formats(command: &Command, image: &Image) -> Option<i16> {
 impl Controller {
     /// Returns an error if the format level cannot be raised to `level`, because a node does not
     /// support it or is unreachable.
-    pub(crate) fn check_format_upgrade(&self, level: i16, image: &Image) -> Option<Refusal> {
+    pub(crate) fn check_format_upgrade(&self, level: i16, image: &Image) -> Option<CommandError> {
         let (node, mut blockers) = (&self.node, Vec::new());
         let mut check = |what: String, known: Option<i16>| match known {
             None => blockers.push(format!("{what} does not respond")),
@@ -39,7 +39,7 @@ impl Controller {
             let session = sessions.get(&broker.broker).filter(|it| it.expires_at > now);
             check(format!("broker {}", broker.broker), session.map(|it| it.formats_known));
         }
-        (!blockers.is_empty()).then(|| Refusal {
+        (!blockers.is_empty()).then(|| CommandError {
             code: ErrorCode::InvalidUpdateVersion,
             message: format!(
                 "{}: every node must first run a release that supports level {level}",

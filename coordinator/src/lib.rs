@@ -6,7 +6,7 @@
 //!             at a time        it out       ▼
 //!          the disk: persist.rs, raft_log.rs, ballot.rs, snapshot.rs   the others: links.rs   the state: state.rs
 //! ```
-//! `docs/replication.md` says what is decided and why; the rules themselves are [`rules`].
+//! `docs/internals/replication.md` says what is decided and why; the rules themselves are [`rules`].
 
 mod ballot;
 mod bootstrap;

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use metadata::config::Layers;
-use metadata::control::{Command, Mode, Refusal, Reply};
+use metadata::control::{Command, Mode, CommandError, Reply};
 use metadata::image::{ConfigMap, Image, Partition};
 use metadata::record::Record;
 use protocol::formats::FORMATS;
@@ -150,10 +150,10 @@ impl<'a> Draft<'a> {
         self.records.push(record);
     }
 
-    fn allocate_ids(&mut self, broker: BrokerId) -> Result<std::ops::Range<i64>, Refusal> {
+    fn allocate_ids(&mut self, broker: BrokerId) -> Result<std::ops::Range<i64>, CommandError> {
         let first = self.image.next_producer_id();
         let Some(next) = first.checked_add(PRODUCER_ID_BLOCK) else {
-            return Err(Refusal::new(
+            return Err(CommandError::new(
                 ErrorCode::UnknownServerError,
                 "All producer ids have been allocated.",
             ));

@@ -1,7 +1,7 @@
 //! Raft snapshot files: the cluster's metadata and the quorum's membership as of one entry.
 //!
 //! `<dir>/snapshots/<index>` contains, in little-endian, a header, the membership, the batches of a
-//! metadata snapshot (`docs/format.md` 6), and a CRC-32C over all of these. The two newest
+//! metadata snapshot (`docs/internals/format.md` 6), and a CRC-32C over all of these. The two newest
 //! snapshots are kept, along with the log from the older one onward, so damage to the newest loses
 //! no data. The file is sent to other coordinators unchanged.
 

@@ -132,52 +132,52 @@ pub enum Mode {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
     /// The reply to [`Command::AlterQuotas`].
-    CreateTopics(Vec<Result<CreatedTopic, Refusal>>),
+    CreateTopics(Vec<Result<CreatedTopic, CommandError>>),
     /// The reply to [`Command::DeleteTopics`]: the id and name of each deleted topic.
-    DeleteTopics(Vec<Result<(TopicId, String), Refusal>>),
+    DeleteTopics(Vec<Result<(TopicId, String), CommandError>>),
     /// The reply to [`Command::AlterQuotas`].
-    AddPartitions(Vec<Result<(), Refusal>>),
+    AddPartitions(Vec<Result<(), CommandError>>),
     /// The reply to [`Command::AlterQuotas`].
-    AlterConfigs(Vec<Result<(), Refusal>>),
+    AlterConfigs(Vec<Result<(), CommandError>>),
     /// The reply to [`Command::AllocateProducerIds`]: the allocated id range.
-    ProducerIds(Result<std::ops::Range<i64>, Refusal>),
+    ProducerIds(Result<std::ops::Range<i64>, CommandError>),
     /// Acknowledges [`Command::SetFeature`], [`Command::SetBrokerState`], [`Command::ReportLoss`]
     /// or [`Command::SetMemberKey`].
     Noted,
     /// The reply to [`Command::RegisterBroker`]: the new broker epoch.
-    Registered(Result<i64, Refusal>),
+    Registered(Result<i64, CommandError>),
     /// The reply to [`Command::AlterInSync`]: each partition's resulting leader and ISR.
-    InSync(Vec<Result<InSyncState, Refusal>>),
+    InSync(Vec<Result<InSyncState, CommandError>>),
     /// The reply to [`Command::Elect`]. A request for all partitions omits those that needed no
     /// election.
-    Elected(Vec<(TopicPartition, Result<(), Refusal>)>),
+    Elected(Vec<(TopicPartition, Result<(), CommandError>)>),
     /// The reply to [`Command::AlterQuotas`].
-    Reassigned(Vec<Result<(), Refusal>>),
+    Reassigned(Vec<Result<(), CommandError>>),
     /// The reply to [`Command::AlterQuotas`].
-    Removed(Result<(), Refusal>),
+    Removed(Result<(), CommandError>),
     /// The reply to [`Command::AlterQuotas`].
-    UpdatedFeatures(Result<(), Refusal>),
+    UpdatedFeatures(Result<(), CommandError>),
     /// The reply to [`Command::AlterQuotas`].
-    CreatedAcls(Vec<Result<(), Refusal>>),
+    CreatedAcls(Vec<Result<(), CommandError>>),
     /// The reply to [`Command::DeleteAcls`]: the ACLs that each filter deleted.
-    DeletedAcls(Vec<Result<Vec<Acl>, Refusal>>),
+    DeletedAcls(Vec<Result<Vec<Acl>, CommandError>>),
     /// The reply to [`Command::AlterQuotas`].
-    AlteredQuotas(Vec<Result<(), Refusal>>),
+    AlteredQuotas(Vec<Result<(), CommandError>>),
     /// The reply to [`Command::AlterScram`]: one result per user.
-    AlteredScram(Vec<(String, Result<(), Refusal>)>),
+    AlteredScram(Vec<(String, Result<(), CommandError>)>),
 }
 
 /// The error code and message with which the controller rejects a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {message}")]
-pub struct Refusal {
+pub struct CommandError {
     /// The Kafka error code.
     pub code: ErrorCode,
     /// The error message for the client.
     pub message: String,
 }
 
-impl Refusal {
+impl CommandError {
     /// An error with a Kafka error code and a message for the client.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }

@@ -200,7 +200,7 @@ fn every_topic_config_field_is_used() {
 
 #[test]
 fn settings_without_effect_are_documented() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/user/operations.md");
     let page = fs::read_to_string(path).unwrap();
     let names: Vec<&str> = page.split('`').skip(1).step_by(2).collect();
     let matches = |name: &str| {
@@ -217,7 +217,7 @@ fn settings_without_effect_are_documented() {
         {
             assert!(
                 matches(name),
-                "docs/operations.md does not say that {scope} {name} does nothing"
+                "docs/user/operations.md does not say that {scope} {name} does nothing"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Seeded bugs, which prove that the tests would detect them (`docs/testing.md`).
+//! Seeded bugs, which prove that the tests would detect them (`docs/internals/testing.md`).
 //!
 //! They are compiled in only with the feature `mutation`. The environment variable
 //! `CORELOG_MUTATION` enables one by the name of its [`Bug`] variant, such as `EpochNotBumped`.

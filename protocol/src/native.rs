@@ -1,5 +1,5 @@
 //! The native protocol: frames with FlatBuffers headers, used by brokers, coordinators and the Rust
-//! client. See `docs/native-protocol.md`.
+//! client. See `docs/internals/native-protocol.md`.
 //!
 //! ```text
 //! frame_size ──▶ Frame::parse ──▶ ProduceRequestView::read ──▶ entries and their batches

@@ -1,5 +1,5 @@
 //! Encoding and decoding of checkpoints, which are snapshots of the state of every log
-//! (`docs/format.md` 4).
+//! (`docs/internals/format.md` 4).
 
 use protocol::crc::crc32c;
 use protocol::ids::{PartitionIndex, TopicId, TopicPartition};
@@ -17,7 +17,7 @@ const MAGIC: [u8; 8] = *b"CORELOGC";
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 64;
 
-/// One log's record in a checkpoint (`docs/format.md` 4.2).
+/// One log's record in a checkpoint (`docs/internals/format.md` 4.2).
 #[derive(Debug, Clone)]
 pub(crate) struct PartitionRecord {
     pub(crate) state: LogState,

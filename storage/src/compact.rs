@@ -1,4 +1,4 @@
-//! Log compaction: keeps only the latest record of each key (`docs/format.md` 5.3).
+//! Log compaction: keeps only the latest record of each key (`docs/internals/format.md` 5.3).
 //!
 //! ```text
 //! plan ──▶ scan ──▶ keys ──▶ scan ──▶ filter ──▶ output ──▶ swap

@@ -71,7 +71,7 @@ pub struct Tuning {
     /// Maximum bytes preallocated at a time in a segment file.
     pub allocate_bytes: u64,
     /// Idle time, in milliseconds, after which an empty journal group records that all earlier
-    /// groups are durable (`docs/format.md` 3.4).
+    /// groups are durable (`docs/internals/format.md` 3.4).
     pub marker_ms: u64,
     /// Initial read-ahead for disk reads, in bytes. It grows while a reader reads sequentially.
     pub read_ahead_bytes: usize,

@@ -165,7 +165,7 @@ pub enum OpenError {
     /// Another process holds the directory's lock.
     #[error("{} is in use by another process", .0.display())]
     Locked(PathBuf),
-    /// The directory belongs to another cluster or broker (`docs/format.md` 7, R19).
+    /// The directory belongs to another cluster or broker (`docs/internals/format.md` 7, R19).
     #[error("{what} is {found}, expected {expected}: this is another broker's directory")]
     WrongOwner {
         /// The manifest field that differs.
@@ -175,25 +175,25 @@ pub enum OpenError {
         /// The value that this broker expects.
         expected: String,
     },
-    /// This shard's journal and the manifest are from different directories (`docs/format.md` 7,
+    /// This shard's journal and the manifest are from different directories (`docs/internals/format.md` 7,
     /// R19).
     #[error(
         "shard {0}'s journal does not belong to this manifest: files of two \
              directories are mixed"
     )]
     Mixed(u32),
-    /// The directory has an unsupported format version (`docs/format.md` 1).
+    /// The directory has an unsupported format version (`docs/internals/format.md` 1).
     #[error("format version {0} is not supported: this release reads version {FORMAT_VERSION}")]
     Version(u32),
-    /// The directory's format level is newer than this release supports (`docs/format.md` 1.2).
+    /// The directory's format level is newer than this release supports (`docs/internals/format.md` 1.2).
     #[error("the directory's {0}")]
     Formats(String),
-    /// The manifest is corrupt, or it is missing although the directory has data (`docs/format.md`
+    /// The manifest is corrupt, or it is missing although the directory has data (`docs/internals/format.md`
     /// 7, R19).
     #[error("the manifest is {0}: the directory cannot be opened safely")]
     Manifest(&'static str),
     /// No copy of the superblock or of the checkpoint is intact, or the ring cannot be read
-    /// (`docs/format.md` 7, R6).
+    /// (`docs/internals/format.md` 7, R6).
     #[error("{0}: the shard's journal cannot be recovered")]
     Journal(&'static str),
     /// A ring file that may have contained journal groups is missing or truncated.

@@ -1,4 +1,4 @@
-//! The journal format: groups of entries in a ring of files (`docs/format.md` 2 and 3). These
+//! The journal format: groups of entries in a ring of files (`docs/internals/format.md` 2 and 3). These
 //! modules do no I/O; `store` does the reading and writing.
 
 pub(crate) mod chain;

@@ -11,7 +11,7 @@
 //! * Data that fails its checksum is never returned.
 //! * Corruption is reported with its offsets and is never silently skipped.
 //!
-//! The on-disk format is specified in `docs/format.md`.
+//! The on-disk format is specified in `docs/internals/format.md`.
 
 mod bytes;
 mod checkpoint;

@@ -1,4 +1,4 @@
-//! A log directory's manifest (`docs/format.md` 1) and its lock.
+//! A log directory's manifest (`docs/internals/format.md` 1) and its lock.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -33,10 +33,10 @@ pub struct Manifest {
     pub directory: [u8; 16],
     /// Number of shard journals in the directory.
     pub shards: u32,
-    /// The current journal set. Each change of the shard count creates a new one (`docs/format.md`
+    /// The current journal set. Each change of the shard count creates a new one (`docs/internals/format.md`
     /// 1.1).
     pub journal_set: u32,
-    /// The cluster's format level, as last recorded in this directory (`docs/format.md` 1.2).
+    /// The cluster's format level, as last recorded in this directory (`docs/internals/format.md` 1.2).
     pub formats: i16,
     /// The epoch of the broker's last registration. 0 below format level 2.
     pub registration: i64,
@@ -165,7 +165,7 @@ impl DataDir {
     }
 
     /// Moves partition directories that are in no journal to `.stray`, and other unexpected entries
-    /// to `.lost` (`docs/format.md` 7, R14 and R15). Deletes nothing.
+    /// to `.lost` (`docs/internals/format.md` 7, R14 and R15). Deletes nothing.
     ///
     /// `known` must contain the partitions of all shards. Call this once, after all stores have
     /// opened.

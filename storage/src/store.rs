@@ -245,7 +245,7 @@ impl Store {
     }
 
     /// Removes a log but moves its directory to `.stray` for an operator to inspect
-    /// (`docs/format.md` 7, R15).
+    /// (`docs/internals/format.md` 7, R15).
     ///
     /// # Errors
     /// Fails if there is no such log, or the store is fenced.

@@ -1,4 +1,4 @@
-//! Corrupts the files of a stopped broker. `docs/format.md` describes these files.
+//! Corrupts the files of a stopped broker. `docs/internals/format.md` describes these files.
 
 use std::fs::{self, File};
 use std::io;

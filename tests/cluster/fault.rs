@@ -1,4 +1,4 @@
-//! The kinds of faults, with their numbers in the fault matrix of `docs/reliability.md`.
+//! The kinds of faults, with their numbers in the fault matrix of `docs/internals/reliability.md`.
 
 /// A fault to inject into cluster nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]

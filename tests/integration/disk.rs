@@ -321,7 +321,7 @@ fn groups_of(ring: &Path) -> Vec<(u64, u64)> {
     groups.collect()
 }
 
-/// Byte offsets of the fields in a journal group header (docs/format.md 3.2).
+/// Byte offsets of the fields in a journal group header (docs/internals/format.md 3.2).
 const FIELDS: [u64; 15] = [0, 4, 6, 8, 12, 16, 32, 40, 48, 52, 56, 64, 72, 80, 84];
 
 /// The coordinator's journal holds the metadata, so corruption may leave nothing to serve. The

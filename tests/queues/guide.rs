@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/queues.md` verbatim, except on free ports. Uses the Kafka tools that
+//! Runs the commands of `docs/user/queues.md` verbatim, except on free ports. Uses the Kafka tools that
 //! `ci/tools` installs.
 
 use std::fs;
@@ -30,7 +30,7 @@ const TOOLS: [(&str, &str); 6] = [
 
 /// Runs the commands in their own directory. Returns a description of the failure, if any.
 pub(crate) fn follow(dir: &Path, seeded: &mut SeededRng) -> io::Result<Option<String>> {
-    let page = fs::read_to_string(paths::root().join("docs/queues.md"))?;
+    let page = fs::read_to_string(paths::root().join("docs/user/queues.md"))?;
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let mut script = "set -euo pipefail\ntrap 'kill $(jobs -p); wait' EXIT\n".to_owned();
     script.extend(blocks);

@@ -110,7 +110,7 @@ fn run(options: &Options) -> io::Result<usize> {
     if options.only.is_empty() {
         let wrong = guide::follow(&dir, &mut ports)?;
         let outcome = wrong.as_deref().unwrap_or("the documented commands work");
-        print_line(&format!("{:16} {outcome}", "docs/queues.md"));
+        print_line(&format!("{:16} {outcome}", "docs/user/queues.md"));
         *(if wrong.is_some() { &mut failed } else { &mut passed }) += 1;
     }
     if failed == 0 {

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/security.md` verbatim, except on free ports.
+//! Runs the commands of `docs/user/security.md` verbatim, except on free ports.
 
 use std::fs;
 use std::io;
@@ -13,7 +13,7 @@ const LAST: &str = "bob may not write\nalice may not read\nhello\n";
 
 /// Runs the commands in their own directory. Returns a description of the failure, if any.
 pub(crate) fn follow(dir: &Path, seeded: &mut SeededRng) -> io::Result<Option<String>> {
-    let page = fs::read_to_string(paths::root().join("docs/security.md"))?;
+    let page = fs::read_to_string(paths::root().join("docs/user/security.md"))?;
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let mut script = "set -euo pipefail\ntrap 'kill $(jobs -p); wait' EXIT\n".to_owned();
     script.extend(blocks);

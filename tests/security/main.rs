@@ -113,7 +113,7 @@ fn run(options: &Options) -> io::Result<usize> {
         let wrong = guide::follow(&dir, &mut seeded)?;
         print_line(&format!(
             "{:16} {}",
-            "docs/security.md",
+            "docs/user/security.md",
             wrong.as_deref().unwrap_or("the documented commands work")
         ));
         failed += usize::from(wrong.is_some());

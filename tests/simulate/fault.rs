@@ -1,4 +1,4 @@
-//! The simulated faults, with their numbers in the fault matrix of `docs/reliability.md`.
+//! The simulated faults, with their numbers in the fault matrix of `docs/internals/reliability.md`.
 
 /// A kind of fault. The affected broker and coordinator are chosen at random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

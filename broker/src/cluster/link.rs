@@ -1,5 +1,5 @@
 //! The broker's link to the controller: it registers, sends heartbeats, fetches and applies
-//! metadata, and forwards commands. It runs on shard 0. See `docs/replication.md` for the overall
+//! metadata, and forwards commands. It runs on shard 0. See `docs/internals/replication.md` for the overall
 //! design.
 //!
 //! ```text

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use client::ClientError;
-use metadata::control::Refusal;
+use metadata::control::CommandError;
 use protocol::ErrorCode;
 use runtime::ShardId;
 
@@ -37,14 +37,14 @@ pub(crate) struct Voter {
 ///
 /// # Errors
 /// Fails if no controller responds.
-pub(crate) async fn describe(shard: &Rc<Shard>) -> Result<Quorum, Refusal> {
+pub(crate) async fn describe(shard: &Rc<Shard>) -> Result<Quorum, CommandError> {
     let call = shard.on(ShardId(0), |target_shard: Rc<Shard>| async move {
         match target_shard.link() {
             Some(link) => link.quorum().await.map_err(|error| error.to_string()),
             None => Err("the broker is starting".to_owned()),
         }
     });
-    let not_controller = |message| Refusal { code: ErrorCode::NotController, message };
+    let not_controller = |message| CommandError { code: ErrorCode::NotController, message };
     call.await.map_err(|gone| not_controller(gone.to_string()))?.map_err(not_controller)
 }
 
@@ -66,21 +66,21 @@ pub(crate) async fn change(
     shard: &Rc<Shard>,
     cluster_id: Option<&str>,
     change: Change,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     if cluster_id.is_some_and(|id| id != shard.node.cluster_id) {
-        return Err(Refusal {
+        return Err(CommandError {
             code: ErrorCode::InconsistentClusterId,
             message: format!("This is cluster {}.", shard.node.cluster_id),
         });
     }
-    let not_controller = |message| Refusal { code: ErrorCode::NotController, message };
+    let not_controller = |message| CommandError { code: ErrorCode::NotController, message };
     let call = shard.on(ShardId(0), move |target_shard: Rc<Shard>| async move {
         let link = target_shard
             .link()
             .ok_or_else(|| not_controller("the broker is starting".to_owned()))?;
         link.change_quorum(&change).await.map(drop).map_err(|error| match error {
             ClientError::Rejected { code, message } => {
-                Refusal { code, message: message.unwrap_or_default() }
+                CommandError { code, message: message.unwrap_or_default() }
             }
             error => not_controller(error.to_string()),
         })

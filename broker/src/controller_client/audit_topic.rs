@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use metadata::control::{
-    AlterConfigs, ConfigOperation, ConfigTarget, NewTopic, OperationKind, Refusal,
+    AlterConfigs, ConfigOperation, ConfigTarget, NewTopic, OperationKind, CommandError,
 };
 use metadata::topic_name::{self, AUDIT};
 use protocol::{ErrorCode, TopicId};
@@ -31,17 +31,17 @@ pub(crate) async fn create(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode> {
 }
 
 /// Rejects a client's attempt to create the audit topic or a topic whose name collides with it.
-pub(super) fn check_creation(request: NewTopic) -> Result<NewTopic, Refusal> {
+pub(super) fn check_creation(request: NewTopic) -> Result<NewTopic, CommandError> {
     if !topic_name::collide(&request.name, AUDIT) {
         return Ok(request);
     }
     let message = format!("'{AUDIT}' can only be created by brokers that have audit-topic = true.");
-    Err(Refusal { code: ErrorCode::InvalidTopicException, message })
+    Err(CommandError { code: ErrorCode::InvalidTopicException, message })
 }
 
 /// Restricts config changes on the audit topic, so that the audit record of a change is retained
 /// long enough to be read.
-pub(super) fn check_change(request: AlterConfigs) -> Result<AlterConfigs, Refusal> {
+pub(super) fn check_change(request: AlterConfigs) -> Result<AlterConfigs, CommandError> {
     let is_harmless = |operation: &ConfigOperation| match (operation.key.as_str(), operation.kind) {
         ("retention.ms", OperationKind::Set) => {
             let millis = operation.value.as_deref().and_then(|it| it.trim().parse::<i64>().ok());
@@ -57,5 +57,5 @@ pub(super) fn check_change(request: AlterConfigs) -> Result<AlterConfigs, Refusa
     let message = format!(
         "For '{AUDIT}', only retention.ms can be changed, incrementally and to a day or more."
     );
-    Err(Refusal { code: ErrorCode::PolicyViolation, message })
+    Err(CommandError { code: ErrorCode::PolicyViolation, message })
 }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use metadata::config::{ConfigKey, DescribedConfig, Effect, broker_key, group_key, topic_key};
 use metadata::control::{
-    AlterConfigs, Command, ConfigOperation, ConfigTarget, Mode, OperationKind, Refusal, Reply,
+    AlterConfigs, Command, ConfigOperation, ConfigTarget, Mode, OperationKind, CommandError, Reply,
 };
 use metadata::{Image, Resource, topic_name};
 use protocol::ErrorCode;
@@ -54,7 +54,7 @@ pub(crate) async fn alter(
     shard: &Rc<Shard>,
     requests: Vec<AlterConfigs>,
     mode: Mode,
-) -> Vec<Result<(), Refusal>> {
+) -> Vec<Result<(), CommandError>> {
     let requests = requests.into_iter().map(audit_topic::check_change);
     run_valid(requests, async |requests| alter_unchecked(shard, requests, mode).await).await
 }
@@ -63,7 +63,7 @@ async fn alter_unchecked(
     shard: &Rc<Shard>,
     requests: Vec<AlterConfigs>,
     mode: Mode,
-) -> Vec<Result<(), Refusal>> {
+) -> Vec<Result<(), CommandError>> {
     let count = requests.len();
     let set = |request: &AlterConfigs| -> Vec<_> {
         request
@@ -94,8 +94,8 @@ pub(crate) fn describe(
     shard: &Shard,
     image: &Image,
     target: &ConfigTarget,
-) -> Result<Vec<DescribedConfig>, Refusal> {
-    let reject = |code, message: String| Err(Refusal { code, message });
+) -> Result<Vec<DescribedConfig>, CommandError> {
+    let reject = |code, message: String| Err(CommandError { code, message });
     let layers = settings::layers(shard, image);
     match target {
         ConfigTarget::Topic(name) => {
@@ -133,7 +133,7 @@ pub(crate) fn describe(
     }
 }
 
-fn check_broker(shard: &Shard, name: &str) -> Result<(), Refusal> {
+fn check_broker(shard: &Shard, name: &str) -> Result<(), CommandError> {
     let here = shard.node.broker_id.get();
     let message = match name.parse::<i32>() {
         Ok(id) if id == here => return Ok(()),
@@ -142,5 +142,5 @@ fn check_broker(shard: &Shard, name: &str) -> Result<(), Refusal> {
         }
         Err(_) => format!("Broker id must be an integer, but it is: {name}"),
     };
-    Err(Refusal { code: ErrorCode::InvalidRequest, message })
+    Err(CommandError { code: ErrorCode::InvalidRequest, message })
 }

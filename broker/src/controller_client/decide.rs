@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use metadata::Image;
-use metadata::control::{Command, FEATURES, Refusal, Reply};
+use metadata::control::{Command, FEATURES, CommandError, Reply};
 use metadata::image::ApplyError;
 use metadata::record::{BrokerRecord, BrokerState, MemberKey};
 use protocol::ErrorCode;
@@ -29,7 +29,7 @@ pub(crate) enum ChangeError {
     Formats(String),
     /// The controller rejected the request.
     #[error(transparent)]
-    Rejected(Refusal),
+    Rejected(CommandError),
     /// No controller is available, or the outcome of the request is unknown.
     #[error("no response from the controller: {0}")]
     NoController(String),
@@ -44,7 +44,7 @@ pub(crate) enum ChangeError {
 /// # Errors
 /// Fails if nothing was changed or the outcome is unknown. The error applies to every item of the
 /// request.
-pub(crate) async fn decide(shard: &Rc<Shard>, command: Command) -> Result<Reply, Refusal> {
+pub(crate) async fn decide(shard: &Rc<Shard>, command: Command) -> Result<Reply, CommandError> {
     shard.decide(command).await.map_err(|error| to_api_error(&error))
 }
 
@@ -62,7 +62,7 @@ pub(crate) async fn image_with(shard: &Rc<Shard>, has: impl Fn(&Image) -> bool) 
 }
 
 /// Converts a failed change to an error for the client. Kafka's Java clients retry on these codes.
-fn to_api_error(error: &ChangeError) -> Refusal {
+fn to_api_error(error: &ChangeError) -> CommandError {
     let code = match error {
         ChangeError::Rejected(api_error) => return api_error.clone(),
         ChangeError::Gone(_) | ChangeError::NoController(_) | ChangeError::Stopping => {
@@ -72,13 +72,13 @@ fn to_api_error(error: &ChangeError) -> Refusal {
             ErrorCode::KafkaStorageError
         }
     };
-    Refusal { code, message: error.to_string() }
+    CommandError { code, message: error.to_string() }
 }
 
 /// The error returned when the controller's reply does not match the command, which indicates a
 /// bug.
-pub(crate) fn unexpected() -> Refusal {
-    Refusal {
+pub(crate) fn unexpected() -> CommandError {
+    CommandError {
         code: ErrorCode::UnknownServerError,
         message: "unexpected response from the controller".to_owned(),
     }
@@ -102,11 +102,11 @@ pub(crate) fn record_of(node: &NodeInfo, directory: [u8; 16]) -> BrokerRecord {
 ///
 /// # Errors
 /// Fails if the system provides no random bytes or the controller cannot store the key.
-pub(crate) async fn ensure_node_key(shard: &Rc<Shard>) -> Result<(), Refusal> {
+pub(crate) async fn ensure_node_key(shard: &Rc<Shard>) -> Result<(), CommandError> {
     if shard.config.authorization.is_none() || shard.view.image().member_key().is_some() {
         return Ok(());
     }
-    let key = shard.world.secret().map_err(|error| Refusal {
+    let key = shard.world.secret().map_err(|error| CommandError {
         code: ErrorCode::UnknownServerError,
         message: format!("failed to generate a secret: {error}"),
     })?;
@@ -118,7 +118,7 @@ pub(crate) async fn ensure_node_key(shard: &Rc<Shard>) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// Fails if the controller cannot store a feature level.
-pub(crate) async fn finalize_features(shard: &Rc<Shard>) -> Result<(), Refusal> {
+pub(crate) async fn finalize_features(shard: &Rc<Shard>) -> Result<(), CommandError> {
     let image = shard.view.image();
     let undecided = |name: &str| name != FORMATS && image.feature(name).is_none();
     for (name, levels) in FEATURES.iter().filter(|(name, _)| undecided(name)) {
@@ -130,16 +130,16 @@ pub(crate) async fn finalize_features(shard: &Rc<Shard>) -> Result<(), Refusal> 
 /// Passes the items that are `Ok` to `run` as one batch. Returns one result per item, in the
 /// original order.
 pub(crate) async fn run_valid<Q, T>(
-    items: impl Iterator<Item = Result<Q, Refusal>>,
-    run: impl AsyncFnOnce(Vec<Q>) -> Vec<Result<T, Refusal>>,
-) -> Vec<Result<T, Refusal>> {
+    items: impl Iterator<Item = Result<Q, CommandError>>,
+    run: impl AsyncFnOnce(Vec<Q>) -> Vec<Result<T, CommandError>>,
+) -> Vec<Result<T, CommandError>> {
     let mut valid = Vec::new();
-    let checks: Vec<Result<(), Refusal>> =
+    let checks: Vec<Result<(), CommandError>> =
         items.map(|item| item.map(|item| valid.push(item))).collect();
     let results = if valid.is_empty() { Vec::new() } else { run(valid).await };
     let mut results = results.into_iter();
     let missing = || Err(unexpected());
     let one =
-        |check: Result<(), Refusal>| check.and_then(|()| results.next().unwrap_or_else(missing));
+        |check: Result<(), CommandError>| check.and_then(|()| results.next().unwrap_or_else(missing));
     checks.into_iter().map(one).collect()
 }

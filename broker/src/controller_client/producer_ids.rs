@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use metadata::control::{Command, Refusal, Reply};
+use metadata::control::{Command, CommandError, Reply};
 use protocol::ProducerId;
 use runtime::Nanos;
 use runtime::sync::Semaphore;
@@ -44,7 +44,7 @@ impl ProducerIds {
     /// # Errors
     /// Fails if the per-minute quota is exceeded, or if the controller is unreachable or has no ids
     /// left.
-    pub(crate) async fn next(&self, shard: &Rc<Shard>) -> Result<ProducerId, Refusal> {
+    pub(crate) async fn next(&self, shard: &Rc<Shard>) -> Result<ProducerId, CommandError> {
         if let Err(wait) = self.quota.take(shard.world.now(), 1) {
             limits::reached(shard, Limit::ProducerIdRate);
             return Err(quota::throttled_error(wait));

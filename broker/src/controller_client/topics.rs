@@ -7,7 +7,7 @@ use std::rc::Rc;
 use metadata::Image;
 use metadata::config::topic_key;
 use metadata::control::{
-    AddPartitions, Command, CreatedTopic, DeleteTopic, Mode, NewTopic, Refusal, Reply,
+    AddPartitions, Command, CreatedTopic, DeleteTopic, Mode, NewTopic, CommandError, Reply,
 };
 use metadata::topic_name;
 use protocol::{ErrorCode, TopicId};
@@ -23,7 +23,7 @@ pub(crate) async fn create(
     shard: &Rc<Shard>,
     requests: Vec<NewTopic>,
     mode: Mode,
-) -> Vec<Result<CreatedTopic, Refusal>> {
+) -> Vec<Result<CreatedTopic, CommandError>> {
     let requests = requests.into_iter().map(audit_topic::check_creation);
     run_valid(requests, async |requests| create_unchecked(shard, requests, mode).await).await
 }
@@ -32,7 +32,7 @@ async fn create_unchecked(
     shard: &Rc<Shard>,
     requests: Vec<NewTopic>,
     mode: Mode,
-) -> Vec<Result<CreatedTopic, Refusal>> {
+) -> Vec<Result<CreatedTopic, CommandError>> {
     let count = requests.len();
     match decide(shard, Command::CreateTopics(requests, mode)).await {
         Ok(Reply::CreateTopics(results)) => {
@@ -51,7 +51,7 @@ async fn create_unchecked(
 pub(crate) async fn delete(
     shard: &Rc<Shard>,
     requests: Vec<DeleteTopic>,
-) -> Vec<Result<(TopicId, String), Refusal>> {
+) -> Vec<Result<(TopicId, String), CommandError>> {
     let count = requests.len();
     match decide(shard, Command::DeleteTopics(requests)).await {
         Ok(Reply::DeleteTopics(results)) => results,
@@ -66,7 +66,7 @@ pub(crate) async fn add_partitions(
     shard: &Rc<Shard>,
     requests: Vec<AddPartitions>,
     mode: Mode,
-) -> Vec<Result<(), Refusal>> {
+) -> Vec<Result<(), CommandError>> {
     let count = requests.len();
     match decide(shard, Command::AddPartitions(requests, mode)).await {
         Ok(Reply::AddPartitions(results)) => results,

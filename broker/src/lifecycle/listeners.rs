@@ -37,7 +37,7 @@ pub(super) async fn prepare(
         if !at.ip().is_loopback() {
             tracing::warn!(
                 "{what} {at}: any client that reaches this address can read, write and delete everything; \
-                 docs/security.md explains how to secure it"
+                 docs/user/security.md explains how to secure it"
             );
         }
     }

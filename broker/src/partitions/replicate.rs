@@ -1,5 +1,5 @@
 //! Log replication between brokers: replica positions, the high watermark and follower fetching
-//! (`docs/replication.md` 4).
+//! (`docs/internals/replication.md` 4).
 //!
 //! ```text
 //!   the leader's broker                                     a follower's broker

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use metadata::acl::{Acls, CLUSTER, Operation, ResourceType};
-use metadata::control::Refusal;
+use metadata::control::CommandError;
 use metadata::{Image, Topic};
 use protocol::{ErrorCode, TopicId};
 use runtime::Map;
@@ -168,7 +168,7 @@ impl Authorizer {
         operation: Operation,
         resource: ResourceType,
         name: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         if self.authorize(operation, resource, name) { Ok(()) } else { Err(denied_error(resource)) }
     }
 
@@ -266,14 +266,14 @@ pub(crate) const fn denied_message(resource: ResourceType) -> &'static str {
 }
 
 /// The API error for a denied operation on this resource type.
-pub(crate) fn denied_error(resource: ResourceType) -> Refusal {
-    Refusal { code: denied_code(resource), message: denied_message(resource).to_owned() }
+pub(crate) fn denied_error(resource: ResourceType) -> CommandError {
+    CommandError { code: denied_code(resource), message: denied_message(resource).to_owned() }
 }
 
 /// The error for ACL requests when authorization is disabled.
-pub(crate) fn disabled() -> Refusal {
+pub(crate) fn disabled() -> CommandError {
     let message = "No Authorizer is configured.".to_owned();
-    Refusal { code: ErrorCode::SecurityDisabled, message }
+    CommandError { code: ErrorCode::SecurityDisabled, message }
 }
 
 /// Authorizes describing or altering a resource's configs. Broker and client metrics configs
@@ -283,7 +283,7 @@ pub(crate) fn authorize_configs(
     operation: Operation,
     kind: i8,
     name: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     match kind {
         resource::TOPIC => authorizer.check(operation, ResourceType::Topic, name),
         resource::GROUP => authorizer.check(operation, ResourceType::Group, name),

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use metadata::control::Refusal;
+use metadata::control::CommandError;
 use metadata::quota::{EntityName, QuotaEntity, QuotaKey, Quotas};
 use runtime::Nanos;
 
@@ -177,7 +177,7 @@ impl ClientQuotas {
     ///
     /// # Errors
     /// Returns the throttling error if the quota is exhausted.
-    pub(crate) fn check_mutation_quota(&self, now: Nanos) -> Result<(), Refusal> {
+    pub(crate) fn check_mutation_quota(&self, now: Nanos) -> Result<(), CommandError> {
         let result =
             self.mutation_budget.as_ref().map_or(Ok(()), |budget| budget.try_charge(now, 0.0));
         result.map_err(throttled_error)

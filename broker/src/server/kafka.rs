@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ::metadata::control::Refusal;
+use ::metadata::control::CommandError;
 use bytes::Bytes;
 use protocol::ErrorCode;
 use protocol::frame::PREFIX_BYTES;
@@ -165,7 +165,7 @@ impl Request {
     }
 
     /// Checks the client's controller mutation quota.
-    fn check_mutation_quota(&self) -> Result<(), Refusal> {
+    fn check_mutation_quota(&self) -> Result<(), CommandError> {
         let client_quotas = self.client_quotas.as_ref();
         client_quotas.map_or(Ok(()), |client_quotas| {
             client_quotas.check_mutation_quota(self.shard.world.now())
@@ -183,9 +183,9 @@ impl Request {
     fn audit<'a, T: 'a>(
         &self,
         names: impl Iterator<Item = &'a str>,
-        results: impl IntoIterator<Item = &'a Result<T, Refusal>>,
+        results: impl IntoIterator<Item = &'a Result<T, CommandError>>,
     ) {
-        let code = |result: &Result<T, Refusal>| {
+        let code = |result: &Result<T, CommandError>| {
             result.as_ref().err().map_or(ErrorCode::None, |api_error| api_error.code)
         };
         self.audit_codes(names.zip(results).map(|(name, result)| (name, code(result))));

@@ -2,7 +2,7 @@
 //!
 //! As with the Kafka protocol, a frame is handled completely before the next one on its connection
 //! starts, except for produce, whose response is sent once it is durable. Responses are sent in
-//! request order. `docs/native-protocol.md` lists which errors close the connection and which get a
+//! request order. `docs/internals/native-protocol.md` lists which errors close the connection and which get a
 //! response.
 
 use std::rc::Rc;
@@ -66,13 +66,13 @@ enum NativeError {
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
-    Rejected(#[from] control::Refusal),
+    Rejected(#[from] control::CommandError),
 }
 
 impl NativeError {
     /// Creates an error that rejects the whole request.
     fn rejected(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self::Rejected(control::Refusal { code, message: message.into() })
+        Self::Rejected(control::CommandError { code, message: message.into() })
     }
 }
 

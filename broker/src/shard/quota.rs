@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use metadata::control::{Command, Mode, Refusal, Reply};
+use metadata::control::{Command, Mode, CommandError, Reply};
 use metadata::{Image, topic_name};
 use protocol::{ErrorCode, TopicId};
 use runtime::Nanos;
@@ -84,8 +84,8 @@ pub(crate) fn check_changes(quota: &Quota, now: Nanos, command: &Command) -> Res
 }
 
 /// The error for a request that exceeds a quota.
-pub(crate) fn throttled_error(wait: Duration) -> Refusal {
-    Refusal {
+pub(crate) fn throttled_error(wait: Duration) -> CommandError {
+    CommandError {
         code: ErrorCode::ThrottlingQuotaExceeded,
         message: format!("The quota is used up; try again in {} ms.", wait.as_millis()),
     }
@@ -121,7 +121,7 @@ pub(crate) fn changed_partitions(command: &Command, reply: &Reply, before: &Imag
 /// Builds a reply that rejects every item of `command` as throttled. Returns `None` if the quota
 /// does not apply to the command.
 fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
-    fn all<T>(count: usize, wait: Duration) -> Vec<Result<T, Refusal>> {
+    fn all<T>(count: usize, wait: Duration) -> Vec<Result<T, CommandError>> {
         std::iter::repeat_with(|| Err(throttled_error(wait))).take(count).collect()
     }
     match command {

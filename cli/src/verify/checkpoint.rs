@@ -1,4 +1,4 @@
-//! Parses checkpoints, which record every partition's state as of a journal group (`docs/format.md`
+//! Parses checkpoints, which record every partition's state as of a journal group (`docs/internals/format.md`
 //! 4).
 
 use std::path::{Path, PathBuf};
@@ -53,7 +53,7 @@ pub(super) struct Segment {
     pub(super) is_sealed: bool,
 }
 
-/// An index entry, which marks the start of a region of a segment (`docs/format.md` 5.2).
+/// An index entry, which marks the start of a region of a segment (`docs/internals/format.md` 5.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct IndexEntry {
     pub(super) relative_offset: u32,

@@ -1,4 +1,4 @@
-//! Parses the entries of a journal group (`docs/format.md` 3.3).
+//! Parses the entries of a journal group (`docs/internals/format.md` 3.3).
 
 use super::bytes::FieldReader;
 use super::checkpoint::{Partition, Segment, partition, segment};
@@ -6,7 +6,7 @@ use super::checkpoint::{Partition, Segment, partition, segment};
 /// Size of a record batch header. An extent entry contains copies of its batches' headers.
 pub(super) const BATCH_HEADER_BYTES: usize = 61;
 
-/// A journal entry, as named and defined in `docs/format.md` 3.3.
+/// A journal entry, as named and defined in `docs/internals/format.md` 3.3.
 #[derive(Debug)]
 pub(super) enum Entry<'a> {
     Bytes(Run, &'a [u8]),

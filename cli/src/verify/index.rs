@@ -1,4 +1,4 @@
-//! Checks index files against the batches in their segments (`docs/format.md` 5.2).
+//! Checks index files against the batches in their segments (`docs/internals/format.md` 5.2).
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Checks the manifest, which identifies a data directory and its format version (`docs/format.md`
+//! Checks the manifest, which identifies a data directory and its format version (`docs/internals/format.md`
 //! 1).
 
 use std::path::{Path, PathBuf};

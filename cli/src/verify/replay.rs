@@ -1,4 +1,4 @@
-//! Replays journal entries on top of the checkpoint (`docs/format.md` 4.3).
+//! Replays journal entries on top of the checkpoint (`docs/internals/format.md` 4.3).
 
 use std::collections::BTreeMap;
 use std::ops::Range;

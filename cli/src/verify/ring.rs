@@ -1,5 +1,5 @@
 //! Scans the journal's ring files block by block and follows the chain of journal groups
-//! (`docs/format.md` 3).
+//! (`docs/internals/format.md` 3).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

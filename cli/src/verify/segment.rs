@@ -1,4 +1,4 @@
-//! Checks the checksum, offsets and leader epoch of every batch in a segment (`docs/format.md`
+//! Checks the checksum, offsets and leader epoch of every batch in a segment (`docs/internals/format.md`
 //! 5.1).
 
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Checks the four copies of the superblock, where recovery starts (`docs/format.md` 2).
+//! Checks the four copies of the superblock, where recovery starts (`docs/internals/format.md` 2).
 
 use std::path::Path;
 

@@ -4,7 +4,7 @@ use metadata::acl::{ANY, Acl, AclFilter, AddressRange, CLUSTER, ResourceType};
 use metadata::record::Record;
 use protocol::ErrorCode;
 
-use super::{Draft, Refusal};
+use super::{Draft, CommandError};
 
 /// The maximum number of ACLs that one request may create or delete, as in Kafka.
 pub const ACLS_PER_REQUEST: usize = 10_000;
@@ -17,21 +17,21 @@ const TEXT_BYTES_MAX: usize = 4_096;
 const REMOVED_BYTES_MAX: usize = 2 << 20;
 
 impl Draft<'_> {
-    pub(super) fn create_acls(&mut self, acls: &[Acl]) -> Vec<Result<(), Refusal>> {
+    pub(super) fn create_acls(&mut self, acls: &[Acl]) -> Vec<Result<(), CommandError>> {
         if acls.len() > ACLS_PER_REQUEST {
             return vec![Err(too_many()); acls.len()];
         }
         acls.iter().map(|acl| self.create_acl(acl)).collect()
     }
 
-    fn create_acl(&mut self, acl: &Acl) -> Result<(), Refusal> {
+    fn create_acl(&mut self, acl: &Acl) -> Result<(), CommandError> {
         check(acl)?;
         if self.image.acls().contains(acl) {
             return Ok(());
         }
         if self.image.acls().len() >= ACLS_MAX {
             let message = format!("A cluster has at most {ACLS_MAX} ACLs.");
-            return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+            return Err(CommandError::new(ErrorCode::PolicyViolation, message));
         }
         self.add_record(Record::AclAdded(acl.clone()));
         Ok(())
@@ -39,7 +39,7 @@ impl Draft<'_> {
 
     /// Returns the ACLs that each filter deleted. An ACL that matches several filters is reported
     /// for the first.
-    pub(super) fn delete_acls(&mut self, filters: &[AclFilter]) -> Vec<Result<Vec<Acl>, Refusal>> {
+    pub(super) fn delete_acls(&mut self, filters: &[AclFilter]) -> Vec<Result<Vec<Acl>, CommandError>> {
         let (mut count, mut bytes) = (0, 0);
         let one = |filter: &AclFilter| {
             let found: Vec<Acl> = self.image.acls().matching(filter).collect();
@@ -59,13 +59,13 @@ fn bytes_of(acl: &Acl) -> usize {
     32 + acl.name.len() + acl.entry.principal.len() + acl.entry.host.len()
 }
 
-fn too_many() -> Refusal {
+fn too_many() -> CommandError {
     let message = "Unable to perform excessively large batch operation.";
-    Refusal::new(ErrorCode::PolicyViolation, message)
+    CommandError::new(ErrorCode::PolicyViolation, message)
 }
 
-fn check(acl: &Acl) -> Result<(), Refusal> {
-    let reject = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+fn check(acl: &Acl) -> Result<(), CommandError> {
+    let reject = |message: &str| Err(CommandError::new(ErrorCode::InvalidRequest, message));
     let principal = &acl.entry.principal;
     if acl.resource == ResourceType::Cluster && acl.name != CLUSTER {
         return reject("The only valid name for the CLUSTER resource is kafka-cluster");

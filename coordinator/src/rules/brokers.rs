@@ -9,10 +9,10 @@ use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, TopicPartition, formats};
 
 use super::leader_and_isr::MIN_IN_SYNC;
-use super::{Draft, Refusal};
+use super::{Draft, CommandError};
 
 impl Draft<'_> {
-    pub(super) fn register(&mut self, request: Registration) -> Result<i64, Refusal> {
+    pub(super) fn register(&mut self, request: Registration) -> Result<i64, CommandError> {
         let Registration { broker: mut record, lost } = request;
         let broker = record.broker;
         self.check_directory(&record)?;
@@ -53,8 +53,8 @@ impl Draft<'_> {
 
     /// Rejects a second broker with the same id while the registered one is alive, because the two
     /// would evict each other's replicas. Also rejects a directory id that another broker uses.
-    fn check_directory(&self, record: &BrokerRecord) -> Result<(), Refusal> {
-        let reject = |message| Err(Refusal::new(ErrorCode::DuplicateBrokerRegistration, message));
+    fn check_directory(&self, record: &BrokerRecord) -> Result<(), CommandError> {
+        let reject = |message| Err(CommandError::new(ErrorCode::DuplicateBrokerRegistration, message));
         let known = self.image.broker(record.broker);
         if known
             .is_some_and(|it| it.state != BrokerState::Fenced && it.directory != record.directory)
@@ -146,22 +146,22 @@ impl Draft<'_> {
         }
     }
 
-    pub(super) fn remove_broker(&mut self, broker: BrokerId) -> Result<(), Refusal> {
+    pub(super) fn remove_broker(&mut self, broker: BrokerId) -> Result<(), CommandError> {
         let Some(known) = self.image.broker(broker) else {
-            return Err(Refusal::new(
+            return Err(CommandError::new(
                 ErrorCode::BrokerIdNotRegistered,
                 format!("Broker ID {broker} is not currently registered"),
             ));
         };
         if known.state != BrokerState::Fenced {
-            return Err(Refusal::new(
+            return Err(CommandError::new(
                 ErrorCode::InvalidRequest,
                 format!("Broker {broker} is alive: stop it first."),
             ));
         }
         let last = self.policies_where(|partition| partition.in_sync.contains(&broker));
         if let Some(first) = last.first() {
-            return Err(Refusal::new(
+            return Err(CommandError::new(
                 ErrorCode::InvalidRequest,
                 format!(
                     "Broker {broker} is the last that has every committed record of {} partition(s), such as {}. \

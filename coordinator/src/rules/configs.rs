@@ -12,14 +12,14 @@ use metadata::topic_name;
 use protocol::{BrokerId, ErrorCode};
 
 use super::leader_and_isr::{MIN_IN_SYNC, UNCLEAN};
-use super::{Draft, Mode, Refusal, count_occurrences};
+use super::{Draft, Mode, CommandError, count_occurrences};
 
-fn invalid_request(message: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::InvalidRequest, message)
+fn invalid_request(message: impl Into<String>) -> CommandError {
+    CommandError::new(ErrorCode::InvalidRequest, message)
 }
 
-fn invalid_config(message: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::InvalidConfig, message)
+fn invalid_config(message: impl Into<String>) -> CommandError {
+    CommandError::new(ErrorCode::InvalidConfig, message)
 }
 
 impl Draft<'_> {
@@ -27,7 +27,7 @@ impl Draft<'_> {
         &mut self,
         resources: &[AlterConfigs],
         mode: Mode,
-    ) -> Vec<Result<(), Refusal>> {
+    ) -> Vec<Result<(), CommandError>> {
         let named = count_occurrences(resources.iter().map(|alter| &alter.target));
         let mut results = Vec::with_capacity(resources.len());
         for alter in resources {
@@ -43,7 +43,7 @@ impl Draft<'_> {
         results
     }
 
-    fn alter(&mut self, alter: &AlterConfigs) -> Result<(), Refusal> {
+    fn alter(&mut self, alter: &AlterConfigs) -> Result<(), CommandError> {
         let resource = self.find_resource(&alter.target)?;
         check_operations(&alter.operations)?;
         let before = self.image.configs(&resource).cloned().unwrap_or_default();
@@ -90,7 +90,7 @@ impl Draft<'_> {
         resource: &Resource,
         before: &ConfigMap,
         after: &ConfigMap,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         match resource {
             Resource::Broker(_) if after.contains_key(MIN_IN_SYNC) => Err(invalid_config(format!(
                 "Broker-level {MIN_IN_SYNC} cannot be altered while ELR is enabled."
@@ -110,17 +110,17 @@ impl Draft<'_> {
         }
     }
 
-    fn find_resource(&self, target: &ConfigTarget) -> Result<Resource, Refusal> {
+    fn find_resource(&self, target: &ConfigTarget) -> Result<Resource, CommandError> {
         match target {
             ConfigTarget::Topic(name) if name.is_empty() => {
                 Err(invalid_request("Default topic resources are not allowed."))
             }
             ConfigTarget::Topic(name) => {
                 topic_name::check(name).map_err(|why| {
-                    Refusal::new(ErrorCode::InvalidTopicException, why.to_string())
+                    CommandError::new(ErrorCode::InvalidTopicException, why.to_string())
                 })?;
                 let topic = self.image.topic_id(name).ok_or_else(|| {
-                    Refusal::new(
+                    CommandError::new(
                         ErrorCode::UnknownTopicOrPartition,
                         format!("The topic '{name}' does not exist."),
                     )
@@ -133,7 +133,7 @@ impl Draft<'_> {
                     invalid_request(format!("Node id must be an integer, but it is: {name}"))
                 })?;
                 if self.image.broker(id).is_none() {
-                    return Err(Refusal::new(
+                    return Err(CommandError::new(
                         ErrorCode::BrokerIdNotRegistered,
                         format!("No broker with id {id} found."),
                     ));
@@ -155,7 +155,7 @@ impl Draft<'_> {
         resource: &Resource,
         before: &ConfigMap,
         after: &ConfigMap,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         if let Resource::Topic(_) = resource {
             // An unknown config that an older release accepted must not block other changes.
             let is_old = |name: &String| topic_key(name).is_none() && before.contains_key(name);
@@ -218,7 +218,7 @@ fn key_of(resource: &Resource, name: &str) -> Option<&'static ConfigKey> {
 }
 
 /// Rejects duplicate keys and null values.
-fn check_operations(operations: &[ConfigOperation]) -> Result<(), Refusal> {
+fn check_operations(operations: &[ConfigOperation]) -> Result<(), CommandError> {
     let named = count_occurrences(operations.iter().map(|operation| operation.key.as_str()));
     if named.values().any(|&times| times > 1) {
         return Err(invalid_request("Error due to duplicate config keys"));
@@ -238,7 +238,7 @@ fn change(
     configs: &mut ConfigMap,
     operation: &ConfigOperation,
     resource: &Resource,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     let key = &operation.key;
     let value = operation.value.as_deref().unwrap_or_default();
     match operation.kind {

@@ -5,14 +5,14 @@ use metadata::image::Partition;
 use protocol::{ErrorCode, TopicPartition};
 
 use super::leader_and_isr::PartitionPolicy;
-use super::{Draft, Refusal};
+use super::{Draft, CommandError};
 
 impl Draft<'_> {
     pub(super) fn elect(
         &mut self,
         partitions: Option<Vec<TopicPartition>>,
         kind: Election,
-    ) -> Vec<(TopicPartition, Result<(), Refusal>)> {
+    ) -> Vec<(TopicPartition, Result<(), CommandError>)> {
         let Some(partitions) = partitions else {
             let needed = |partition: &Partition| match kind {
                 Election::Preferred => partition.leader != partition.replicas.first().copied(),
@@ -28,7 +28,7 @@ impl Draft<'_> {
             let topic = self.image.topic(id.topic);
             let Some(topic) = topic.filter(|topic| topic.partition(id.index).is_some()) else {
                 let message = "This server does not host this topic-partition.";
-                return (id, Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message)));
+                return (id, Err(CommandError::new(ErrorCode::UnknownTopicOrPartition, message)));
             };
             let policy = self.policy_for(id, topic);
             (id, self.elect_one(policy, kind))
@@ -36,8 +36,8 @@ impl Draft<'_> {
         partitions.into_iter().map(elect).collect()
     }
 
-    fn elect_one(&mut self, policy: PartitionPolicy, kind: Election) -> Result<(), Refusal> {
-        let reject = |code, message: &str| Err(Refusal::new(code, message));
+    fn elect_one(&mut self, policy: PartitionPolicy, kind: Election) -> Result<(), CommandError> {
+        let reject = |code, message: &str| Err(CommandError::new(code, message));
         let partition = self.image.partition(policy.id.topic, policy.id.index);
         let partition = partition.expect("the caller found it");
         match kind {

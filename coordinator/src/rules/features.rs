@@ -6,7 +6,7 @@ use metadata::control::{FEATURES, FeatureUpdate, UpgradeType};
 use protocol::ErrorCode;
 use protocol::formats::FORMATS;
 
-use super::{Draft, Mode, Refusal};
+use super::{Draft, Mode, CommandError};
 
 impl Draft<'_> {
     /// Applies all updates or none. If a feature is listed twice, the last entry wins.
@@ -14,7 +14,7 @@ impl Draft<'_> {
         &mut self,
         updates: &[FeatureUpdate],
         mode: Mode,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         let by_name: BTreeMap<&str, &FeatureUpdate> =
             updates.iter().map(|update| (update.name.as_str(), update)).collect();
         for (name, update) in &by_name {
@@ -24,7 +24,7 @@ impl Draft<'_> {
                      Invalid update version {} for feature {name}. {reason}",
                     update.level
                 );
-                Refusal::new(ErrorCode::InvalidUpdateVersion, message)
+                CommandError::new(ErrorCode::InvalidUpdateVersion, message)
             })?;
         }
         if mode == Mode::Apply {

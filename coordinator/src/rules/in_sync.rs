@@ -10,16 +10,16 @@ use metadata::record::BrokerState;
 use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode};
 
-use super::{Draft, Refusal};
+use super::{Draft, CommandError};
 
 impl Draft<'_> {
     pub(super) fn alter_in_sync(
         &mut self,
         request: &AlterInSync,
-    ) -> Vec<Result<InSyncState, Refusal>> {
+    ) -> Vec<Result<InSyncState, CommandError>> {
         let current = self.image.broker(request.broker).map(|broker| broker.epoch);
         if current != Some(request.broker_epoch) {
-            let rejection = Refusal::new(
+            let rejection = CommandError::new(
                 ErrorCode::StaleBrokerEpoch,
                 format!("Broker {} is registered with another epoch.", request.broker),
             );
@@ -32,13 +32,13 @@ impl Draft<'_> {
         &mut self,
         leader: BrokerId,
         change: &InSyncChange,
-    ) -> Result<InSyncState, Refusal> {
+    ) -> Result<InSyncState, CommandError> {
         let id = change.partition;
         let topic = self.image.topic(id.topic);
         let found = topic.and_then(|topic| Some((topic, topic.partition(id.index)?)));
         let Some((topic, partition)) = found else {
             let message = "This server does not host this topic-partition.";
-            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+            return Err(CommandError::new(ErrorCode::UnknownTopicOrPartition, message));
         };
         check_epochs(partition, leader, change)?;
         self.check_members(partition, leader, change)?;
@@ -62,7 +62,7 @@ impl Draft<'_> {
         partition: &Partition,
         leader: BrokerId,
         change: &InSyncChange,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         let members = &change.in_sync;
         let twice = members
             .iter()
@@ -70,7 +70,7 @@ impl Draft<'_> {
             .any(|(place, (member, _))| members[..place].iter().any(|(other, _)| other == member));
         let known = members.iter().all(|(member, _)| partition.replicas.contains(member));
         if twice || !known || !members.iter().any(|(member, _)| *member == leader) {
-            return Err(Refusal::new(
+            return Err(CommandError::new(
                 ErrorCode::InvalidRequest,
                 "The ISR must include the leader and contain only distinct replicas of the partition.",
             ));
@@ -84,7 +84,7 @@ impl Draft<'_> {
             let serves = state == BrokerState::Serving
                 || (state == BrokerState::Leaving && *member == leader);
             if !current || !serves {
-                return Err(Refusal::new(
+                return Err(CommandError::new(
                     ErrorCode::IneligibleReplica,
                     format!("Broker {member} is not active with broker epoch {epoch}."),
                 ));
@@ -99,8 +99,8 @@ fn check_epochs(
     partition: &Partition,
     leader: BrokerId,
     change: &InSyncChange,
-) -> Result<(), Refusal> {
-    let reject = |code, message: &str| Err(Refusal::new(code, message));
+) -> Result<(), CommandError> {
+    let reject = |code, message: &str| Err(CommandError::new(code, message));
     if change.leader_epoch > partition.leader_epoch
         || change.partition_epoch > partition.partition_epoch
     {

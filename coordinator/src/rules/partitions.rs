@@ -4,20 +4,20 @@ use metadata::control::AddPartitions;
 use metadata::topic_name;
 use protocol::{BrokerId, ErrorCode, TopicId};
 
-use super::{Draft, Mode, Refusal, count_occurrences};
+use super::{Draft, Mode, CommandError, count_occurrences};
 
 impl Draft<'_> {
     pub(super) fn add_partitions(
         &mut self,
         topics: Vec<AddPartitions>,
         mode: Mode,
-    ) -> Vec<Result<(), Refusal>> {
+    ) -> Vec<Result<(), CommandError>> {
         let named = count_occurrences(topics.iter().map(|topic| topic.topic.clone()));
         let mut added = 0;
         let mut results = Vec::with_capacity(topics.len());
         for topic in topics {
             results.push(if named.get(&topic.topic).is_some_and(|&times| times > 1) {
-                Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
+                Err(CommandError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
             } else {
                 self.plan_growth(&topic, added).map(|(id, current_count, assignments)| {
                     added += assignments.len();
@@ -37,8 +37,8 @@ impl Draft<'_> {
         &mut self,
         request: &AddPartitions,
         in_request: usize,
-    ) -> Result<(TopicId, usize, Vec<Vec<BrokerId>>), Refusal> {
-        let reject = |code, message: String| Err(Refusal::new(code, message));
+    ) -> Result<(TopicId, usize, Vec<Vec<BrokerId>>), CommandError> {
+        let reject = |code, message: String| Err(CommandError::new(code, message));
         let Some(topic) = self.image.topic_by_name(&request.topic) else {
             return reject(
                 ErrorCode::UnknownTopicOrPartition,

@@ -6,7 +6,7 @@ use metadata::image::Broker;
 use metadata::record::{BrokerState, PartitionRecord, Record, Resource};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
 
-use super::{Draft, Refusal};
+use super::{Draft, CommandError};
 
 impl Draft<'_> {
     /// Assigns `count` new partitions with `factor` replicas each. Leaders and replicas are
@@ -19,7 +19,7 @@ impl Draft<'_> {
         &mut self,
         count: usize,
         factor: usize,
-    ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+    ) -> Result<Vec<Vec<BrokerId>>, CommandError> {
         let brokers = self.ring();
         if factor > brokers.len() {
             return Err(self.too_few_brokers(factor, brokers.len()));
@@ -59,14 +59,14 @@ impl Draft<'_> {
         own.and_then(|own| own.get("cordoned.log.dirs")).is_some_and(|dirs| !dirs.is_empty())
     }
 
-    fn too_few_brokers(&self, factor: usize, serving: usize) -> Refusal {
+    fn too_few_brokers(&self, factor: usize, serving: usize) -> CommandError {
         let registered = self.image.brokers().count();
         let available = if serving == registered {
             format!("{serving} broker(s) are registered")
         } else {
             format!("{serving} of {registered} registered broker(s) are active and accept replicas")
         };
-        Refusal::new(
+        CommandError::new(
             ErrorCode::InvalidReplicationFactor,
             format!(
                 "Unable to replicate the partition {factor} time(s): The target replication factor of {factor} \
@@ -81,9 +81,9 @@ impl Draft<'_> {
         &self,
         brokers: &[i32],
         factor: Option<usize>,
-    ) -> Result<Vec<BrokerId>, Refusal> {
+    ) -> Result<Vec<BrokerId>, CommandError> {
         let reject =
-            |message: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+            |message: String| Err(CommandError::new(ErrorCode::InvalidReplicaAssignment, message));
         if brokers.is_empty() {
             return reject(
                 "The manual partition assignment includes an empty replica list.".into(),
@@ -170,16 +170,16 @@ impl Draft<'_> {
         &self,
         count: usize,
         in_request: usize,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         if count.saturating_add(in_request) > super::PARTITIONS_PER_REQUEST {
-            return Err(Refusal::new(
+            return Err(CommandError::new(
                 ErrorCode::PolicyViolation,
                 "Excessively large number of partitions per request.",
             ));
         }
         let (held, most) = (self.image.partition_count(), self.controller.partitions_max);
         if held.saturating_add(count) > most {
-            return Err(Refusal::new(
+            return Err(CommandError::new(
                 ErrorCode::PolicyViolation,
                 format!(
                     "The cluster has {held} partitions and may have {most}: {count} more are too many. \

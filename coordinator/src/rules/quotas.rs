@@ -7,7 +7,7 @@ use metadata::quota::{Amount, EntityName, QuotaEntity, QuotaKey};
 use metadata::record::Record;
 use protocol::ErrorCode;
 
-use super::{Draft, Mode, Refusal};
+use super::{Draft, Mode, CommandError};
 
 /// The maximum number of quota entities in a cluster.
 pub const QUOTAS_MAX: usize = 100_000;
@@ -19,12 +19,12 @@ impl Draft<'_> {
         &mut self,
         entries: &[AlterQuotas],
         mode: Mode,
-    ) -> Vec<Result<(), Refusal>> {
+    ) -> Vec<Result<(), CommandError>> {
         entries.iter().map(|entry| self.alter_quota(entry, mode)).collect()
     }
 
     /// Applies all changes of one entry, or none.
-    fn alter_quota(&mut self, entry: &AlterQuotas, mode: Mode) -> Result<(), Refusal> {
+    fn alter_quota(&mut self, entry: &AlterQuotas, mode: Mode) -> Result<(), CommandError> {
         let entity = entity(&entry.entity)?;
         let mut changes = Vec::with_capacity(entry.changes.len());
         for (name, value) in &entry.changes {
@@ -32,7 +32,7 @@ impl Draft<'_> {
         }
         if self.image.quotas().len() >= QUOTAS_MAX && self.image.quotas().of(&entity).is_none() {
             let message = format!("A cluster has quotas for at most {QUOTAS_MAX} names.");
-            return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+            return Err(CommandError::new(ErrorCode::PolicyViolation, message));
         }
         if mode == Mode::Apply {
             for (key, value) in changes {
@@ -45,12 +45,12 @@ impl Draft<'_> {
     }
 }
 
-fn reject<T>(message: String) -> Result<T, Refusal> {
-    Err(Refusal::new(ErrorCode::InvalidRequest, message))
+fn reject<T>(message: String) -> Result<T, CommandError> {
+    Err(CommandError::new(ErrorCode::InvalidRequest, message))
 }
 
 /// Parses and validates a request's quota entity, using Kafka's error messages.
-fn entity(names: &[(String, Option<String>)]) -> Result<QuotaEntity, Refusal> {
+fn entity(names: &[(String, Option<String>)]) -> Result<QuotaEntity, CommandError> {
     let mut entity = QuotaEntity::default();
     let mut seen = BTreeSet::new();
     for (kind, name) in names {
@@ -89,7 +89,7 @@ fn entity(names: &[(String, Option<String>)]) -> Result<QuotaEntity, Refusal> {
 }
 
 /// Parses a quota key and validates `value` for it.
-fn key(entity: &QuotaEntity, name: &str, value: Option<Amount>) -> Result<QuotaKey, Refusal> {
+fn key(entity: &QuotaEntity, name: &str, value: Option<Amount>) -> Result<QuotaKey, CommandError> {
     let key = QuotaKey::named(name).filter(|key| key.is_for_addresses() == entity.ip.is_some());
     let Some(key) = key else { return reject(format!("Invalid configuration key {name}")) };
     let Some(value) = value.map(Amount::get) else { return Ok(key) };

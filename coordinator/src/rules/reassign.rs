@@ -8,20 +8,20 @@ use metadata::control::Reassignment;
 use metadata::image::Partition;
 use protocol::{BrokerId, ErrorCode};
 
-use super::{Draft, Refusal};
+use super::{Draft, CommandError};
 
 impl Draft<'_> {
-    pub(super) fn reassign(&mut self, requests: Vec<Reassignment>) -> Vec<Result<(), Refusal>> {
+    pub(super) fn reassign(&mut self, requests: Vec<Reassignment>) -> Vec<Result<(), CommandError>> {
         requests.into_iter().map(|request| self.reassign_one(request)).collect()
     }
 
-    fn reassign_one(&mut self, request: Reassignment) -> Result<(), Refusal> {
+    fn reassign_one(&mut self, request: Reassignment) -> Result<(), CommandError> {
         let id = request.partition;
         let topic = self.image.topic(id.topic);
         let found = topic.and_then(|topic| Some((topic, topic.partition(id.index)?)));
         let Some((topic, partition)) = found else {
             let message = "This server does not host this topic-partition.";
-            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+            return Err(CommandError::new(ErrorCode::UnknownTopicOrPartition, message));
         };
         let policy = self.policy_for(id, topic);
         // The replicas from before any ongoing reassignment.
@@ -29,7 +29,7 @@ impl Draft<'_> {
         let original: Vec<BrokerId> = original.copied().collect();
         let Some(target) = request.target else {
             if partition.target.is_empty() {
-                return Err(Refusal::new(
+                return Err(CommandError::new(
                     ErrorCode::NoReassignmentInProgress,
                     "No partition reassignment is in progress.",
                 ));
@@ -61,11 +61,11 @@ impl Draft<'_> {
 }
 
 /// Rejects cancelling or replacing a reassignment if that would remove all in-sync replicas.
-fn check_remaining(partition: &Partition, replicas: &[BrokerId]) -> Result<(), Refusal> {
+fn check_remaining(partition: &Partition, replicas: &[BrokerId]) -> Result<(), CommandError> {
     if partition.in_sync.is_empty() || partition.in_sync.iter().any(|it| replicas.contains(it)) {
         Ok(())
     } else {
-        Err(Refusal::new(
+        Err(CommandError::new(
             ErrorCode::InvalidReplicaAssignment,
             "Only replicas added by the ongoing reassignment are in sync; let it finish first.",
         ))

@@ -7,20 +7,20 @@ use metadata::record::Record;
 use metadata::scram::{ScramCredential, ScramMechanism};
 use protocol::ErrorCode;
 
-use super::{Draft, Refusal};
+use super::{Draft, CommandError};
 
 /// The allowed range of a credential's iteration count.
 pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
 
-fn reject<T>(code: ErrorCode, message: &str) -> Result<T, Refusal> {
-    Err(Refusal::new(code, message))
+fn reject<T>(code: ErrorCode, message: &str) -> Result<T, CommandError> {
+    Err(CommandError::new(code, message))
 }
 
 impl Draft<'_> {
     /// Returns one result per user, sorted by name. If any change for a user is rejected, none of
     /// that user's changes is applied.
-    pub(super) fn alter_scram(&mut self, alter: &AlterScram) -> Vec<(String, Result<(), Refusal>)> {
-        let mut results: BTreeMap<String, Result<(), Refusal>> = BTreeMap::new();
+    pub(super) fn alter_scram(&mut self, alter: &AlterScram) -> Vec<(String, Result<(), CommandError>)> {
+        let mut results: BTreeMap<String, Result<(), CommandError>> = BTreeMap::new();
         let mut named = BTreeSet::new();
         let deletions = alter.deletions.iter().map(|(user, code)| (user, *code, None));
         let upsertions = alter.upsertions.iter();
@@ -62,7 +62,7 @@ impl Draft<'_> {
         user: &str,
         code: i8,
         credential: Option<&ScramCredential>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         let Some(mechanism) = ScramMechanism::new(code) else {
             return reject(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism");
         };

@@ -56,7 +56,7 @@ impl Cluster {
         decision.reply
     }
 
-    fn create(&mut self, topic: NewTopic) -> Result<CreatedTopic, Refusal> {
+    fn create(&mut self, topic: NewTopic) -> Result<CreatedTopic, CommandError> {
         match self.run(Command::CreateTopics(vec![topic], Mode::Apply)) {
             Reply::CreateTopics(mut results) => results.remove(0),
             other => panic!("{other:?}"),
@@ -68,7 +68,7 @@ impl Cluster {
         topic: &str,
         count: i32,
         assignments: Option<Vec<Vec<i32>>>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         let request = AddPartitions { topic: topic.into(), count, assignments };
         match self.run(Command::AddPartitions(vec![request], Mode::Apply)) {
             Reply::AddPartitions(mut results) => results.remove(0),
@@ -76,7 +76,7 @@ impl Cluster {
         }
     }
 
-    fn delete(&mut self, topics: Vec<DeleteTopic>) -> Vec<Result<(TopicId, String), Refusal>> {
+    fn delete(&mut self, topics: Vec<DeleteTopic>) -> Vec<Result<(TopicId, String), CommandError>> {
         match self.run(Command::DeleteTopics(topics)) {
             Reply::DeleteTopics(results) => results,
             other => panic!("{other:?}"),
@@ -87,7 +87,7 @@ impl Cluster {
         &mut self,
         target: ConfigTarget,
         operations: &[(OperationKind, &str, Option<&str>)],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         self.alter_as(target, operations, false)
     }
 
@@ -96,7 +96,7 @@ impl Cluster {
         target: ConfigTarget,
         operations: &[(OperationKind, &str, Option<&str>)],
         replace: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         let operation = |&(kind, key, value): &(OperationKind, &str, Option<&str>)| {
             ConfigOperation { key: key.into(), kind, value: value.map(Into::into) }
         };
@@ -131,7 +131,7 @@ fn topic(name: &str) -> ConfigTarget {
     ConfigTarget::Topic(name.into())
 }
 
-fn expect_error<T: std::fmt::Debug>(result: Result<T, Refusal>) -> (ErrorCode, String) {
+fn expect_error<T: std::fmt::Debug>(result: Result<T, CommandError>) -> (ErrorCode, String) {
     let rejection = result.unwrap_err();
     (rejection.code, rejection.message)
 }

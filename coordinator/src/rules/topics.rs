@@ -9,7 +9,7 @@ use metadata::record::{Record, Resource};
 use metadata::topic_name;
 use protocol::{BrokerId, ErrorCode, TopicId};
 
-use super::{Draft, Mode, Refusal, count_occurrences};
+use super::{Draft, Mode, CommandError, count_occurrences};
 
 /// A topic that passed every check.
 struct PlannedTopic {
@@ -23,13 +23,13 @@ impl Draft<'_> {
         &mut self,
         topics: Vec<NewTopic>,
         mode: Mode,
-    ) -> Vec<Result<CreatedTopic, Refusal>> {
+    ) -> Vec<Result<CreatedTopic, CommandError>> {
         let named = count_occurrences(topics.iter().map(|topic| topic.name.clone()));
         let mut created = 0;
         let mut results = Vec::with_capacity(topics.len());
         for topic in topics {
             results.push(if named.get(&topic.name).is_some_and(|&times| times > 1) {
-                Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
+                Err(CommandError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
             } else {
                 let planned = self.plan_topic(&topic, created);
                 planned.map(|planned| {
@@ -64,7 +64,7 @@ impl Draft<'_> {
         }
     }
 
-    fn plan_topic(&mut self, topic: &NewTopic, in_request: usize) -> Result<PlannedTopic, Refusal> {
+    fn plan_topic(&mut self, topic: &NewTopic, in_request: usize) -> Result<PlannedTopic, CommandError> {
         self.check_name(&topic.name)?;
         let configs = self.check_configs(&topic.configs)?;
         let assignments = if topic.assignments.is_empty() {
@@ -75,22 +75,22 @@ impl Draft<'_> {
         };
         let replicas = assignments.first().map_or(0, Vec::len);
         let replication_factor = i16::try_from(replicas).map_err(|_too_many| {
-            Refusal::new(ErrorCode::InvalidReplicaAssignment, "Too many replicas for a partition.")
+            CommandError::new(ErrorCode::InvalidReplicaAssignment, "Too many replicas for a partition.")
         })?;
         Ok(PlannedTopic { assignments, configs, replication_factor })
     }
 
-    fn check_name(&self, name: &str) -> Result<(), Refusal> {
-        let invalid = |message: String| Refusal::new(ErrorCode::InvalidTopicException, message);
+    fn check_name(&self, name: &str) -> Result<(), CommandError> {
+        let invalid = |message: String| CommandError::new(ErrorCode::InvalidTopicException, message);
         topic_name::check(name).map_err(|why| invalid(why.to_string()))?;
         if name == topic_name::RESERVED {
-            return Err(Refusal::new(
+            return Err(CommandError::new(
                 ErrorCode::InvalidRequest,
                 format!("Creation of internal topic {name} is prohibited."),
             ));
         }
         if self.image.topic_id(name).is_some() {
-            return Err(Refusal::new(
+            return Err(CommandError::new(
                 ErrorCode::TopicAlreadyExists,
                 format!("Topic '{name}' already exists."),
             ));
@@ -107,8 +107,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    fn check_configs(&self, given: &[(String, Option<String>)]) -> Result<ConfigMap, Refusal> {
-        let invalid = |message: String| Refusal::new(ErrorCode::InvalidConfig, message);
+    fn check_configs(&self, given: &[(String, Option<String>)]) -> Result<ConfigMap, CommandError> {
+        let invalid = |message: String| CommandError::new(ErrorCode::InvalidConfig, message);
         let mut configs = ConfigMap::new();
         let mut nulls = Vec::new();
         for (name, value) in given {
@@ -136,12 +136,12 @@ impl Draft<'_> {
         &mut self,
         topic: &NewTopic,
         in_request: usize,
-    ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+    ) -> Result<Vec<Vec<BrokerId>>, CommandError> {
         let factor = match topic.replication_factor {
             -1 => self.controller.number(&self.image, "default.replication.factor").unwrap_or(1),
             factor @ 1.. => factor.unsigned_abs().into(),
             _ => {
-                return Err(Refusal::new(
+                return Err(CommandError::new(
                     ErrorCode::InvalidReplicationFactor,
                     "Replication factor must be larger than 0, or -1 to use the default value.",
                 ));
@@ -151,7 +151,7 @@ impl Draft<'_> {
             -1 => self.controller.number(&self.image, "num.partitions").unwrap_or(1),
             count @ 1.. => count.unsigned_abs() as usize,
             _ => {
-                return Err(Refusal::new(
+                return Err(CommandError::new(
                     ErrorCode::InvalidPartitions,
                     "Number of partitions was set to an invalid non-positive value.",
                 ));
@@ -161,13 +161,13 @@ impl Draft<'_> {
         self.assign_replicas(count, factor)
     }
 
-    fn plan_manual_assignment(&self, topic: &NewTopic) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+    fn plan_manual_assignment(&self, topic: &NewTopic) -> Result<Vec<Vec<BrokerId>>, CommandError> {
         for (given, what) in [
             (i32::from(topic.replication_factor), "replication factor"),
             (topic.partitions, "numPartitions"),
         ] {
             if given != -1 {
-                return Err(Refusal::new(
+                return Err(CommandError::new(
                     ErrorCode::InvalidRequest,
                     format!(
                         "A manual partition assignment was specified, but {what} was not set to -1."
@@ -175,7 +175,7 @@ impl Draft<'_> {
                 ));
             }
         }
-        let reject = |message: String| Refusal::new(ErrorCode::InvalidReplicaAssignment, message);
+        let reject = |message: String| CommandError::new(ErrorCode::InvalidReplicaAssignment, message);
         let mut by_index = BTreeMap::new();
         let mut factor = None;
         for (index, brokers) in &topic.assignments {
@@ -198,7 +198,7 @@ impl Draft<'_> {
     pub(super) fn delete_topics(
         &mut self,
         topics: Vec<DeleteTopic>,
-    ) -> Vec<Result<(TopicId, String), Refusal>> {
+    ) -> Vec<Result<(TopicId, String), CommandError>> {
         let names = count_occurrences(topics.iter().filter_map(|topic| topic.name.clone()));
         let given = topics.iter().map(|topic| topic.id).filter(|id| !id.is_zero());
         let ids = count_occurrences(given);
@@ -214,18 +214,18 @@ impl Draft<'_> {
                 if let Ok((_, name)) = &target
                     && topic_name::is_internal(name)
                 {
-                    Err(Refusal::new(
+                    Err(CommandError::new(
                         ErrorCode::InvalidTopicException,
                         format!("Topic '{name}' is internal and cannot be deleted."),
                     ))
                 } else if !enabled {
-                    Err(Refusal::new(
+                    Err(CommandError::new(
                         ErrorCode::TopicDeletionDisabled,
                         "Topic deletion is disabled.",
                     ))
                 } else if twice(&topic) {
                     let what = if topic.name.is_some() { "name" } else { "id" };
-                    Err(Refusal::new(ErrorCode::InvalidRequest, format!("Duplicate topic {what}.")))
+                    Err(CommandError::new(ErrorCode::InvalidRequest, format!("Duplicate topic {what}.")))
                 } else {
                     target.inspect(|(id, _)| {
                         self.add_record(Record::TopicDeleted { topic: *id });
@@ -236,12 +236,12 @@ impl Draft<'_> {
         results
     }
 
-    fn find_topic_to_delete(&self, topic: &DeleteTopic) -> Result<(TopicId, String), Refusal> {
-        let invalid = |message: &str| Refusal::new(ErrorCode::InvalidRequest, message);
+    fn find_topic_to_delete(&self, topic: &DeleteTopic) -> Result<(TopicId, String), CommandError> {
+        let invalid = |message: &str| CommandError::new(ErrorCode::InvalidRequest, message);
         match (&topic.name, topic.id) {
             (Some(name), TopicId::ZERO) => match self.image.topic_id(name) {
                 Some(id) => Ok((id, name.clone())),
-                None => Err(Refusal::new(
+                None => Err(CommandError::new(
                     ErrorCode::UnknownTopicOrPartition,
                     "This server does not host this topic-partition.",
                 )),
@@ -250,7 +250,7 @@ impl Draft<'_> {
             (None, TopicId::ZERO) => Err(invalid("Neither topic name nor id were specified.")),
             (None, id) => match self.image.topic(id) {
                 Some(existing) => Ok((id, existing.name.as_ref().to_owned())),
-                None => Err(Refusal::new(
+                None => Err(CommandError::new(
                     ErrorCode::UnknownTopicId,
                     "This server does not host this topic ID.",
                 )),

@@ -1,5 +1,5 @@
 //! Broker-to-controller messages: heartbeat (kind 97), follow (98) and decide (99). See
-//! `docs/replication.md`.
+//! `docs/internals/replication.md`.
 
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};

@@ -1,5 +1,5 @@
 //! Finds the end of the journal, and distinguishes a torn tail from corruption. All acknowledged
-//! data depends on this decision. It is a pure function of the ring scan (`docs/format.md` 3.5).
+//! data depends on this decision. It is a pure function of the ring scan (`docs/internals/format.md` 3.5).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +63,7 @@ pub(crate) struct Chain {
     pub(crate) ending: ChainEnding,
     /// Position, sequence and previous hash for the next group.
     pub(crate) end: ChainLink,
-    /// All positions below this were synced (*D* in `docs/format.md` 3.5).
+    /// All positions below this were synced (*D* in `docs/internals/format.md` 3.5).
     pub(crate) durable: u64,
     /// The newest incarnation in any group or in the superblock.
     pub(crate) incarnation: u32,

@@ -1,5 +1,5 @@
 //! Encoding and decoding of journal entries, which carry batch data and all other changes to a log
-//! (`docs/format.md` 3.3).
+//! (`docs/internals/format.md` 3.3).
 
 use protocol::batch::HEADER_BYTES;
 

@@ -1,4 +1,4 @@
-//! A journal group's header and its table of the previous group (`docs/format.md` 3.2).
+//! A journal group's header and its table of the previous group (`docs/internals/format.md` 3.2).
 
 use crate::bytes::{DecodeError, Decoder, Encode};
 use crate::checksum::seed;

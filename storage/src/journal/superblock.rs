@@ -1,5 +1,5 @@
 //! The superblock, which is stored in four copies and records where recovery starts
-//! (`docs/format.md` 2).
+//! (`docs/internals/format.md` 2).
 
 use protocol::crc::crc32c;
 
@@ -36,7 +36,7 @@ pub(crate) struct Superblock {
     pub(crate) crc: u32,
 }
 
-/// Whether a ring file that starts with a block of zeros indicates data loss (`docs/format.md`
+/// Whether a ring file that starts with a block of zeros indicates data loss (`docs/internals/format.md`
 /// 3.1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RingState {

@@ -66,7 +66,7 @@ impl Log {
 
     /// Checks that the log's epoch is not above `newest`, the cluster's latest epoch, and returns
     /// whether the log is usable. A log that is ahead belongs to another cluster, or the cluster
-    /// lost its metadata; it is taken offline (`docs/format.md` 7, R17).
+    /// lost its metadata; it is taken offline (`docs/internals/format.md` 7, R17).
     pub fn check_epoch(&self, newest: LeaderEpoch) -> bool {
         let fits = self.0.state.borrow().epoch <= newest.get();
         if !fits {

@@ -1,5 +1,5 @@
 //! The sparse segment index: the position, largest timestamp and checksum of each region
-//! (`docs/format.md` 5.2).
+//! (`docs/internals/format.md` 5.2).
 
 use crate::bytes::{DecodeError, Decoder, Encode};
 use crate::limits::{INDEX_PAGE_ENTRIES, PAGE_BYTES};

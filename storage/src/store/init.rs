@@ -73,7 +73,7 @@ async fn make_files(
 }
 
 /// The marker at the start of an unused ring file. A file that starts with zeros has lost its
-/// contents (`docs/format.md` 3.1).
+/// contents (`docs/internals/format.md` 3.1).
 const UNUSED: &[u8] = b"CORELOGR";
 
 /// Writes the unused marker to the start of a file. It is durable once the file is synced.

@@ -1,5 +1,5 @@
 //! Journal replay: applies the entries of the group chain on top of the checkpoint
-//! (`docs/format.md` 4.3).
+//! (`docs/internals/format.md` 4.3).
 
 mod apply;
 mod finish;

@@ -4,9 +4,9 @@ use std::fmt;
 
 use protocol::ids::TopicPartition;
 
-/// The recovery rules of `docs/format.md` 7.
+/// The recovery rules of `docs/internals/format.md` 7.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "the rules are described in docs/format.md 7")]
+#[expect(missing_docs, reason = "the rules are described in docs/internals/format.md 7")]
 pub enum RecoveryRule {
     R1,
     R2,

@@ -1,5 +1,5 @@
 //! Changes the shard count. Every log moves to a new journal, and a single manifest write switches
-//! from the old journal set to the new one (`docs/format.md` 1.1).
+//! from the old journal set to the new one (`docs/internals/format.md` 1.1).
 
 mod journal;
 

@@ -1,4 +1,4 @@
-//! The journal's ring of files: maps generations to slots and places new groups (`docs/format.md`
+//! The journal's ring of files: maps generations to slots and places new groups (`docs/internals/format.md`
 //! 3.1).
 
 use std::collections::VecDeque;

@@ -344,7 +344,7 @@ fn end_of(record: &[u8]) -> i64 {
 }
 
 /// Applies `change` to each live log's record in every checkpoint, and recomputes the checksums
-/// (`docs/format.md` 4).
+/// (`docs/internals/format.md` 4).
 fn patch_checkpoints(disk: &SimDisk, change: impl Fn(&mut [u8])) -> Option<()> {
     let mut changed = None;
     for path in [files(disk, "a"), files(disk, "b")].concat() {

@@ -1,6 +1,6 @@
 """Shared by the Python clients: the job description, the test records and result verification.
 
-The first argument is the job's JSON file and the second the result file. See docs/testing.md.
+The first argument is the job's JSON file and the second the result file. See docs/internals/testing.md.
 """
 
 import json

@@ -1,4 +1,4 @@
-//! Runs the example commands of `docs/rights.md` verbatim.
+//! Runs the example commands of `docs/user/acls.md` verbatim.
 
 use std::fs;
 use std::process::{Command, Output};
@@ -28,7 +28,7 @@ fn documented_acl_commands_work() {
     }
     let config = "authorization = \"acl\"\nsuper-users = [\"User:ANONYMOUS\"]\n";
     let fixture = Fixture::start_with("acl-commands", config);
-    let manual = fs::read_to_string(paths::root().join("docs/rights.md")).unwrap();
+    let manual = fs::read_to_string(paths::root().join("docs/user/acls.md")).unwrap();
     let block = manual.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
     let commands: Vec<&str> = block.lines().collect();
     assert!(commands.len() >= 5, "the commands have moved: {commands:?}");

@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_lite::future::or;
 use metadata::config::{broker_key, topic_key};
-use metadata::control::{Mode, NewTopic, Refusal};
+use metadata::control::{Mode, NewTopic, CommandError};
 use metadata::{Image, topic_name};
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
@@ -114,7 +114,7 @@ fn resolve_dlq_partition(
 }
 
 /// Creates a DLQ topic with the default partition count and replication factor.
-async fn create_dlq_topic(shard: &Rc<Shard>, name: &str) -> Result<(), Refusal> {
+async fn create_dlq_topic(shard: &Rc<Shard>, name: &str) -> Result<(), CommandError> {
     let configs =
         [("errors.deadletterqueue.group.enable", "true"), ("message.timestamp.type", "CreateTime")];
     let configs = configs.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
@@ -133,7 +133,7 @@ async fn create_dlq_topic(shard: &Rc<Shard>, name: &str) -> Result<(), Refusal> 
         // The topic was created concurrently.
         Some(Err(error)) if error.code == ErrorCode::TopicAlreadyExists => Ok(()),
         Some(Err(error)) => Err(error),
-        None => Err(Refusal { code: ErrorCode::UnknownServerError, message: String::new() }),
+        None => Err(CommandError { code: ErrorCode::UnknownServerError, message: String::new() }),
     }
 }
 

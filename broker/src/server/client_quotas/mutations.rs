@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use metadata::control::{AddPartitions, DeleteTopic, Mode, NewTopic, Refusal};
+use metadata::control::{AddPartitions, DeleteTopic, Mode, NewTopic, CommandError};
 use protocol::ErrorCode;
 
 use super::ClientQuotas;
@@ -75,9 +75,9 @@ pub(crate) async fn apply_within_quota<M: Mutation, T>(
     client_quotas: Option<&ClientQuotas>,
     mode: Mode,
     enforcement: Enforcement,
-    items: impl Iterator<Item = Result<M, Refusal>>,
-    apply: impl AsyncFn(Vec<M>) -> Vec<Result<T, Refusal>>,
-) -> Vec<Result<T, Refusal>> {
+    items: impl Iterator<Item = Result<M, CommandError>>,
+    apply: impl AsyncFn(Vec<M>) -> Vec<Result<T, CommandError>>,
+) -> Vec<Result<T, CommandError>> {
     let apply = async |mutations| match enforcement {
         Enforcement::Strict => apply(mutations).await,
         Enforcement::Permissive => retry_while_throttled(shard, mutations, &apply).await,
@@ -116,9 +116,9 @@ pub(crate) async fn apply_within_quota<M: Mutation, T>(
 async fn retry_while_throttled<M: Clone, T>(
     shard: &Shard,
     mutations: Vec<M>,
-    apply: &impl AsyncFn(Vec<M>) -> Vec<Result<T, Refusal>>,
-) -> Vec<Result<T, Refusal>> {
-    let is_throttled = |error: &Refusal| error.code == ErrorCode::ThrottlingQuotaExceeded;
+    apply: &impl AsyncFn(Vec<M>) -> Vec<Result<T, CommandError>>,
+) -> Vec<Result<T, CommandError>> {
+    let is_throttled = |error: &CommandError| error.code == ErrorCode::ThrottlingQuotaExceeded;
     let deadline = shard.world.now() + RETRY_TIMEOUT;
     loop {
         let mut results = apply(mutations.clone()).await;

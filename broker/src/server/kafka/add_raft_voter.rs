@@ -6,7 +6,7 @@
 //! directory id is ignored, because the coordinator reports its own.
 
 use metadata::acl::{Operation, ResourceType};
-use metadata::control::Refusal;
+use metadata::control::CommandError;
 use protocol::ErrorCode;
 use protocol::kafka::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 
@@ -36,7 +36,7 @@ pub(super) async fn handle(
     });
     let outcome = match joining {
         Some(change) => quorum::change(&request.shard, body.cluster_id, change).await,
-        None => Err(Refusal {
+        None => Err(CommandError {
             code: ErrorCode::InvalidRequest,
             message: "Add voter request didn't include the endpoints".to_owned(),
         }),

@@ -4,7 +4,7 @@
 //! [`super::incremental_alter_configs`].
 
 use metadata::acl::Operation;
-use metadata::control::{AlterConfigs, ConfigOperation, Mode, OperationKind, Refusal};
+use metadata::control::{AlterConfigs, ConfigOperation, Mode, OperationKind, CommandError};
 use protocol::ErrorCode;
 use protocol::kafka::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
@@ -62,7 +62,7 @@ fn command(resource: &AlterConfigsResource<'_>) -> AlterConfigs {
 }
 
 /// Converts a result to an error code and message.
-pub(super) fn code_and_message(result: &Result<(), Refusal>) -> (ErrorCode, Option<&str>) {
+pub(super) fn code_and_message(result: &Result<(), CommandError>) -> (ErrorCode, Option<&str>) {
     match result {
         Ok(()) => (ErrorCode::None, None),
         Err(api_error) => (api_error.code, Some(&api_error.message)),

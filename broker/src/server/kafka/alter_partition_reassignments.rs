@@ -5,7 +5,7 @@
 
 use metadata::Image;
 use metadata::acl::{CLUSTER, Operation, ResourceType};
-use metadata::control::{Command, Reassignment, Refusal, Reply};
+use metadata::control::{Command, Reassignment, CommandError, Reply};
 use protocol::kafka::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -34,7 +34,7 @@ pub(super) async fn handle(
     let image = image_with(&request.shard, has).await;
     let mut reassignments = Vec::new();
     // The local validation result of each partition, in request order.
-    let mut outcomes: Vec<Result<(), Refusal>> = Vec::new();
+    let mut outcomes: Vec<Result<(), CommandError>> = Vec::new();
     for topic in &body.topics {
         for partition in &topic.partitions {
             let allow_factor_change = body.allow_replication_factor_change;
@@ -93,10 +93,10 @@ fn reassignment(
     topic: &str,
     requested: &ReassignablePartition,
     allow_factor_change: bool,
-) -> Result<Reassignment, Refusal> {
+) -> Result<Reassignment, CommandError> {
     let partition = scatter::find(image, topic, requested.partition_index).ok_or_else(unknown)?;
     let reject = |message: &str| {
-        Err(Refusal { code: ErrorCode::InvalidReplicaAssignment, message: message.to_owned() })
+        Err(CommandError { code: ErrorCode::InvalidReplicaAssignment, message: message.to_owned() })
     };
     let Some(replicas) = &requested.replicas else {
         return Ok(Reassignment { partition, target: None });
@@ -104,7 +104,7 @@ fn reassignment(
     let current = image.partition(partition.topic, partition.index).ok_or_else(unknown)?;
     let settled = current.replicas.len() - current.adding.len();
     if !allow_factor_change && replicas.len() != settled {
-        return Err(Refusal {
+        return Err(CommandError {
             code: ErrorCode::InvalidReplicationFactor,
             message: format!(
                 "The replication factor is changed from {settled} to {}",

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use metadata::acl::{Operation, ResourceType};
-use metadata::control::{AlterScram, Command, Refusal, Reply};
+use metadata::control::{AlterScram, Command, CommandError, Reply};
 use metadata::{ScramMechanism, SecretBytes};
 use protocol::ErrorCode;
 use protocol::kafka::alter_user_scram_credentials::{
@@ -61,10 +61,10 @@ pub(super) async fn handle(
         users.dedup();
         users
     };
-    let for_all = |api_error: Refusal| {
+    let for_all = |api_error: CommandError| {
         users.iter().map(|user| (user.clone(), Err(api_error.clone()))).collect()
     };
-    let results: Vec<(String, Result<(), Refusal>)> =
+    let results: Vec<(String, Result<(), CommandError>)> =
         match decide(&request.shard, Command::AlterScram(alter)).await {
             Ok(Reply::AlteredScram(results)) => results,
             Ok(_) => for_all(unexpected()),

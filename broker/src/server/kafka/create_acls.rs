@@ -1,7 +1,7 @@
 //! CreateAcls (key 30), versions 1 to 3: adds ACLs.
 
 use metadata::acl::{Acl, AclEntry, CLUSTER, Operation, Pattern, Permission, ResourceType};
-use metadata::control::{Command, Refusal, Reply};
+use metadata::control::{Command, CommandError, Reply};
 use protocol::ErrorCode;
 use protocol::kafka::create_acls::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
@@ -47,8 +47,8 @@ pub(super) async fn handle(
 }
 
 /// Converts a creation entry to an ACL, validating its numeric codes.
-fn acl(one: &AclCreation<'_>) -> Result<Acl, Refusal> {
-    let invalid = |what: &str, code: i8| Refusal {
+fn acl(one: &AclCreation<'_>) -> Result<Acl, CommandError> {
+    let invalid = |what: &str, code: i8| CommandError {
         code: ErrorCode::InvalidRequest,
         message: format!("Invalid {what} {code}"),
     };

@@ -2,7 +2,7 @@
 
 use metadata::acl::{CLUSTER, Operation, ResourceType};
 use metadata::config::DescribedConfig;
-use metadata::control::{CreatedTopic, Mode, NewTopic, Refusal};
+use metadata::control::{CreatedTopic, Mode, NewTopic, CommandError};
 use protocol::ErrorCode;
 use protocol::kafka::create_topics::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
@@ -75,7 +75,7 @@ fn command(topic: &CreatableTopic<'_>) -> NewTopic {
 
 fn topic_result<'a>(
     name: &'a str,
-    result: &'a Result<(&'a CreatedTopic, Vec<DescribedConfig>), &'a Refusal>,
+    result: &'a Result<(&'a CreatedTopic, Vec<DescribedConfig>), &'a CommandError>,
     may_describe_configs: bool,
 ) -> CreatableTopicResult<'a> {
     let (created, configs) = match result {

@@ -1,7 +1,7 @@
 //! DeleteAcls (key 31), versions 1 to 3: removes ACLs.
 
 use metadata::acl::{Acl, AclFilter, CLUSTER, Operation, ResourceType};
-use metadata::control::{Command, Refusal, Reply};
+use metadata::control::{Command, CommandError, Reply};
 use protocol::ErrorCode;
 use protocol::kafka::delete_acls::{
     DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
@@ -35,7 +35,7 @@ pub(super) async fn handle(
             Err(api_error) => vec![Err(api_error); count],
         }
     };
-    let results: Vec<Result<Vec<Acl>, Refusal>> = run_valid(items, delete).await;
+    let results: Vec<Result<Vec<Acl>, CommandError>> = run_valid(items, delete).await;
     let mut audited = Vec::new();
     for (one, result) in body.filters.iter().zip(&results) {
         let name = one.resource_name_filter.unwrap_or("*");

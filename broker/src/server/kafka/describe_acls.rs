@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use metadata::acl::{
     Acl, AclFilter, CLUSTER, Operation, Pattern, PatternFilter, Permission, ResourceType,
 };
-use metadata::control::Refusal;
+use metadata::control::CommandError;
 use protocol::ErrorCode;
 use protocol::kafka::describe_acls::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
@@ -87,16 +87,16 @@ impl<'a> From<&DescribeAclsRequest<'a>> for RawAclFilter<'a> {
 const ANY_CODE: i8 = 1;
 
 /// Converts a wire filter to an `AclFilter`, validating its numeric codes.
-pub(super) fn filter(raw: &RawAclFilter<'_>) -> Result<AclFilter, Refusal> {
+pub(super) fn filter(raw: &RawAclFilter<'_>) -> Result<AclFilter, CommandError> {
     fn one<T>(
         what: &str,
         code: i8,
         known: impl FnOnce(i8) -> Option<T>,
-    ) -> Result<Option<T>, Refusal> {
+    ) -> Result<Option<T>, CommandError> {
         if code == ANY_CODE {
             return Ok(None);
         }
-        let unknown = || Refusal {
+        let unknown = || CommandError {
             code: ErrorCode::InvalidRequest,
             message: format!("The filter has an unknown {what}: {code}"),
         };

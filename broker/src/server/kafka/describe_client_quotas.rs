@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use metadata::acl::{CLUSTER, Operation, ResourceType};
-use metadata::control::Refusal;
+use metadata::control::CommandError;
 use metadata::quota::{CLIENT_ID, EntityName, IP, QuotaEntity, USER, Values};
 use protocol::ErrorCode;
 use protocol::kafka::describe_client_quotas::{
@@ -67,8 +67,8 @@ fn entry<'a>(entity: &'a QuotaEntity, values: &Values) -> EntryData<'a> {
 /// Kafka's messages.
 fn filter<'a>(
     components: &[ComponentData<'a>],
-) -> Result<BTreeMap<&'a str, Option<EntityName>>, Refusal> {
-    let reject = |code, message: String| Err(Refusal { code, message });
+) -> Result<BTreeMap<&'a str, Option<EntityName>>, CommandError> {
+    let reject = |code, message: String| Err(CommandError { code, message });
     let bad = |message: &str| reject(ErrorCode::InvalidRequest, message.to_owned());
     let mut filter = BTreeMap::new();
     for component in components {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use metadata::Image;
 use metadata::acl::Operation;
 use metadata::config::{DescribedConfig, Source};
-use metadata::control::Refusal;
+use metadata::control::CommandError;
 use protocol::ErrorCode;
 use protocol::kafka::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -36,7 +36,7 @@ pub(super) async fn handle(
             // Reject duplicates, so that a small request cannot cause a huge response.
             if !seen.insert((resource.resource_type, resource.resource_name)) {
                 let message = "Each resource must appear at most once.".to_owned();
-                return Err(Refusal { code: ErrorCode::InvalidRequest, message });
+                return Err(CommandError { code: ErrorCode::InvalidRequest, message });
             }
             authorize_configs(
                 authorizer,
@@ -78,7 +78,7 @@ fn describe(
     shard: &Shard,
     image: &Image,
     resource: &DescribeConfigsResource<'_>,
-) -> Result<Vec<DescribedConfig>, Refusal> {
+) -> Result<Vec<DescribedConfig>, CommandError> {
     let target = configs::target(resource.resource_type, resource.resource_name);
     let mut configs = configs::describe(shard, image, &target)?;
     if let Some(keys) = &resource.configuration_keys

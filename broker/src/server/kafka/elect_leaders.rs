@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use metadata::Image;
 use metadata::acl::{Operation, ResourceType};
-use metadata::control::{Command, Election, Refusal, Reply};
+use metadata::control::{Command, Election, CommandError, Reply};
 use protocol::ErrorCode;
 use protocol::kafka::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
@@ -20,7 +20,7 @@ const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
 /// Per-partition results, grouped by topic.
-type Results<'a> = BTreeMap<&'a str, Vec<(i32, Option<Refusal>)>>;
+type Results<'a> = BTreeMap<&'a str, Vec<(i32, Option<CommandError>)>>;
 
 /// Runs the elections. Responds once the new leaders are visible on every shard.
 pub(super) async fn handle(
@@ -110,7 +110,7 @@ fn audit_entries<'a>(
     error_code: ErrorCode,
 ) -> impl Iterator<Item = (&'a str, ErrorCode)> {
     let code =
-        |api_error: &Option<Refusal>| api_error.as_ref().map_or(ErrorCode::None, |it| it.code);
+        |api_error: &Option<CommandError>| api_error.as_ref().map_or(ErrorCode::None, |it| it.code);
     let outcome = results.iter();
     let outcome =
         outcome.flat_map(move |(topic, all)| all.iter().map(move |it| (*topic, code(&it.1))));
@@ -122,9 +122,9 @@ fn audit_entries<'a>(
 
 fn topic_result<'a>(
     topic: &'a str,
-    results: &'a [(i32, Option<Refusal>)],
+    results: &'a [(i32, Option<CommandError>)],
 ) -> ReplicaElectionResult<'a> {
-    let of_partition = |(index, api_error): &'a (i32, Option<Refusal>)| PartitionResult {
+    let of_partition = |(index, api_error): &'a (i32, Option<CommandError>)| PartitionResult {
         partition_id: *index,
         error_code: api_error.as_ref().map_or(ErrorCode::None, |api_error| api_error.code),
         error_message: api_error.as_ref().map(|api_error| api_error.message.as_str()),
@@ -133,8 +133,8 @@ fn topic_result<'a>(
 }
 
 /// Kafka's error for an unknown partition.
-pub(super) fn unknown() -> Refusal {
-    Refusal {
+pub(super) fn unknown() -> CommandError {
+    CommandError {
         code: ErrorCode::UnknownTopicOrPartition,
         message: "This server does not host this topic-partition.".to_owned(),
     }

@@ -2,7 +2,7 @@
 //! others unchanged (KIP-339).
 
 use metadata::acl::Operation;
-use metadata::control::{AlterConfigs, ConfigOperation, Mode, OperationKind, Refusal};
+use metadata::control::{AlterConfigs, ConfigOperation, Mode, OperationKind, CommandError};
 use protocol::ErrorCode;
 use protocol::kafka::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
@@ -48,9 +48,9 @@ pub(super) async fn handle(
     })
 }
 
-fn command(resource: &AlterConfigsResource<'_>) -> Result<AlterConfigs, Refusal> {
+fn command(resource: &AlterConfigsResource<'_>) -> Result<AlterConfigs, CommandError> {
     let operations = resource.configs.iter().map(|config| {
-        let kind = OperationKind::new(config.config_operation).ok_or_else(|| Refusal {
+        let kind = OperationKind::new(config.config_operation).ok_or_else(|| CommandError {
             code: ErrorCode::InvalidRequest,
             message: format!("Unknown operation type {}", config.config_operation),
         })?;
@@ -59,7 +59,7 @@ fn command(resource: &AlterConfigsResource<'_>) -> Result<AlterConfigs, Refusal>
     });
     Ok(AlterConfigs {
         target: target(resource.resource_type, resource.resource_name),
-        operations: operations.collect::<Result<_, Refusal>>()?,
+        operations: operations.collect::<Result<_, CommandError>>()?,
         replace: false,
     })
 }

@@ -1,7 +1,7 @@
 //! UnregisterBroker (key 64), version 0: removes the registration of a decommissioned broker.
 
 use metadata::acl::{Operation, ResourceType};
-use metadata::control::{Command, Refusal, Reply};
+use metadata::control::{Command, CommandError, Reply};
 use protocol::kafka::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use protocol::{BrokerId, ErrorCode};
 
@@ -24,7 +24,7 @@ pub(super) async fn handle(
         });
     }
     let removed = match BrokerId::new(body.broker_id) {
-        None => Err(Refusal {
+        None => Err(CommandError {
             code: ErrorCode::BrokerIdNotRegistered,
             message: format!("Broker ID {} is not currently registered.", body.broker_id),
         }),

@@ -4,7 +4,7 @@
 //! also unregisters it. As in Kafka, this request never changes the set of voters.
 
 use metadata::acl::{CLUSTER, Operation, ResourceType};
-use metadata::control::Refusal;
+use metadata::control::CommandError;
 use protocol::ErrorCode;
 use protocol::kafka::unregister_controller::{
     UnregisterControllerRequest, UnregisterControllerResponse,
@@ -34,17 +34,17 @@ pub(super) async fn handle(
     })
 }
 
-async fn unregister(request: &Request, id: i32) -> Result<(), Refusal> {
+async fn unregister(request: &Request, id: i32) -> Result<(), CommandError> {
     let members = quorum::describe(&request.shard).await?.voters;
     if !members.iter().any(|member| member.id == id) {
         let message = format!("Coordinator {id} is not registered.");
-        return Err(Refusal { code: ErrorCode::ControllerIdNotRegistered, message });
+        return Err(CommandError { code: ErrorCode::ControllerIdNotRegistered, message });
     }
     if members.iter().any(|member| member.id == id && member.is_voter) {
         let message = format!(
             "Coordinator {id} is a voter. Remove it from the quorum, which also unregisters it."
         );
-        return Err(Refusal { code: ErrorCode::InvalidRequest, message });
+        return Err(CommandError { code: ErrorCode::InvalidRequest, message });
     }
     quorum::change(&request.shard, None, Change::Leave(id.unsigned_abs())).await
 }

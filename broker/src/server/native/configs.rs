@@ -2,7 +2,7 @@
 
 use metadata::acl::Operation;
 use metadata::config::DescribedConfig;
-use metadata::control::{AlterConfigs, ConfigOperation, ConfigTarget, OperationKind, Refusal};
+use metadata::control::{AlterConfigs, ConfigOperation, ConfigTarget, OperationKind, CommandError};
 use protocol::ErrorCode;
 use protocol::native::configs::{
     AlterConfigsView, Change, ChangesView, ConfigEntry, ConfigQueryView, DescribeConfigsResponse,
@@ -90,7 +90,7 @@ pub(super) async fn alter(request: &Request<'_>) -> Result<EncodedResponse, Nati
     });
     let mode = mode(body.dry_run());
     let change = async |commands| configs::alter(request.shard, commands, mode).await;
-    let results: Vec<Result<(), Refusal>> = run_valid(items, change).await;
+    let results: Vec<Result<(), CommandError>> = run_valid(items, change).await;
     let names = body.resources().map(|changes| kafka_type(changes.resource()).1);
     admin_response(request, mode, names, &results.iter().map(outcome).collect::<Vec<_>>())
 }

@@ -1,7 +1,7 @@
 //! Native CreateTopics, DeleteTopics and CreatePartitions, each with one result per request item.
 
 use metadata::acl::{CLUSTER, Operation, ResourceType};
-use metadata::control::{AddPartitions, DeleteTopic, Mode, NewTopic, Refusal};
+use metadata::control::{AddPartitions, DeleteTopic, Mode, NewTopic, CommandError};
 use protocol::TopicId;
 use protocol::native::Kind;
 use protocol::native::outcomes::{AdminResponse as Body, Outcome};
@@ -111,9 +111,9 @@ pub(super) async fn create_partitions(
 async fn within_quota<M: Mutation, T>(
     request: &Request<'_>,
     mode: Mode,
-    items: impl Iterator<Item = Result<M, Refusal>>,
-    apply: impl AsyncFn(Vec<M>) -> Vec<Result<T, Refusal>>,
-) -> Vec<Result<T, Refusal>> {
+    items: impl Iterator<Item = Result<M, CommandError>>,
+    apply: impl AsyncFn(Vec<M>) -> Vec<Result<T, CommandError>>,
+) -> Vec<Result<T, CommandError>> {
     let client_quotas = request.client_quotas.as_deref();
     apply_within_quota(request.shard, client_quotas, mode, Enforcement::Strict, items, apply).await
 }
@@ -123,14 +123,14 @@ pub(super) fn mode(dry_run: bool) -> Mode {
 }
 
 /// Converts one item's result to its wire form.
-pub(super) fn outcome(result: &Result<(), Refusal>) -> Outcome<'_> {
+pub(super) fn outcome(result: &Result<(), CommandError>) -> Outcome<'_> {
     match result {
         Ok(()) => Outcome::DONE,
         Err(api_error) => error_outcome(api_error),
     }
 }
 
-fn error_outcome(api_error: &Refusal) -> Outcome<'_> {
+fn error_outcome(api_error: &CommandError) -> Outcome<'_> {
     Outcome {
         error: api_error.code,
         message: truncate_message(&api_error.message),

@@ -1,4 +1,4 @@
-//! Builds a small data directory from `docs/format.md` alone: one shard, one partition, two
+//! Builds a small data directory from `docs/internals/format.md` alone: one shard, one partition, two
 //! segments and five journal groups.
 
 use std::fs;

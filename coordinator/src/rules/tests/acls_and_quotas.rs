@@ -20,14 +20,14 @@ fn acl(principal: &str, resource: ResourceType, name: &str) -> Acl {
     }
 }
 
-fn create(cluster: &mut Cluster, acls: Vec<Acl>) -> Vec<Result<(), Refusal>> {
+fn create(cluster: &mut Cluster, acls: Vec<Acl>) -> Vec<Result<(), CommandError>> {
     match cluster.run(Command::CreateAcls(acls)) {
         Reply::CreatedAcls(results) => results,
         other => panic!("{other:?}"),
     }
 }
 
-fn delete(cluster: &mut Cluster, filters: Vec<AclFilter>) -> Vec<Result<Vec<Acl>, Refusal>> {
+fn delete(cluster: &mut Cluster, filters: Vec<AclFilter>) -> Vec<Result<Vec<Acl>, CommandError>> {
     match cluster.run(Command::DeleteAcls(filters)) {
         Reply::DeletedAcls(results) => results,
         other => panic!("{other:?}"),

@@ -6,7 +6,7 @@ use protocol::{LeaderEpoch, PartitionIndex};
 use super::*;
 
 impl Cluster {
-    pub(super) fn register(&mut self, record: BrokerRecord, lost: Lost) -> Result<i64, Refusal> {
+    pub(super) fn register(&mut self, record: BrokerRecord, lost: Lost) -> Result<i64, CommandError> {
         match self.run(Command::RegisterBroker(Registration { broker: record, lost })) {
             Reply::Registered(result) => result,
             other => panic!("{other:?}"),
@@ -54,14 +54,14 @@ impl Cluster {
         AlterInSync { broker: leader, broker_epoch: epoch(leader), changes: vec![change] }
     }
 
-    pub(super) fn alter_isr(&mut self, request: AlterInSync) -> Result<InSyncState, Refusal> {
+    pub(super) fn alter_isr(&mut self, request: AlterInSync) -> Result<InSyncState, CommandError> {
         match self.run(Command::AlterInSync(request)) {
             Reply::InSync(mut results) => results.remove(0),
             other => panic!("{other:?}"),
         }
     }
 
-    fn reassign(&mut self, target: Option<&[i32]>) -> Result<(), Refusal> {
+    fn reassign(&mut self, target: Option<&[i32]>) -> Result<(), CommandError> {
         let target = target.map(|ids| ids.iter().copied().map(broker).collect());
         let request = Reassignment { partition: self.first().0, target };
         match self.run(Command::Reassign(vec![request])) {
@@ -70,7 +70,7 @@ impl Cluster {
         }
     }
 
-    fn elect(&mut self, kind: Election) -> Result<(), Refusal> {
+    fn elect(&mut self, kind: Election) -> Result<(), CommandError> {
         let partitions = Some(vec![self.first().0]);
         match self.run(Command::Elect { partitions, kind }) {
             Reply::Elected(mut results) => results.remove(0).1,

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::super::{CreatedTopic, InSyncState, Refusal, Reply};
+use super::super::{CreatedTopic, InSyncState, CommandError, Reply};
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 
 /// The highest reply kind.
@@ -46,10 +46,10 @@ variants! { Reply:
 structs! {
     CreatedTopic { id, partitions, replication_factor, configs }
     InSyncState { leader, leader_epoch, in_sync, partition_epoch }
-    Refusal { code, message }
+    CommandError { code, message }
 }
 
-impl<T: Field> Field for Result<T, Refusal> {
+impl<T: Field> Field for Result<T, CommandError> {
     fn put(&self, out: &mut Vec<u8>) {
         self.is_ok().put(out);
         match self {

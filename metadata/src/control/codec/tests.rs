@@ -42,10 +42,10 @@ fn mode() -> BoxedStrategy<Mode> {
 
 fn result<T: Debug + 'static>(
     value: impl Strategy<Value = T> + 'static,
-) -> BoxedStrategy<Result<T, Refusal>> {
+) -> BoxedStrategy<Result<T, CommandError>> {
     let codes = [ErrorCode::NotController, ErrorCode::InvalidConfig, ErrorCode::IneligibleReplica];
     let rejection =
-        (select(codes.to_vec()), text()).prop_map(|(code, message)| Refusal { code, message });
+        (select(codes.to_vec()), text()).prop_map(|(code, message)| CommandError { code, message });
     prop_oneof![value.prop_map(Ok), rejection.prop_map(Err)].boxed()
 }
 

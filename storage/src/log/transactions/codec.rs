@@ -1,4 +1,4 @@
-//! Encoding of transaction state in a partition record (`docs/format.md` 4.2).
+//! Encoding of transaction state in a partition record (`docs/internals/format.md` 4.2).
 
 use super::{AbortedEntry, EndedTransaction, OpenTransaction, Transactions};
 use crate::bytes::{DecodeError, Decoder, Encode};

@@ -1,4 +1,4 @@
-//! Checks the replication invariants (`docs/replication.md` 5) and the client-visible guarantees at
+//! Checks the replication invariants (`docs/internals/replication.md` 5) and the client-visible guarantees at
 //! every step.
 
 use metadata::control::Lost;

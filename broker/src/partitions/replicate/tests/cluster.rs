@@ -7,7 +7,7 @@ use std::time::Duration;
 use coordinator::rules::{Controller, Decision};
 use metadata::Image;
 use metadata::control::{
-    AlterInSync, Command, InSyncChange, InSyncState, Lost, Refusal, Registration, Reply,
+    AlterInSync, Command, InSyncChange, InSyncState, Lost, CommandError, Registration, Reply,
 };
 use metadata::image::Partition;
 use metadata::record::{BrokerRecord, BrokerState, PartitionRecord, Record, Resource};
@@ -88,7 +88,7 @@ enum Packet {
         link: u64,
         part: usize,
         request: IsrRequest,
-        state: Result<InSyncState, Refusal>,
+        state: Result<InSyncState, CommandError>,
     },
 }
 
@@ -603,7 +603,7 @@ impl Cluster {
         at: usize,
         part: usize,
         request: &IsrRequest,
-        state: Result<InSyncState, Refusal>,
+        state: Result<InSyncState, CommandError>,
     ) {
         let now = self.now;
         let Role::Leads { leader, request: pending, .. } = &mut self.nodes[at].replicas[part].role
