@@ -254,7 +254,7 @@ async fn receive_all(shared: Rc<Shared>, lane: Rc<Lane>, mut frames: Frames) {
     // Requests without a response are recorded with their latency so far.
     let now = shared.world.now();
     for sent in lane.in_flight.borrow_mut().drain(..) {
-        shared.round.unanswered.add(sent.records);
+        shared.round.unacknowledged.add(sent.records);
         shared.record_latencies(&sent, now);
     }
     shared.round.producing.finish();

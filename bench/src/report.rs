@@ -38,7 +38,7 @@ pub struct Outcome {
     /// sustained.
     pub unsent: u64,
     /// Records that were sent but not acknowledged within 30 s after the end.
-    pub unanswered: u64,
+    pub unacknowledged: u64,
     /// Records that were acknowledged but not consumed within 30 s after the end.
     pub unread: u64,
 }
@@ -110,7 +110,8 @@ pub struct Row {
     pub transactions: Option<Transactions>,
     pub records_read: Option<u64>,
     pub unsent_records: u64,
-    pub unanswered_records: u64,
+    #[serde(rename = "unanswered_records")] // terminology: allow
+    pub unacknowledged_records: u64,
     pub unread_records: u64,
     #[serde(flatten)]
     pub broker: Option<BrokerRow>,
@@ -184,7 +185,7 @@ impl Outcome {
             }),
             records_read: self.consumed.as_ref().map(|stream| stream.records),
             unsent_records: self.unsent,
-            unanswered_records: self.unanswered,
+            unacknowledged_records: self.unacknowledged,
             unread_records: self.unread,
             broker: broker.map(|(usage, pid)| broker_row(&usage, pid, counted)),
             client_user_seconds: self.client.user_seconds,
@@ -221,8 +222,8 @@ impl Outcome {
             doubts
                 .push(format!("{} records were due and never sent: too high a rate", self.unsent));
         }
-        if self.unanswered > 0 {
-            doubts.push(format!("{} records were not answered", self.unanswered));
+        if self.unacknowledged > 0 {
+            doubts.push(format!("{} records were not acknowledged", self.unacknowledged));
         }
         if self.unread > 0 {
             doubts.push(format!("{} acknowledged records were not read", self.unread));
@@ -449,7 +450,7 @@ mod tests {
             client_gaps,
             pressure: Load::default().until(&Load::default(), 10.0),
             unsent: 0,
-            unanswered: 0,
+            unacknowledged: 0,
             unread: 0,
         }
     }
@@ -486,7 +487,7 @@ mod tests {
         let cases: [(Change, &str); 5] = [
             (|it| it.client.user_seconds = 9.5, "% of a core"),
             (|it| it.unsent = 5, "5 records were due and never sent"),
-            (|it| it.unanswered = 6, "6 records were not answered"),
+            (|it| it.unacknowledged = 6, "6 records were not acknowledged"),
             (|it| it.unread = 7, "7 acknowledged records were not read"),
             (|it| it.broker = Some(Usage::default()), "too few ticks"),
         ];

@@ -20,7 +20,7 @@ pub(crate) struct RunState {
     /// Records that were due before the end and never sent.
     pub(crate) unsent: Count,
     /// Records that were sent but not acknowledged in time.
-    pub(crate) unanswered: Count,
+    pub(crate) unacknowledged: Count,
     failure: RefCell<Option<BenchError>>,
     is_stopped: Cell<bool>,
     closers: RefCell<Vec<Closer>>,
@@ -81,7 +81,7 @@ impl RunState {
             consuming: Tasks::default(),
             acknowledged: Count::default(),
             unsent: Count::default(),
-            unanswered: Count::default(),
+            unacknowledged: Count::default(),
             failure: RefCell::default(),
             is_stopped: Cell::new(false),
             closers: RefCell::default(),

@@ -343,7 +343,7 @@ impl<'a> Runner<'a> {
             client_gaps: self.gaps.borrow().clone(),
             pressure: before.load.until(&after.load, seconds),
             unsent: self.round.unsent.get(),
-            unanswered: self.round.unanswered.get(),
+            unacknowledged: self.round.unacknowledged.get(),
             unread,
         })
     }

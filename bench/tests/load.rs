@@ -87,7 +87,7 @@ fn stall_affects_every_record_due_during_it() {
     // The mean is 0.5 s times one tenth, plus a ninth for catching up at ten times the rate.
     assert!(near(latency.mean_us, 55 * MS, 3 * MS), "{latency:?}");
     assert!(latency.p50_us < 3_000.0, "{latency:?}");
-    assert_eq!((row.records, row.unsent_records, row.unanswered_records), (10_000, 0, 0));
+    assert_eq!((row.records, row.unsent_records, row.unacknowledged_records), (10_000, 0, 0));
 }
 
 #[test]

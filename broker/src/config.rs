@@ -218,7 +218,7 @@ pub struct Limits {
     /// Time allowed for receiving one complete frame, in milliseconds.
     pub frame_ms: u64,
     /// Time allowed for a client to authenticate, in milliseconds.
-    #[serde(alias = "login-ms")]
+    #[serde(alias = "login-ms")] // terminology: allow
     pub authentication_ms: u64,
     /// Maximum number of fetches waiting for records.
     pub waiting_fetches_max: usize,

@@ -90,7 +90,7 @@ impl Tree {
     }
 }
 
-/// The paths in `text`: words that end in `.rs`, and backticked words that start with a top-level
+/// The paths in `text`: names of Rust files, and backticked words that start with a top-level
 /// directory.
 fn named_in<'a>(text: &'a str, tree: &'a Tree) -> impl Iterator<Item = &'a str> {
     let is_part = |byte: char| byte.is_ascii_alphanumeric() || "_-./<>*{}".contains(byte);

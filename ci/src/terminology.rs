@@ -17,7 +17,7 @@ const RETIRED: &[(&str, &str)] = &[
     ("door|doors", "listener"),
     ("stranger|strangers", "unauthenticated client"),
     ("lobby", "pre-authentication connection limit"),
-    ("login|logins|log in as|logs in|logged in", "authentication"),
+    ("login|logins|log in as", "authentication"),
     ("rights", "ACLs, permissions or authorizer"),
     ("dialect|dialects", "protocol or version"),
     ("believe|believes|believed", "valid or trusted"),
@@ -64,6 +64,7 @@ const ALLOWED: &[&str] = &[
     "letters digits",
     "login module",
     "sasl login",
+    "scm rights",
     "zoo keeper",
 ];
 

@@ -227,6 +227,7 @@ fn bench_reads_every_record_it_wrote_over_both_protocols() {
         let shape = ["end-to-end", "--record-bytes", "100", "--keys", "50", "--idempotent"];
         let row =
             run(&[&shape[..], &paced, &files, &["--producers", "2", "--consumers", "2"]].concat());
+        // terminology: allow
         for left in ["unsent_records", "unanswered_records", "unread_records"] {
             assert_eq!(row[left], 0, "{row}");
         }

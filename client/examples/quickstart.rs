@@ -3,7 +3,7 @@
 //! Start a broker with `corelog dev`, then:
 //!
 //! ```text
-//! cargo run -p client --example quickstart                          # Kafka's protocol, 127.0.0.1:9092
+//! cargo run -p client --example quickstart                 # Kafka's protocol, 127.0.0.1:9092
 //! cargo run -p client --example quickstart -- broker:9092
 //! cargo run -p client --example quickstart -- --native 127.0.0.1:9192
 //! ```

@@ -44,7 +44,8 @@ use crate::wire::Peer;
 ///
 /// let cluster = Cluster::connect(&world, ClusterConfig::kafka("127.0.0.1:9092")).await?;
 /// let admin = Admin::new(&cluster);
-/// admin.create_topic(&NewTopic::named("orders").partitions(8).config("retention.ms", "86400000")).await?;
+/// let topic = NewTopic::named("orders").partitions(8).config("retention.ms", "86400000");
+/// admin.create_topic(&topic).await?;
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]

@@ -61,7 +61,8 @@ impl Default for GroupConfig {
 /// use client::{Cluster, ClusterConfig, GroupConfig, GroupConsumer};
 ///
 /// let cluster = Cluster::connect(&world, ClusterConfig::kafka("127.0.0.1:9092")).await?;
-/// let consumer = GroupConsumer::join(&cluster, "billing", &["orders"], GroupConfig::default()).await?;
+/// let config = GroupConfig::default();
+/// let consumer = GroupConsumer::join(&cluster, "billing", &["orders"], config).await?;
 /// while let Some(fetched) = consumer.poll(Duration::from_secs(60)).await? {
 ///     for record in fetched.records() {
 ///         println!("{} {:?}", record.offset, record.value);

@@ -92,7 +92,8 @@ impl AcknowledgeType {
 /// use client::{AcknowledgeType, Cluster, ClusterConfig, ShareConfig, ShareConsumer};
 ///
 /// let cluster = Cluster::connect(&world, ClusterConfig::kafka("127.0.0.1:9092")).await?;
-/// let consumer = ShareConsumer::join(&cluster, "workers", &["jobs"], ShareConfig::default()).await?;
+/// let config = ShareConfig::default();
+/// let consumer = ShareConsumer::join(&cluster, "workers", &["jobs"], config).await?;
 /// while let Some(acquired) = consumer.poll(Duration::from_secs(60)).await? {
 ///     for (record, deliveries) in acquired.records() {
 ///         println!("{} {:?} ({deliveries})", record.offset, record.value);

@@ -2,11 +2,13 @@
 //!
 //! ```text
 //! serve.rs ─▶ controller.rs ─▶ node.rs ─▶ consensus.rs (Raft, pure)
-//! frames      one decision     carries      │
-//!             at a time        it out       ▼
-//!          the disk: persist.rs, raft_log.rs, ballot.rs, snapshot.rs   the others: links.rs   the state: state.rs
+//! frames      one decision     does Raft's I/O
+//!             at a time        ├─▶ disk: persist.rs, raft_log.rs, ballot.rs, snapshot.rs
+//!                              ├─▶ peers: links.rs
+//!                              └─▶ committed state: state.rs
 //! ```
-//! `docs/internals/replication.md` says what is decided and why; the rules themselves are [`rules`].
+//! `docs/internals/replication.md` says what is decided and why; the rules themselves are
+//! [`rules`].
 
 mod ballot;
 mod bootstrap;

@@ -1,7 +1,7 @@
 //! The durable Raft log, stored as an append-only log of the storage layer.
 //!
 //! ```text
-//! … │ entry 7 │ entry 8 │ base 6 │ entry 8' │ entry 9 │ …     8' replaces 8 and everything after it
+//! … │ entry 7 │ entry 8 │ base 6 │ entry 8' │ entry 9 │ …   8' replaces 8 and all later entries
 //! ```
 //! Entries overwritten by a new leader are not truncated; their replacements are appended, so
 //! written data is never modified. A *base* record states that a snapshot covers everything up to

@@ -1,9 +1,9 @@
 //! Raft snapshot files: the cluster's metadata and the quorum's membership as of one entry.
 //!
 //! `<dir>/snapshots/<index>` contains, in little-endian, a header, the membership, the batches of a
-//! metadata snapshot (`docs/internals/format.md` 6), and a CRC-32C over all of these. The two newest
-//! snapshots are kept, along with the log from the older one onward, so damage to the newest loses
-//! no data. The file is sent to other coordinators unchanged.
+//! metadata snapshot (`docs/internals/format.md` 6), and a CRC-32C over all of these. The two
+//! newest snapshots are kept, along with the log from the older one onward, so damage to the newest
+//! loses no data. The file is sent to other coordinators unchanged.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -90,7 +90,7 @@ pub enum Command {
 impl Command {
     /// Returns the only broker that may send this command, or `None` if any broker may forward it
     /// for a client.
-    pub fn speaker(&self) -> Option<BrokerId> {
+    pub fn sender(&self) -> Option<BrokerId> {
         match self {
             Self::RegisterBroker(registration) => Some(registration.broker.broker),
             Self::AlterInSync(AlterInSync { broker, .. })

@@ -1,10 +1,9 @@
 //! Cluster metadata: a log of records, the pure image they build, and the commands that change it.
 //!
-//! Every change of topics, partitions, configs and brokers is a [`Record`], kept in order in one
-//! log whose batches are ordinary record batches. An [`Image`] is what a prefix of that log says;
-//! two images with the same [`version`](Image::version) are equal. `coordinator::rules` turns a
-//! request ("create this topic") into records or a refusal and touches nothing, so the same code
-//! decides over a local log and over a quorum.
+//! Every change to topics, partitions, configs and brokers is a [`Record`] in the metadata log,
+//! which consists of ordinary record batches. An [`Image`] is the state after a prefix of that log,
+//! so two images with the same [`version`](Image::version) are equal. The controller's rules, which
+//! turn a command into records or an error, are in `coordinator::rules`.
 
 pub mod acl;
 pub mod config;

@@ -5,13 +5,17 @@
 /// and version checks.
 ///
 /// ```text
-/// struct PartitionProduced<'a> {                        'a only if strings or bytes are borrowed
-///     index: i32, in 0..;                               present in all versions
-///     log_start_offset: i64 = -1, in 5.., else ignored; non-zero default; silently dropped before version 5
-///     record_errors: Option<Vec<RecordError<'a>>>, in 8.., nullable 9..;   may be null from version 9 on
-///     topics: Vec<TopicProduced<'a>>, in 0.., capped Topics;               counts against a per-message limit
+/// struct PartitionProduced<'a> {       // 'a only if strings or bytes are borrowed
+///     index: i32, in 0..;              // present in all versions
+///     // A non-zero default. The field is silently dropped before version 5.
+///     log_start_offset: i64 = -1, in 5.., else ignored;
+///     // May be null from version 9 on.
+///     record_errors: Option<Vec<RecordError<'a>>>, in 8.., nullable 9..;
+///     // The elements count against a per-message limit.
+///     topics: Vec<TopicProduced<'a>>, in 0.., capped Topics;
 /// } tagged {
-///     0 => current_leader: CurrentLeader, in 10..;      tagged field, encoded only if not the default
+///     // A tagged field is encoded only if it differs from its default.
+///     0 => current_leader: CurrentLeader, in 10..;
 /// }
 /// ```
 /// Encoding fails if a field has a non-default value in a version that lacks it, because dropping

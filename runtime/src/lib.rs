@@ -2,8 +2,8 @@
 //! simulated.
 //!
 //! This is the only crate that uses io_uring. All other crates are written against [`World`], and
-//! run unchanged on a real machine and in a deterministic, seeded simulation. See `docs/internals/runtime.md`
-//! for the design.
+//! run unchanged on a real machine and in a deterministic, seeded simulation. See
+//! `docs/internals/runtime.md` for the design.
 
 mod chunk;
 mod disk;

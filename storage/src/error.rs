@@ -175,8 +175,8 @@ pub enum OpenError {
         /// The value that this broker expects.
         expected: String,
     },
-    /// This shard's journal and the manifest are from different directories (`docs/internals/format.md` 7,
-    /// R19).
+    /// This shard's journal and the manifest are from different directories
+    /// (`docs/internals/format.md` 7, R19).
     #[error(
         "shard {0}'s journal does not belong to this manifest: files of two \
              directories are mixed"
@@ -185,11 +185,12 @@ pub enum OpenError {
     /// The directory has an unsupported format version (`docs/internals/format.md` 1).
     #[error("format version {0} is not supported: this release reads version {FORMAT_VERSION}")]
     Version(u32),
-    /// The directory's format level is newer than this release supports (`docs/internals/format.md` 1.2).
+    /// The directory's format level is newer than this release supports (`docs/internals/format.md`
+    /// 1.2).
     #[error("the directory's {0}")]
     Formats(String),
-    /// The manifest is corrupt, or it is missing although the directory has data (`docs/internals/format.md`
-    /// 7, R19).
+    /// The manifest is corrupt, or it is missing although the directory has data
+    /// (`docs/internals/format.md` 7, R19).
     #[error("the manifest is {0}: the directory cannot be opened safely")]
     Manifest(&'static str),
     /// No copy of the superblock or of the checkpoint is intact, or the ring cannot be read

@@ -31,7 +31,8 @@ pub(crate) const PRODUCER_BATCHES: usize = 5;
 pub(crate) const PRODUCERS_COPIED_BYTES: usize = 1 << 20;
 /// Maximum segment size and index position. Kafka's `segment.bytes` is an `i32`.
 pub(crate) const SEGMENT_BYTES_MAX: u32 = i32::MAX as u32;
-/// A shard does not open if its ring has more unreadable ranges than this (`docs/internals/format.md` 7, R6).
+/// A shard does not open if its ring has more unreadable ranges than this
+/// (`docs/internals/format.md` 7, R6).
 pub const READ_ERRORS_MAX: u32 = 8;
 /// Size of a superblock or manifest.
 pub(crate) const PAGE_BYTES: usize = 4096;

@@ -176,7 +176,8 @@ impl Log {
         self.0.state.borrow().quarantined.clone()
     }
 
-    /// Whether the log is unusable because of corruption (`docs/internals/format.md` 7, R12 and R17).
+    /// Whether the log is unusable because of corruption (`docs/internals/format.md` 7, R12 and
+    /// R17).
     pub fn is_offline(&self) -> bool {
         self.0.offline.get()
     }
@@ -486,8 +487,8 @@ impl Log {
         tails.iter().map(|tail| tail.writable(all).saturating_sub(tail.submitted)).sum()
     }
 
-    /// Returns the segment, position and bytes to journal again (`docs/internals/format.md` 3.6), if they are
-    /// the log's only unflushed data below generation `cut`.
+    /// Returns the segment, position and bytes to journal again (`docs/internals/format.md` 3.6),
+    /// if they are the log's only unflushed data below generation `cut`.
     pub(crate) fn repeat(&self, cut: u64) -> Option<(i64, u32, Vec<u8>)> {
         let mut tails = self.0.tails.borrow_mut();
         let mut unflushed = tails.iter_mut().filter(|tail| tail.unflushed() > 0);

@@ -33,10 +33,11 @@ pub struct Manifest {
     pub directory: [u8; 16],
     /// Number of shard journals in the directory.
     pub shards: u32,
-    /// The current journal set. Each change of the shard count creates a new one (`docs/internals/format.md`
-    /// 1.1).
+    /// The current journal set. Each change of the shard count creates a new one
+    /// (`docs/internals/format.md` 1.1).
     pub journal_set: u32,
-    /// The cluster's format level, as last recorded in this directory (`docs/internals/format.md` 1.2).
+    /// The cluster's format level, as last recorded in this directory (`docs/internals/format.md`
+    /// 1.2).
     pub formats: i16,
     /// The epoch of the broker's last registration. 0 below format level 2.
     pub registration: i64,

@@ -3,7 +3,7 @@
 //! ```text
 //! Log::append ──▶ pending groups ──▶ writer ──▶ ring file (O_DSYNC) ──▶ durable, waiters wake
 //!     │            (store/gather)         └──▶ segment (large runs are written directly)
-//!     └─▶ chunks ──▶ flusher ──▶ segment + index, synced ──▶ checkpoint, superblock ──▶ ring file free
+//!     └─▶ chunks ──▶ flusher ──▶ segment + index, synced ──▶ checkpoint, superblock ──▶ ring reuse
 //! ```
 
 pub(crate) mod background;

@@ -224,8 +224,8 @@ fn run_group(
 
 /// Returns from the scenario with the error if a step fails or times out.
 macro_rules! must {
-    ($broker:expr, $told:expr) => {
-        if let Err(why) = $told {
+    ($broker:expr, $result:expr) => {
+        if let Err(why) = $result {
             return Ok((Err(why), $broker));
         }
     };

@@ -19,8 +19,8 @@ use crate::fixture::{Fixture, is_apache_kafka};
 use crate::storm::cpu_time;
 
 const STALE: &str = "corelog_listeners_stale";
-/// Time until new connections get a new certificate according to `docs/user/security.md`, plus slack for
-/// a busy machine.
+/// Time until new connections get a new certificate according to `docs/user/security.md`, plus
+/// slack for a busy machine.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(4);
 /// The reload timeout for a key store that takes a second of CPU time to open.
 const KEY_STORE_TIMEOUT: Duration = Duration::from_secs(20);

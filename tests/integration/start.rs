@@ -273,7 +273,7 @@ fn start_fails_on_unknown_or_invalid_settings() {
 
 #[test]
 fn first_metadata_response_after_start_lists_a_broker() {
-    let Some(mut cluster) = start_cluster("first-answers", 2, "") else { return };
+    let Some(mut cluster) = start_cluster("first-responses", 2, "") else { return };
     // Use two brokers, since a cluster's only broker would be considered alive immediately.
     cluster.brokers[1].stop().unwrap();
     let port = cluster.brokers[0].plan.kafka;

@@ -107,9 +107,12 @@ fn jwks_rotation_and_outages_do_not_disrupt_clients() {
     cut.truncate(40);
     let head = "HTTP/1.1 200 OK\r\n\r\n";
     let rows = [
-        ("localhost answers 503", "HTTP/1.1 503 Service Unavailable\r\n\r\n".to_owned()),
-        ("localhost does not answer in http", "SSH-2.0-OpenSSH\r\n".to_owned()),
-        ("localhost answers with more than a megabyte", format!("{head}{}", " ".repeat(3 << 20))),
+        (
+            "localhost returned http status 503",
+            "HTTP/1.1 503 Service Unavailable\r\n\r\n".to_owned(),
+        ),
+        ("localhost did not send a valid http response", "SSH-2.0-OpenSSH\r\n".to_owned()),
+        ("localhost sent a response larger than 1 mib", format!("{head}{}", " ".repeat(3 << 20))),
         ("invalid jwks: expected", format!("{head}<html>")),
         ("invalid jwks: eof", format!("{head}{cut}")),
         ("no key in it can be used", format!("{head}{{\"keys\":[]}}")),

@@ -35,6 +35,7 @@ use crate::wire::{Client, Server};
 
 mod deleted_offsets;
 mod ends;
+mod late_requests;
 mod limits;
 mod markers;
 mod members;
@@ -481,61 +482,6 @@ fn timed_out_transaction_is_aborted_and_producer_can_continue() {
     assert_eq!(code, ErrorCode::None);
     assert_eq!((classic.send("again"), classic.end(true)), (ErrorCode::None, ErrorCode::None));
     assert_eq!(settled(&mut reader).values, ["yes", "again"]);
-}
-
-/// Without a new epoch per transaction, a delayed EndTxn could end the next transaction
-/// (KAFKA-17754).
-#[test]
-fn delayed_end_txn_does_not_end_the_next_transaction() {
-    let server = server();
-    let mut producer = Producer::begin(&server, "a", TxnVersion::V2, 60_000);
-    assert_eq!(producer.send("1"), ErrorCode::None);
-    let (id, epoch) = (producer.producer, producer.epoch);
-    assert_eq!(producer.end(true), ErrorCode::None);
-    assert_eq!(producer.send("2"), ErrorCode::None);
-    let mut late = Producer { client: server.connect(), id: "a".to_owned(), ..producer };
-    let (producer, newest) = (late.producer, late.epoch);
-    for committed in [true, false] {
-        let code = with_retries(|| late.end_as(id, epoch, committed));
-        assert_eq!(code, ErrorCode::ProducerFenced);
-    }
-    assert_eq!(settled_values(&server), ["1"], "2 is open");
-    assert_eq!(with_retries(|| late.end_as(producer, newest, true)), ErrorCode::None);
-    assert_eq!(settled(&mut server.connect()).values, ["1", "2"]);
-}
-
-/// For clients that keep one epoch, the broker detects a delayed EndTxn by its connection instead.
-#[test]
-fn end_txn_on_old_connection_does_not_end_the_next_transaction() {
-    let server = server();
-    if server.is_kafka() {
-        return;
-    }
-    let mut producer = Producer::begin(&server, "a", TxnVersion::V1, 60_000);
-    assert_eq!(producer.send("1"), ErrorCode::None);
-    let (id, epoch) = (producer.producer, producer.epoch);
-    // The client abandons its connection, retries EndTxn on a new one, and continues.
-    let mut pooled = server.connect();
-    find_coordinator(&mut pooled, "a");
-    let old = std::mem::replace(&mut producer.client, server.connect());
-    assert_eq!(producer.end(true), ErrorCode::None);
-    assert_eq!(producer.send("2"), ErrorCode::None);
-    for (mut client, committed) in [(old, true), (pooled, false)] {
-        let request = EndTxnRequest {
-            transactional_id: "a",
-            producer_id: id,
-            producer_epoch: epoch,
-            committed,
-        };
-        client.send(Api::EndTxn, 1, &request);
-        assert!(client.is_closed(), "the connection is closed instead of fencing the producer");
-    }
-    assert_eq!(settled_values(&server), ["1"], "2 is open");
-    assert_eq!(server.plan.metric("corelog_transactions_stale_end_total").unwrap(), 2.0);
-    // A live client retries on a new connection.
-    producer.client = server.connect();
-    assert_eq!(producer.end(true), ErrorCode::None);
-    assert_eq!(settled(&mut server.connect()).values, ["1", "2"]);
 }
 
 fn settled_values(server: &Server) -> Vec<String> {

@@ -1,5 +1,5 @@
-//! Runs the commands of `docs/user/queues.md` verbatim, except on free ports. Uses the Kafka tools that
-//! `ci/tools` installs.
+//! Runs the commands of `docs/user/queues.md` verbatim, except on free ports. Uses the Kafka tools
+//! that `ci/tools` installs.
 
 use std::fs;
 use std::io;

@@ -1,13 +1,13 @@
 //! Checks the events reported by a share group's members for anomalies.
 //!
-//! | Anomaly | Meaning |
-//! |---|---|
-//! | Unfinished | a record was never delivered, or not redelivered when it had to be |
-//! | Resurrected | a record was redelivered after the broker confirmed its acceptance or rejection |
-//! | Unexplained | a record was redelivered without a release, a member or broker kill, or a lock expiry |
-//! | Miscounted | a delivery count did not increase by one, and no recent kill explains that |
-//! | Phantom | a record was delivered that was never produced |
-//! | OutOfOrder | with key ordering, a record was delivered before an earlier one of its key was acknowledged |
+//! * Unfinished: a record was never delivered, or not redelivered when it had to be.
+//! * Resurrected: a record was redelivered after the broker confirmed its acceptance or rejection.
+//! * Unexplained: a record was redelivered without a release, a member or broker kill, or a lock
+//!   expiry.
+//! * Miscounted: a delivery count did not increase by one, and no recent kill explains that.
+//! * Phantom: a record was delivered that was never produced.
+//! * OutOfOrder: with key ordering, a record was delivered before an earlier one of its key was
+//!   acknowledged.
 //!
 //! Events of different members arrive in any order, so they carry timestamps from a shared clock.
 

@@ -68,9 +68,9 @@ fn clients(only: &[String]) -> Vec<Program> {
         Program::python("confluent-kafka", "authentication.py"),
         Program::python("kafka-python", "authentication.py"),
         Program::python("kcat", "authentication.py"),
-        Program::go("franz-go", "logins"),
-        Program::go("sarama", "logins"),
-        Program::go("sarama-sasl-v0", "logins"),
+        Program::go("franz-go", "authentication"),
+        Program::go("sarama", "authentication"),
+        Program::go("sarama-sasl-v0", "authentication"),
         Program::node("kafkajs", "kafkajs_authentication.js"),
     ];
     clients.retain(|client| only.is_empty() || only.iter().any(|name| name == client.name));

@@ -1,7 +1,7 @@
 //! Compares Corelog with Apache Kafka: the same standard client drives both alternately in one run.
 //!
-//! `ci/side-by-side` builds and starts this binary. `docs/user/performance.md` has the method and the
-//! results.
+//! `ci/side-by-side` builds and starts this binary. `docs/user/performance.md` has the method and
+//! the results.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "this is a command line tool")]
 
 mod client;

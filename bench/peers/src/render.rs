@@ -91,7 +91,7 @@ fn result(workload: &Workload, figure: &Figure, runs: &[&RunRow]) -> Option<Resu
         limit: figure.limit,
         stretch: figure.stretch,
         more_is_better: figure.more_is_better,
-        verdict: status.into(),
+        status: status.into(),
         durability: workload.durability(figure.against).into(),
         load: middle(figure.ours, "load").unwrap_or(0.0),
         client_share: middle(figure.ours, "client_share").unwrap_or(0.0),
@@ -151,7 +151,7 @@ pub(crate) fn table(rows: &[Row]) -> String {
     let statuses: Vec<&str> = rows
         .iter()
         .filter_map(|row| match row {
-            Row::Result(result) if result.limit.is_some() => Some(result.verdict.as_str()),
+            Row::Result(result) if result.limit.is_some() => Some(result.status.as_str()),
             _ => None,
         })
         .collect();
@@ -225,7 +225,7 @@ fn result_line(result: &ResultRow) -> String {
         (Some(limit), None) => number(limit),
         (None, _) => String::new(),
     };
-    let mut status = vec![result.verdict.as_str()];
+    let mut status = vec![result.status.as_str()];
     if result.client_share >= CLIENT_BOUND && result.figure.ends_with("/s") {
         status.push("client-bound");
     }

@@ -74,7 +74,8 @@ pub(crate) struct ResultRow {
     pub(crate) limit: Option<f64>,
     pub(crate) stretch: Option<f64>,
     pub(crate) more_is_better: bool,
-    pub(crate) verdict: String,
+    #[serde(rename = "verdict")] // terminology: allow
+    pub(crate) status: String,
     /// What an acknowledgement guaranteed: Corelog first, then the baseline.
     pub(crate) durability: String,
     /// Median load average. The following fields are also medians: the client's CPU share and bytes
@@ -163,7 +164,7 @@ mod tests {
             limit: None,
             stretch: None,
             more_is_better: false,
-            verdict: String::new(),
+            status: String::new(),
             durability: String::new(),
             load: 0.0,
             client_share: 0.0,

@@ -1,6 +1,6 @@
 //! The broker's link to the controller: it registers, sends heartbeats, fetches and applies
-//! metadata, and forwards commands. It runs on shard 0. See `docs/internals/replication.md` for the overall
-//! design.
+//! metadata, and forwards commands. It runs on shard 0. See `docs/internals/replication.md` for the
+//! overall design.
 //!
 //! ```text
 //! coordinators ──▶ follow ──▶ MetadataTail ──▶ apply.rs ──▶ every shard
@@ -22,14 +22,12 @@ use metadata::record::{BrokerRecord, BrokerState};
 use protocol::native::cluster::{
     DecideRequest, DecideResponse, FollowResponse, Heartbeat, HeartbeatResponse,
 };
-use protocol::native::quorum::{Member, QuorumRequest, QuorumResponseView};
 use protocol::native::{Frame, FrameError};
 use protocol::{ErrorCode, Offset};
 use runtime::sync::Notify;
 use runtime::{Nanos, ShardId, TaskClass};
 
 use crate::cluster::inventory;
-use crate::cluster::quorum::{self, Voter};
 use crate::config::Membership;
 use crate::controller_client::decide::{self, ChangeError};
 use crate::shard::limits::{self, Limit};
@@ -47,6 +45,7 @@ mod lease;
 mod new_replicas;
 mod persisted_state;
 mod tail;
+mod voters;
 
 pub(crate) use connection::find_cluster;
 
@@ -546,58 +545,6 @@ impl ControllerLink {
             // Check the deadline again whether or not new metadata arrived.
             let _timed_out = shard.world.timeout(HEARTBEAT_INTERVAL, advanced).await;
         }
-    }
-
-    /// Describes the metadata quorum.
-    ///
-    /// # Errors
-    /// Fails if no controller responds.
-    pub(crate) async fn quorum(&self) -> Result<quorum::Quorum, ClientError> {
-        self.send_quorum_request(QuorumRequest::default()).await
-    }
-
-    /// Adds or removes a coordinator and returns the resulting quorum.
-    ///
-    /// # Errors
-    /// Fails if the controller rejects the change or does not respond.
-    pub(crate) async fn change_quorum(
-        &self,
-        change: &quorum::Change,
-    ) -> Result<quorum::Quorum, ClientError> {
-        let request = match change {
-            quorum::Change::Join(member) => QuorumRequest { add: Some(member), remove: None },
-            quorum::Change::Leave(id) => QuorumRequest { add: None, remove: Some(*id) },
-        };
-        self.send_quorum_request(request).await
-    }
-
-    async fn send_quorum_request(
-        &self,
-        request: QuorumRequest<'_>,
-    ) -> Result<quorum::Quorum, ClientError> {
-        let call = self.requests.call(REQUEST_TIMEOUT, Bytes::new(), |correlation, encoder| {
-            request.encode(correlation, encoder)
-        });
-        let response = call.await?;
-        let malformed = |error: FrameError| self.requests.malformed(error.to_string());
-        let frame = Frame::parse(&response).map_err(malformed)?;
-        let view = QuorumResponseView::read(&frame).map_err(malformed)?;
-        let voter = |member: Member<'_>| {
-            let (host, port) = member.address.rsplit_once(':').unwrap_or((member.address, ""));
-            Voter {
-                id: i32::try_from(member.id).unwrap_or(i32::MAX),
-                host: host.to_owned(),
-                port: port.parse().unwrap_or_default(),
-                is_leader: member.leader,
-                is_voter: member.voter,
-                end: i64::try_from(member.matched).unwrap_or(i64::MAX),
-            }
-        };
-        Ok(quorum::Quorum {
-            epoch: i32::try_from(view.term()).unwrap_or(i32::MAX),
-            committed: i64::try_from(view.commit()).unwrap_or(i64::MAX),
-            voters: view.members().map(voter).collect(),
-        })
     }
 }
 

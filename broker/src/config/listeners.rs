@@ -33,7 +33,7 @@ pub struct FileListener {
     /// The address to bind, as `HOST:PORT`.
     pub address: String,
     /// The wire protocol served on this listener. Defaults to Kafka's.
-    #[serde(default, alias = "dialect")]
+    #[serde(default, alias = "dialect")] // terminology: allow
     pub wire_protocol: WireProtocol,
     /// The address advertised to clients, as `HOST:PORT`.
     pub advertise: Option<String>,
@@ -66,7 +66,7 @@ pub struct FileListener {
     /// Token validation settings for OAUTHBEARER.
     pub oauth: Option<FileOauth>,
     /// Permits a non-loopback listener that requires neither SASL nor client certificates.
-    #[serde(default, alias = "allow-anybody")]
+    #[serde(default, alias = "allow-anybody")] // terminology: allow
     pub allow_anonymous: bool,
 }
 

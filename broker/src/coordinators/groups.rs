@@ -29,6 +29,7 @@ use state::{Group, GroupMetadataManager, GroupPartition};
 mod admin;
 mod consumers;
 mod expire;
+mod kind;
 mod load;
 mod members;
 mod migration;

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!            heartbeats                     group coordinator: membership and assignment
-//! member ─┤                                   (src/groups/share.rs, as for any group)
+//! member ─┤                                   (as for any group)
 //!            ShareFetch, ShareAcknowledge   sessions ─▶ SharePartition, on the leader's shard
 //!                                                         │ window: in-flight records (pure)
 //!                                                         ▼ durable state, one write at a time

@@ -1,6 +1,6 @@
 //! Migrates the data directory of a standalone broker that stored the cluster metadata itself, as
-//! `corelog dev` once did (`docs/internals/format.md` 6). The metadata is read once and seeds the embedded
-//! coordinator.
+//! `corelog dev` once did (`docs/internals/format.md` 6). The metadata is read once and seeds the
+//! embedded coordinator.
 //!
 //! The metadata was a log of records on shard 0, plus a log of snapshots. Applying the record at
 //! offset N yields image version N + 1; a snapshot holds the image of one version.

@@ -73,7 +73,7 @@ pub(crate) fn authenticated(shard: &Shard, peer: SocketAddr, user: &str, mechani
     tracing::info!(target: "audit", %peer, user, mechanism, "authenticated");
     topic::record(
         shard,
-        "login",
+        "login", // terminology: allow
         || json!({ "principal": format!("User:{user}"), "host": peer.ip(), "mechanism": mechanism }),
     );
 }
@@ -87,7 +87,7 @@ pub(crate) fn authentication_failed(shard: &Shard, peer: SocketAddr, user: &str,
     tracing::warn!(target: "audit", %peer, user, reason, dropped, "authentication failed");
     topic::record(
         shard,
-        "login-failed",
+        "login-failed", // terminology: allow
         || json!({ "user": user, "host": peer.ip(), "reason": reason, "dropped": dropped }),
     );
 }

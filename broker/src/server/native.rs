@@ -2,8 +2,8 @@
 //!
 //! As with the Kafka protocol, a frame is handled completely before the next one on its connection
 //! starts, except for produce, whose response is sent once it is durable. Responses are sent in
-//! request order. `docs/internals/native-protocol.md` lists which errors close the connection and which get a
-//! response.
+//! request order. `docs/internals/native-protocol.md` lists which errors close the connection and
+//! which get a response.
 
 use std::rc::Rc;
 

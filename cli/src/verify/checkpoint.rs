@@ -1,5 +1,5 @@
-//! Parses checkpoints, which record every partition's state as of a journal group (`docs/internals/format.md`
-//! 4).
+//! Parses checkpoints, which record every partition's state as of a journal group
+//! (`docs/internals/format.md` 4).
 
 use std::path::{Path, PathBuf};
 

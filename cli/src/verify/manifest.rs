@@ -1,5 +1,5 @@
-//! Checks the manifest, which identifies a data directory and its format version (`docs/internals/format.md`
-//! 1).
+//! Checks the manifest, which identifies a data directory and its format version
+//! (`docs/internals/format.md` 1).
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,5 @@
-//! Checks the checksum, offsets and leader epoch of every batch in a segment (`docs/internals/format.md`
-//! 5.1).
+//! Checks the checksum, offsets and leader epoch of every batch in a segment
+//! (`docs/internals/format.md` 5.1).
 
 use std::path::{Path, PathBuf};
 

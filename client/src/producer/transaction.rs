@@ -144,7 +144,8 @@ impl Producer {
     /// use client::{Producer, ProducerConfig, Record};
     ///
     /// let transactional_id = Some("billing-1".to_owned());
-    /// let producer = Producer::new(&cluster, ProducerConfig { transactional_id, ..Default::default() })?;
+    /// let config = ProducerConfig { transactional_id, ..Default::default() };
+    /// let producer = Producer::new(&cluster, config)?;
     /// producer.begin().await?;
     /// drop(producer.send(Record::to("invoices").value("12 EUR")).await?);
     /// drop(producer.send(Record::to("ledger").value("-12 EUR")).await?);

@@ -52,7 +52,7 @@ impl Connection {
         let command = Command::decode(frame.payload()).map_err(|error| {
             RequestError::Rejected(ErrorCode::InvalidRequest, format!("invalid command: {error}"))
         })?;
-        if let Some(broker) = command.speaker() {
+        if let Some(broker) = command.sender() {
             self.nodes.check(Node::Broker(broker.get())).map_err(identity_mismatch)?;
         }
         let controller = self.server.controller()?;

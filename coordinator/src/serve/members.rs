@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use protocol::ErrorCode;
 use protocol::native::quorum::{
-    Greeting, Member as ToldMember, QuorumRequest, QuorumResponse, SnapshotPiece,
+    Greeting, Member as WireMember, QuorumRequest, QuorumResponse, SnapshotPiece,
     SnapshotPieceResponse,
 };
 use protocol::native::{Frame, PAYLOAD_BYTES_MAX};
@@ -89,7 +89,7 @@ impl Connection {
         let (consensus, state) = (node.consensus.borrow(), node.state.borrow());
         let progress: BTreeMap<u64, _> =
             consensus.progress().into_iter().map(|it| (it.disk, it)).collect();
-        let known = state.members.known.iter().map(|(disk, member)| ToldMember {
+        let known = state.members.known.iter().map(|(disk, member)| WireMember {
             id: member.id,
             disk: *disk,
             address: &member.address,

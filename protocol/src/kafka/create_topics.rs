@@ -2,7 +2,7 @@
 //!
 //! Served in versions 0 to 7. 1 validation and error messages; 2 throttle time; 4 defaults by -1
 //! (KIP-464); 5 flexible, the settings in the response (KIP-525); 6 quotas (KIP-599);
-//! 7 topic id in the answer.
+//! 7 topic id in the response.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;

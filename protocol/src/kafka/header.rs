@@ -1,8 +1,8 @@
 //! Kafka request and response headers.
 //!
 //! ```text
-//! request    length i32 | key i16, version i16, correlation id i32 | client id, nullable string | tags | body
-//!                         the head, the same in every version        ...the rest of the header
+//! request    length i32 | key i16, version i16, correlation id i32 | client id | tags | body
+//!                         the head, the same in every version        the rest of the header
 //! response   length i32 | correlation id i32 | tags | body
 //! ```
 //! Only flexible versions have tag sections. The ApiVersions response header never has one, because

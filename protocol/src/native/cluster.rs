@@ -136,8 +136,8 @@ impl HeartbeatResponse {
                 BrokerState::Leaving => generated::BrokerState::Leaving,
             };
             let Self { controller_epoch, version, .. } = *self;
-            let fields = generated::HeartbeatAnswerArgs { state, controller_epoch, version };
-            generated::HeartbeatAnswer::create(builder, &fields)
+            let fields = generated::HeartbeatResponseArgs { state, controller_epoch, version };
+            generated::HeartbeatResponse::create(builder, &fields)
         })
     }
 
@@ -146,7 +146,7 @@ impl HeartbeatResponse {
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::HeartbeatAnswer<'_>>(Kind::Heartbeat, true)?;
+        let table = frame.table::<generated::HeartbeatResponse<'_>>(Kind::Heartbeat, true)?;
         no_payload(frame)?;
         let state = match table.state() {
             generated::BrokerState::Serving => BrokerState::Serving,
@@ -218,14 +218,14 @@ impl FollowResponse {
         encoder.response(Kind::Follow, correlation, payload_bytes, |builder| {
             let SnapshotPart { first, total } =
                 self.snapshot.unwrap_or(SnapshotPart { first: 0, total: 0 });
-            let fields = generated::FollowAnswerArgs {
+            let fields = generated::FollowResponseArgs {
                 start: self.start,
                 end: self.end,
                 snapshot: self.snapshot.is_some(),
                 first_batch: first,
                 batches: total,
             };
-            generated::FollowAnswer::create(builder, &fields)
+            generated::FollowResponse::create(builder, &fields)
         })
     }
 
@@ -234,7 +234,7 @@ impl FollowResponse {
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::FollowAnswer<'_>>(Kind::Follow, true)?;
+        let table = frame.table::<generated::FollowResponse<'_>>(Kind::Follow, true)?;
         if table.start() < 0 || table.end() < table.start() {
             return Err(frame.invalid_field("a negative or decreasing version range"));
         }
@@ -286,8 +286,8 @@ impl DecideResponse {
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
         encoder.response(Kind::Decide, correlation, payload_bytes, |builder| {
-            let fields = generated::DecideAnswerArgs { version: self.version };
-            generated::DecideAnswer::create(builder, &fields)
+            let fields = generated::DecideResponseArgs { version: self.version };
+            generated::DecideResponse::create(builder, &fields)
         })
     }
 
@@ -296,7 +296,7 @@ impl DecideResponse {
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::DecideAnswer<'_>>(Kind::Decide, true)?;
+        let table = frame.table::<generated::DecideResponse<'_>>(Kind::Decide, true)?;
         Ok(Self { version: table.version() })
     }
 }

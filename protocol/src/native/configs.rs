@@ -121,7 +121,7 @@ pub struct ConfigQueryView<'a> {
 /// A zero-copy view of a describe-configs response.
 #[derive(Debug, Clone, Copy)]
 pub struct DescribeConfigsResponseView<'a> {
-    table: generated::DescribeConfigsAnswer<'a>,
+    table: generated::DescribeConfigsResponse<'a>,
 }
 
 /// One resource of a describe-configs response.
@@ -225,8 +225,8 @@ impl DescribeConfigsResponse<'_> {
             let resources: Vec<_> =
                 self.resources.iter().map(|it| described(it, builder)).collect();
             let resources = Some(builder.create_vector(&resources));
-            let fields = generated::DescribeConfigsAnswerArgs { resources };
-            generated::DescribeConfigsAnswer::create(builder, &fields)
+            let fields = generated::DescribeConfigsResponseArgs { resources };
+            generated::DescribeConfigsResponse::create(builder, &fields)
         })
     }
 }
@@ -238,7 +238,7 @@ impl<'a> DescribeConfigsResponseView<'a> {
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table =
-            frame.table::<generated::DescribeConfigsAnswer<'a>>(Kind::DescribeConfigs, true)?;
+            frame.table::<generated::DescribeConfigsResponse<'a>>(Kind::DescribeConfigs, true)?;
         no_payload(frame)?;
         Ok(Self { table })
     }

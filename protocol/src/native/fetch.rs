@@ -95,7 +95,7 @@ pub struct FetchRequestView<'a> {
 /// A zero-copy view of a fetch response.
 #[derive(Debug, Clone, Copy)]
 pub struct FetchResponseView<'a> {
-    table: generated::FetchAnswer<'a>,
+    table: generated::FetchResponse<'a>,
     payload: &'a [u8],
 }
 
@@ -220,8 +220,8 @@ impl FetchResponse<'_> {
             });
             let aborted =
                 (!self.aborted.is_empty()).then(|| builder.create_vector_from_iter(aborted));
-            let fields = generated::FetchAnswerArgs { outcomes, aborted };
-            generated::FetchAnswer::create(builder, &fields)
+            let fields = generated::FetchResponseArgs { outcomes, aborted };
+            generated::FetchResponse::create(builder, &fields)
         })
     }
 }
@@ -233,7 +233,7 @@ impl<'a> FetchResponseView<'a> {
     /// Fails if the frame is not a valid message of this type, or the batch sizes do not add up to
     /// the payload length.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::FetchAnswer<'a>>(Kind::Fetch, true)?;
+        let table = frame.table::<generated::FetchResponse<'a>>(Kind::Fetch, true)?;
         let view = Self { table, payload: frame.payload() };
         for outcome in view.raw_outcomes() {
             check_index(frame, outcome.partition())?;

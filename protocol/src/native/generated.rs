@@ -4161,22 +4161,22 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum HelloAnswerOffset {}
+        pub enum HelloResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct HelloAnswer<'a> {
+        pub struct HelloResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for HelloAnswer<'a> {
-            type Inner = HelloAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for HelloResponse<'a> {
+            type Inner = HelloResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> HelloAnswer<'a> {
+        impl<'a> HelloResponse<'a> {
             pub const VT_VERSION: ::flatbuffers::VOffsetT = 4;
             pub const VT_CLUSTER_ID: ::flatbuffers::VOffsetT = 6;
             pub const VT_BROKER_ID: ::flatbuffers::VOffsetT = 8;
@@ -4190,7 +4190,7 @@ pub mod corelog {
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                HelloAnswer { _tab: table }
+                HelloResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -4200,9 +4200,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args HelloAnswerArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<HelloAnswer<'bldr>> {
-                let mut builder = HelloAnswerBuilder::new(_fbb);
+                args: &'args HelloResponseArgs<'args>,
+            ) -> ::flatbuffers::WIPOffset<HelloResponse<'bldr>> {
+                let mut builder = HelloResponseBuilder::new(_fbb);
                 if let Some(x) = args.software_version {
                     builder.add_software_version(x);
                 }
@@ -4227,7 +4227,7 @@ pub mod corelog {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<u16>(HelloAnswer::VT_VERSION, Some(0)).unwrap() }
+                unsafe { self._tab.get::<u16>(HelloResponse::VT_VERSION, Some(0)).unwrap() }
             }
             #[inline]
             pub fn cluster_id(&self) -> Option<&'a str> {
@@ -4236,7 +4236,7 @@ pub mod corelog {
                 // which contains a valid value in this slot
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(
-                        HelloAnswer::VT_CLUSTER_ID,
+                        HelloResponse::VT_CLUSTER_ID,
                         None,
                     )
                 }
@@ -4246,28 +4246,28 @@ pub mod corelog {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<i32>(HelloAnswer::VT_BROKER_ID, Some(-1)).unwrap() }
+                unsafe { self._tab.get::<i32>(HelloResponse::VT_BROKER_ID, Some(-1)).unwrap() }
             }
             #[inline]
             pub fn lane(&self) -> u16 {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<u16>(HelloAnswer::VT_LANE, Some(0)).unwrap() }
+                unsafe { self._tab.get::<u16>(HelloResponse::VT_LANE, Some(0)).unwrap() }
             }
             #[inline]
             pub fn lanes(&self) -> u16 {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<u16>(HelloAnswer::VT_LANES, Some(1)).unwrap() }
+                unsafe { self._tab.get::<u16>(HelloResponse::VT_LANES, Some(1)).unwrap() }
             }
             #[inline]
             pub fn frame_bytes_max(&self) -> u32 {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<u32>(HelloAnswer::VT_FRAME_BYTES_MAX, Some(0)).unwrap() }
+                unsafe { self._tab.get::<u32>(HelloResponse::VT_FRAME_BYTES_MAX, Some(0)).unwrap() }
             }
             #[inline]
             pub fn software_name(&self) -> Option<&'a str> {
@@ -4276,7 +4276,7 @@ pub mod corelog {
                 // which contains a valid value in this slot
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(
-                        HelloAnswer::VT_SOFTWARE_NAME,
+                        HelloResponse::VT_SOFTWARE_NAME,
                         None,
                     )
                 }
@@ -4288,7 +4288,7 @@ pub mod corelog {
                 // which contains a valid value in this slot
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(
-                        HelloAnswer::VT_SOFTWARE_VERSION,
+                        HelloResponse::VT_SOFTWARE_VERSION,
                         None,
                     )
                 }
@@ -4298,18 +4298,18 @@ pub mod corelog {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<u16>(HelloAnswer::VT_FORMATS_KNOWN, Some(0)).unwrap() }
+                unsafe { self._tab.get::<u16>(HelloResponse::VT_FORMATS_KNOWN, Some(0)).unwrap() }
             }
             #[inline]
             pub fn formats(&self) -> u16 {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<u16>(HelloAnswer::VT_FORMATS, Some(0)).unwrap() }
+                unsafe { self._tab.get::<u16>(HelloResponse::VT_FORMATS, Some(0)).unwrap() }
             }
         }
 
-        impl ::flatbuffers::Verifiable for HelloAnswer<'_> {
+        impl ::flatbuffers::Verifiable for HelloResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -4342,7 +4342,7 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct HelloAnswerArgs<'a> {
+        pub struct HelloResponseArgs<'a> {
             pub version: u16,
             pub cluster_id: Option<::flatbuffers::WIPOffset<&'a str>>,
             pub broker_id: i32,
@@ -4354,10 +4354,10 @@ pub mod corelog {
             pub formats_known: u16,
             pub formats: u16,
         }
-        impl<'a> Default for HelloAnswerArgs<'a> {
+        impl<'a> Default for HelloResponseArgs<'a> {
             #[inline]
             fn default() -> Self {
-                HelloAnswerArgs {
+                HelloResponseArgs {
                     version: 0,
                     cluster_id: None,
                     broker_id: -1,
@@ -4372,42 +4372,42 @@ pub mod corelog {
             }
         }
 
-        pub struct HelloAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct HelloResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HelloAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HelloResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_version(&mut self, version: u16) {
-                self.fbb_.push_slot::<u16>(HelloAnswer::VT_VERSION, version, 0);
+                self.fbb_.push_slot::<u16>(HelloResponse::VT_VERSION, version, 0);
             }
             #[inline]
             pub fn add_cluster_id(&mut self, cluster_id: ::flatbuffers::WIPOffset<&'b str>) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    HelloAnswer::VT_CLUSTER_ID,
+                    HelloResponse::VT_CLUSTER_ID,
                     cluster_id,
                 );
             }
             #[inline]
             pub fn add_broker_id(&mut self, broker_id: i32) {
-                self.fbb_.push_slot::<i32>(HelloAnswer::VT_BROKER_ID, broker_id, -1);
+                self.fbb_.push_slot::<i32>(HelloResponse::VT_BROKER_ID, broker_id, -1);
             }
             #[inline]
             pub fn add_lane(&mut self, lane: u16) {
-                self.fbb_.push_slot::<u16>(HelloAnswer::VT_LANE, lane, 0);
+                self.fbb_.push_slot::<u16>(HelloResponse::VT_LANE, lane, 0);
             }
             #[inline]
             pub fn add_lanes(&mut self, lanes: u16) {
-                self.fbb_.push_slot::<u16>(HelloAnswer::VT_LANES, lanes, 1);
+                self.fbb_.push_slot::<u16>(HelloResponse::VT_LANES, lanes, 1);
             }
             #[inline]
             pub fn add_frame_bytes_max(&mut self, frame_bytes_max: u32) {
-                self.fbb_.push_slot::<u32>(HelloAnswer::VT_FRAME_BYTES_MAX, frame_bytes_max, 0);
+                self.fbb_.push_slot::<u32>(HelloResponse::VT_FRAME_BYTES_MAX, frame_bytes_max, 0);
             }
             #[inline]
             pub fn add_software_name(&mut self, software_name: ::flatbuffers::WIPOffset<&'b str>) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    HelloAnswer::VT_SOFTWARE_NAME,
+                    HelloResponse::VT_SOFTWARE_NAME,
                     software_name,
                 );
             }
@@ -4417,35 +4417,35 @@ pub mod corelog {
                 software_version: ::flatbuffers::WIPOffset<&'b str>,
             ) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    HelloAnswer::VT_SOFTWARE_VERSION,
+                    HelloResponse::VT_SOFTWARE_VERSION,
                     software_version,
                 );
             }
             #[inline]
             pub fn add_formats_known(&mut self, formats_known: u16) {
-                self.fbb_.push_slot::<u16>(HelloAnswer::VT_FORMATS_KNOWN, formats_known, 0);
+                self.fbb_.push_slot::<u16>(HelloResponse::VT_FORMATS_KNOWN, formats_known, 0);
             }
             #[inline]
             pub fn add_formats(&mut self, formats: u16) {
-                self.fbb_.push_slot::<u16>(HelloAnswer::VT_FORMATS, formats, 0);
+                self.fbb_.push_slot::<u16>(HelloResponse::VT_FORMATS, formats, 0);
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> HelloAnswerBuilder<'a, 'b, A> {
+            ) -> HelloResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                HelloAnswerBuilder { fbb_: _fbb, start_: start }
+                HelloResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<HelloAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<HelloResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for HelloAnswer<'_> {
+        impl ::core::fmt::Debug for HelloResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("HelloAnswer");
+                let mut ds = f.debug_struct("HelloResponse");
                 ds.field("version", &self.version());
                 ds.field("cluster_id", &self.cluster_id());
                 ds.field("broker_id", &self.broker_id());
@@ -5387,22 +5387,22 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum MetadataAnswerOffset {}
+        pub enum MetadataResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct MetadataAnswer<'a> {
+        pub struct MetadataResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for MetadataAnswer<'a> {
-            type Inner = MetadataAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for MetadataResponse<'a> {
+            type Inner = MetadataResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> MetadataAnswer<'a> {
+        impl<'a> MetadataResponse<'a> {
             pub const VT_CLUSTER_ID: ::flatbuffers::VOffsetT = 4;
             pub const VT_CONTROLLER: ::flatbuffers::VOffsetT = 6;
             pub const VT_BROKERS: ::flatbuffers::VOffsetT = 8;
@@ -5411,7 +5411,7 @@ pub mod corelog {
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                MetadataAnswer { _tab: table }
+                MetadataResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -5421,9 +5421,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args MetadataAnswerArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<MetadataAnswer<'bldr>> {
-                let mut builder = MetadataAnswerBuilder::new(_fbb);
+                args: &'args MetadataResponseArgs<'args>,
+            ) -> ::flatbuffers::WIPOffset<MetadataResponse<'bldr>> {
+                let mut builder = MetadataResponseBuilder::new(_fbb);
                 if let Some(x) = args.next_after {
                     builder.add_next_after(x);
                 }
@@ -5447,7 +5447,7 @@ pub mod corelog {
                 // which contains a valid value in this slot
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(
-                        MetadataAnswer::VT_CLUSTER_ID,
+                        MetadataResponse::VT_CLUSTER_ID,
                         None,
                     )
                 }
@@ -5457,7 +5457,7 @@ pub mod corelog {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<i32>(MetadataAnswer::VT_CONTROLLER, Some(-1)).unwrap() }
+                unsafe { self._tab.get::<i32>(MetadataResponse::VT_CONTROLLER, Some(-1)).unwrap() }
             }
             #[inline]
             pub fn brokers(
@@ -5470,7 +5470,7 @@ pub mod corelog {
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<
                         ::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Broker>>,
-                    >>(MetadataAnswer::VT_BROKERS, None)
+                    >>(MetadataResponse::VT_BROKERS, None)
                 }
             }
             #[inline]
@@ -5484,7 +5484,7 @@ pub mod corelog {
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<
                         ::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Topic>>,
-                    >>(MetadataAnswer::VT_TOPICS, None)
+                    >>(MetadataResponse::VT_TOPICS, None)
                 }
             }
             #[inline]
@@ -5494,14 +5494,14 @@ pub mod corelog {
                 // which contains a valid value in this slot
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(
-                        MetadataAnswer::VT_NEXT_AFTER,
+                        MetadataResponse::VT_NEXT_AFTER,
                         None,
                     )
                 }
             }
         }
 
-        impl ::flatbuffers::Verifiable for MetadataAnswer<'_> {
+        impl ::flatbuffers::Verifiable for MetadataResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -5529,7 +5529,7 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct MetadataAnswerArgs<'a> {
+        pub struct MetadataResponseArgs<'a> {
             pub cluster_id: Option<::flatbuffers::WIPOffset<&'a str>>,
             pub controller: i32,
             pub brokers: Option<
@@ -5544,10 +5544,10 @@ pub mod corelog {
             >,
             pub next_after: Option<::flatbuffers::WIPOffset<&'a str>>,
         }
-        impl<'a> Default for MetadataAnswerArgs<'a> {
+        impl<'a> Default for MetadataResponseArgs<'a> {
             #[inline]
             fn default() -> Self {
-                MetadataAnswerArgs {
+                MetadataResponseArgs {
                     cluster_id: None,
                     controller: -1,
                     brokers: None,
@@ -5557,21 +5557,21 @@ pub mod corelog {
             }
         }
 
-        pub struct MetadataAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct MetadataResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> MetadataAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> MetadataResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_cluster_id(&mut self, cluster_id: ::flatbuffers::WIPOffset<&'b str>) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    MetadataAnswer::VT_CLUSTER_ID,
+                    MetadataResponse::VT_CLUSTER_ID,
                     cluster_id,
                 );
             }
             #[inline]
             pub fn add_controller(&mut self, controller: i32) {
-                self.fbb_.push_slot::<i32>(MetadataAnswer::VT_CONTROLLER, controller, -1);
+                self.fbb_.push_slot::<i32>(MetadataResponse::VT_CONTROLLER, controller, -1);
             }
             #[inline]
             pub fn add_brokers(
@@ -5581,7 +5581,7 @@ pub mod corelog {
                 >,
             ) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    MetadataAnswer::VT_BROKERS,
+                    MetadataResponse::VT_BROKERS,
                     brokers,
                 );
             }
@@ -5593,34 +5593,34 @@ pub mod corelog {
                 >,
             ) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    MetadataAnswer::VT_TOPICS,
+                    MetadataResponse::VT_TOPICS,
                     topics,
                 );
             }
             #[inline]
             pub fn add_next_after(&mut self, next_after: ::flatbuffers::WIPOffset<&'b str>) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    MetadataAnswer::VT_NEXT_AFTER,
+                    MetadataResponse::VT_NEXT_AFTER,
                     next_after,
                 );
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> MetadataAnswerBuilder<'a, 'b, A> {
+            ) -> MetadataResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                MetadataAnswerBuilder { fbb_: _fbb, start_: start }
+                MetadataResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<MetadataAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<MetadataResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for MetadataAnswer<'_> {
+        impl ::core::fmt::Debug for MetadataResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("MetadataAnswer");
+                let mut ds = f.debug_struct("MetadataResponse");
                 ds.field("cluster_id", &self.cluster_id());
                 ds.field("controller", &self.controller());
                 ds.field("brokers", &self.brokers());
@@ -5947,28 +5947,28 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum ProduceAnswerOffset {}
+        pub enum ProduceResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct ProduceAnswer<'a> {
+        pub struct ProduceResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for ProduceAnswer<'a> {
-            type Inner = ProduceAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for ProduceResponse<'a> {
+            type Inner = ProduceResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> ProduceAnswer<'a> {
+        impl<'a> ProduceResponse<'a> {
             pub const VT_OUTCOMES: ::flatbuffers::VOffsetT = 4;
             pub const VT_PROBLEMS: ::flatbuffers::VOffsetT = 6;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                ProduceAnswer { _tab: table }
+                ProduceResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -5978,9 +5978,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args ProduceAnswerArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<ProduceAnswer<'bldr>> {
-                let mut builder = ProduceAnswerBuilder::new(_fbb);
+                args: &'args ProduceResponseArgs<'args>,
+            ) -> ::flatbuffers::WIPOffset<ProduceResponse<'bldr>> {
+                let mut builder = ProduceResponseBuilder::new(_fbb);
                 if let Some(x) = args.problems {
                     builder.add_problems(x);
                 }
@@ -5998,7 +5998,7 @@ pub mod corelog {
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<
                         ::flatbuffers::Vector<'a, ProduceOutcome>,
-                    >>(ProduceAnswer::VT_OUTCOMES, None)
+                    >>(ProduceResponse::VT_OUTCOMES, None)
                 }
             }
             #[inline]
@@ -6012,12 +6012,12 @@ pub mod corelog {
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<
                         ::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<RecordProblem>>,
-                    >>(ProduceAnswer::VT_PROBLEMS, None)
+                    >>(ProduceResponse::VT_PROBLEMS, None)
                 }
             }
         }
 
-        impl ::flatbuffers::Verifiable for ProduceAnswer<'_> {
+        impl ::flatbuffers::Verifiable for ProduceResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -6030,7 +6030,7 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct ProduceAnswerArgs<'a> {
+        pub struct ProduceResponseArgs<'a> {
             pub outcomes:
                 Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ProduceOutcome>>>,
             pub problems: Option<
@@ -6039,25 +6039,25 @@ pub mod corelog {
                 >,
             >,
         }
-        impl<'a> Default for ProduceAnswerArgs<'a> {
+        impl<'a> Default for ProduceResponseArgs<'a> {
             #[inline]
             fn default() -> Self {
-                ProduceAnswerArgs { outcomes: None, problems: None }
+                ProduceResponseArgs { outcomes: None, problems: None }
             }
         }
 
-        pub struct ProduceAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct ProduceResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ProduceAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ProduceResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_outcomes(
                 &mut self,
                 outcomes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, ProduceOutcome>>,
             ) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ProduceAnswer::VT_OUTCOMES,
+                    ProduceResponse::VT_OUTCOMES,
                     outcomes,
                 );
             }
@@ -6069,27 +6069,27 @@ pub mod corelog {
                 >,
             ) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ProduceAnswer::VT_PROBLEMS,
+                    ProduceResponse::VT_PROBLEMS,
                     problems,
                 );
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> ProduceAnswerBuilder<'a, 'b, A> {
+            ) -> ProduceResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                ProduceAnswerBuilder { fbb_: _fbb, start_: start }
+                ProduceResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<ProduceAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<ProduceResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for ProduceAnswer<'_> {
+        impl ::core::fmt::Debug for ProduceResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("ProduceAnswer");
+                let mut ds = f.debug_struct("ProduceResponse");
                 ds.field("outcomes", &self.outcomes());
                 ds.field("problems", &self.problems());
                 ds.finish()
@@ -6298,28 +6298,28 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum FetchAnswerOffset {}
+        pub enum FetchResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct FetchAnswer<'a> {
+        pub struct FetchResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for FetchAnswer<'a> {
-            type Inner = FetchAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for FetchResponse<'a> {
+            type Inner = FetchResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> FetchAnswer<'a> {
+        impl<'a> FetchResponse<'a> {
             pub const VT_OUTCOMES: ::flatbuffers::VOffsetT = 4;
             pub const VT_ABORTED: ::flatbuffers::VOffsetT = 6;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                FetchAnswer { _tab: table }
+                FetchResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -6329,9 +6329,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args FetchAnswerArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<FetchAnswer<'bldr>> {
-                let mut builder = FetchAnswerBuilder::new(_fbb);
+                args: &'args FetchResponseArgs<'args>,
+            ) -> ::flatbuffers::WIPOffset<FetchResponse<'bldr>> {
+                let mut builder = FetchResponseBuilder::new(_fbb);
                 if let Some(x) = args.aborted {
                     builder.add_aborted(x);
                 }
@@ -6347,7 +6347,7 @@ pub mod corelog {
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
                 unsafe {
-                    self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, FetchOutcome>>>(FetchAnswer::VT_OUTCOMES, None)
+                    self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, FetchOutcome>>>(FetchResponse::VT_OUTCOMES, None)
                 }
             }
             #[inline]
@@ -6358,12 +6358,12 @@ pub mod corelog {
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<
                         ::flatbuffers::Vector<'a, AbortedTransaction>,
-                    >>(FetchAnswer::VT_ABORTED, None)
+                    >>(FetchResponse::VT_ABORTED, None)
                 }
             }
         }
 
-        impl ::flatbuffers::Verifiable for FetchAnswer<'_> {
+        impl ::flatbuffers::Verifiable for FetchResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -6376,30 +6376,30 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct FetchAnswerArgs<'a> {
+        pub struct FetchResponseArgs<'a> {
             pub outcomes: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, FetchOutcome>>>,
             pub aborted:
                 Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, AbortedTransaction>>>,
         }
-        impl<'a> Default for FetchAnswerArgs<'a> {
+        impl<'a> Default for FetchResponseArgs<'a> {
             #[inline]
             fn default() -> Self {
-                FetchAnswerArgs { outcomes: None, aborted: None }
+                FetchResponseArgs { outcomes: None, aborted: None }
             }
         }
 
-        pub struct FetchAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct FetchResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> FetchAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> FetchResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_outcomes(
                 &mut self,
                 outcomes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, FetchOutcome>>,
             ) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    FetchAnswer::VT_OUTCOMES,
+                    FetchResponse::VT_OUTCOMES,
                     outcomes,
                 );
             }
@@ -6409,27 +6409,27 @@ pub mod corelog {
                 aborted: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, AbortedTransaction>>,
             ) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    FetchAnswer::VT_ABORTED,
+                    FetchResponse::VT_ABORTED,
                     aborted,
                 );
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> FetchAnswerBuilder<'a, 'b, A> {
+            ) -> FetchResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                FetchAnswerBuilder { fbb_: _fbb, start_: start }
+                FetchResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<FetchAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<FetchResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for FetchAnswer<'_> {
+        impl ::core::fmt::Debug for FetchResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("FetchAnswer");
+                let mut ds = f.debug_struct("FetchResponse");
                 ds.field("outcomes", &self.outcomes());
                 ds.field("aborted", &self.aborted());
                 ds.finish()
@@ -6570,27 +6570,27 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum ListOffsetsAnswerOffset {}
+        pub enum ListOffsetsResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct ListOffsetsAnswer<'a> {
+        pub struct ListOffsetsResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for ListOffsetsAnswer<'a> {
-            type Inner = ListOffsetsAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for ListOffsetsResponse<'a> {
+            type Inner = ListOffsetsResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> ListOffsetsAnswer<'a> {
+        impl<'a> ListOffsetsResponse<'a> {
             pub const VT_OUTCOMES: ::flatbuffers::VOffsetT = 4;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                ListOffsetsAnswer { _tab: table }
+                ListOffsetsResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -6600,9 +6600,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args ListOffsetsAnswerArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<ListOffsetsAnswer<'bldr>> {
-                let mut builder = ListOffsetsAnswerBuilder::new(_fbb);
+                args: &'args ListOffsetsResponseArgs<'args>,
+            ) -> ::flatbuffers::WIPOffset<ListOffsetsResponse<'bldr>> {
+                let mut builder = ListOffsetsResponseBuilder::new(_fbb);
                 if let Some(x) = args.outcomes {
                     builder.add_outcomes(x);
                 }
@@ -6617,12 +6617,12 @@ pub mod corelog {
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<
                         ::flatbuffers::Vector<'a, ListOffsetsOutcome>,
-                    >>(ListOffsetsAnswer::VT_OUTCOMES, None)
+                    >>(ListOffsetsResponse::VT_OUTCOMES, None)
                 }
             }
         }
 
-        impl ::flatbuffers::Verifiable for ListOffsetsAnswer<'_> {
+        impl ::flatbuffers::Verifiable for ListOffsetsResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -6634,49 +6634,49 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct ListOffsetsAnswerArgs<'a> {
+        pub struct ListOffsetsResponseArgs<'a> {
             pub outcomes:
                 Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ListOffsetsOutcome>>>,
         }
-        impl<'a> Default for ListOffsetsAnswerArgs<'a> {
+        impl<'a> Default for ListOffsetsResponseArgs<'a> {
             #[inline]
             fn default() -> Self {
-                ListOffsetsAnswerArgs { outcomes: None }
+                ListOffsetsResponseArgs { outcomes: None }
             }
         }
 
-        pub struct ListOffsetsAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct ListOffsetsResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ListOffsetsAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ListOffsetsResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_outcomes(
                 &mut self,
                 outcomes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, ListOffsetsOutcome>>,
             ) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ListOffsetsAnswer::VT_OUTCOMES,
+                    ListOffsetsResponse::VT_OUTCOMES,
                     outcomes,
                 );
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> ListOffsetsAnswerBuilder<'a, 'b, A> {
+            ) -> ListOffsetsResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                ListOffsetsAnswerBuilder { fbb_: _fbb, start_: start }
+                ListOffsetsResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<ListOffsetsAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<ListOffsetsResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for ListOffsetsAnswer<'_> {
+        impl ::core::fmt::Debug for ListOffsetsResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("ListOffsetsAnswer");
+                let mut ds = f.debug_struct("ListOffsetsResponse");
                 ds.field("outcomes", &self.outcomes());
                 ds.finish()
             }
@@ -6869,28 +6869,28 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum InitProducerAnswerOffset {}
+        pub enum InitProducerResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct InitProducerAnswer<'a> {
+        pub struct InitProducerResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for InitProducerAnswer<'a> {
-            type Inner = InitProducerAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for InitProducerResponse<'a> {
+            type Inner = InitProducerResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> InitProducerAnswer<'a> {
+        impl<'a> InitProducerResponse<'a> {
             pub const VT_PRODUCER_ID: ::flatbuffers::VOffsetT = 4;
             pub const VT_PRODUCER_EPOCH: ::flatbuffers::VOffsetT = 6;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                InitProducerAnswer { _tab: table }
+                InitProducerResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -6900,9 +6900,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args InitProducerAnswerArgs,
-            ) -> ::flatbuffers::WIPOffset<InitProducerAnswer<'bldr>> {
-                let mut builder = InitProducerAnswerBuilder::new(_fbb);
+                args: &'args InitProducerResponseArgs,
+            ) -> ::flatbuffers::WIPOffset<InitProducerResponse<'bldr>> {
+                let mut builder = InitProducerResponseBuilder::new(_fbb);
                 builder.add_producer_id(args.producer_id);
                 builder.add_producer_epoch(args.producer_epoch);
                 builder.finish()
@@ -6914,7 +6914,7 @@ pub mod corelog {
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
                 unsafe {
-                    self._tab.get::<i64>(InitProducerAnswer::VT_PRODUCER_ID, Some(-1)).unwrap()
+                    self._tab.get::<i64>(InitProducerResponse::VT_PRODUCER_ID, Some(-1)).unwrap()
                 }
             }
             #[inline]
@@ -6923,12 +6923,12 @@ pub mod corelog {
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
                 unsafe {
-                    self._tab.get::<i16>(InitProducerAnswer::VT_PRODUCER_EPOCH, Some(-1)).unwrap()
+                    self._tab.get::<i16>(InitProducerResponse::VT_PRODUCER_EPOCH, Some(-1)).unwrap()
                 }
             }
         }
 
-        impl ::flatbuffers::Verifiable for InitProducerAnswer<'_> {
+        impl ::flatbuffers::Verifiable for InitProducerResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -6941,30 +6941,30 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct InitProducerAnswerArgs {
+        pub struct InitProducerResponseArgs {
             pub producer_id: i64,
             pub producer_epoch: i16,
         }
-        impl<'a> Default for InitProducerAnswerArgs {
+        impl<'a> Default for InitProducerResponseArgs {
             #[inline]
             fn default() -> Self {
-                InitProducerAnswerArgs { producer_id: -1, producer_epoch: -1 }
+                InitProducerResponseArgs { producer_id: -1, producer_epoch: -1 }
             }
         }
 
-        pub struct InitProducerAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct InitProducerResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> InitProducerAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> InitProducerResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_producer_id(&mut self, producer_id: i64) {
-                self.fbb_.push_slot::<i64>(InitProducerAnswer::VT_PRODUCER_ID, producer_id, -1);
+                self.fbb_.push_slot::<i64>(InitProducerResponse::VT_PRODUCER_ID, producer_id, -1);
             }
             #[inline]
             pub fn add_producer_epoch(&mut self, producer_epoch: i16) {
                 self.fbb_.push_slot::<i16>(
-                    InitProducerAnswer::VT_PRODUCER_EPOCH,
+                    InitProducerResponse::VT_PRODUCER_EPOCH,
                     producer_epoch,
                     -1,
                 );
@@ -6972,20 +6972,20 @@ pub mod corelog {
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> InitProducerAnswerBuilder<'a, 'b, A> {
+            ) -> InitProducerResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                InitProducerAnswerBuilder { fbb_: _fbb, start_: start }
+                InitProducerResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<InitProducerAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<InitProducerResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for InitProducerAnswer<'_> {
+        impl ::core::fmt::Debug for InitProducerResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("InitProducerAnswer");
+                let mut ds = f.debug_struct("InitProducerResponse");
                 ds.field("producer_id", &self.producer_id());
                 ds.field("producer_epoch", &self.producer_epoch());
                 ds.finish()
@@ -8582,27 +8582,27 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum DescribeConfigsAnswerOffset {}
+        pub enum DescribeConfigsResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct DescribeConfigsAnswer<'a> {
+        pub struct DescribeConfigsResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for DescribeConfigsAnswer<'a> {
-            type Inner = DescribeConfigsAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for DescribeConfigsResponse<'a> {
+            type Inner = DescribeConfigsResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> DescribeConfigsAnswer<'a> {
+        impl<'a> DescribeConfigsResponse<'a> {
             pub const VT_RESOURCES: ::flatbuffers::VOffsetT = 4;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                DescribeConfigsAnswer { _tab: table }
+                DescribeConfigsResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -8612,9 +8612,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args DescribeConfigsAnswerArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<DescribeConfigsAnswer<'bldr>> {
-                let mut builder = DescribeConfigsAnswerBuilder::new(_fbb);
+                args: &'args DescribeConfigsResponseArgs<'args>,
+            ) -> ::flatbuffers::WIPOffset<DescribeConfigsResponse<'bldr>> {
+                let mut builder = DescribeConfigsResponseBuilder::new(_fbb);
                 if let Some(x) = args.resources {
                     builder.add_resources(x);
                 }
@@ -8632,12 +8632,12 @@ pub mod corelog {
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<
                         ::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<ConfigsOf>>,
-                    >>(DescribeConfigsAnswer::VT_RESOURCES, None)
+                    >>(DescribeConfigsResponse::VT_RESOURCES, None)
                 }
             }
         }
 
-        impl ::flatbuffers::Verifiable for DescribeConfigsAnswer<'_> {
+        impl ::flatbuffers::Verifiable for DescribeConfigsResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -8651,25 +8651,25 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct DescribeConfigsAnswerArgs<'a> {
+        pub struct DescribeConfigsResponseArgs<'a> {
             pub resources: Option<
                 ::flatbuffers::WIPOffset<
                     ::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<ConfigsOf<'a>>>,
                 >,
             >,
         }
-        impl<'a> Default for DescribeConfigsAnswerArgs<'a> {
+        impl<'a> Default for DescribeConfigsResponseArgs<'a> {
             #[inline]
             fn default() -> Self {
-                DescribeConfigsAnswerArgs { resources: None }
+                DescribeConfigsResponseArgs { resources: None }
             }
         }
 
-        pub struct DescribeConfigsAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct DescribeConfigsResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> DescribeConfigsAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> DescribeConfigsResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_resources(
                 &mut self,
@@ -8678,27 +8678,27 @@ pub mod corelog {
                 >,
             ) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    DescribeConfigsAnswer::VT_RESOURCES,
+                    DescribeConfigsResponse::VT_RESOURCES,
                     resources,
                 );
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> DescribeConfigsAnswerBuilder<'a, 'b, A> {
+            ) -> DescribeConfigsResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                DescribeConfigsAnswerBuilder { fbb_: _fbb, start_: start }
+                DescribeConfigsResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<DescribeConfigsAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<DescribeConfigsResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for DescribeConfigsAnswer<'_> {
+        impl ::core::fmt::Debug for DescribeConfigsResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("DescribeConfigsAnswer");
+                let mut ds = f.debug_struct("DescribeConfigsResponse");
                 ds.field("resources", &self.resources());
                 ds.finish()
             }
@@ -9460,27 +9460,27 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum OutcomesAnswerOffset {}
+        pub enum OutcomesResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct OutcomesAnswer<'a> {
+        pub struct OutcomesResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for OutcomesAnswer<'a> {
-            type Inner = OutcomesAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for OutcomesResponse<'a> {
+            type Inner = OutcomesResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> OutcomesAnswer<'a> {
+        impl<'a> OutcomesResponse<'a> {
             pub const VT_OUTCOMES: ::flatbuffers::VOffsetT = 4;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                OutcomesAnswer { _tab: table }
+                OutcomesResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -9490,9 +9490,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args OutcomesAnswerArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<OutcomesAnswer<'bldr>> {
-                let mut builder = OutcomesAnswerBuilder::new(_fbb);
+                args: &'args OutcomesResponseArgs<'args>,
+            ) -> ::flatbuffers::WIPOffset<OutcomesResponse<'bldr>> {
+                let mut builder = OutcomesResponseBuilder::new(_fbb);
                 if let Some(x) = args.outcomes {
                     builder.add_outcomes(x);
                 }
@@ -9510,12 +9510,12 @@ pub mod corelog {
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<
                         ::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Outcome>>,
-                    >>(OutcomesAnswer::VT_OUTCOMES, None)
+                    >>(OutcomesResponse::VT_OUTCOMES, None)
                 }
             }
         }
 
-        impl ::flatbuffers::Verifiable for OutcomesAnswer<'_> {
+        impl ::flatbuffers::Verifiable for OutcomesResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -9529,25 +9529,25 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct OutcomesAnswerArgs<'a> {
+        pub struct OutcomesResponseArgs<'a> {
             pub outcomes: Option<
                 ::flatbuffers::WIPOffset<
                     ::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Outcome<'a>>>,
                 >,
             >,
         }
-        impl<'a> Default for OutcomesAnswerArgs<'a> {
+        impl<'a> Default for OutcomesResponseArgs<'a> {
             #[inline]
             fn default() -> Self {
-                OutcomesAnswerArgs { outcomes: None }
+                OutcomesResponseArgs { outcomes: None }
             }
         }
 
-        pub struct OutcomesAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct OutcomesResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> OutcomesAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> OutcomesResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_outcomes(
                 &mut self,
@@ -9556,27 +9556,27 @@ pub mod corelog {
                 >,
             ) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    OutcomesAnswer::VT_OUTCOMES,
+                    OutcomesResponse::VT_OUTCOMES,
                     outcomes,
                 );
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> OutcomesAnswerBuilder<'a, 'b, A> {
+            ) -> OutcomesResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                OutcomesAnswerBuilder { fbb_: _fbb, start_: start }
+                OutcomesResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<OutcomesAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<OutcomesResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for OutcomesAnswer<'_> {
+        impl ::core::fmt::Debug for OutcomesResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("OutcomesAnswer");
+                let mut ds = f.debug_struct("OutcomesResponse");
                 ds.field("outcomes", &self.outcomes());
                 ds.finish()
             }
@@ -9727,29 +9727,29 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum HeartbeatAnswerOffset {}
+        pub enum HeartbeatResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct HeartbeatAnswer<'a> {
+        pub struct HeartbeatResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for HeartbeatAnswer<'a> {
-            type Inner = HeartbeatAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for HeartbeatResponse<'a> {
+            type Inner = HeartbeatResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> HeartbeatAnswer<'a> {
+        impl<'a> HeartbeatResponse<'a> {
             pub const VT_STATE: ::flatbuffers::VOffsetT = 4;
             pub const VT_CONTROLLER_EPOCH: ::flatbuffers::VOffsetT = 6;
             pub const VT_VERSION: ::flatbuffers::VOffsetT = 8;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                HeartbeatAnswer { _tab: table }
+                HeartbeatResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -9759,9 +9759,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args HeartbeatAnswerArgs,
-            ) -> ::flatbuffers::WIPOffset<HeartbeatAnswer<'bldr>> {
-                let mut builder = HeartbeatAnswerBuilder::new(_fbb);
+                args: &'args HeartbeatResponseArgs,
+            ) -> ::flatbuffers::WIPOffset<HeartbeatResponse<'bldr>> {
+                let mut builder = HeartbeatResponseBuilder::new(_fbb);
                 builder.add_version(args.version);
                 builder.add_controller_epoch(args.controller_epoch);
                 builder.add_state(args.state);
@@ -9775,7 +9775,7 @@ pub mod corelog {
                 // which contains a valid value in this slot
                 unsafe {
                     self._tab
-                        .get::<BrokerState>(HeartbeatAnswer::VT_STATE, Some(BrokerState::Fenced))
+                        .get::<BrokerState>(HeartbeatResponse::VT_STATE, Some(BrokerState::Fenced))
                         .unwrap()
                 }
             }
@@ -9785,7 +9785,7 @@ pub mod corelog {
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
                 unsafe {
-                    self._tab.get::<i32>(HeartbeatAnswer::VT_CONTROLLER_EPOCH, Some(0)).unwrap()
+                    self._tab.get::<i32>(HeartbeatResponse::VT_CONTROLLER_EPOCH, Some(0)).unwrap()
                 }
             }
             #[inline]
@@ -9793,11 +9793,11 @@ pub mod corelog {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<i64>(HeartbeatAnswer::VT_VERSION, Some(0)).unwrap() }
+                unsafe { self._tab.get::<i64>(HeartbeatResponse::VT_VERSION, Some(0)).unwrap() }
             }
         }
 
-        impl ::flatbuffers::Verifiable for HeartbeatAnswer<'_> {
+        impl ::flatbuffers::Verifiable for HeartbeatResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -9811,27 +9811,31 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct HeartbeatAnswerArgs {
+        pub struct HeartbeatResponseArgs {
             pub state: BrokerState,
             pub controller_epoch: i32,
             pub version: i64,
         }
-        impl<'a> Default for HeartbeatAnswerArgs {
+        impl<'a> Default for HeartbeatResponseArgs {
             #[inline]
             fn default() -> Self {
-                HeartbeatAnswerArgs { state: BrokerState::Fenced, controller_epoch: 0, version: 0 }
+                HeartbeatResponseArgs {
+                    state: BrokerState::Fenced,
+                    controller_epoch: 0,
+                    version: 0,
+                }
             }
         }
 
-        pub struct HeartbeatAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct HeartbeatResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HeartbeatAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HeartbeatResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_state(&mut self, state: BrokerState) {
                 self.fbb_.push_slot::<BrokerState>(
-                    HeartbeatAnswer::VT_STATE,
+                    HeartbeatResponse::VT_STATE,
                     state,
                     BrokerState::Fenced,
                 );
@@ -9839,32 +9843,32 @@ pub mod corelog {
             #[inline]
             pub fn add_controller_epoch(&mut self, controller_epoch: i32) {
                 self.fbb_.push_slot::<i32>(
-                    HeartbeatAnswer::VT_CONTROLLER_EPOCH,
+                    HeartbeatResponse::VT_CONTROLLER_EPOCH,
                     controller_epoch,
                     0,
                 );
             }
             #[inline]
             pub fn add_version(&mut self, version: i64) {
-                self.fbb_.push_slot::<i64>(HeartbeatAnswer::VT_VERSION, version, 0);
+                self.fbb_.push_slot::<i64>(HeartbeatResponse::VT_VERSION, version, 0);
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> HeartbeatAnswerBuilder<'a, 'b, A> {
+            ) -> HeartbeatResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                HeartbeatAnswerBuilder { fbb_: _fbb, start_: start }
+                HeartbeatResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<HeartbeatAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<HeartbeatResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for HeartbeatAnswer<'_> {
+        impl ::core::fmt::Debug for HeartbeatResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("HeartbeatAnswer");
+                let mut ds = f.debug_struct("HeartbeatResponse");
                 ds.field("state", &self.state());
                 ds.field("controller_epoch", &self.controller_epoch());
                 ds.field("version", &self.version());
@@ -10056,22 +10060,22 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum FollowAnswerOffset {}
+        pub enum FollowResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct FollowAnswer<'a> {
+        pub struct FollowResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for FollowAnswer<'a> {
-            type Inner = FollowAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for FollowResponse<'a> {
+            type Inner = FollowResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> FollowAnswer<'a> {
+        impl<'a> FollowResponse<'a> {
             pub const VT_START: ::flatbuffers::VOffsetT = 4;
             pub const VT_END: ::flatbuffers::VOffsetT = 6;
             pub const VT_SNAPSHOT: ::flatbuffers::VOffsetT = 8;
@@ -10080,7 +10084,7 @@ pub mod corelog {
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                FollowAnswer { _tab: table }
+                FollowResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -10090,9 +10094,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args FollowAnswerArgs,
-            ) -> ::flatbuffers::WIPOffset<FollowAnswer<'bldr>> {
-                let mut builder = FollowAnswerBuilder::new(_fbb);
+                args: &'args FollowResponseArgs,
+            ) -> ::flatbuffers::WIPOffset<FollowResponse<'bldr>> {
+                let mut builder = FollowResponseBuilder::new(_fbb);
                 builder.add_end(args.end);
                 builder.add_start(args.start);
                 builder.add_batches(args.batches);
@@ -10106,39 +10110,39 @@ pub mod corelog {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<i64>(FollowAnswer::VT_START, Some(0)).unwrap() }
+                unsafe { self._tab.get::<i64>(FollowResponse::VT_START, Some(0)).unwrap() }
             }
             #[inline]
             pub fn end(&self) -> i64 {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<i64>(FollowAnswer::VT_END, Some(0)).unwrap() }
+                unsafe { self._tab.get::<i64>(FollowResponse::VT_END, Some(0)).unwrap() }
             }
             #[inline]
             pub fn snapshot(&self) -> bool {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<bool>(FollowAnswer::VT_SNAPSHOT, Some(false)).unwrap() }
+                unsafe { self._tab.get::<bool>(FollowResponse::VT_SNAPSHOT, Some(false)).unwrap() }
             }
             #[inline]
             pub fn first_batch(&self) -> u32 {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<u32>(FollowAnswer::VT_FIRST_BATCH, Some(0)).unwrap() }
+                unsafe { self._tab.get::<u32>(FollowResponse::VT_FIRST_BATCH, Some(0)).unwrap() }
             }
             #[inline]
             pub fn batches(&self) -> u32 {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<u32>(FollowAnswer::VT_BATCHES, Some(0)).unwrap() }
+                unsafe { self._tab.get::<u32>(FollowResponse::VT_BATCHES, Some(0)).unwrap() }
             }
         }
 
-        impl ::flatbuffers::Verifiable for FollowAnswer<'_> {
+        impl ::flatbuffers::Verifiable for FollowResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -10154,62 +10158,62 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct FollowAnswerArgs {
+        pub struct FollowResponseArgs {
             pub start: i64,
             pub end: i64,
             pub snapshot: bool,
             pub first_batch: u32,
             pub batches: u32,
         }
-        impl<'a> Default for FollowAnswerArgs {
+        impl<'a> Default for FollowResponseArgs {
             #[inline]
             fn default() -> Self {
-                FollowAnswerArgs { start: 0, end: 0, snapshot: false, first_batch: 0, batches: 0 }
+                FollowResponseArgs { start: 0, end: 0, snapshot: false, first_batch: 0, batches: 0 }
             }
         }
 
-        pub struct FollowAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct FollowResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> FollowAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> FollowResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_start(&mut self, start: i64) {
-                self.fbb_.push_slot::<i64>(FollowAnswer::VT_START, start, 0);
+                self.fbb_.push_slot::<i64>(FollowResponse::VT_START, start, 0);
             }
             #[inline]
             pub fn add_end(&mut self, end: i64) {
-                self.fbb_.push_slot::<i64>(FollowAnswer::VT_END, end, 0);
+                self.fbb_.push_slot::<i64>(FollowResponse::VT_END, end, 0);
             }
             #[inline]
             pub fn add_snapshot(&mut self, snapshot: bool) {
-                self.fbb_.push_slot::<bool>(FollowAnswer::VT_SNAPSHOT, snapshot, false);
+                self.fbb_.push_slot::<bool>(FollowResponse::VT_SNAPSHOT, snapshot, false);
             }
             #[inline]
             pub fn add_first_batch(&mut self, first_batch: u32) {
-                self.fbb_.push_slot::<u32>(FollowAnswer::VT_FIRST_BATCH, first_batch, 0);
+                self.fbb_.push_slot::<u32>(FollowResponse::VT_FIRST_BATCH, first_batch, 0);
             }
             #[inline]
             pub fn add_batches(&mut self, batches: u32) {
-                self.fbb_.push_slot::<u32>(FollowAnswer::VT_BATCHES, batches, 0);
+                self.fbb_.push_slot::<u32>(FollowResponse::VT_BATCHES, batches, 0);
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> FollowAnswerBuilder<'a, 'b, A> {
+            ) -> FollowResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                FollowAnswerBuilder { fbb_: _fbb, start_: start }
+                FollowResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<FollowAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<FollowResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for FollowAnswer<'_> {
+        impl ::core::fmt::Debug for FollowResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("FollowAnswer");
+                let mut ds = f.debug_struct("FollowResponse");
                 ds.field("start", &self.start());
                 ds.field("end", &self.end());
                 ds.field("snapshot", &self.snapshot());
@@ -10316,27 +10320,27 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum DecideAnswerOffset {}
+        pub enum DecideResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct DecideAnswer<'a> {
+        pub struct DecideResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for DecideAnswer<'a> {
-            type Inner = DecideAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for DecideResponse<'a> {
+            type Inner = DecideResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> DecideAnswer<'a> {
+        impl<'a> DecideResponse<'a> {
             pub const VT_VERSION: ::flatbuffers::VOffsetT = 4;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                DecideAnswer { _tab: table }
+                DecideResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -10346,9 +10350,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args DecideAnswerArgs,
-            ) -> ::flatbuffers::WIPOffset<DecideAnswer<'bldr>> {
-                let mut builder = DecideAnswerBuilder::new(_fbb);
+                args: &'args DecideResponseArgs,
+            ) -> ::flatbuffers::WIPOffset<DecideResponse<'bldr>> {
+                let mut builder = DecideResponseBuilder::new(_fbb);
                 builder.add_version(args.version);
                 builder.finish()
             }
@@ -10358,11 +10362,11 @@ pub mod corelog {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<i64>(DecideAnswer::VT_VERSION, Some(0)).unwrap() }
+                unsafe { self._tab.get::<i64>(DecideResponse::VT_VERSION, Some(0)).unwrap() }
             }
         }
 
-        impl ::flatbuffers::Verifiable for DecideAnswer<'_> {
+        impl ::flatbuffers::Verifiable for DecideResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -10374,42 +10378,42 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct DecideAnswerArgs {
+        pub struct DecideResponseArgs {
             pub version: i64,
         }
-        impl<'a> Default for DecideAnswerArgs {
+        impl<'a> Default for DecideResponseArgs {
             #[inline]
             fn default() -> Self {
-                DecideAnswerArgs { version: 0 }
+                DecideResponseArgs { version: 0 }
             }
         }
 
-        pub struct DecideAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct DecideResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> DecideAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> DecideResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_version(&mut self, version: i64) {
-                self.fbb_.push_slot::<i64>(DecideAnswer::VT_VERSION, version, 0);
+                self.fbb_.push_slot::<i64>(DecideResponse::VT_VERSION, version, 0);
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> DecideAnswerBuilder<'a, 'b, A> {
+            ) -> DecideResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                DecideAnswerBuilder { fbb_: _fbb, start_: start }
+                DecideResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<DecideAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<DecideResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for DecideAnswer<'_> {
+        impl ::core::fmt::Debug for DecideResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("DecideAnswer");
+                let mut ds = f.debug_struct("DecideResponse");
                 ds.field("version", &self.version());
                 ds.finish()
             }
@@ -10528,27 +10532,27 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum KafkaAnswerOffset {}
+        pub enum KafkaResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct KafkaAnswer<'a> {
+        pub struct KafkaResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for KafkaAnswer<'a> {
-            type Inner = KafkaAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for KafkaResponse<'a> {
+            type Inner = KafkaResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> KafkaAnswer<'a> {
+        impl<'a> KafkaResponse<'a> {
             pub const VT_VERSION: ::flatbuffers::VOffsetT = 4;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                KafkaAnswer { _tab: table }
+                KafkaResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -10558,9 +10562,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args KafkaAnswerArgs,
-            ) -> ::flatbuffers::WIPOffset<KafkaAnswer<'bldr>> {
-                let mut builder = KafkaAnswerBuilder::new(_fbb);
+                args: &'args KafkaResponseArgs,
+            ) -> ::flatbuffers::WIPOffset<KafkaResponse<'bldr>> {
+                let mut builder = KafkaResponseBuilder::new(_fbb);
                 builder.add_version(args.version);
                 builder.finish()
             }
@@ -10570,11 +10574,11 @@ pub mod corelog {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<i16>(KafkaAnswer::VT_VERSION, Some(0)).unwrap() }
+                unsafe { self._tab.get::<i16>(KafkaResponse::VT_VERSION, Some(0)).unwrap() }
             }
         }
 
-        impl ::flatbuffers::Verifiable for KafkaAnswer<'_> {
+        impl ::flatbuffers::Verifiable for KafkaResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -10586,42 +10590,42 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct KafkaAnswerArgs {
+        pub struct KafkaResponseArgs {
             pub version: i16,
         }
-        impl<'a> Default for KafkaAnswerArgs {
+        impl<'a> Default for KafkaResponseArgs {
             #[inline]
             fn default() -> Self {
-                KafkaAnswerArgs { version: 0 }
+                KafkaResponseArgs { version: 0 }
             }
         }
 
-        pub struct KafkaAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct KafkaResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> KafkaAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> KafkaResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_version(&mut self, version: i16) {
-                self.fbb_.push_slot::<i16>(KafkaAnswer::VT_VERSION, version, 0);
+                self.fbb_.push_slot::<i16>(KafkaResponse::VT_VERSION, version, 0);
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> KafkaAnswerBuilder<'a, 'b, A> {
+            ) -> KafkaResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                KafkaAnswerBuilder { fbb_: _fbb, start_: start }
+                KafkaResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<KafkaAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<KafkaResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for KafkaAnswer<'_> {
+        impl ::core::fmt::Debug for KafkaResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("KafkaAnswer");
+                let mut ds = f.debug_struct("KafkaResponse");
                 ds.field("version", &self.version());
                 ds.finish()
             }
@@ -11309,27 +11313,27 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum SnapshotPieceAnswerOffset {}
+        pub enum SnapshotPieceResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct SnapshotPieceAnswer<'a> {
+        pub struct SnapshotPieceResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for SnapshotPieceAnswer<'a> {
-            type Inner = SnapshotPieceAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for SnapshotPieceResponse<'a> {
+            type Inner = SnapshotPieceResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> SnapshotPieceAnswer<'a> {
+        impl<'a> SnapshotPieceResponse<'a> {
             pub const VT_FILE_BYTES: ::flatbuffers::VOffsetT = 4;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                SnapshotPieceAnswer { _tab: table }
+                SnapshotPieceResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -11339,9 +11343,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args SnapshotPieceAnswerArgs,
-            ) -> ::flatbuffers::WIPOffset<SnapshotPieceAnswer<'bldr>> {
-                let mut builder = SnapshotPieceAnswerBuilder::new(_fbb);
+                args: &'args SnapshotPieceResponseArgs,
+            ) -> ::flatbuffers::WIPOffset<SnapshotPieceResponse<'bldr>> {
+                let mut builder = SnapshotPieceResponseBuilder::new(_fbb);
                 builder.add_file_bytes(args.file_bytes);
                 builder.finish()
             }
@@ -11352,12 +11356,12 @@ pub mod corelog {
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
                 unsafe {
-                    self._tab.get::<u64>(SnapshotPieceAnswer::VT_FILE_BYTES, Some(0)).unwrap()
+                    self._tab.get::<u64>(SnapshotPieceResponse::VT_FILE_BYTES, Some(0)).unwrap()
                 }
             }
         }
 
-        impl ::flatbuffers::Verifiable for SnapshotPieceAnswer<'_> {
+        impl ::flatbuffers::Verifiable for SnapshotPieceResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -11369,42 +11373,42 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct SnapshotPieceAnswerArgs {
+        pub struct SnapshotPieceResponseArgs {
             pub file_bytes: u64,
         }
-        impl<'a> Default for SnapshotPieceAnswerArgs {
+        impl<'a> Default for SnapshotPieceResponseArgs {
             #[inline]
             fn default() -> Self {
-                SnapshotPieceAnswerArgs { file_bytes: 0 }
+                SnapshotPieceResponseArgs { file_bytes: 0 }
             }
         }
 
-        pub struct SnapshotPieceAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct SnapshotPieceResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> SnapshotPieceAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> SnapshotPieceResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_file_bytes(&mut self, file_bytes: u64) {
-                self.fbb_.push_slot::<u64>(SnapshotPieceAnswer::VT_FILE_BYTES, file_bytes, 0);
+                self.fbb_.push_slot::<u64>(SnapshotPieceResponse::VT_FILE_BYTES, file_bytes, 0);
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> SnapshotPieceAnswerBuilder<'a, 'b, A> {
+            ) -> SnapshotPieceResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                SnapshotPieceAnswerBuilder { fbb_: _fbb, start_: start }
+                SnapshotPieceResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<SnapshotPieceAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<SnapshotPieceResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for SnapshotPieceAnswer<'_> {
+        impl ::core::fmt::Debug for SnapshotPieceResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("SnapshotPieceAnswer");
+                let mut ds = f.debug_struct("SnapshotPieceResponse");
                 ds.field("file_bytes", &self.file_bytes());
                 ds.finish()
             }
@@ -11609,22 +11613,22 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum GreetAnswerOffset {}
+        pub enum GreetResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct GreetAnswer<'a> {
+        pub struct GreetResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for GreetAnswer<'a> {
-            type Inner = GreetAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for GreetResponse<'a> {
+            type Inner = GreetResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> GreetAnswer<'a> {
+        impl<'a> GreetResponse<'a> {
             pub const VT_ID: ::flatbuffers::VOffsetT = 4;
             pub const VT_DISK: ::flatbuffers::VOffsetT = 6;
             pub const VT_ADDRESS: ::flatbuffers::VOffsetT = 8;
@@ -11633,7 +11637,7 @@ pub mod corelog {
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                GreetAnswer { _tab: table }
+                GreetResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -11643,9 +11647,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args GreetAnswerArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<GreetAnswer<'bldr>> {
-                let mut builder = GreetAnswerBuilder::new(_fbb);
+                args: &'args GreetResponseArgs<'args>,
+            ) -> ::flatbuffers::WIPOffset<GreetResponse<'bldr>> {
+                let mut builder = GreetResponseBuilder::new(_fbb);
                 builder.add_disk(args.disk);
                 if let Some(x) = args.quorum {
                     builder.add_quorum(x);
@@ -11665,14 +11669,14 @@ pub mod corelog {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<u32>(GreetAnswer::VT_ID, Some(0)).unwrap() }
+                unsafe { self._tab.get::<u32>(GreetResponse::VT_ID, Some(0)).unwrap() }
             }
             #[inline]
             pub fn disk(&self) -> u64 {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<u64>(GreetAnswer::VT_DISK, Some(0)).unwrap() }
+                unsafe { self._tab.get::<u64>(GreetResponse::VT_DISK, Some(0)).unwrap() }
             }
             #[inline]
             pub fn address(&self) -> Option<&'a str> {
@@ -11680,8 +11684,10 @@ pub mod corelog {
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
                 unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<&str>>(GreetAnswer::VT_ADDRESS, None)
+                    self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(
+                        GreetResponse::VT_ADDRESS,
+                        None,
+                    )
                 }
             }
             #[inline]
@@ -11691,7 +11697,7 @@ pub mod corelog {
                 // which contains a valid value in this slot
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(
-                        GreetAnswer::VT_CLUSTER_ID,
+                        GreetResponse::VT_CLUSTER_ID,
                         None,
                     )
                 }
@@ -11703,12 +11709,12 @@ pub mod corelog {
                 // which contains a valid value in this slot
                 unsafe {
                     self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<&str>>(GreetAnswer::VT_QUORUM, None)
+                        .get::<::flatbuffers::ForwardsUOffset<&str>>(GreetResponse::VT_QUORUM, None)
                 }
             }
         }
 
-        impl ::flatbuffers::Verifiable for GreetAnswer<'_> {
+        impl ::flatbuffers::Verifiable for GreetResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -11736,71 +11742,71 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct GreetAnswerArgs<'a> {
+        pub struct GreetResponseArgs<'a> {
             pub id: u32,
             pub disk: u64,
             pub address: Option<::flatbuffers::WIPOffset<&'a str>>,
             pub cluster_id: Option<::flatbuffers::WIPOffset<&'a str>>,
             pub quorum: Option<::flatbuffers::WIPOffset<&'a str>>,
         }
-        impl<'a> Default for GreetAnswerArgs<'a> {
+        impl<'a> Default for GreetResponseArgs<'a> {
             #[inline]
             fn default() -> Self {
-                GreetAnswerArgs { id: 0, disk: 0, address: None, cluster_id: None, quorum: None }
+                GreetResponseArgs { id: 0, disk: 0, address: None, cluster_id: None, quorum: None }
             }
         }
 
-        pub struct GreetAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct GreetResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> GreetAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> GreetResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_id(&mut self, id: u32) {
-                self.fbb_.push_slot::<u32>(GreetAnswer::VT_ID, id, 0);
+                self.fbb_.push_slot::<u32>(GreetResponse::VT_ID, id, 0);
             }
             #[inline]
             pub fn add_disk(&mut self, disk: u64) {
-                self.fbb_.push_slot::<u64>(GreetAnswer::VT_DISK, disk, 0);
+                self.fbb_.push_slot::<u64>(GreetResponse::VT_DISK, disk, 0);
             }
             #[inline]
             pub fn add_address(&mut self, address: ::flatbuffers::WIPOffset<&'b str>) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    GreetAnswer::VT_ADDRESS,
+                    GreetResponse::VT_ADDRESS,
                     address,
                 );
             }
             #[inline]
             pub fn add_cluster_id(&mut self, cluster_id: ::flatbuffers::WIPOffset<&'b str>) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    GreetAnswer::VT_CLUSTER_ID,
+                    GreetResponse::VT_CLUSTER_ID,
                     cluster_id,
                 );
             }
             #[inline]
             pub fn add_quorum(&mut self, quorum: ::flatbuffers::WIPOffset<&'b str>) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    GreetAnswer::VT_QUORUM,
+                    GreetResponse::VT_QUORUM,
                     quorum,
                 );
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> GreetAnswerBuilder<'a, 'b, A> {
+            ) -> GreetResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                GreetAnswerBuilder { fbb_: _fbb, start_: start }
+                GreetResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<GreetAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<GreetResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for GreetAnswer<'_> {
+        impl ::core::fmt::Debug for GreetResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("GreetAnswer");
+                let mut ds = f.debug_struct("GreetResponse");
                 ds.field("id", &self.id());
                 ds.field("disk", &self.disk());
                 ds.field("address", &self.address());
@@ -12130,29 +12136,29 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum QuorumAnswerOffset {}
+        pub enum QuorumResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct QuorumAnswer<'a> {
+        pub struct QuorumResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for QuorumAnswer<'a> {
-            type Inner = QuorumAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for QuorumResponse<'a> {
+            type Inner = QuorumResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> QuorumAnswer<'a> {
+        impl<'a> QuorumResponse<'a> {
             pub const VT_TERM: ::flatbuffers::VOffsetT = 4;
             pub const VT_COMMIT: ::flatbuffers::VOffsetT = 6;
             pub const VT_MEMBERS: ::flatbuffers::VOffsetT = 8;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                QuorumAnswer { _tab: table }
+                QuorumResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -12162,9 +12168,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args QuorumAnswerArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<QuorumAnswer<'bldr>> {
-                let mut builder = QuorumAnswerBuilder::new(_fbb);
+                args: &'args QuorumResponseArgs<'args>,
+            ) -> ::flatbuffers::WIPOffset<QuorumResponse<'bldr>> {
+                let mut builder = QuorumResponseBuilder::new(_fbb);
                 builder.add_commit(args.commit);
                 builder.add_term(args.term);
                 if let Some(x) = args.members {
@@ -12178,14 +12184,14 @@ pub mod corelog {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<u64>(QuorumAnswer::VT_TERM, Some(0)).unwrap() }
+                unsafe { self._tab.get::<u64>(QuorumResponse::VT_TERM, Some(0)).unwrap() }
             }
             #[inline]
             pub fn commit(&self) -> u64 {
                 // Safety:
                 // Created from valid Table for this object
                 // which contains a valid value in this slot
-                unsafe { self._tab.get::<u64>(QuorumAnswer::VT_COMMIT, Some(0)).unwrap() }
+                unsafe { self._tab.get::<u64>(QuorumResponse::VT_COMMIT, Some(0)).unwrap() }
             }
             #[inline]
             pub fn members(
@@ -12198,12 +12204,12 @@ pub mod corelog {
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<
                         ::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<QuorumMember>>,
-                    >>(QuorumAnswer::VT_MEMBERS, None)
+                    >>(QuorumResponse::VT_MEMBERS, None)
                 }
             }
         }
 
-        impl ::flatbuffers::Verifiable for QuorumAnswer<'_> {
+        impl ::flatbuffers::Verifiable for QuorumResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -12219,7 +12225,7 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct QuorumAnswerArgs<'a> {
+        pub struct QuorumResponseArgs<'a> {
             pub term: u64,
             pub commit: u64,
             pub members: Option<
@@ -12228,25 +12234,25 @@ pub mod corelog {
                 >,
             >,
         }
-        impl<'a> Default for QuorumAnswerArgs<'a> {
+        impl<'a> Default for QuorumResponseArgs<'a> {
             #[inline]
             fn default() -> Self {
-                QuorumAnswerArgs { term: 0, commit: 0, members: None }
+                QuorumResponseArgs { term: 0, commit: 0, members: None }
             }
         }
 
-        pub struct QuorumAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct QuorumResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> QuorumAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> QuorumResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_term(&mut self, term: u64) {
-                self.fbb_.push_slot::<u64>(QuorumAnswer::VT_TERM, term, 0);
+                self.fbb_.push_slot::<u64>(QuorumResponse::VT_TERM, term, 0);
             }
             #[inline]
             pub fn add_commit(&mut self, commit: u64) {
-                self.fbb_.push_slot::<u64>(QuorumAnswer::VT_COMMIT, commit, 0);
+                self.fbb_.push_slot::<u64>(QuorumResponse::VT_COMMIT, commit, 0);
             }
             #[inline]
             pub fn add_members(
@@ -12256,27 +12262,27 @@ pub mod corelog {
                 >,
             ) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    QuorumAnswer::VT_MEMBERS,
+                    QuorumResponse::VT_MEMBERS,
                     members,
                 );
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> QuorumAnswerBuilder<'a, 'b, A> {
+            ) -> QuorumResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                QuorumAnswerBuilder { fbb_: _fbb, start_: start }
+                QuorumResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<QuorumAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<QuorumResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for QuorumAnswer<'_> {
+        impl ::core::fmt::Debug for QuorumResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("QuorumAnswer");
+                let mut ds = f.debug_struct("QuorumResponse");
                 ds.field("term", &self.term());
                 ds.field("commit", &self.commit());
                 ds.field("members", &self.members());
@@ -12491,27 +12497,27 @@ pub mod corelog {
                 ds.finish()
             }
         }
-        pub enum ReplicaFetchAnswerOffset {}
+        pub enum ReplicaFetchResponseOffset {}
         #[derive(Copy, Clone, PartialEq)]
 
-        pub struct ReplicaFetchAnswer<'a> {
+        pub struct ReplicaFetchResponse<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
 
-        impl<'a> ::flatbuffers::Follow<'a> for ReplicaFetchAnswer<'a> {
-            type Inner = ReplicaFetchAnswer<'a>;
+        impl<'a> ::flatbuffers::Follow<'a> for ReplicaFetchResponse<'a> {
+            type Inner = ReplicaFetchResponse<'a>;
             #[inline]
             unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
                 Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
             }
         }
 
-        impl<'a> ReplicaFetchAnswer<'a> {
+        impl<'a> ReplicaFetchResponse<'a> {
             pub const VT_OUTCOMES: ::flatbuffers::VOffsetT = 4;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                ReplicaFetchAnswer { _tab: table }
+                ReplicaFetchResponse { _tab: table }
             }
             #[allow(unused_mut)]
             pub fn create<
@@ -12521,9 +12527,9 @@ pub mod corelog {
                 A: ::flatbuffers::Allocator + 'bldr,
             >(
                 _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args ReplicaFetchAnswerArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<ReplicaFetchAnswer<'bldr>> {
-                let mut builder = ReplicaFetchAnswerBuilder::new(_fbb);
+                args: &'args ReplicaFetchResponseArgs<'args>,
+            ) -> ::flatbuffers::WIPOffset<ReplicaFetchResponse<'bldr>> {
+                let mut builder = ReplicaFetchResponseBuilder::new(_fbb);
                 if let Some(x) = args.outcomes {
                     builder.add_outcomes(x);
                 }
@@ -12538,12 +12544,12 @@ pub mod corelog {
                 unsafe {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<
                         ::flatbuffers::Vector<'a, ReplicaOutcome>,
-                    >>(ReplicaFetchAnswer::VT_OUTCOMES, None)
+                    >>(ReplicaFetchResponse::VT_OUTCOMES, None)
                 }
             }
         }
 
-        impl ::flatbuffers::Verifiable for ReplicaFetchAnswer<'_> {
+        impl ::flatbuffers::Verifiable for ReplicaFetchResponse<'_> {
             #[inline]
             fn run_verifier(
                 v: &mut ::flatbuffers::Verifier,
@@ -12555,49 +12561,49 @@ pub mod corelog {
                 Ok(())
             }
         }
-        pub struct ReplicaFetchAnswerArgs<'a> {
+        pub struct ReplicaFetchResponseArgs<'a> {
             pub outcomes:
                 Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ReplicaOutcome>>>,
         }
-        impl<'a> Default for ReplicaFetchAnswerArgs<'a> {
+        impl<'a> Default for ReplicaFetchResponseArgs<'a> {
             #[inline]
             fn default() -> Self {
-                ReplicaFetchAnswerArgs { outcomes: None }
+                ReplicaFetchResponseArgs { outcomes: None }
             }
         }
 
-        pub struct ReplicaFetchAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+        pub struct ReplicaFetchResponseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
             fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
         }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ReplicaFetchAnswerBuilder<'a, 'b, A> {
+        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ReplicaFetchResponseBuilder<'a, 'b, A> {
             #[inline]
             pub fn add_outcomes(
                 &mut self,
                 outcomes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, ReplicaOutcome>>,
             ) {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ReplicaFetchAnswer::VT_OUTCOMES,
+                    ReplicaFetchResponse::VT_OUTCOMES,
                     outcomes,
                 );
             }
             #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> ReplicaFetchAnswerBuilder<'a, 'b, A> {
+            ) -> ReplicaFetchResponseBuilder<'a, 'b, A> {
                 let start = _fbb.start_table();
-                ReplicaFetchAnswerBuilder { fbb_: _fbb, start_: start }
+                ReplicaFetchResponseBuilder { fbb_: _fbb, start_: start }
             }
             #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<ReplicaFetchAnswer<'a>> {
+            pub fn finish(self) -> ::flatbuffers::WIPOffset<ReplicaFetchResponse<'a>> {
                 let o = self.fbb_.end_table(self.start_);
                 ::flatbuffers::WIPOffset::new(o.value())
             }
         }
 
-        impl ::core::fmt::Debug for ReplicaFetchAnswer<'_> {
+        impl ::core::fmt::Debug for ReplicaFetchResponse<'_> {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("ReplicaFetchAnswer");
+                let mut ds = f.debug_struct("ReplicaFetchResponse");
                 ds.field("outcomes", &self.outcomes());
                 ds.finish()
             }

@@ -113,7 +113,7 @@ impl<'a> HandshakeResponse<'a> {
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
         encoder.response(Kind::Hello, correlation, 0, |builder| {
-            let fields = generated::HelloAnswerArgs {
+            let fields = generated::HelloResponseArgs {
                 version: self.version,
                 cluster_id: Some(builder.create_string(self.cluster_id)),
                 broker_id: self.broker_id,
@@ -125,7 +125,7 @@ impl<'a> HandshakeResponse<'a> {
                 formats_known: self.formats_known,
                 formats: self.formats,
             };
-            generated::HelloAnswer::create(builder, &fields)
+            generated::HelloResponse::create(builder, &fields)
         })
     }
 
@@ -134,7 +134,7 @@ impl<'a> HandshakeResponse<'a> {
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::HelloAnswer<'a>>(Kind::Hello, true)?;
+        let table = frame.table::<generated::HelloResponse<'a>>(Kind::Hello, true)?;
         no_payload(frame)?;
         let limit = table.frame_bytes_max();
         Ok(Self {

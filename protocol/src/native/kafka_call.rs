@@ -60,8 +60,8 @@ impl KafkaCallResponse {
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
         encoder.response(Kind::KafkaCall, correlation, payload_bytes, |builder| {
-            let fields = generated::KafkaAnswerArgs { version: self.version };
-            generated::KafkaAnswer::create(builder, &fields)
+            let fields = generated::KafkaResponseArgs { version: self.version };
+            generated::KafkaResponse::create(builder, &fields)
         })
     }
 
@@ -70,7 +70,7 @@ impl KafkaCallResponse {
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::KafkaAnswer<'_>>(Kind::KafkaCall, true)?;
+        let table = frame.table::<generated::KafkaResponse<'_>>(Kind::KafkaCall, true)?;
         Ok(Self { version: table.version() })
     }
 }

@@ -103,7 +103,7 @@ pub struct MetadataRequestView<'a> {
 /// A zero-copy view of a metadata response.
 #[derive(Debug, Clone, Copy)]
 pub struct MetadataResponseView<'a> {
-    table: generated::MetadataAnswer<'a>,
+    table: generated::MetadataResponse<'a>,
 }
 
 /// A broker of a metadata response.
@@ -219,7 +219,7 @@ impl<'a> MetadataResponseView<'a> {
     /// Fails if the frame is not a valid message of this type, or the partitions' replica counts do
     /// not match the replica lists.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::MetadataAnswer<'a>>(Kind::Metadata, true)?;
+        let table = frame.table::<generated::MetadataResponse<'a>>(Kind::Metadata, true)?;
         no_payload(frame)?;
         for topic in table.topics().unwrap_or_default() {
             let (mut replicas, mut in_sync) = (0, 0);

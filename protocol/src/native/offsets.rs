@@ -65,7 +65,7 @@ pub struct ListOffsetsRequestView<'a> {
 /// A zero-copy view of a list-offsets response.
 #[derive(Debug, Clone, Copy)]
 pub struct ListOffsetsResponseView<'a> {
-    table: generated::ListOffsetsAnswer<'a>,
+    table: generated::ListOffsetsResponse<'a>,
 }
 
 impl ListOffsetsRequest<'_> {
@@ -148,8 +148,8 @@ impl ListOffsetsResponse<'_> {
                 )
             });
             let outcomes = Some(builder.create_vector_from_iter(outcomes));
-            let fields = generated::ListOffsetsAnswerArgs { outcomes };
-            generated::ListOffsetsAnswer::create(builder, &fields)
+            let fields = generated::ListOffsetsResponseArgs { outcomes };
+            generated::ListOffsetsResponse::create(builder, &fields)
         })
     }
 }
@@ -160,7 +160,7 @@ impl<'a> ListOffsetsResponseView<'a> {
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::ListOffsetsAnswer<'a>>(Kind::ListOffsets, true)?;
+        let table = frame.table::<generated::ListOffsetsResponse<'a>>(Kind::ListOffsets, true)?;
         no_payload(frame)?;
         for outcome in table.outcomes().unwrap_or_default() {
             check_index(frame, outcome.partition())?;

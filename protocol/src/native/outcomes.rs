@@ -38,7 +38,7 @@ pub struct AdminResponse<'a> {
 /// A zero-copy view of an admin response.
 #[derive(Debug, Clone, Copy)]
 pub struct AdminResponseView<'a> {
-    table: generated::OutcomesAnswer<'a>,
+    table: generated::OutcomesResponse<'a>,
 }
 
 impl AdminResponse<'_> {
@@ -65,7 +65,10 @@ impl AdminResponse<'_> {
                 outcomes.push(generated::Outcome::create(builder, &fields));
             }
             let outcomes = Some(builder.create_vector(&outcomes));
-            generated::OutcomesAnswer::create(builder, &generated::OutcomesAnswerArgs { outcomes })
+            generated::OutcomesResponse::create(
+                builder,
+                &generated::OutcomesResponseArgs { outcomes },
+            )
         })
     }
 }
@@ -76,7 +79,7 @@ impl<'a> AdminResponseView<'a> {
     /// # Errors
     /// Fails if the frame is not a valid response of that kind.
     pub fn read(frame: &Frame<'a>, kind: Kind) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::OutcomesAnswer<'a>>(kind, true)?;
+        let table = frame.table::<generated::OutcomesResponse<'a>>(kind, true)?;
         no_payload(frame)?;
         Ok(Self { table })
     }

@@ -83,7 +83,7 @@ pub struct ProduceRequestView<'a> {
 /// A zero-copy view of a produce response.
 #[derive(Debug, Clone, Copy)]
 pub struct ProduceResponseView<'a> {
-    table: generated::ProduceAnswer<'a>,
+    table: generated::ProduceResponse<'a>,
 }
 
 impl ProduceRequest<'_> {
@@ -205,8 +205,8 @@ impl ProduceResponse<'_> {
                 problems.push(generated::RecordProblem::create(builder, &fields));
             }
             let problems = (!problems.is_empty()).then(|| builder.create_vector(&problems));
-            let fields = generated::ProduceAnswerArgs { outcomes, problems };
-            generated::ProduceAnswer::create(builder, &fields)
+            let fields = generated::ProduceResponseArgs { outcomes, problems };
+            generated::ProduceResponse::create(builder, &fields)
         })
     }
 }
@@ -217,7 +217,7 @@ impl<'a> ProduceResponseView<'a> {
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::ProduceAnswer<'a>>(Kind::Produce, true)?;
+        let table = frame.table::<generated::ProduceResponse<'a>>(Kind::Produce, true)?;
         no_payload(frame)?;
         for outcome in table.outcomes().unwrap_or_default() {
             check_index(frame, outcome.partition())?;

@@ -77,8 +77,8 @@ impl InitProducerResponse {
     ) -> Result<&'e [u8], FrameError> {
         encoder.response(Kind::InitProducer, correlation, 0, |builder| {
             let Self { producer_id, producer_epoch } = *self;
-            let fields = generated::InitProducerAnswerArgs { producer_id, producer_epoch };
-            generated::InitProducerAnswer::create(builder, &fields)
+            let fields = generated::InitProducerResponseArgs { producer_id, producer_epoch };
+            generated::InitProducerResponse::create(builder, &fields)
         })
     }
 
@@ -87,7 +87,7 @@ impl InitProducerResponse {
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::InitProducerAnswer<'_>>(Kind::InitProducer, true)?;
+        let table = frame.table::<generated::InitProducerResponse<'_>>(Kind::InitProducer, true)?;
         no_payload(frame)?;
         Ok(Self { producer_id: table.producer_id(), producer_epoch: table.producer_epoch() })
     }

@@ -79,7 +79,7 @@ pub struct QuorumResponse<'a> {
 /// A zero-copy view of a quorum response.
 #[derive(Debug, Clone, Copy)]
 pub struct QuorumResponseView<'a> {
-    table: generated::QuorumAnswer<'a>,
+    table: generated::QuorumResponse<'a>,
 }
 
 impl SnapshotPiece {
@@ -124,8 +124,8 @@ impl SnapshotPieceResponse {
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
         encoder.response(Kind::SnapshotPiece, correlation, piece_bytes, |builder| {
-            let fields = generated::SnapshotPieceAnswerArgs { file_bytes: self.file_bytes };
-            generated::SnapshotPieceAnswer::create(builder, &fields)
+            let fields = generated::SnapshotPieceResponseArgs { file_bytes: self.file_bytes };
+            generated::SnapshotPieceResponse::create(builder, &fields)
         })
     }
 
@@ -134,7 +134,8 @@ impl SnapshotPieceResponse {
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::SnapshotPieceAnswer<'_>>(Kind::SnapshotPiece, true)?;
+        let table =
+            frame.table::<generated::SnapshotPieceResponse<'_>>(Kind::SnapshotPiece, true)?;
         Ok(Self { file_bytes: table.file_bytes() })
     }
 }
@@ -171,14 +172,14 @@ impl<'a> Greeting<'a> {
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
         encoder.response(Kind::Greet, correlation, 0, |builder| {
-            let fields = generated::GreetAnswerArgs {
+            let fields = generated::GreetResponseArgs {
                 id: self.id,
                 disk: self.disk,
                 address: Some(builder.create_string(self.address)),
                 cluster_id: self.cluster_id.map(|id| builder.create_string(id)),
                 quorum: Some(builder.create_string(self.quorum)),
             };
-            generated::GreetAnswer::create(builder, &fields)
+            generated::GreetResponse::create(builder, &fields)
         })
     }
 
@@ -203,7 +204,7 @@ impl<'a> Greeting<'a> {
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read_response(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::GreetAnswer<'a>>(Kind::Greet, true)?;
+        let table = frame.table::<generated::GreetResponse<'a>>(Kind::Greet, true)?;
         no_payload(frame)?;
         Ok(Self {
             id: table.id(),
@@ -270,8 +271,8 @@ impl QuorumResponse<'_> {
             let members: Vec<_> = self.members.iter().map(member).collect();
             let members = Some(builder.create_vector(&members));
             let fields =
-                generated::QuorumAnswerArgs { term: self.term, commit: self.commit, members };
-            generated::QuorumAnswer::create(builder, &fields)
+                generated::QuorumResponseArgs { term: self.term, commit: self.commit, members };
+            generated::QuorumResponse::create(builder, &fields)
         })
     }
 }
@@ -282,7 +283,7 @@ impl<'a> QuorumResponseView<'a> {
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::QuorumAnswer<'a>>(Kind::Quorum, true)?;
+        let table = frame.table::<generated::QuorumResponse<'a>>(Kind::Quorum, true)?;
         no_payload(frame)?;
         Ok(Self { table })
     }

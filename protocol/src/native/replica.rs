@@ -94,7 +94,7 @@ pub struct ReplicaFetchRequestView<'a> {
 /// A zero-copy view of a replica fetch response.
 #[derive(Debug, Clone, Copy)]
 pub struct ReplicaFetchResponseView<'a> {
-    table: generated::ReplicaFetchAnswer<'a>,
+    table: generated::ReplicaFetchResponse<'a>,
     payload: &'a [u8],
 }
 
@@ -248,8 +248,8 @@ impl ReplicaFetchResponse<'_> {
                 )
             });
             let outcomes = Some(builder.create_vector_from_iter(outcomes));
-            let fields = generated::ReplicaFetchAnswerArgs { outcomes };
-            generated::ReplicaFetchAnswer::create(builder, &fields)
+            let fields = generated::ReplicaFetchResponseArgs { outcomes };
+            generated::ReplicaFetchResponse::create(builder, &fields)
         })
     }
 }
@@ -261,7 +261,7 @@ impl<'a> ReplicaFetchResponseView<'a> {
     /// Fails if the frame is not a valid message of this type, or the batch sizes do not add up to
     /// the payload length.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::ReplicaFetchAnswer<'a>>(Kind::ReplicaFetch, true)?;
+        let table = frame.table::<generated::ReplicaFetchResponse<'a>>(Kind::ReplicaFetch, true)?;
         let view = Self { table, payload: frame.payload() };
         for outcome in view.raw_outcomes() {
             check_index(frame, outcome.partition())?;

@@ -307,12 +307,12 @@ fn negative_partition_is_rejected_in_every_message() {
     }
     let expected = [
         "produce_request",
-        "produce_answer",
+        "produce_response",
         "fetch_request",
         "replica_fetch_request",
         "replica_fetch_note",
-        "replica_fetch_answer",
-        "fetch_answer",
+        "replica_fetch_response",
+        "fetch_response",
         "list_offsets_request",
         "delete_records_request",
     ];

@@ -5,10 +5,10 @@
 //! randomness and never blocks.
 //!
 //! ```text
-//!        add partitions         EndTxn, timeout, new producer           all markers written
-//!   Empty ────────────▶ Ongoing ────────────────────────────▶ Prepare… ────────────────────▶ Complete…
-//!     ▲                    ▲                                                                    │
-//!     └── InitProducerId ──┴──────────────────────── next transaction ──────────────────────────┘
+//!        add partitions       EndTxn, timeout, new producer         all markers written
+//!   Empty ────────────▶ Ongoing ─────────────────────────▶ Prepare… ──────────────────▶ Complete…
+//!     ▲                    ▲                                                               │
+//!     └── InitProducerId ──┴────────────────────── next transaction ───────────────────────┘
 //! ```
 //!
 //! The outcome is final once the Prepare… record is committed. After any later failure, the same

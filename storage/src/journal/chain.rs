@@ -1,5 +1,6 @@
 //! Finds the end of the journal, and distinguishes a torn tail from corruption. All acknowledged
-//! data depends on this decision. It is a pure function of the ring scan (`docs/internals/format.md` 3.5).
+//! data depends on this decision. It is a pure function of the ring scan
+//! (`docs/internals/format.md` 3.5).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -36,8 +36,8 @@ pub(crate) struct Superblock {
     pub(crate) crc: u32,
 }
 
-/// Whether a ring file that starts with a block of zeros indicates data loss (`docs/internals/format.md`
-/// 3.1).
+/// Whether a ring file that starts with a block of zeros indicates data loss
+/// (`docs/internals/format.md` 3.1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RingState {
     /// An older release created the ring files, so they may start with zeros.

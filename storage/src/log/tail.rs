@@ -49,8 +49,8 @@ pub(crate) struct SegmentTail {
     pub(crate) name_is_durable: bool,
     /// Chunks that start below this position accept no bytes beyond it.
     closed_at: u32,
-    /// End of the bytes that were last journaled again (`docs/internals/format.md` 3.6), or 0 if there are
-    /// none.
+    /// End of the bytes that were last journaled again (`docs/internals/format.md` 3.6), or 0 if
+    /// there are none.
     repeated: u32,
 }
 
@@ -325,8 +325,8 @@ impl SegmentTail {
     }
 
     /// The range to journal again instead of flushing it, if part of it is in a generation below
-    /// `cut` (`docs/internals/format.md` 3.6). It must be less than a block. The same bytes are not repeated
-    /// twice, since that means that the log was idle for a whole lap of the ring.
+    /// `cut` (`docs/internals/format.md` 3.6). It must be less than a block. The same bytes are not
+    /// repeated twice, since that means that the log was idle for a whole lap of the ring.
     pub(crate) fn repeat(&mut self, cut: u64) -> Option<Range<u32>> {
         let old = self.oldest_generation().is_some_and(|it| it < cut);
         let settled = self.outstanding.is_empty() && self.submitted == self.flushed;

@@ -91,8 +91,8 @@ impl StoreInner {
     }
 
     /// Waits for a journal group that records all currently durable groups as durable. Files may be
-    /// deleted only after that (`docs/internals/format.md` 3.4, rule 6). Otherwise replay would treat a
-    /// missing extent as a torn write and end the chain at its group.
+    /// deleted only after that (`docs/internals/format.md` 3.4, rule 6). Otherwise replay would
+    /// treat a missing extent as a torn write and end the chain at its group.
     pub(crate) async fn confirm_durable(&self) -> Result<(), Fenced> {
         let sequence =
             self.journal.pending_groups.borrow_mut().add_marker(self.config.tuning.group_bytes);

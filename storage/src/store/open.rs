@@ -511,5 +511,6 @@ async fn start_incarnation(
     inner.durable(sequence).await.map_err(|_fenced| fence_error(inner))
 }
 
-/// Maps each log id to its checkpoint record's *as of* sequence number (`docs/internals/format.md` 4.2).
+/// Maps each log id to its checkpoint record's *as of* sequence number (`docs/internals/format.md`
+/// 4.2).
 pub(crate) type AsOf = BTreeMap<u32, u64>;

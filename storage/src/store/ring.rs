@@ -1,5 +1,5 @@
-//! The journal's ring of files: maps generations to slots and places new groups (`docs/internals/format.md`
-//! 3.1).
+//! The journal's ring of files: maps generations to slots and places new groups
+//! (`docs/internals/format.md` 3.1).
 
 use std::collections::VecDeque;
 use std::rc::Rc;

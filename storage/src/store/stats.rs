@@ -15,8 +15,8 @@ pub struct StoreStats {
     pub groups: u64,
     /// Bytes written to the journal ring.
     pub journal_bytes: u64,
-    /// Bytes that were journaled again so that older ring files could be released (`docs/internals/format.md`
-    /// 3.6).
+    /// Bytes that were journaled again so that older ring files could be released
+    /// (`docs/internals/format.md` 3.6).
     pub repeated_bytes: u64,
     /// Bytes written to segments, including direct writes.
     pub segment_bytes: u64,

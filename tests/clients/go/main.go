@@ -8,7 +8,7 @@
 //	clients member franz-go|sarama BOOTSTRAP GROUP TOPIC
 //	clients share franz-go BOOTSTRAP GROUP TOPIC
 //	clients sender franz-go|sarama BOOTSTRAP
-//	clients logins franz-go|sarama|sarama-sasl-v0
+//	clients authentication franz-go|sarama|sarama-sasl-v0
 //	clients reader BOOTSTRAP TOPIC RACK
 //	clients transfer franz-go copy BOOTSTRAP ID FROM TO
 //	clients transfer franz-go read BOOTSTRAP TOPIC
@@ -23,7 +23,7 @@ import (
 
 func main() {
 	if len(os.Args) < 3 {
-		fmt.Fprintln(os.Stderr, "usage: clients franz-go|sarama JOB RESULT, clients load SPEC, clients member CLIENT BOOTSTRAP GROUP TOPIC, clients share CLIENT BOOTSTRAP GROUP TOPIC, clients sender CLIENT BOOTSTRAP, clients logins CLIENT, clients reader BOOTSTRAP TOPIC RACK, clients transfer franz-go copy|read ..., or clients transact franz-go write|copy|read|drain ...")
+		fmt.Fprintln(os.Stderr, "usage: clients franz-go|sarama JOB RESULT, clients load SPEC, clients member CLIENT BOOTSTRAP GROUP TOPIC, clients share CLIENT BOOTSTRAP GROUP TOPIC, clients sender CLIENT BOOTSTRAP, clients authentication CLIENT, clients reader BOOTSTRAP TOPIC RACK, clients transfer franz-go copy|read ..., or clients transact franz-go write|copy|read|drain ...")
 		os.Exit(2)
 	}
 	switch os.Args[1] {
@@ -41,7 +41,7 @@ func main() {
 		runShare(os.Args[3], os.Args[4], os.Args[5])
 	case "sender":
 		runSender(os.Args[2], os.Args[3])
-	case "logins":
+	case "authentication":
 		runAuthentication(os.Args[2])
 	case "reader":
 		runReader(os.Args[2], os.Args[3], os.Args[4])

@@ -72,8 +72,8 @@ fn s24_acls_apply_to_the_authenticated_principal() {
     by("alice", &["consume", "__corelog_audit", "--exit"])
         .expect_err("alice has no ACL for the audit topic");
     let events = [
-        ("login", "alice"),
-        ("login-failed", "mallory"),
+        ("login", "alice"),          // terminology: allow
+        ("login-failed", "mallory"), // terminology: allow
         ("refused", "bob"),
         ("changed", "CreateAcls"),
     ];

@@ -78,7 +78,7 @@ pub(crate) fn run(job: &AuthenticationJob) -> Result<Outcome, PeersError> {
     let mut outcome = Outcome::default();
     outcome.set("seconds", began.elapsed().as_secs_f64());
     outcome.set("requests", all.len() as f64);
-    outcome.set_latency("login", &all);
+    outcome.set_latency("authentication", &all);
     Ok(outcome)
 }
 

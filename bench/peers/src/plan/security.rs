@@ -51,8 +51,8 @@ pub(super) fn workloads() -> Vec<Workload> {
         program::seconds(NUMBER, name, text, Load::Secured(load), figures)
     };
     let per_authentication: Vec<Figure> = vec![
-        faster(("requests_per_cpu_s", "logins per CPU s"), 3.0),
-        beside(("requests_per_s", "logins/s")),
+        faster(("requests_per_cpu_s", "authentications per CPU s"), 3.0),
+        beside(("requests_per_s", "authentications/s")),
     ];
     vec![
         bytes("tls-produce", "TLS, 1 MB batches", Secured::Produce(BULK), 0.4),
@@ -73,7 +73,7 @@ pub(super) fn workloads() -> Vec<Workload> {
             )
         },
         seconds(
-            "tls-logins",
+            "tls-authentications",
             "new connections with TLS and SCRAM-SHA-512",
             Secured::Authentication { clients: 8 },
             per_authentication,

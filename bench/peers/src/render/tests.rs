@@ -47,9 +47,9 @@ fn common_drift_cancels_out_in_the_ratio() {
     let [kafka, floor] = &results[..] else { unreachable!() };
     assert!(close(kafka.summary.median, 0.4 / 1.5), "{kafka:?}");
     assert!(close(kafka.summary.low, kafka.summary.high), "{kafka:?}");
-    assert_eq!((kafka.verdict.as_str(), kafka.discarded, kafka.noisy), ("met", 0, false));
+    assert_eq!((kafka.status.as_str(), kafka.discarded, kafka.noisy), ("met", 0, false));
     assert!(close(floor.summary.median, 2.0), "{floor:?}");
-    assert_eq!(floor.verdict, "missed");
+    assert_eq!(floor.status, "missed");
     assert!(close(floor.theirs.unwrap(), 0.2 * 1.35), "{floor:?}");
 }
 
@@ -69,7 +69,7 @@ fn workload_without_baseline_has_a_result() {
     let runs: Vec<RunRow> =
         (0..8).map(|at| run(at, at, System::Corelog, &[("cost_per_full_speed", 1.5)])).collect();
     let results = results(&workload, &runs, false);
-    assert_eq!((results.len(), results[0].verdict.as_str()), (1, "missed"));
+    assert_eq!((results.len(), results[0].status.as_str()), (1, "missed"));
 }
 
 #[test]

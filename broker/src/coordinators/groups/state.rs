@@ -17,6 +17,7 @@ use storage::TransactionEnd;
 
 use super::classic::{self, ClassicGroup, JoinResult, SyncResult, WaiterId};
 use super::consumer::{self, ConsumerGroup, ConsumerHeartbeatResult, Reply};
+pub(crate) use super::kind::GroupKind;
 use super::offsets::{NamedPartition, OffsetAndMetadata, Offsets};
 use super::settings::Settings;
 use super::share::ShareGroup;
@@ -65,39 +66,6 @@ pub(crate) struct Group {
     timer: Timer,
     /// The group's offset commit rate quota, created at the first commit.
     pub(crate) commit_quota: Option<Quota>,
-}
-
-/// The type of a group, with its state machine.
-pub(crate) enum GroupKind {
-    /// The group leader, a client, computes the assignment.
-    Classic(Box<ClassicGroup>),
-    /// The group coordinator computes the assignment (KIP-848).
-    Consumer(Box<ConsumerGroup>),
-    /// Members share partitions, and each record is delivered to any available member (KIP-932).
-    Share(Box<ShareGroup>),
-    /// The group coordinator assigns the tasks of a Kafka Streams application (KIP-1071).
-    Streams(Box<StreamsGroup>),
-}
-
-impl GroupKind {
-    /// Whether the group has no members, no pending members and no writes in progress.
-    pub(crate) fn is_idle(&self) -> bool {
-        match self {
-            Self::Classic(classic) => classic.is_idle(),
-            Self::Consumer(consumer) => consumer.is_idle(),
-            Self::Share(share) => share.is_idle(),
-            Self::Streams(streams) => streams.is_idle(),
-        }
-    }
-
-    fn wake_at(&self) -> Nanos {
-        match self {
-            Self::Classic(classic) => classic.wake_at(),
-            Self::Consumer(consumer) => consumer.wake_at(),
-            Self::Share(share) => share.wake_at(),
-            Self::Streams(streams) => streams.wake_at(),
-        }
-    }
 }
 
 impl Group {

@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_lite::future::or;
 use metadata::config::{broker_key, topic_key};
-use metadata::control::{Mode, NewTopic, CommandError};
+use metadata::control::{CommandError, Mode, NewTopic};
 use metadata::{Image, topic_name};
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
@@ -259,7 +259,7 @@ async fn deliver(
                 // The new topic appears in the local metadata shortly, so retry.
                 Ok(()) => Err(ErrorCode::LeaderNotAvailable),
                 Err(error) => {
-                    tracing::error!(queue = ?name, refusal = error.to_string(), "failed to create dead-letter queue topic");
+                    tracing::error!(queue = ?name, error = error.to_string(), "failed to create dead-letter queue topic");
                     Err(error.code)
                 }
             },

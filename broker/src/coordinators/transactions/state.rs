@@ -261,7 +261,7 @@ impl TransactionPartition {
         self.machine.waiting.borrow_mut().remove(&waiter);
     }
 
-    /// Makes an id known that nobody has heard of.
+    /// Registers a transactional id that this coordinator has no state for.
     ///
     /// # Errors
     /// The broker has reached `transactional-ids-max`.

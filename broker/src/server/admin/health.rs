@@ -1,10 +1,9 @@
 //! Health probes. Each has its own endpoint, because a failure of each has a different consequence:
 //!
-//! | path | checks | consequence of a 503 |
-//! |---|---|---|
-//! | `/health/live` | every shard still processes work | the process is restarted, so a full disk or an unreachable cluster does not fail it |
-//! | `/health/ready` | clients and rolling restarts can rely on this broker | clients and rolling restarts wait |
-//! | `/health` | this process has no fault | an operator investigates |
+//! * `/health/live`: every shard still processes work. A 503 gets the process restarted, so a full
+//!   disk or an unreachable cluster does not fail this check.
+//! * `/health/ready`: clients and rolling restarts can rely on this broker. They wait on a 503.
+//! * `/health`: this process has no fault. A 503 needs an operator's attention.
 
 use std::rc::Rc;
 use std::time::Duration;

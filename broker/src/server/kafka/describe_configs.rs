@@ -1,7 +1,6 @@
-//! DescribeConfigs (key 32), versions 0 to 4: every config of topics and brokers, and where its
-//! value was set.
+//! DescribeConfigs (key 32), versions 0 to 4: lists topic and broker configs with their sources.
 //!
-//! All keys are listed, also those nobody has set: tools compare the list with what they want.
+//! Configs that have their default value are listed too, because tools compare the whole list.
 
 use std::collections::BTreeSet;
 

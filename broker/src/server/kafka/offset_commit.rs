@@ -1,6 +1,7 @@
-//! OffsetCommit (key 8), versions 1 to 10: remember how far a group has read.
+//! OffsetCommit (key 8), versions 1 to 10: stores a group's committed offsets.
 //!
-//! 5 no retention time; 10 topics by id. The answer says that the offsets are on disk.
+//! Version 5 drops the retention time and version 10 names topics by id. The response is sent once
+//! the offsets are durable.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Builds a small data directory from `docs/internals/format.md` alone: one shard, one partition, two
-//! segments and five journal groups.
+//! Builds a small data directory from `docs/internals/format.md` alone: one shard, one partition,
+//! two segments and five journal groups.
 
 use std::fs;
 use std::path::{Path, PathBuf};

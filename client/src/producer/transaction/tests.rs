@@ -299,7 +299,8 @@ fn transactions_commit_exactly_once_under_random_faults() {
             fake.add_topic("t", 2);
             fake.start(&broker_world).await;
             fake.start(&broker_world).await;
-            let cluster = Cluster::connect(&world, fake.config()).await.expect("the fake answers");
+            let cluster =
+                Cluster::connect(&world, fake.config()).await.expect("the fake broker responds");
             for (from, to) in [(NodeId(0), NodeId(1)), (NodeId(1), NodeId(0))] {
                 net.set_link(from, to, LinkFaults { reset: 0.01, ..LinkFaults::default() });
             }

@@ -276,7 +276,7 @@ fn unknown_kinds_versions_and_oversized_input_are_rejected() {
     assert_eq!(Reply::decode(&long), Err(DecodeError::TooLong(long.len())));
 }
 
-/// The payloads of the sample frames `decide_request` and `decide_answer` in `protocol`.
+/// The payloads of the sample frames `decide_request` and `decide_response` in `protocol`.
 #[test]
 fn the_payloads_of_the_sample_frames_decode() {
     let broker = BrokerId::new(3).unwrap();

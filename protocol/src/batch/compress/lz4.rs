@@ -1,8 +1,9 @@
 //! LZ4 as Kafka clients write it: a single frame.
 //!
 //! ```text
-//! magic 0x184D2204 │ FLG BD [content size 8] [dictionary 4] HC │ { size block [checksum 4] } │ 0 │ [checksum 4]
-//!           4        1   1                                  1      4                           4
+//! header   magic 0x184D2204 (4) │ FLG (1) BD (1) [content size (8)] [dictionary (4)] HC (1)
+//! blocks   { size (4) data [checksum (4)] }
+//! trailer  0 (4) │ [checksum (4)]
 //! ```
 //! Integers are little-endian; checksums are xxHash32. This module parses the frame and uses the
 //! library only for blocks. The library's frame reader stops without an error after the first of

@@ -2,8 +2,8 @@
 //! copying.
 //!
 //! ```text
-//! buffer    | head, topic, partition, records length | partition's tags, next partition, length | tags ... |
-//!                                                    ^ cut 0                                    ^ cut 1
+//! buffer    | head, topic, partition, records length | tags, partition, records length | tags ...
+//!                                                    ^ cut 0                           ^ cut 1
 //! on wire   buffer[..cut 0]  records 0  buffer[cut 0..cut 1]  records 1  buffer[cut 1..]
 //! ```
 //! The spliced bytes equal the encoding of [`FetchResponse`](super::FetchResponse).

@@ -29,14 +29,14 @@ impl MetadataResponse<'_> {
         encoder.response(Kind::Metadata, correlation, 0, |builder| {
             let brokers: Vec<_> = self.brokers.iter().map(|it| broker(it, builder)).collect();
             let topics: Vec<_> = self.topics.iter().map(|it| topic(it, builder)).collect();
-            let fields = generated::MetadataAnswerArgs {
+            let fields = generated::MetadataResponseArgs {
                 cluster_id: Some(builder.create_string(self.cluster_id)),
                 controller: self.controller,
                 brokers: Some(builder.create_vector(&brokers)),
                 topics: Some(builder.create_vector(&topics)),
                 next_after: self.next_after.map(|name| builder.create_string(name)),
             };
-            generated::MetadataAnswer::create(builder, &fields)
+            generated::MetadataResponse::create(builder, &fields)
         })
     }
 }

@@ -51,7 +51,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         },
     ),
     (
-        "hello_answer",
+        "hello_response",
         |e| frame_bytes(HANDSHAKE_RESPONSE.encode(0, e), &[]),
         |frame| {
             assert_eq!(handshake::HandshakeResponse::read(frame), Ok(HANDSHAKE_RESPONSE));
@@ -78,7 +78,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         },
     ),
     (
-        "metadata_answer",
+        "metadata_response",
         |e| frame_bytes(METADATA_RESPONSE.encode(7, e), &[]),
         check_metadata_response,
     ),
@@ -95,7 +95,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         },
     ),
     (
-        "produce_answer",
+        "produce_response",
         |e| frame_bytes(PRODUCE_RESPONSE.encode(7, e), &[]),
         |frame| {
             let response = produce::ProduceResponseView::read(frame).unwrap();
@@ -136,7 +136,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         |frame| assert_eq!(replica::ReplicaFetchRequestView::read(frame).unwrap().wait_ms(), None),
     ),
     (
-        "replica_fetch_answer",
+        "replica_fetch_response",
         |e| frame_bytes(REPLICA_FETCH_RESPONSE.encode(7, e), BATCHES),
         |frame| {
             let response = replica::ReplicaFetchResponseView::read(frame).unwrap();
@@ -146,7 +146,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         },
     ),
     (
-        "fetch_answer",
+        "fetch_response",
         |e| frame_bytes(FETCH_RESPONSE.encode(7, e), BATCHES),
         |frame| {
             let response = fetch::FetchResponseView::read(frame).unwrap();
@@ -166,7 +166,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         },
     ),
     (
-        "list_offsets_answer",
+        "list_offsets_response",
         |e| frame_bytes(LIST_OFFSETS_RESPONSE.encode(7, e), &[]),
         |frame| {
             let response = offsets::ListOffsetsResponseView::read(frame).unwrap();
@@ -181,7 +181,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         },
     ),
     (
-        "init_producer_answer",
+        "init_producer_response",
         |e| frame_bytes(IDENTITY.encode(7, e), &[]),
         |frame| {
             assert_eq!(producer::InitProducerResponse::read(frame), Ok(IDENTITY));
@@ -248,7 +248,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         },
     ),
     (
-        "describe_configs_answer",
+        "describe_configs_response",
         |e| frame_bytes(DESCRIBED.encode(7, e), &[]),
         |frame| {
             let response = configs::DescribeConfigsResponseView::read(frame).unwrap();
@@ -276,18 +276,18 @@ pub(super) const SAMPLES: &[Sample] = &[
             assert_eq!(resource.changes().collect::<Vec<_>>(), ALTER_CONFIGS.resources[0].changes);
         },
     ),
-    ("create_topics_answer", |e| write_outcomes(Kind::CreateTopics, e), read_outcomes),
-    ("delete_topics_answer", |e| write_outcomes(Kind::DeleteTopics, e), read_outcomes),
-    ("create_partitions_answer", |e| write_outcomes(Kind::CreatePartitions, e), read_outcomes),
-    ("alter_configs_answer", |e| write_outcomes(Kind::AlterConfigs, e), read_outcomes),
-    ("delete_records_answer", |e| write_outcomes(Kind::DeleteRecords, e), read_outcomes),
+    ("create_topics_response", |e| write_outcomes(Kind::CreateTopics, e), read_outcomes),
+    ("delete_topics_response", |e| write_outcomes(Kind::DeleteTopics, e), read_outcomes),
+    ("create_partitions_response", |e| write_outcomes(Kind::CreatePartitions, e), read_outcomes),
+    ("alter_configs_response", |e| write_outcomes(Kind::AlterConfigs, e), read_outcomes),
+    ("delete_records_response", |e| write_outcomes(Kind::DeleteRecords, e), read_outcomes),
     (
         "heartbeat_request",
         |e| frame_bytes(HEARTBEAT.encode(7, e), &[]),
         |frame| assert_eq!(cluster::Heartbeat::read(frame), Ok(HEARTBEAT)),
     ),
     (
-        "heartbeat_answer",
+        "heartbeat_response",
         |e| frame_bytes(HEARTBEAT_RESPONSE.encode(7, e), &[]),
         |frame| assert_eq!(cluster::HeartbeatResponse::read(frame), Ok(HEARTBEAT_RESPONSE)),
     ),
@@ -308,7 +308,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         },
     ),
     (
-        "follow_answer",
+        "follow_response",
         |e| frame_bytes(FOLLOW_RESPONSE.encode(17, 7, e), BATCHES),
         |frame| {
             assert_eq!(cluster::FollowResponse::read(frame), Ok(FOLLOW_RESPONSE));
@@ -316,7 +316,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         },
     ),
     (
-        "follow_snapshot_answer",
+        "follow_snapshot_response",
         |e| frame_bytes(SNAPSHOT_PART.encode(17, 7, e), BATCHES),
         |frame| assert_eq!(cluster::FollowResponse::read(frame), Ok(SNAPSHOT_PART)),
     ),
@@ -329,7 +329,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         },
     ),
     (
-        "decide_answer",
+        "decide_response",
         |e| frame_bytes(DECIDE_RESPONSE.encode(2, 7, e), &[&[0, 6]]),
         |frame| {
             assert_eq!(cluster::DecideResponse::read(frame), Ok(DECIDE_RESPONSE));
@@ -345,7 +345,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         },
     ),
     (
-        "kafka_answer",
+        "kafka_response",
         |e| frame_bytes(KAFKA_RESPONSE.encode(4, 7, e), &[b"body"]),
         |frame| {
             assert_eq!(kafka_call::KafkaCallResponse::read(frame), Ok(KAFKA_RESPONSE));
@@ -376,7 +376,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         |frame| assert_eq!(quorum::SnapshotPiece::read(frame), Ok(PIECE)),
     ),
     (
-        "snapshot_piece_answer",
+        "snapshot_piece_response",
         |e| frame_bytes(PIECE_RESPONSE.encode(5, 7, e), &[b"piece"]),
         |frame| {
             assert_eq!(quorum::SnapshotPieceResponse::read(frame), Ok(PIECE_RESPONSE));
@@ -389,7 +389,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         |frame| assert_eq!(quorum::Greeting::read(frame), Ok(GREETING)),
     ),
     (
-        "greet_answer",
+        "greet_response",
         |e| {
             frame_bytes(
                 quorum::Greeting { cluster_id: None, ..GREETING }.encode_response(7, e),
@@ -407,7 +407,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         |frame| assert_eq!(quorum::QuorumRequest::read(frame), Ok(QUORUM)),
     ),
     (
-        "quorum_answer",
+        "quorum_response",
         |e| frame_bytes(QUORUM_RESPONSE.encode(7, e), &[]),
         |frame| {
             let response = quorum::QuorumResponseView::read(frame).unwrap();

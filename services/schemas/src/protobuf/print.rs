@@ -13,7 +13,7 @@ use super::symbols::{Definition, Symbols};
 use crate::error::Result;
 use crate::limits::{MAX_SCHEMA_BYTES, at_most};
 
-/// The characters that a string literal escapes, each with the letter after the backslash.
+/// The characters that a string literal escapes, each with the character after the backslash.
 pub(super) const ESCAPES: [(char, char); 10] = [
     ('\u{7}', 'a'),
     ('\u{8}', 'b'),
@@ -105,7 +105,7 @@ fn literal(text: &str) -> String {
     let mut quoted = String::from('"');
     for c in text.chars() {
         match ESCAPES.iter().find(|(plain, _)| *plain == c) {
-            Some(&(_, letter)) => quoted.extend(['\\', letter]),
+            Some(&(_, escape)) => quoted.extend(['\\', escape]),
             None => quoted.push(c),
         }
     }

@@ -1,5 +1,5 @@
-//! Checks the replication invariants (`docs/internals/replication.md` 5) and the client-visible guarantees at
-//! every step.
+//! Checks the replication invariants (`docs/internals/replication.md` 5) and the client-visible
+//! guarantees at every step.
 
 use metadata::control::Lost;
 

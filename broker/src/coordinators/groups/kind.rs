@@ -1,0 +1,41 @@
+//! The group types that the group coordinator supports.
+
+use runtime::Nanos;
+
+use super::classic::ClassicGroup;
+use super::consumer::ConsumerGroup;
+use super::share::ShareGroup;
+use super::streams::StreamsGroup;
+
+/// The type of a group, with its state machine.
+pub(crate) enum GroupKind {
+    /// The group leader, a client, computes the assignment.
+    Classic(Box<ClassicGroup>),
+    /// The group coordinator computes the assignment (KIP-848).
+    Consumer(Box<ConsumerGroup>),
+    /// Members share partitions, and each record is delivered to any available member (KIP-932).
+    Share(Box<ShareGroup>),
+    /// The group coordinator assigns the tasks of a Kafka Streams application (KIP-1071).
+    Streams(Box<StreamsGroup>),
+}
+
+impl GroupKind {
+    /// Whether the group has no members, no pending members and no writes in progress.
+    pub(crate) fn is_idle(&self) -> bool {
+        match self {
+            Self::Classic(classic) => classic.is_idle(),
+            Self::Consumer(consumer) => consumer.is_idle(),
+            Self::Share(share) => share.is_idle(),
+            Self::Streams(streams) => streams.is_idle(),
+        }
+    }
+
+    pub(super) fn wake_at(&self) -> Nanos {
+        match self {
+            Self::Classic(classic) => classic.wake_at(),
+            Self::Consumer(consumer) => consumer.wake_at(),
+            Self::Share(share) => share.wake_at(),
+            Self::Streams(streams) => streams.wake_at(),
+        }
+    }
+}
