@@ -22,7 +22,7 @@ const RATE: &str = "32MiB";
 
 /// The event names that `ci/faults` counts.
 pub(crate) const MARKS: [&str; 2] =
-    ["a broker joins and takes load", "a broker is emptied and leaves"];
+    ["a broker is added and receives replicas", "a broker is drained and removed"];
 
 pub(crate) fn grow_and_shrink(injector: &mut FaultInjector) -> io::Result<()> {
     injector.load.await_everywhere(WITHIN)?;

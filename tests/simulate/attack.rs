@@ -248,13 +248,13 @@ impl FaultInjector {
             match self.expected_failures.get(&member) {
                 Some(ExpectedFailure::Damaged) => {
                     tracing::info!(?member, why, "the node rejected its damaged directory");
-                    self.mark("", "a damaged disk was refused");
+                    self.mark("", "a node rejects its damaged data directory");
                     self.machines.sim.replace_disk(member.machine(), self.seeded.bits());
                     self.expected_failures.remove(&member);
                 }
                 Some(ExpectedFailure::Failing(until)) if until.is_none_or(|until| now < until) => {
                     tracing::info!(?member, why, "its disk had failed");
-                    self.mark("", "a broker whose disk failed has ended");
+                    self.mark("", "a broker exits after a disk failure");
                     let faults = self.machines.sim.disk(member.machine()).faults();
                     self.machines.sim.end_process(member.machine());
                     self.machines.sim.disk(member.machine()).set_faults(faults);
@@ -360,7 +360,7 @@ impl FaultInjector {
         let second = (first + self.seeded.below(u64::from(BROKERS) - 1) as u8) % BROKERS + 1;
         let (first, second) = (ClusterNode::Broker(first), ClusterNode::Broker(second));
         tracing::info!(?first, ?second, "killing one broker, then another");
-        self.mark("F2", "a broker comes back, another one stays away");
+        self.mark("F2", "one broker restarts while another stays down");
         self.machines.sim.end_process(first.machine());
         self.world.sleep(Duration::from_millis(self.seeded.below(4_000))).await;
         self.machines.sim.end_process(second.machine());
