@@ -471,7 +471,8 @@ pub fn parse_size(text: &str) -> Result<u64, ConfigError> {
 pub fn parse_advertised(value: &str) -> Result<(String, u16), ConfigError> {
     let invalid =
         |reason: &str| ConfigError::Address { value: value.to_owned(), reason: reason.into() };
-    let (host, port) = value.rsplit_once(':').ok_or_else(|| invalid("there is no ':'"))?;
+    let (host, port) =
+        value.rsplit_once(':').ok_or_else(|| invalid("the ':' before the port is missing"))?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     if host.is_empty() {
         return Err(invalid("the host is empty"));

@@ -113,7 +113,7 @@ pub(crate) enum VerifyError {
     #[error("{}: {error}", path.display())]
     Read { path: PathBuf, error: io::Error },
     /// Another process holds the directory's lock.
-    #[error("{}: a broker is using it; stop it first", .0.display())]
+    #[error("{}: a broker is using the directory; stop the broker first", .0.display())]
     InUse(PathBuf),
     /// The path is not a data directory, or uses an unsupported format version.
     #[error("{}: {message}", path.display())]

@@ -157,7 +157,7 @@ pub enum TransactionError {
     #[error("the transaction can only be aborted: {0}")]
     Failed(Box<SendError>),
     /// EndTxn was sent but its outcome is unknown. Repeat the same call to find out.
-    #[error("it is not known whether the transaction has ended: {0}")]
+    #[error("the outcome of the transaction is unknown: {0}")]
     Uncertain(ClientError),
     /// The call is not allowed in the producer's current transaction state.
     #[error("{0}")]

@@ -92,7 +92,7 @@ fn initial_voters(
             ));
         }
         if *id < me.id {
-            return Err(format!("coordinator {id} is responsible for creating it"));
+            return Err(format!("coordinator {id} is responsible for creating the cluster"));
         }
         add(greeted.disk, *id, address);
     }

@@ -151,7 +151,7 @@ impl Quorum {
             }
         }
         match members.len() {
-            0 => Err(wrong("it is empty")),
+            0 => Err(wrong("the list is empty")),
             1..=MEMBERS_MAX => Ok(Self(members)),
             _ => Err(wrong("more than 9 coordinators are not supported")),
         }

@@ -111,7 +111,7 @@ impl Directory {
                 Ok(directory)
             }
             StoredBallot::Missing if directory.exists("log").await? => {
-                directory.set_aside("its ballot is missing").await?;
+                directory.set_aside("the ballot file is missing").await?;
                 Ok(directory)
             }
             StoredBallot::Missing => {
@@ -263,10 +263,10 @@ impl Directory {
         match Manifest::read(&self.world, &self.path("log")).await {
             Ok(_) => self.open_log(false).await,
             Err(OpenError::Manifest(_)) => {
-                Err(OpenLogError::Damaged("its log is missing".to_owned()))
+                Err(OpenLogError::Damaged("the Raft log is missing".to_owned()))
             }
             Err(OpenError::Io { error, .. }) if error.kind() == io::ErrorKind::NotFound => {
-                Err(OpenLogError::Damaged("its log is missing".to_owned()))
+                Err(OpenLogError::Damaged("the Raft log is missing".to_owned()))
             }
             Err(error) => Err(unusable(error).into()),
         }
@@ -307,7 +307,7 @@ impl Directory {
         let recovered = raft_log.recover(&snapshots, alone).await.map_err(classify)?;
         let opened = match self.exists("ballot").await? {
             true => BallotFile::open(world, self.path("ballot")).await.map_err(failed)?,
-            false => return Err(OpenLogError::Damaged("its ballot is missing".to_owned())),
+            false => return Err(OpenLogError::Damaged("the ballot file is missing".to_owned())),
         };
         let (ballots, ballot) = opened;
         let known_quorum = KnownQuorum::new(world, &self.config.dir);

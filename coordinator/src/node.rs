@@ -81,7 +81,7 @@ pub(crate) struct Node {
 pub(crate) enum Failure {
     /// The disk lost its last entries in a way that recovery cannot distinguish from a power cut
     /// before they were written.
-    #[error("this disk has lost entries that it had acknowledged")]
+    #[error("the disk has lost Raft entries that this coordinator had acknowledged")]
     LostEntries,
     /// Any error that starting over with a new disk ID would not fix.
     #[error("{0}")]

@@ -154,7 +154,7 @@ impl RaftLog {
         };
         let log = match store.log(PARTITION) {
             Some(log) => log,
-            None if !new => return Err(damaged("it is missing")),
+            None if !new => return Err(damaged("the log is missing")),
             None => store.create(PARTITION, config.clone(), LeaderEpoch::ZERO).await?,
         };
         log.configure(config);
@@ -214,7 +214,7 @@ impl RaftLog {
                 Err(ReadError::Lost(lost)) => {
                     replay.lose();
                     let next = Offset::new(lost.end).filter(|next| *next > from);
-                    from = next.ok_or_else(|| damaged("it cannot be read"))?;
+                    from = next.ok_or_else(|| damaged("the log cannot be read"))?;
                     continue;
                 }
                 Err(error) => return Err(damaged(error)),

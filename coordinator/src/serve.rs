@@ -121,7 +121,7 @@ impl Server {
                         server.connections.set(server.connections.get() - 1);
                     });
                 }
-                Ok(_) => tracing::warn!("connection limit reached; closed"),
+                Ok(_) => tracing::warn!("connection limit reached; closing the new connection"),
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => return,
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");

@@ -41,7 +41,7 @@ pub(crate) struct Snapshot {
 
 /// An error from decoding a snapshot file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a damaged snapshot: {0}")]
+#[error("the metadata snapshot is damaged: {0}")]
 pub(crate) struct Damaged(&'static str);
 
 /// Encodes the state after entry `index` as a snapshot file.
@@ -83,12 +83,12 @@ pub(crate) fn encode(
 /// # Errors
 /// Fails if the file is truncated, corrupt or of an unknown version.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, Damaged> {
-    let short = |_| Damaged("it ends early");
-    let (body, crc) = bytes.split_last_chunk::<4>().ok_or(Damaged("it ends early"))?;
+    let short = |_| Damaged("the data is truncated");
+    let (body, crc) = bytes.split_last_chunk::<4>().ok_or(Damaged("the data is truncated"))?;
     if crc32c(body) != u32::from_le_bytes(*crc) {
-        return Err(Damaged("its checksum is wrong"));
+        return Err(Damaged("the checksum does not match"));
     }
-    let mut rest = body.strip_prefix(MAGIC).ok_or(Damaged("its magic number is wrong"))?;
+    let mut rest = body.strip_prefix(MAGIC).ok_or(Damaged("the magic number is wrong"))?;
     if rest.try_get_u32_le().map_err(short)? != VERSION {
         return Err(Damaged("another release wrote it"));
     }
@@ -104,13 +104,14 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, Damaged> {
         let disk = rest.try_get_u64_le().map_err(short)?;
         let id = rest.try_get_u32_le().map_err(short)?;
         let length = count(&mut rest, ADDRESS_BYTES_MAX)?;
-        let (address, after) = rest.split_at_checked(length).ok_or(Damaged("it ends early"))?;
+        let (address, after) =
+            rest.split_at_checked(length).ok_or(Damaged("the data is truncated"))?;
         let address = String::from_utf8(address.to_vec());
         rest = after;
         let address = address.map_err(|_not_utf8| Damaged("an address is not UTF-8"))?;
         members.known.insert(disk, Member { id, address });
     }
-    let wrong = Damaged("its metadata cannot be read");
+    let wrong = Damaged("the metadata cannot be decoded");
     let mut reader = SnapshotReader::default();
     while !rest.is_empty() {
         let (batch, after) = RawBatch::split_first(rest).map_err(|_cut| wrong)?;
@@ -123,7 +124,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, Damaged> {
 }
 
 fn count(rest: &mut &[u8], most: usize) -> Result<usize, Damaged> {
-    let count = rest.try_get_u32_le().map_err(|_short| Damaged("it ends early"))? as usize;
+    let count = rest.try_get_u32_le().map_err(|_short| Damaged("the data is truncated"))? as usize;
     if count <= most { Ok(count) } else { Err(Damaged("a list is too long")) }
 }
 

@@ -13,10 +13,14 @@ use super::image::ConfigMap;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The kind is unknown; a newer release wrote it.
-    #[error("kind {0} is unknown: a newer version of Corelog wrote it")]
+    #[error(
+        "metadata kind {0} is unknown: a newer version of Corelog wrote the data; upgrade this node"
+    )]
     UnknownKind(u8),
     /// The version is too high; a newer release wrote it.
-    #[error("kind {kind} has version {version}, the newest known here is {known}")]
+    #[error(
+        "metadata of kind {kind} has version {version}, but this release supports only versions up to {known}; upgrade this node"
+    )]
     NewerVersion {
         /// The kind.
         kind: u8,
@@ -26,16 +30,16 @@ pub enum DecodeError {
         known: u8,
     },
     /// The input ends inside the named field.
-    #[error("the bytes end inside the {0}")]
+    #[error("the encoded metadata is truncated in the {0}")]
     Truncated(&'static str),
     /// Extra bytes follow the last field.
-    #[error("there are {0} bytes too many")]
+    #[error("{0} unexpected bytes follow the last metadata field")]
     TrailingBytes(usize),
     /// The named field has an invalid value.
     #[error("the {0} is invalid")]
     Invalid(&'static str),
     /// The input exceeds the size limit.
-    #[error("{0} bytes exceed the size limit")]
+    #[error("encoded metadata of {0} bytes exceeds the size limit")]
     TooLong(usize),
 }
 

@@ -11,7 +11,7 @@ use super::record::{DecodeError, Record};
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum ReadError {
     /// The batch is compressed, transactional or a control batch, or has a null value.
-    #[error("the metadata log holds a batch that no controller writes")]
+    #[error("the metadata log contains a batch that is not in the controller's format")]
     Foreign,
     /// The batch's records are malformed.
     #[error(transparent)]

@@ -16,7 +16,7 @@ pub const REQUEST_BYTES_MAX: usize = 100 * 1024 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The length exceeds the configured limit.
-    #[error("a frame of {bytes} bytes where at most {max_bytes} are allowed")]
+    #[error("a frame of {bytes} bytes exceeds the limit of {max_bytes} bytes")]
     TooLarge {
         /// The declared length, in bytes.
         bytes: usize,

@@ -1,4 +1,4 @@
-//! Types shared by all crates: ids, offsets, record batches, metadata, and the Kafka and native
+//! Types shared by all crates: ids, offsets, record batches, and the Kafka and native
 //! wire protocols. Performs no I/O and reads no clock.
 
 pub mod batch;

@@ -55,7 +55,7 @@ bugs! {
     ServeWhileLoading,
     /// A group coordinator serves requests after a pause without confirming its leadership.
     StaleLeaderServes,
-    /// Recovery accepts old groups in a recycled ring file as new ones.
+    /// Recovery accepts old groups in a recycled journal file as new ones.
     RecycledGroupsAccepted,
     /// A Raft node loses its vote when it restarts.
     VoteNotPersisted,

@@ -4,7 +4,9 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The input ended before the value did.
-    #[error("wanted {wanted_bytes} more bytes where only {left_bytes} are left")]
+    #[error(
+        "the message is truncated: {wanted_bytes} more bytes are needed, but only {left_bytes} are left"
+    )]
     Truncated {
         /// The number of bytes needed.
         wanted_bytes: usize,
@@ -15,7 +17,7 @@ pub enum DecodeError {
     #[error("invalid length {0}")]
     BadLength(i64),
     /// An array count exceeds what the remaining bytes could hold.
-    #[error("{count} items cannot be in {left_bytes} bytes")]
+    #[error("an array of {count} items cannot fit in the remaining {left_bytes} bytes")]
     BadCount {
         /// The declared number of items.
         count: usize,
@@ -23,19 +25,19 @@ pub enum DecodeError {
         left_bytes: usize,
     },
     /// A per-message limit was exceeded.
-    #[error("more {0} than a message may carry")]
+    #[error("the message has too many {0}")]
     OverCap(Cap),
     /// The decoded message would exceed its memory budget.
     #[error("the message would grow past {ALLOCATED_PER_BYTE} times its size in memory")]
     OverBudget,
     /// A string is not valid UTF-8.
-    #[error("text that is not UTF-8")]
+    #[error("a string is not valid UTF-8")]
     BadText,
     /// A varint longer than its type allows.
-    #[error("a varint that is too long")]
+    #[error("a varint is too long")]
     BadVarint,
     /// A null where the schema has none.
-    #[error("a null where there must be a value")]
+    #[error("a non-nullable field is null")]
     UnexpectedNull,
     /// A tagged field that is longer than its value.
     #[error("tagged field {tag} has {left_bytes} bytes after its value")]
@@ -46,7 +48,7 @@ pub enum DecodeError {
         left_bytes: usize,
     },
     /// Extra bytes follow the message.
-    #[error("{0} bytes after the end of the message")]
+    #[error("{0} unexpected bytes follow the end of the message")]
     Trailing(usize),
 }
 

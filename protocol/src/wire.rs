@@ -40,10 +40,10 @@ pub enum EncodeError {
         version: i16,
     },
     /// A string, byte array or list exceeds the range of its length field.
-    #[error("a length of {0} is more than the wire can carry")]
+    #[error("a length of {0} exceeds the maximum that the protocol can encode")]
     TooLong(usize),
     /// A list's actual length differs from its declared count.
-    #[error("{announced} items were announced and {written} written")]
+    #[error("an array declared {announced} items, but {written} were written")]
     Miscounted {
         /// The number in the count field.
         announced: usize,

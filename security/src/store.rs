@@ -52,18 +52,18 @@ pub type Contents = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// The file is not PKCS#12 or has an unexpected structure.
-    #[error("it is not a key store in PKCS#12")]
+    #[error("the file is not a PKCS#12 key store")]
     Malformed,
     /// The store uses a legacy or unsupported encryption scheme.
     #[error(
-        "it is not encrypted by AES and PBKDF2: `keytool -importkeystore` or `openssl pkcs12 -export` in a current version can convert it"
+        "the key store is not encrypted with AES and PBKDF2: `keytool -importkeystore` or `openssl pkcs12 -export` in a current version can convert it"
     )]
     Cipher,
     /// Decryption produced invalid data.
     #[error("the password is wrong, or the store is damaged")]
     Password,
     /// The store has no private key that matches a certificate.
-    #[error("there is no private key with its certificate in it")]
+    #[error("the key store contains no private key with a certificate")]
     Keyless,
 }
 

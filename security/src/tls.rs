@@ -36,7 +36,7 @@ pub enum HandshakeError {
     #[error(transparent)]
     Rejected(#[from] rustls::Error),
     /// The peer sent more data than a handshake needs.
-    #[error("the handshake is too long")]
+    #[error("the peer's handshake data exceeds the size limit")]
     TooLong,
 }
 

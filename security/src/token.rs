@@ -51,19 +51,19 @@ enum Material {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The token is not a well-formed signed JWT.
-    #[error("this is not a signed token")]
+    #[error("the token is not a well-formed signed JWT")]
     Malformed,
     /// The signature algorithm is not supported; this includes `none`.
-    #[error("the algorithm {0:?} is not trusted")]
+    #[error("the token's signature algorithm {0:?} is not supported")]
     Algorithm(String),
     /// The key is unknown or the signature does not verify.
-    #[error("it is not signed by a key that is known")]
+    #[error("the token's signature does not match any key in the JWKS")]
     Signature,
     /// The named claim is missing or has an unexpected value.
-    #[error("its claim {0:?} does not match")]
+    #[error("the token's {0:?} claim is missing or has an unexpected value")]
     Claim(String),
     /// The token has expired or is not yet valid.
-    #[error("it has expired or is not yet valid")]
+    #[error("the token has expired or is not yet valid")]
     Time,
 }
 
@@ -102,9 +102,14 @@ impl KeySet {
     /// Fails if `text` is not a key set or has no usable key.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
         let set: Value = serde_json::from_slice(text).map_err(|error| error.to_string())?;
-        let keys = set.get("keys").and_then(Value::as_array).ok_or("it has no list `keys`")?;
+        let keys =
+            set.get("keys").and_then(Value::as_array).ok_or("the key set has no `keys` array")?;
         let keys: Vec<Key> = keys.iter().take(KEYS_MAX).filter_map(Key::read).collect();
-        if keys.is_empty() { Err("no key in it can be used".to_owned()) } else { Ok(Self(keys)) }
+        if keys.is_empty() {
+            Err("the key set contains no usable key".to_owned())
+        } else {
+            Ok(Self(keys))
+        }
     }
 
     /// Returns the number of keys.

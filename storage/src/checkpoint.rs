@@ -1,5 +1,5 @@
 //! Encoding and decoding of checkpoints, which are snapshots of the state of every log
-//! (`docs/internals/format.md` 4).
+//! (`docs/internals/format.md`, section 4).
 
 use protocol::crc::crc32c;
 use protocol::ids::{PartitionIndex, TopicId, TopicPartition};
@@ -17,12 +17,12 @@ const MAGIC: [u8; 8] = *b"CORELOGC";
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 64;
 
-/// One log's record in a checkpoint (`docs/internals/format.md` 4.2).
+/// One log's record in a checkpoint (`docs/internals/format.md`, section 4.2).
 #[derive(Debug, Clone)]
 pub(crate) struct PartitionRecord {
     pub(crate) state: LogState,
-    /// The record already reflects this log's entries in journal groups with a lower sequence
-    /// number.
+    /// A journal group sequence number. The record already reflects this log's entries in all
+    /// journal groups with a lower number.
     pub(crate) as_of: u64,
 }
 
@@ -74,7 +74,8 @@ impl CheckpointWriter {
     }
 }
 
-/// Decodes a checkpoint file. Returns `None` if it is corrupt or has another journal id or number.
+/// Decodes a checkpoint file. Returns `None` if the file is corrupt or has another journal id or
+/// number.
 pub(crate) fn decode(file: &[u8], journal: &JournalId, number: u64) -> Option<Checkpoint> {
     let mut header = *file.first_chunk::<HEADER_BYTES>()?;
     let mut fields = Decoder(&file[8..HEADER_BYTES]);

@@ -3,7 +3,8 @@
 
 use protocol::crc::crc32c;
 
-/// The CRC seed that ties a checksum to `journal` and `position` (`docs/internals/format.md` 3.2).
+/// The CRC seed that ties a checksum to `journal` and `position` (`docs/internals/format.md`,
+/// section 3.2).
 pub(crate) fn seed(journal: &[u8; 16], position: u64) -> u32 {
     let mut both = [0; 24];
     both[..16].copy_from_slice(journal);

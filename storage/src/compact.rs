@@ -5,8 +5,8 @@
 //! pick     dirty    latest   all      records    a new      one journal entry, then
 //! a log    records  offsets  segments to keep    segment    the old files are deleted
 //! ```
-//! A pass covers the log from its start to the last offset in the key map. Each group of adjacent
-//! segments is swapped separately, in order. After a crash some groups may be swapped and others
+//! A pass covers the log from its start to the last offset in the key map. Each set of adjacent
+//! segments is replaced separately, in order. After a crash some sets may be replaced and others
 //! not, and the next pass starts over. Readers of an old segment continue with the file they have
 //! open.
 
@@ -45,7 +45,7 @@ use scan::Throttle;
 pub(crate) struct CompactionState {
     /// Memory and I/O limits.
     pub(crate) limits: Cell<CompactionLimits>,
-    /// Whether a pass is running. Two concurrent passes would write the same files.
+    /// Whether a compaction pass is running. Two concurrent passes would write the same files.
     running: Cell<bool>,
     /// Since when compaction has continuously had work to do.
     busy_since: Cell<Option<Nanos>>,
@@ -79,11 +79,11 @@ impl Drop for RunningGuard<'_> {
 /// Why a compaction pass was aborted. No data is lost.
 #[derive(Debug)]
 pub(crate) enum CompactionError {
-    /// The log or its segments changed, or the store is closing. Retried later.
+    /// The log or its segments changed, or the store is closing. Compaction is retried later.
     Changed,
-    /// The disk is full. Retried later.
+    /// The disk is full. Compaction is retried later.
     Full,
-    /// A segment cannot be read. Not retried until the next restart.
+    /// A segment cannot be read. Compaction of the log is not retried until the next restart.
     Unreadable(ReadError),
     /// The new segment would exceed the maximum segment size, or one batch has more keys than fit
     /// in the key map.
@@ -128,9 +128,10 @@ struct CompactionPass<'a> {
     producers: Vec<i64>,
     /// Aborted transactions, whose records are removed.
     aborted: AbortedIndex,
-    /// Producers with records before their next marker. That marker must be kept.
+    /// Producers with retained records since their last transaction marker. Their next marker must
+    /// be kept.
     in_transaction: BTreeSet<i64>,
-    /// Earlier passes removed all records of aborted transactions below this offset.
+    /// Earlier compaction passes removed all records of aborted transactions below this offset.
     cleaned: i64,
     /// Whether a batch could not be decoded. Later tombstones must then be kept, because they may
     /// delete records in that batch.
@@ -209,7 +210,8 @@ impl StoreInner {
         found
     }
 
-    /// Runs one pass over a log. Returns the offset below which the log is now compacted.
+    /// Runs one compaction pass over a log. Returns the offset below which the log is now
+    /// compacted.
     async fn compact_log(
         self: &Rc<Self>,
         log: &Log,
@@ -222,7 +224,7 @@ impl StoreInner {
         let config = log.config();
         let settings = config.compaction.ok_or(CompactionError::Changed)?;
         let segments = log.segments_to_compact(backlog.until);
-        // Data that is not flushed yet is left for the next pass.
+        // Data that is not flushed yet is left for the next compaction pass.
         let until = segments.last().map_or(0, |it| it.end).min(backlog.until);
         if until <= backlog.from {
             return Err(CompactionError::Changed);
@@ -251,7 +253,7 @@ impl StoreInner {
             self.swap((log, truncations), &group, new).await?;
         }
         let keys = pass.keys;
-        // Freeing a large table takes time per page, so do it off the shard thread.
+        // Freeing a large key map takes time per page, so do it off the shard thread.
         drop(self.world.blocking(move || drop(keys)).await);
         if log.is_being_deleted() || self.rejects_writes() {
             return Err(CompactionError::Changed);
@@ -261,8 +263,8 @@ impl StoreInner {
         Ok(upto)
     }
 
-    /// Replaces a group of segments with the new segment, and deletes the old files once that is
-    /// durable.
+    /// Replaces adjacent segments with their compacted segment, and deletes the old files once the
+    /// replacement is durable in the journal.
     async fn swap(
         self: &Rc<Self>,
         (log, truncations): (&Log, u32),
@@ -288,7 +290,7 @@ impl StoreInner {
         self.update_dirty(log);
         self.memory.io_progress.notify_all();
         drop(held);
-        // Until the entry is durable, recovery would use the old segments.
+        // Until the `Swap` journal entry is durable, recovery would use the old segments.
         self.durable(ticket.0).await.map_err(|_fenced| CompactionError::Changed)?;
         self.confirm_durable().await.map_err(|_fenced| CompactionError::Changed)?;
         let names: Vec<SegmentName> = old.iter().map(SegmentState::name).collect();
@@ -297,14 +299,15 @@ impl StoreInner {
     }
 }
 
-/// The offset range that contains the base offsets of a group's segments.
+/// The offset range that contains the base offsets of the segments in `group`.
 fn bases(group: &[SegmentState]) -> Range<i64> {
     let first = group.first().map_or(0, |it| it.base);
     first..group.last().map_or(first, |it| it.base + 1)
 }
 
 impl CompactionPass<'_> {
-    /// Builds the key map from the dirty range. Returns the offset up to which it covers all keys.
+    /// Builds the key map from the dirty range. Returns the offset up to which the map covers all
+    /// keys.
     async fn build_key_map(
         &mut self,
         segments: &[SegmentState],
@@ -363,7 +366,7 @@ impl CompactionPass<'_> {
         Ok(())
     }
 
-    /// Writes the retained records of a group of segments as one new segment.
+    /// Writes the retained records of the adjacent segments in `group` as one new segment.
     async fn write(&mut self, group: &[SegmentState]) -> Result<SegmentState, CompactionError> {
         let (Some(first), Some(last)) = (group.first(), group.last()) else {
             return Err(CompactionError::Changed);

@@ -24,16 +24,16 @@ pub struct StoreConfig {
     pub dir: PathBuf,
     /// The shard that owns this store's journal.
     pub shard: ShardId,
-    /// Maximum size of the journal ring, in bytes.
+    /// Maximum total size of the shard's journal files, in bytes.
     pub journal_bytes: u64,
-    /// Memory for cached log data, in bytes, including unflushed data. Reads of cached log tails
-    /// need no disk I/O.
+    /// Memory for cached log data, in bytes, including unflushed data. Reads of recent, cached
+    /// records need no disk I/O.
     pub cache_bytes: u64,
-    /// Limit, in bytes, on data that is in the journal but not yet flushed to segments. Above it,
-    /// producers get backpressure.
+    /// Limit, in bytes, on data that is in the journal but not yet flushed to segments. Above the
+    /// limit, producers get backpressure.
     pub unflushed_bytes: u64,
-    /// Maximum bytes that a request may append once it was admitted. Appends are rejected above
-    /// `unflushed_bytes + request_bytes`.
+    /// Maximum bytes that a request may append after it has passed the backpressure check. Appends
+    /// are rejected above `unflushed_bytes + request_bytes`.
     pub request_bytes: u64,
     /// Memory for the key map of one compaction pass, in bytes.
     pub compaction_bytes: u64,
@@ -52,16 +52,16 @@ pub struct StoreConfig {
 /// Internal sizes and intervals of the storage engine. The defaults come from benchmarks.
 #[derive(Debug, Clone, Copy)]
 pub struct Tuning {
-    /// Size of a ring file in bytes; a power of two. Fixed when the journal is created.
+    /// Size of a journal file in bytes; a power of two. Fixed when the journal is created.
     pub ring_file_bytes: u64,
-    /// A journal group is closed once it reaches this many bytes.
+    /// A journal group is closed once the group reaches this many bytes.
     pub group_bytes: usize,
     /// Minimum interval between writes of small journal groups. Zero writes them immediately.
     pub group_interval: Duration,
     /// Maximum number of journal groups being written concurrently.
     pub groups_in_flight: usize,
-    /// If a log has at least this many bytes in a journal group, they are written directly to its
-    /// segment.
+    /// If a log has at least this many bytes in a journal group, those bytes are written directly
+    /// to the log's segment.
     pub direct_bytes: u32,
     /// Minimum size of a batch that stays in its receive buffer instead of being copied; see
     /// [`crate::limits::ZERO_COPY_MIN_BYTES`].
@@ -71,7 +71,7 @@ pub struct Tuning {
     /// Maximum bytes preallocated at a time in a segment file.
     pub allocate_bytes: u64,
     /// Idle time, in milliseconds, after which an empty journal group records that all earlier
-    /// groups are durable (`docs/internals/format.md` 3.4).
+    /// groups are durable (`docs/internals/format.md`, section 3.4).
     pub marker_ms: u64,
     /// Initial read-ahead for disk reads, in bytes. It grows while a reader reads sequentially.
     pub read_ahead_bytes: usize,
@@ -117,7 +117,7 @@ impl StoreConfig {
 /// Resource limits for compaction. They can be changed at run time.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CompactionLimits {
-    /// Memory for the key map of one pass, in bytes.
+    /// Memory for the key map of one compaction pass, in bytes.
     pub key_bytes: u64,
     /// Limit on bytes read plus written per second. `None` is unlimited.
     pub bytes_per_second: Option<f64>,

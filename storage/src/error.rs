@@ -19,8 +19,8 @@ pub struct FenceReason {
     pub error: Rc<io::Error>,
 }
 
-/// The store is fenced after a disk failure or close. Writes that were not yet durable may or may
-/// not survive.
+/// The store is fenced (accepts no more writes) after a disk failure or close. Writes that were not
+/// yet durable may or may not survive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the log directory is fenced")]
 pub struct Fenced;
@@ -29,7 +29,7 @@ pub struct Fenced;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     /// The batch's sequence number does not follow the producer's last batch (KIP-98).
-    #[error("out of order: sequence {got} where {expected} was expected")]
+    #[error("out of order sequence number: got {got}, expected {expected}")]
     OutOfOrderSequence {
         /// The expected sequence number.
         expected: i32,
@@ -37,7 +37,7 @@ pub enum AppendError {
         got: i32,
     },
     /// A newer epoch of the producer exists.
-    #[error("the producer's epoch is fenced by {current}")]
+    #[error("the producer is fenced by the newer producer epoch {current}")]
     ProducerFenced {
         /// The producer's current epoch.
         current: i16,
@@ -47,13 +47,13 @@ pub enum AppendError {
     InTransaction,
     /// The marker is from a stale transaction coordinator: one with a newer epoch has already
     /// written a marker for this producer.
-    #[error("the coordinator's epoch is fenced by {current}")]
+    #[error("the transaction coordinator is fenced by the newer coordinator epoch {current}")]
     CoordinatorFenced {
         /// The latest transaction coordinator epoch.
         current: i32,
     },
     /// The batch is larger than `max.message.bytes`.
-    #[error("batch of {bytes} bytes, {bytes_max} allowed")]
+    #[error("the batch of {bytes} bytes exceeds max.message.bytes ({bytes_max})")]
     TooLarge {
         /// Size of the batch in bytes.
         bytes: usize,
@@ -62,16 +62,16 @@ pub enum AppendError {
     },
     /// A timestamp is outside `message.timestamp.before.max.ms` or
     /// `message.timestamp.after.max.ms`.
-    #[error("timestamp {timestamp} is too far from now")]
+    #[error("timestamp {timestamp} is too far from the broker's current time")]
     InvalidTimestamp {
         /// The invalid timestamp, in milliseconds since the Unix epoch.
         timestamp: i64,
     },
     /// A replicated batch starts below the log end offset, or its leader epoch is older than that
     /// of the last record.
-    #[error("the batch does not continue the log")]
+    #[error("the batch's offset or leader epoch is behind the end of the log")]
     InvalidRecord,
-    /// The store is fenced after a disk failure.
+    /// The store is fenced (accepts no more writes) after a disk failure.
     #[error("the log directory is fenced")]
     Fenced,
     /// Memory, the journal or the file system is full. The append may succeed later.
@@ -120,7 +120,7 @@ pub enum StoreError {
     /// There is no such log.
     #[error("no such log")]
     NotFound,
-    /// The store is fenced after a disk failure.
+    /// The store is fenced (accepts no more writes) after a disk failure.
     #[error("the log directory is fenced")]
     Fenced,
     /// The offset is outside the log.
@@ -157,7 +157,7 @@ pub enum OpenError {
     Io {
         /// The operation that failed.
         what: &'static str,
-        /// The path that it was applied to.
+        /// The path that the operation was applied to.
         path: PathBuf,
         /// The I/O error.
         error: io::Error,
@@ -165,7 +165,8 @@ pub enum OpenError {
     /// Another process holds the directory's lock.
     #[error("{} is in use by another process", .0.display())]
     Locked(PathBuf),
-    /// The directory belongs to another cluster or broker (`docs/internals/format.md` 7, R19).
+    /// The directory belongs to another cluster or broker (recovery rule R19 in
+    /// `docs/internals/format.md`).
     #[error("{what} is {found}, expected {expected}: this is another broker's directory")]
     WrongOwner {
         /// The manifest field that differs.
@@ -175,35 +176,35 @@ pub enum OpenError {
         /// The value that this broker expects.
         expected: String,
     },
-    /// This shard's journal and the manifest are from different directories
-    /// (`docs/internals/format.md` 7, R19).
+    /// This shard's journal and the manifest are from different directories (recovery rule R19 in
+    /// `docs/internals/format.md`).
     #[error(
         "shard {0}'s journal does not belong to this manifest: files of two \
              directories are mixed"
     )]
     Mixed(u32),
-    /// The directory has an unsupported format version (`docs/internals/format.md` 1).
+    /// The directory has an unsupported format version (`docs/internals/format.md`, section 1).
     #[error("format version {0} is not supported: this release reads version {FORMAT_VERSION}")]
     Version(u32),
-    /// The directory's format level is newer than this release supports (`docs/internals/format.md`
-    /// 1.2).
+    /// The directory's format level is newer than this release supports
+    /// (`docs/internals/format.md`, section 1.2).
     #[error("the directory's {0}")]
     Formats(String),
-    /// The manifest is corrupt, or it is missing although the directory has data
-    /// (`docs/internals/format.md` 7, R19).
+    /// The manifest is corrupt, or it is missing although the directory has data (recovery rule R19
+    /// in `docs/internals/format.md`).
     #[error("the manifest is {0}: the directory cannot be opened safely")]
     Manifest(&'static str),
-    /// No copy of the superblock or of the checkpoint is intact, or the ring cannot be read
-    /// (`docs/internals/format.md` 7, R6).
+    /// No copy of the superblock or of the checkpoint is intact, or the journal files cannot be
+    /// read (recovery rule R6 in `docs/internals/format.md`).
     #[error("{0}: the shard's journal cannot be recovered")]
     Journal(&'static str),
-    /// A ring file that may have contained journal groups is missing or truncated.
+    /// A journal file that may have contained journal groups is missing or truncated.
     #[error(
         "{} is {what}: records stored only in this file would be lost. Restore it, or replace it with {bytes} zero bytes to start without them",
         path.display()
     )]
     Ring {
-        /// The ring file.
+        /// The journal file.
         path: PathBuf,
         /// What is wrong with the file.
         what: &'static str,

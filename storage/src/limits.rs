@@ -9,13 +9,14 @@ pub const ZERO_COPY_MIN_BYTES: usize = 256 << 10;
 pub(crate) const GROUP_HEADER_BYTES: usize = 128;
 /// Size of a journal entry header.
 pub(crate) const ENTRY_HEADER_BYTES: usize = 8;
-/// Size of a row in the table of the previous group.
+/// Size of a row in a journal group's table of the previous group's offset ranges.
 pub(crate) const TABLE_ROW_BYTES: usize = 24;
-/// Minimum size of a ring file in bytes. It holds a few groups at the smallest group size limit.
+/// Minimum size of a journal file in bytes. Such a file holds a few journal groups at the smallest
+/// group size limit.
 pub const RING_FILE_BYTES_MIN: u64 = 16 * 1024;
-/// Maximum number of ring files per shard: 8 GiB at the default file size.
+/// Maximum number of journal files per shard: 8 GiB at the default file size.
 pub const RING_SLOTS_MAX: u32 = 1024;
-/// Maximum size of a ring file in bytes. A group's size must fit in a `u32`.
+/// Maximum size of a journal file in bytes. A journal group's size must fit in a `u32`.
 pub const RING_FILE_BYTES_MAX: u64 = 1 << 30;
 /// Maximum number of entries in an index page.
 pub(crate) const INDEX_PAGE_ENTRIES: usize = 168;
@@ -31,8 +32,8 @@ pub(crate) const PRODUCER_BATCHES: usize = 5;
 pub(crate) const PRODUCERS_COPIED_BYTES: usize = 1 << 20;
 /// Maximum segment size and index position. Kafka's `segment.bytes` is an `i32`.
 pub(crate) const SEGMENT_BYTES_MAX: u32 = i32::MAX as u32;
-/// A shard does not open if its ring has more unreadable ranges than this
-/// (`docs/internals/format.md` 7, R6).
+/// A shard does not open if its journal files have more unreadable ranges than this (recovery rule
+/// R6 in `docs/internals/format.md`).
 pub const READ_ERRORS_MAX: u32 = 8;
 /// Size of a superblock or manifest.
 pub(crate) const PAGE_BYTES: usize = 4096;

@@ -1,7 +1,7 @@
 //! [`Log`], the handle to one partition's log.
 //!
-//! Invariant: `log start <= durable <= end`. The order of an append is fixed when it returns, and
-//! it is durable once its ticket is.
+//! Invariant: `log start <= durable <= end`. The order of an append is fixed when the call returns,
+//! and the append is durable once its journal ticket is.
 
 mod append;
 pub(crate) mod disk;
@@ -52,21 +52,22 @@ struct Shared {
     config: RefCell<LogConfig>,
     state: RefCell<LogState>,
     tails: RefCell<VecDeque<SegmentTail>>,
-    /// Size of the next chunk. It grows with the log's traffic.
+    /// Size of the next memory chunk. It grows with the log's traffic.
     chunk_bytes: Cell<usize>,
     durable: Cell<i64>,
     last_ticket: Cell<u64>,
-    /// The log's latest run, as its ticket and its index in the pending journal group.
+    /// The log's latest run of batches in a pending journal group, as the group's ticket and the
+    /// run's index.
     open_run: Cell<(u64, usize)>,
     dirty: Cell<Option<u64>>,
     flushing: Cell<bool>,
     /// Whether the log's files were checked against its recovered state.
     checked: Cell<bool>,
-    /// Whether the log's directory exists. It may not be durable yet.
+    /// Whether the log's directory exists. The directory may not be durable yet.
     dir_made: Cell<bool>,
     /// The log cannot be used until an operator repairs it.
     offline: Cell<bool>,
-    /// Compaction failed on this log and skips it.
+    /// Compaction failed on this log and skips the log from now on.
     uncompactable: Cell<bool>,
     /// A read of the log failed with a device error.
     unreadable: Cell<bool>,
@@ -75,9 +76,9 @@ struct Shared {
     /// A truncation is in progress, so appends are rejected.
     truncating: Cell<bool>,
     /// The log was truncated and all remaining data is in segment files. The truncation holds the
-    /// file lock until it is safely durable.
+    /// file lock until the truncation is confirmed as durable.
     truncation_pending: Cell<bool>,
-    /// Number of truncations. Data that was read before one may be stale.
+    /// Number of truncations. Data that was read before a truncation may be stale.
     truncations: Cell<u32>,
     /// The high watermark, if the partition is replicated.
     committed: Cell<Option<i64>>,
@@ -176,8 +177,8 @@ impl Log {
         self.0.state.borrow().quarantined.clone()
     }
 
-    /// Whether the log is unusable because of corruption (`docs/internals/format.md` 7, R12 and
-    /// R17).
+    /// Whether the log is unusable because of corruption (recovery rules R12 and R17 in
+    /// `docs/internals/format.md`).
     pub fn is_offline(&self) -> bool {
         self.0.offline.get()
     }
@@ -187,13 +188,13 @@ impl Log {
         self.0.config.borrow().clone()
     }
 
-    /// Replaces the log's configuration. It applies from the next append, retention check or
-    /// compaction pass.
+    /// Replaces the log's configuration. The configuration applies from the next append, retention
+    /// check or compaction pass.
     pub fn configure(&self, config: LogConfig) {
         *self.0.config.borrow_mut() = config;
     }
 
-    /// The ticket of the log's most recent change.
+    /// The journal ticket of the log's most recent change.
     pub fn last_ticket(&self) -> Ticket {
         Ticket(self.0.last_ticket.get())
     }
@@ -226,7 +227,8 @@ impl Log {
     }
 
     /// Advances the log start offset to `to` (DeleteRecords, KIP-107). The change is durable once
-    /// the returned ticket is. Segments below it are deleted by the next [`crate::Store::tick`].
+    /// the returned journal ticket is. Segments below `to` are deleted by the next
+    /// [`crate::Store::tick`].
     ///
     /// # Errors
     /// Fails if `to` is beyond the durable offset, the log was deleted, or the store is fenced.
@@ -305,9 +307,9 @@ impl Log {
         self.segment_name(name.base) == Some(name) || self.0.compacting_segment.get() == Some(name)
     }
 
-    /// Whether `name` is a leftover of an interrupted compaction: a replaced segment, or a new one
-    /// that was never swapped in. Always false if offsets are quarantined, because the file may
-    /// contain them.
+    /// Whether `name` is a leftover of an interrupted compaction: a replaced segment, or a new
+    /// segment that was never swapped in. Always false if offsets are marked as lost, because the
+    /// file may contain those offsets.
     pub(crate) fn is_compaction_leftover(&self, name: SegmentName) -> bool {
         let state = self.0.state.borrow();
         let covers =
@@ -351,8 +353,8 @@ impl Log {
         self.0.last_ticket.set(0);
         let active = self.0.state.borrow().active().map(|it| (it.base, it.append_position()));
         let mut tails = self.0.tails.borrow_mut();
-        // Drop empty tails: flushed data is read from the file, and the next append creates a new
-        // tail.
+        // Drop each `SegmentTail` without data: flushed data is read from the segment file, and the
+        // next append creates a new `SegmentTail`.
         tails.retain(|tail| tail.unflushed() > 0 || !tail.has_no_chunks() || tail.sealed);
         if let Some((base, at)) = active
             && let Some(tail) = tails.iter_mut().find(|tail| tail.base == base)
@@ -376,7 +378,7 @@ impl Log {
     }
 
     /// Records that a journal entry for this log was queued with this ticket. Later appends start a
-    /// new run after it.
+    /// new run of batches after that entry.
     pub(crate) fn entry_queued(&self, sequence: u64) {
         self.0.last_ticket.set(sequence);
         self.0.open_run.set((0, 0));
@@ -394,7 +396,7 @@ impl Log {
         with(&mut self.0.tails.borrow_mut())
     }
 
-    /// Calls `with` on the in-memory tail of the segment at `base`, if it has one.
+    /// Calls `with` on the in-memory write state of the segment at `base`, if that state exists.
     pub(crate) fn with_tail<R>(
         &self,
         base: i64,
@@ -480,15 +482,16 @@ impl Log {
         tails.iter().map(|tail| tail.append_at.saturating_sub(tail.submitted)).sum()
     }
 
-    /// Number of unsubmitted bytes that are already in journal groups. Counts only whole blocks
-    /// unless `all` is set.
+    /// Bytes that are in the journal but not yet submitted for a segment write. Counts only whole
+    /// blocks unless `all` is set.
     pub(crate) fn writable(&self, all: bool) -> u32 {
         let tails = self.0.tails.borrow();
         tails.iter().map(|tail| tail.writable(all).saturating_sub(tail.submitted)).sum()
     }
 
-    /// Returns the segment, position and bytes to journal again (`docs/internals/format.md` 3.6),
-    /// if they are the log's only unflushed data below generation `cut`.
+    /// Returns the segment, position and bytes to copy to a new journal group
+    /// (`docs/internals/format.md`, section 3.6), if those bytes are the log's only unflushed data
+    /// in journal file generations below `cut`.
     pub(crate) fn repeat(&self, cut: u64) -> Option<(i64, u32, Vec<u8>)> {
         let mut tails = self.0.tails.borrow_mut();
         let mut unflushed = tails.iter_mut().filter(|tail| tail.unflushed() > 0);
@@ -503,7 +506,8 @@ impl Log {
         self.0.tails.borrow().iter().filter_map(SegmentTail::oldest_generation).min()
     }
 
-    /// Sets the generation under which the log is in the dirty list, and returns the previous one.
+    /// Sets the journal file generation under which the log is listed as having unflushed data, and
+    /// returns the previous generation.
     pub(crate) fn dirty_generation(&self, generation: Option<u64>) -> Option<u64> {
         self.0.dirty.replace(generation)
     }
@@ -545,7 +549,8 @@ impl Log {
         });
     }
 
-    /// Drops the tails of sealed segments that are fully flushed, indexed and evicted.
+    /// Drops the in-memory write state (`SegmentTail`) of each sealed segment whose data and index
+    /// are on disk and whose cached data has been evicted.
     pub(crate) fn drop_finished_tails(&self, _store: &StoreInner) {
         let state = self.0.state.borrow();
         self.0.tails.borrow_mut().retain(|tail| {

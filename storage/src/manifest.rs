@@ -1,4 +1,4 @@
-//! A log directory's manifest (`docs/internals/format.md` 1) and its lock.
+//! A log directory's manifest (`docs/internals/format.md`, section 1) and its lock.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,10 +18,11 @@ use protocol::ids::{BrokerId, PartitionIndex, TopicPartition};
 
 const MAGIC: [u8; 8] = *b"CORELOGM";
 const VERSION: u32 = FORMAT_VERSION;
-/// Manifest version for a journal set other than 0. Older releases must reject it, or they would
-/// find no journals and create new ones.
+/// Manifest version after the shard count has changed (a journal set other than 0). Older releases
+/// must reject this version, or they would find no journals and create new ones.
 const VERSION_WITH_SETS: u32 = 3;
-/// Manifest version for a format level above 1. Releases that predate format levels must reject it.
+/// Manifest version for a format level above 1. Releases that predate format levels must reject
+/// this version.
 const VERSION_WITH_LEVEL: u32 = 4;
 
 /// The contents of a log directory's manifest file.
@@ -33,11 +34,11 @@ pub struct Manifest {
     pub directory: [u8; 16],
     /// Number of shard journals in the directory.
     pub shards: u32,
-    /// The current journal set. Each change of the shard count creates a new one
-    /// (`docs/internals/format.md` 1.1).
+    /// The number of the current journal set (the journals of all shards). Each change of the shard
+    /// count creates a new set (`docs/internals/format.md`, section 1.1).
     pub journal_set: u32,
-    /// The cluster's format level, as last recorded in this directory (`docs/internals/format.md`
-    /// 1.2).
+    /// The cluster's format level, as last recorded in this directory (`docs/internals/format.md`,
+    /// section 1.2).
     pub formats: i16,
     /// The epoch of the broker's last registration. 0 below format level 2.
     pub registration: i64,
@@ -102,12 +103,13 @@ impl DataDir {
         &self.dir
     }
 
-    /// Locks and opens the directory for `identity`. If it is missing or empty, initializes it for
-    /// `shards` shards.
+    /// Locks and opens the directory for `identity`. A missing or empty directory is initialized
+    /// for `shards` shards.
     ///
     /// # Errors
-    /// Fails if another process has locked it, it belongs to another cluster or broker, its format
-    /// is unsupported, its manifest is missing or corrupt, or an I/O operation fails.
+    /// Fails if another process has locked the directory, the directory belongs to another cluster
+    /// or broker, its format is unsupported, its manifest is missing or corrupt, or an I/O
+    /// operation fails.
     pub async fn open(
         world: &World,
         dir: &Path,
@@ -166,7 +168,7 @@ impl DataDir {
     }
 
     /// Moves partition directories that are in no journal to `.stray`, and other unexpected entries
-    /// to `.lost` (`docs/internals/format.md` 7, R14 and R15). Deletes nothing.
+    /// to `.lost` (recovery rules R14 and R15 in `docs/internals/format.md`). Deletes nothing.
     ///
     /// `known` must contain the partitions of all shards. Call this once, after all stores have
     /// opened.
@@ -210,7 +212,8 @@ impl DataDir {
     }
 }
 
-/// Deletes the journals of all other sets, which a change of the shard count left behind.
+/// Deletes the journals of all journal sets but the current one, which a change of the shard count
+/// left behind.
 async fn remove_other_sets(
     disk: &Disk,
     dir: &Path,
@@ -232,8 +235,8 @@ impl Manifest {
     /// Reads a directory's manifest.
     ///
     /// # Errors
-    /// Fails if it is missing, unreadable or corrupt, or has an unsupported version or format
-    /// level.
+    /// Fails if the manifest is missing, unreadable or corrupt, or has an unsupported version or
+    /// format level.
     pub async fn read(world: &World, dir: &Path) -> Result<Self, OpenError> {
         let path = manifest_path(dir);
         let page =

@@ -17,7 +17,7 @@ impl SegmentName {
         Self { base, generation: 0 }
     }
 
-    /// `<base offset>`, or `<base offset>.<generation>` once it was compacted.
+    /// `<base offset>`, or `<base offset>.<generation>` once the segment was compacted.
     pub(crate) fn stem(self) -> String {
         let stem = file_stem(self.base);
         if self.generation == 0 { stem } else { format!("{stem}.{}", self.generation) }

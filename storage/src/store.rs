@@ -1,7 +1,7 @@
 //! [`Store`]: a shard's journal and the logs it owns.
 //!
 //! ```text
-//! Log::append ──▶ pending groups ──▶ writer ──▶ ring file (O_DSYNC) ──▶ durable, waiters wake
+//! Log::append ──▶ pending groups ──▶ writer ──▶ journal file (O_DSYNC) ──▶ durable, waiters wake
 //!     │            (store/gather)         └──▶ segment (large runs are written directly)
 //!     └─▶ chunks ──▶ flusher ──▶ segment + index, synced ──▶ checkpoint, superblock ──▶ ring reuse
 //! ```
@@ -57,7 +57,7 @@ use crate::store::ring::Ring;
 use crate::store::stats::Counters;
 
 /// Identifies the journal group that contains a change. Tickets of a shard are totally ordered:
-/// once one is durable, all earlier ones are.
+/// once a ticket is durable, all earlier tickets are durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Ticket(pub(crate) u64);
 
@@ -95,7 +95,8 @@ pub(crate) struct StoreInner {
     pub(crate) counters: Counters,
 }
 
-/// The journal writer: the groups being collected or written, the ring files and the superblock.
+/// The journal writer: the journal groups being collected or written, the journal files and the
+/// superblock.
 pub(crate) struct JournalState {
     pub(crate) pending_groups: RefCell<PendingGroups>,
     /// Journal groups being written, in sequence order.
@@ -106,8 +107,8 @@ pub(crate) struct JournalState {
     /// Serializes superblock writes.
     pub(crate) superblock_lock: Semaphore,
     pub(crate) incarnation: Cell<u32>,
-    /// A checkpoint is waiting for the groups below this sequence, so they may use the reserved
-    /// last ring file.
+    /// A checkpoint is waiting for the journal groups below this sequence number, so those groups
+    /// may use the last free journal file, which is otherwise reserved.
     pub(crate) reserved_below: Cell<u64>,
     pub(crate) growing: Cell<bool>,
     pub(crate) marker_due: Cell<bool>,
@@ -115,15 +116,15 @@ pub(crate) struct JournalState {
     pub(crate) wake_writer: Notify,
 }
 
-/// How much of the journal is durable, and the tasks that wait for more.
+/// How much of the journal is durable, and the tasks that wait for more to become durable.
 pub(crate) struct Durability {
-    /// Every group up to this sequence is durable.
+    /// Every journal group up to this sequence is durable.
     pub(crate) durable_sequence: Cell<u64>,
-    /// Every group that ends at or before this journal position is durable.
+    /// Every journal group that ends at or before this journal position is durable.
     pub(crate) durable_position: Cell<u64>,
     /// Write latency of the most recent journal group.
     pub(crate) last_group_latency: Cell<Duration>,
-    /// Tasks that wait for a ticket, in ticket order.
+    /// Tasks that wait for a journal ticket, in ticket order.
     pub(crate) waiting: RefCell<VecDeque<(u64, Vec<std::task::Waker>)>>,
 }
 
@@ -134,13 +135,13 @@ pub(crate) struct Memory {
     /// Total capacity of all cached chunks, in bytes.
     pub(crate) cached: Cell<u64>,
     pub(crate) cache_order: RefCell<VecDeque<CachedChunk>>,
-    /// Logs with unflushed data, as (ring generation of the oldest unflushed byte, log id).
+    /// Logs with unflushed data, as (journal file generation of the oldest unflushed byte, log id).
     pub(crate) dirty: RefCell<BTreeSet<(u64, u32)>>,
     pub(crate) reads: crate::log::disk::ReadCache,
     /// A full flush and checkpoint was requested.
     pub(crate) release_all: Cell<bool>,
     pub(crate) wake_flusher: Notify,
-    /// Notified when memory, ring space or disk space becomes available.
+    /// Notified when memory, journal space or disk space becomes available.
     pub(crate) capacity_freed: Notify,
     pub(crate) io_progress: Notify,
     pub(crate) released: Notify,
@@ -236,7 +237,7 @@ impl Store {
     }
 
     /// Like [`Self::delete`], without waiting. The log disappears immediately, and the deletion is
-    /// durable once the ticket is. See also [`Self::has_files_of`].
+    /// durable once the journal ticket is. See also [`Self::has_files_of`].
     ///
     /// # Errors
     /// Fails if there is no such log, or the store is fenced.
@@ -244,8 +245,8 @@ impl Store {
         self.remove(partition, false)
     }
 
-    /// Removes a log but moves its directory to `.stray` for an operator to inspect
-    /// (`docs/internals/format.md` 7, R15).
+    /// Removes a log but moves its directory to `.stray` for an operator to inspect (recovery rule
+    /// R15 in `docs/internals/format.md`).
     ///
     /// # Errors
     /// Fails if there is no such log, or the store is fenced.
@@ -279,7 +280,7 @@ impl Store {
 
     /// Whether this store has a log for the partition, or is still removing its files. All shards
     /// of a broker share the partition directories, so a partition must not be created on any shard
-    /// while this is true on one.
+    /// while this is true on any shard.
     pub fn has_files_of(&self, partition: TopicPartition) -> bool {
         self.0.logs.borrow().contains_key(&partition)
             || self.0.deleting.borrow().contains(&partition)
@@ -295,12 +296,12 @@ impl Store {
         self.0.logs.borrow().values().cloned().collect()
     }
 
-    /// Whether everything up to the ticket is durable.
+    /// Whether everything up to the journal ticket is durable.
     pub fn is_durable(&self, ticket: Ticket) -> bool {
         self.0.durability.durable_sequence.get() >= ticket.0
     }
 
-    /// Waits until all changes up to the ticket are durable.
+    /// Waits until all changes up to the journal ticket are durable.
     ///
     /// # Errors
     /// Fails if the store is fenced or closed first. The changes may or may not be durable.
@@ -308,7 +309,7 @@ impl Store {
         self.0.durable(ticket.0).await
     }
 
-    /// The most recently issued ticket.
+    /// The most recently issued journal ticket.
     pub fn newest_ticket(&self) -> Ticket {
         Ticket(self.0.journal.pending_groups.borrow().next_sequence - 1)
     }
@@ -403,7 +404,7 @@ impl Store {
         self.0.tick(now_ms).await
     }
 
-    /// Changes the compaction limits. A running pass keeps its current key map.
+    /// Changes the compaction limits. A running compaction pass keeps its current key map.
     pub fn limit_compaction(&self, limits: CompactionLimits) {
         self.0.compaction.limits.set(limits);
     }
@@ -464,7 +465,7 @@ impl StoreInner {
         if self.health.fence.borrow().is_some() {
             return;
         }
-        tracing::error!(%error, what, "log directory fenced");
+        tracing::error!(%error, what, "log directory fenced after a disk failure; rejecting all writes");
         *self.health.fence.borrow_mut() = Some(FenceReason { what, error: Rc::new(error) });
         self.health.fencing.notify_all();
         self.wake_all();

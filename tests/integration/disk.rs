@@ -1,4 +1,6 @@
 //! Disk faults: a full disk, a failed sync and corrupt files (case S30).
+//!
+//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -310,7 +312,7 @@ fn s30_corrupt_directory_is_served_or_rejected_without_panic() {
     fixture.clean_up();
 }
 
-/// Returns the file offset and payload length of each journal group in a ring file.
+/// Returns the file offset and payload length of each journal group in a journal file.
 fn groups_of(ring: &Path) -> Vec<(u64, u64)> {
     let bytes = fs::read(ring).unwrap();
     let blocks = bytes.chunks(4096).enumerate();

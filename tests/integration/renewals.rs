@@ -1,5 +1,7 @@
 //! Certificates are reloaded while clients stay connected. An unusable certificate is logged and
 //! the old one stays in use (S26).
+//!
+//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
 
 use std::fs;
 use std::io::Read;
@@ -108,10 +110,10 @@ fn s26_certificate_is_reloaded_under_load() {
             until(|| server_name(&client, port) == "second");
             until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
             for (wrong, hint) in [
-                ("garbage", "there is no certificate in pem in it"),
+                ("garbage", "the file contains no pem certificate"),
                 (
                     &*fs::read_to_string(dir.join("third.crt")).unwrap(),
-                    "does not fit the certificate",
+                    "does not match the certificate",
                 ),
             ] {
                 fs::write(dir.join("server.crt"), wrong).unwrap();
@@ -256,7 +258,7 @@ fn s26_revoked_certificate_is_rejected_without_restart() {
     fs::write(&list, "").unwrap();
     until(|| fixture.plan.metric(STALE).unwrap() > 0.0);
     fs::write(&list, ours.revocation_list(&["bob"]).unwrap().repeat(2)).unwrap();
-    fixture.await_log("two lists of one authority");
+    fixture.await_log("two revocation lists from the same CA");
     assert!(can_connect(&alice) && !can_connect(&bob));
     fixture.finish();
 }
@@ -316,9 +318,9 @@ fn key_stores_of_openssl_and_java_are_read() {
     let old = ["-certpbe", "PBE-SHA1-3DES", "-keypbe", "PBE-SHA1-3DES"];
     export("old", &old);
     install("old.p12");
-    fixture.await_log("it is not encrypted by aes and pbkdf2");
+    fixture.await_log("the key store is not encrypted with aes and pbkdf2");
     fs::write(dir.join("server.p12"), "garbage").unwrap();
-    fixture.await_log("it is not a key store in pkcs#12");
+    fixture.await_log("the file is not a pkcs#12 key store");
     install("openssl.p12");
     until(|| server_name(&client, port) == "openssl");
     fs::write(&password, "a guess").unwrap();

@@ -115,7 +115,7 @@ fn jwks_rotation_and_outages_do_not_disrupt_clients() {
         ("localhost sent a response larger than 1 mib", format!("{head}{}", " ".repeat(3 << 20))),
         ("invalid jwks: expected", format!("{head}<html>")),
         ("invalid jwks: eof", format!("{head}{cut}")),
-        ("no key in it can be used", format!("{head}{{\"keys\":[]}}")),
+        ("the key set contains no usable key", format!("{head}{{\"keys\":[]}}")),
     ];
     for (hint, response) in rows {
         web.set_raw_response(response.into_bytes());

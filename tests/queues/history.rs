@@ -277,9 +277,14 @@ mod tests {
     use super::Anomaly::*;
     use super::*;
 
-    /// Checks a scenario whose steps are `MEMBER got OFFSET COUNT SECOND`,
-    /// `MEMBER K|L OFFSET [SECOND]` or `MEMBER|broker killed SECOND`. Records 0 to 5 are already
-    /// done; 6 and 7 share a key.
+    /// Returns the anomalies in a scenario. Steps are separated by `; `, `MEMBER` is the number of
+    /// a share group member, and `SECOND` is the time of the step:
+    /// * `MEMBER got OFFSET COUNT SECOND`: the member receives a record with that delivery count.
+    /// * `MEMBER K OFFSET [SECOND]`: the member acknowledges the record as processed.
+    /// * `MEMBER L OFFSET`: the member releases the record for redelivery.
+    /// * `MEMBER killed SECOND` or `broker killed SECOND`: the process is killed.
+    ///
+    /// Records 0 to 5 are already acknowledged. Records 6 and 7 have the same key.
     fn check(scenario: &str, is_ordered: bool) -> Vec<Anomaly> {
         let done = (0..6).map(|at| format!("9 got {at} 1 {at}; 9 K {at}; ")).collect::<String>();
         let (mut events, mut kills) = (Vec::new(), Vec::new());

@@ -172,7 +172,7 @@ impl Shard {
     /// Removes the log from the store immediately and deletes its files in the background.
     pub(crate) fn delete_log(&self, id: TopicPartition) {
         if let Err(error) = self.store.begin_delete(id) {
-            tracing::error!(partition = %id, %error, "failed to delete a log");
+            tracing::error!(partition = %id, %error, "failed to delete a log; its files remain on disk");
         }
     }
 

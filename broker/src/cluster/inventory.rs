@@ -136,7 +136,8 @@ async fn discard(
     }
 }
 
-/// Moves aside files that belong to no known log (R14, R15).
+/// Moves aside files that belong to no known log (recovery rules R14 and R15 in
+/// `docs/internals/format.md`).
 async fn sweep(shard: &Rc<Shard>, held: &[ShardInventory]) {
     let known = held.iter().flat_map(|held| held.logs.iter().map(|log| log.partition)).collect();
     match DataDir::sweep(&shard.world, &shard.config.dir, &known).await {

@@ -76,7 +76,7 @@ pub(super) fn remove_old_journals(world: &World, config: &BrokerConfig) {
     let (here, dir) = (world.clone(), config.dir.clone());
     world.spawn(TaskClass::Background, async move {
         if let Err(error) = DataDir::remove_old_journals(&here, &dir).await {
-            tracing::warn!(%error, "failed to remove old journals");
+            tracing::warn!(%error, "failed to remove old journals; the next start retries");
         }
     });
 }
@@ -91,8 +91,7 @@ pub(super) async fn check_file_system(world: &World, config: &BrokerConfig) -> R
     })?;
     match disk.file_system(&config.dir).await.map_err(|error| error.to_string())? {
         FileSystem::Tmpfs if !config.any_file_system => {
-            Err("it is on tmpfs, which is not durable: \
-             nothing there survives a power cut (any-file-system = true in the configuration \
+            Err("the directory is on tmpfs, which is not durable: no data survives a power cut (any-file-system = true in the configuration \
              file overrides this check)"
                 .to_owned())
         }

@@ -86,9 +86,11 @@ async fn read(world: &World, config: &BrokerConfig) -> Result<LegacyMetadata, St
         }
     }
     if is_used {
-        return Err("its metadata is missing. If this is a broker of a cluster, start it with \
+        return Err(
+            "the broker's metadata is missing. If this is a broker of a cluster, start it with \
                     'corelog broker'; if not, restore the whole directory"
-            .to_owned());
+                .to_owned(),
+        );
     }
     Ok(LegacyMetadata { cluster_id, ..LegacyMetadata::default() })
 }
@@ -103,7 +105,7 @@ async fn load(store: &Store, log: &Log, report: &RecoveryReport) -> Result<Image
         None => Image::new(),
     };
     if image.version() < log.log_start_offset() {
-        return Err("its metadata is damaged: no snapshot is complete".to_owned());
+        return Err("the broker's metadata is damaged: no snapshot is complete".to_owned());
     }
     read_all(log, image.version(), |read| {
         let batch = match read {
@@ -150,8 +152,9 @@ async fn read_all(
 ) -> Result<(), String> {
     let end = log.durable_offset();
     while from < end {
-        let read_error =
-            |reason: String| format!("its metadata cannot be read at {from}: {reason}");
+        let read_error = |reason: String| {
+            format!("the broker's metadata cannot be read at offset {from}: {reason}")
+        };
         let limit = ReadLimit { max_bytes: READ_BYTES, end, at_least_one: true };
         let read = match log.read(from, limit).await {
             Ok(read) => read,

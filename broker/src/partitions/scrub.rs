@@ -79,7 +79,7 @@ pub(crate) async fn run(shard: Rc<Shard>, interval: Duration) {
                     Err(ReadError::Deleted) => None,
                     Err(error) => {
                         let partition = log.partition();
-                        tracing::error!(%partition, %from, %error, "failed to verify a log");
+                        tracing::error!(%partition, %from, %error, "failed to verify a log's checksums; skipping the rest of the log");
                         None
                     }
                 };

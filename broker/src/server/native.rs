@@ -179,7 +179,7 @@ pub(crate) async fn handle(
 }
 
 fn close(connection: &Connection, error: &FrameError) -> RequestOutcome {
-    tracing::info!(peer = %connection.peer, %error, "invalid frame");
+    tracing::info!(peer = %connection.peer, %error, "invalid frame; closing the connection");
     RequestOutcome::Close("invalid frame")
 }
 

@@ -58,7 +58,7 @@ impl Splitter {
                     None => {
                         self.scanned = self.pending.len();
                         if self.scanned - self.start > LINE_BYTES_MAX {
-                            return Err(format!("a line of more than {LINE_BYTES_MAX} bytes"));
+                            return Err(format!("the line is longer than {LINE_BYTES_MAX} bytes"));
                         }
                         return Ok(None);
                     }

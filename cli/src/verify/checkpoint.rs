@@ -1,5 +1,5 @@
-//! Parses checkpoints, which record every partition's state as of a journal group
-//! (`docs/internals/format.md` 4).
+//! Parses checkpoints, which record every partition's state as of a given journal write
+//! (`docs/internals/format.md`, section 4).
 
 use std::path::{Path, PathBuf};
 
@@ -19,9 +19,10 @@ pub(super) struct Partition {
     pub(super) log: u32,
     pub(super) index: i32,
     pub(super) topic: [u8; 16],
-    /// 1: live, 2: being deleted, 3: being moved to another shard.
+    /// The partition's lifecycle state. 1: live, 2: being deleted, 3: being moved to `.stray`.
     pub(super) state: u8,
-    /// The state includes the entries of all journal groups with a lower sequence number.
+    /// A journal group sequence number. This partition state includes the entries of all journal
+    /// groups with a lower number.
     pub(super) as_of: u64,
     pub(super) log_start: i64,
     pub(super) log_end: i64,
@@ -47,13 +48,15 @@ pub(super) struct Segment {
     pub(super) flushed: u32,
     pub(super) index_pages: u32,
     pub(super) entries: Vec<IndexEntry>,
-    /// `length` at the time of the checkpoint, which is the end of the last index entry's region.
+    /// The segment's `length` at the time of the checkpoint, which is where the last index region
+    /// ends.
     pub(super) entries_end: u32,
     /// Whether the segment is closed to appends.
     pub(super) is_sealed: bool,
 }
 
-/// An index entry, which marks the start of a region of a segment (`docs/internals/format.md` 5.2).
+/// An index entry, which marks the start of a region of a segment (`docs/internals/format.md`,
+/// section 5.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct IndexEntry {
     pub(super) relative_offset: u32,
@@ -110,7 +113,7 @@ pub(super) fn path_of(shard_dir: &Path, number: u64, copy: &str) -> PathBuf {
     shard_dir.join(format!("checkpoint-{number}.{copy}"))
 }
 
-/// A byte position and a description of the problem there.
+/// A byte position and a description of the problem at that position.
 pub(super) type ParseError = (u64, String);
 
 /// Parses and validates one copy of a checkpoint.
@@ -124,7 +127,7 @@ pub(super) fn parse(
         return Err(invalid(0, "shorter than a checkpoint's header"));
     };
     if !header.starts_with(b"CORELOGC") || u32_at(header, 8) != 1 {
-        return Err(invalid(0, "this is not a checkpoint of a known version"));
+        return Err(invalid(0, "the file is not a checkpoint of a known version"));
     }
     if u32_at(header, CRC_AT) != crc_without(header, CRC_AT) {
         return Err(invalid(0, "the header's checksum does not match"));
@@ -221,7 +224,8 @@ pub(super) fn segment(record: &mut FieldReader<'_>) -> Option<Segment> {
     })
 }
 
-/// Skips a producer state record. It is derived from the batches, so only its structure is checked.
+/// Skips a producer state record. Producer state is derived from the batches, so only the record's
+/// structure is checked.
 fn producer(record: &mut FieldReader<'_>) -> Option<()> {
     let (_id, _epoch, _zero, _last) = (record.i64()?, record.i16()?, record.u16()?, record.i64()?);
     let batches = record.list(32, |it| it.take(32))?;

@@ -72,7 +72,7 @@ fn superblocks(bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
         match superblock::parse(block, u32_at(block, 40)) {
             Ok(found) => writeln!(
                 out,
-                "copy {copy}: journal {} sequence {} {} ring files of {} checkpoint {} replay at {} (group {}) durable {} incarnation {}",
+                "copy {copy}: journal {} sequence {} {} journal files of {} checkpoint {} replay at {} (group {}) durable {} incarnation {}",
                 uuid_text(found.uuid),
                 found.sequence,
                 found.ring_files,

@@ -1,16 +1,18 @@
-//! Parses the entries of a journal group (`docs/internals/format.md` 3.3).
+//! Parses the entries of a journal group (`docs/internals/format.md`, section 3.3).
 
 use super::bytes::FieldReader;
 use super::checkpoint::{Partition, Segment, partition, segment};
 
-/// Size of a record batch header. An extent entry contains copies of its batches' headers.
+/// Size of a record batch header. An `Extent` journal entry contains a copy of the header of each
+/// batch that it describes.
 pub(super) const BATCH_HEADER_BYTES: usize = 61;
 
-/// A journal entry, as named and defined in `docs/internals/format.md` 3.3.
+/// A journal entry, as named and defined in `docs/internals/format.md`, section 3.3.
 #[derive(Debug)]
 pub(super) enum Entry<'a> {
     Bytes(Run, &'a [u8]),
-    /// An extent and the headers of its batches.
+    /// An extent (bytes written directly to a segment) and the headers of the batches in those
+    /// bytes.
     Extent(Extent, &'a [u8]),
     Create {
         log: u32,
@@ -84,7 +86,8 @@ pub(super) struct Run {
     pub(super) segment: i64,
     pub(super) first: i64,
     pub(super) next: i64,
-    /// Whether the data starts inside a batch that an extent in the same journal group began.
+    /// Whether the data starts inside a batch whose first part an `Extent` entry of the same
+    /// journal group describes.
     pub(super) continues: bool,
     /// Whether the data is a copy of data in an earlier journal group.
     pub(super) is_repeated: bool,
@@ -103,7 +106,8 @@ pub(super) struct Extent {
     pub(super) next: i64,
 }
 
-/// A row of the table that lists the offset ranges in the previous journal group.
+/// One log's offset range in the previous journal group. Each journal group starts with a table of
+/// these rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Row {
     pub(super) log: u32,
@@ -111,7 +115,8 @@ pub(super) struct Row {
     pub(super) next: i64,
 }
 
-/// Reads the previous-group table from the start of a payload.
+/// Reads the table at the start of a journal group's payload, which lists the offset ranges in the
+/// previous journal group.
 pub(super) fn rows(payload: &mut FieldReader<'_>, count: u32) -> Option<Vec<Row>> {
     let count = usize::try_from(count).ok()?;
     if count.checked_mul(24)? > payload.0.len() {

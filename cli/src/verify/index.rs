@@ -1,4 +1,5 @@
-//! Checks index files against the batches in their segments (`docs/internals/format.md` 5.2).
+//! Checks index files against the batches in their segments (`docs/internals/format.md`, section
+//! 5.2).
 
 use std::path::Path;
 
@@ -34,9 +35,9 @@ pub(super) struct Page {
 /// An index entry and the byte range that it covers.
 struct Region<'a> {
     entry: &'a IndexEntry,
-    /// End position of the previous region.
+    /// Segment position at which the previous index region ends.
     before: u64,
-    /// End position of this region.
+    /// Segment position at which this index region ends.
     end: u64,
 }
 
@@ -111,7 +112,7 @@ pub(super) fn parse(
     (topic, partition, base): ([u8; 16], i32, i64),
 ) -> Result<Page, String> {
     if !page.starts_with(b"CLIX") {
-        return Err("this is not an index page".to_owned());
+        return Err("the block is not an index page".to_owned());
     }
     if u32_at(page, CRC_AT) != crc_without(page, CRC_AT) {
         return Err("the page's checksum does not match".to_owned());
@@ -119,7 +120,7 @@ pub(super) fn parse(
     let mut fields = FieldReader(&page[4..]);
     let (version, count) = (fields.u16(), fields.u16());
     let Some(count) = count.filter(|count| version == Some(1) && *count <= ENTRIES_MAX) else {
-        return Err("a page of an unknown version, or with too many entries".to_owned());
+        return Err("the index page has an unknown version or too many entries".to_owned());
     };
     let matches_segment = page[16..32] == topic
         && u32_at(page, 32) == partition.cast_unsigned()
@@ -147,7 +148,7 @@ struct Check<'a, 'b> {
 }
 
 impl Check<'_, '_> {
-    /// Checks consecutive entries that cover the byte range `[covered, end)`. `covered` is
+    /// Checks consecutive index entries that cover the byte range `[covered, end)`. `covered` is
     /// `u64::MAX` if unknown.
     fn entries(
         &mut self,
@@ -171,7 +172,7 @@ impl Check<'_, '_> {
         Ok(())
     }
 
-    /// Checks one entry and returns a description of the first problem, if any.
+    /// Checks one index entry and returns a description of the first problem, if any.
     fn entry(&mut self, claim: &Region<'_>) -> Result<Option<String>, VerifyError> {
         let Region { entry, before, end } = *claim;
         let start = u64::from(entry.position);

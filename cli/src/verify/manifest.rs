@@ -1,5 +1,5 @@
 //! Checks the manifest, which identifies a data directory and its format version
-//! (`docs/internals/format.md` 1).
+//! (`docs/internals/format.md`, section 1).
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use super::{Directory, Report, VerifyError};
 
 const CRC_AT: usize = 12;
 const VERSION: u32 = 2;
-/// Manifest version used when the journal set is not 0.
+/// Manifest version used when the shard count has changed, so that the journal set number is not 0.
 const VERSION_WITH_SETS: u32 = 3;
 /// Manifest version used when the format level is above 1.
 const VERSION_WITH_LEVEL: u32 = 4;
@@ -22,7 +22,8 @@ pub(super) struct Manifest {
     pub(super) shards: u32,
     /// The directory's uuid.
     pub(super) uuid: [u8; 16],
-    /// Number of the active journal set.
+    /// Number of the active journal set (the journals of all shards). Each change of the shard
+    /// count creates a new set.
     pub(super) journal_set: u32,
 }
 
@@ -44,7 +45,7 @@ pub(super) fn is_journal_set(name: &str) -> bool {
 /// Sanity limit on the shard count, above the core count of any machine.
 const SHARDS_MAX: u32 = 4096;
 
-/// Reads and checks the manifest. Nothing else can be checked if it is unreadable.
+/// Reads and checks the manifest. Nothing else can be checked if the manifest is unreadable.
 pub(super) fn read(directory: &Directory, report: &mut Report) -> Result<Manifest, VerifyError> {
     let path = Path::new("manifest");
     let unsupported =
@@ -94,7 +95,7 @@ pub(super) fn read(directory: &Directory, report: &mut Report) -> Result<Manifes
                 "the format level is inconsistent with the manifest version",
             );
         }
-        // Any value is valid for the broker's registration.
+        // Any value is valid for the broker epoch of the last registration.
         let _registration = fields.take(8);
     }
     if fields.0.iter().any(|&byte| byte != 0) {

@@ -30,7 +30,8 @@ impl Overlay {
         }
     }
 
-    /// Discards pieces that end at or before `position`, because the segment file contains them.
+    /// Discards the journal bytes that end at or before `position`, because the segment file
+    /// contains them.
     pub(super) fn drop_below(&mut self, position: u32) {
         self.pieces.retain(|&start, piece| start as usize + piece.len() > position as usize);
     }
@@ -57,7 +58,7 @@ impl Overlay {
     }
 }
 
-/// Reads a segment from its file below `flushed` and from the journal above.
+/// Reads a segment from its file below `flushed` and from the journal at and above `flushed`.
 #[derive(Debug)]
 pub(super) struct SegmentBytes<'a> {
     pub(super) file: Option<&'a File>,

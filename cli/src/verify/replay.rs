@@ -1,4 +1,4 @@
-//! Replays journal entries on top of the checkpoint (`docs/internals/format.md` 4.3).
+//! Replays journal entries on top of the checkpoint (`docs/internals/format.md`, section 4.3).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,8 +23,8 @@ pub(super) struct Replica {
     pub(super) extents: Vec<(PathBuf, u64, Extent)>,
     /// Base offsets of truncated segments, whose files may be longer than their logical length.
     pub(super) truncated: Vec<i64>,
-    /// The checkpoint's flushed length for each segment that an extent from before the checkpoint
-    /// refers to.
+    /// The flushed length that the checkpoint recorded, for each segment that an `Extent` entry
+    /// older than the checkpoint refers to.
     recorded_flushed: BTreeMap<i64, u32>,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Replicas {
     pub(super) was_clean: bool,
 }
 
-/// Replays the chain onto the checkpoint's partitions.
+/// Applies the entries of the journal groups in the chain to the checkpoint's partitions.
 pub(super) fn replay(
     directory: &Directory,
     (shard, recorded): (u32, Vec<Partition>),
@@ -69,14 +69,15 @@ pub(super) fn replay(
                     report.add_finding(
                         &group.file,
                         group.at,
-                        format!("entry {nth} of group {}: {what}", group.sequence),
+                        format!("entry {nth} of journal group {}: {what}", group.sequence),
                     );
                     break;
                 }
             }
         }
         if !payload.is_empty() {
-            let what = format!("group {} has trailing bytes after its entries", group.sequence);
+            let what =
+                format!("journal group {} has trailing bytes after its entries", group.sequence);
             report.add_finding(&group.file, group.at, what);
         }
     }
@@ -115,7 +116,7 @@ impl Replicas {
                     report.add_finding(
                         &group.file,
                         group.at,
-                        "an `Opened` entry contradicts its group",
+                        "an `Opened` entry contradicts its journal group",
                     );
                 }
             }
@@ -123,7 +124,7 @@ impl Replicas {
                 report.add_finding(
                     &group.file,
                     group.at,
-                    "a `CleanShutdown` entry contradicts its group",
+                    "a `CleanShutdown` entry contradicts its journal group",
                 );
             }
             Entry::CleanShutdown { .. } => self.was_clean = true,
@@ -175,9 +176,9 @@ impl Replica {
         self.recorded.segments.iter_mut().find(|segment| segment.base == base)
     }
 
-    /// Returns the segment with base offset `base`, creating it if needed, since a truncation or a
-    /// gap starts a segment without a `Roll` entry. Entries from before the checkpoint never create
-    /// one: a missing segment was truncated later.
+    /// Returns the segment with base offset `base`, creating it if needed, since a truncation or an
+    /// offset gap starts a segment without a `Roll` entry. Entries from before the checkpoint never
+    /// create a segment: a missing segment was truncated later.
     fn segment_of(
         &mut self,
         before_checkpoint: bool,
@@ -196,7 +197,7 @@ impl Replica {
 
     fn append(&mut self, group: &Group, run: Run, bytes: &[u8], report: &mut Report) {
         let report_problem = |report: &mut Report, what: &str| {
-            let what = format!("group {}: {what}", group.sequence);
+            let what = format!("journal group {}: {what}", group.sequence);
             report.add_offsets_finding((&group.file, group.at), (run.first, run.next), what);
         };
         let end = run.position.checked_add(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
@@ -267,7 +268,7 @@ impl Replica {
             && extent.write_start.is_multiple_of(4096)
             && extent.end.is_multiple_of(4096);
         if !possible {
-            let what = format!("group {}: an invalid extent", group.sequence);
+            let what = format!("journal group {} has an invalid extent", group.sequence);
             report.add_offsets_finding((&group.file, group.at), (extent.first, extent.next), what);
             return;
         }
@@ -299,8 +300,8 @@ impl Replica {
         self.extents.push((group.file.clone(), group.at, extent));
     }
 
-    /// Starts a new leader epoch at the first batch that has it. `end` is the previous log end
-    /// offset; higher epochs that started there wrote no records and are dropped.
+    /// Starts a new leader epoch at the first batch of that epoch. `end` is the previous log end
+    /// offset; higher epochs that started at `end` wrote no records and are dropped.
     fn note_epoch(&mut self, batch: &Header, end: i64) {
         self.recorded.epochs.retain(|(epoch, start)| *epoch <= batch.epoch || *start < end);
         if self.recorded.epochs.last().is_none_or(|(last, _)| *last < batch.epoch) {
@@ -315,8 +316,8 @@ impl Replica {
         self.recorded.epochs.push((epoch, start));
     }
 
-    /// Returns whether the offsets `first..next` extend the log. A gap is quarantined; a range that
-    /// starts below the log end is ignored.
+    /// Returns whether the offsets `first..next` extend the log. An offset gap before `first` is
+    /// marked as lost; a range that starts below the log end is ignored.
     fn continues_at(&mut self, first: i64, next: i64) -> bool {
         let end = self.recorded.log_end;
         if first > end {

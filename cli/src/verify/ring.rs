@@ -1,5 +1,5 @@
-//! Scans the journal's ring files block by block and follows the chain of journal groups
-//! (`docs/internals/format.md` 3).
+//! Scans the journal files block by block and follows the chain of journal groups
+//! (`docs/internals/format.md`, section 3).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use super::{Directory, Report, VerifyError};
 
 const HEADER_BYTES: usize = 128;
 const HEADER_CRC_AT: usize = 8;
-/// Upper bound on the number of ring files.
+/// Upper bound on the number of journal files per shard.
 const SLOTS_MAX: u32 = 1024;
 
 /// A journal group with valid checksums.
@@ -29,22 +29,23 @@ pub(super) struct Group {
     pub(super) end: u64,
     pub(super) payload_bytes: usize,
     pub(super) entry_count: u32,
-    /// The offset ranges written by the previous group.
+    /// The offset range of each log that had records in the previous journal group. If that journal
+    /// group is damaged, this table identifies the lost offsets.
     pub(super) table: Vec<Row>,
 }
 
-/// The result of scanning a shard's ring files.
+/// The result of scanning a shard's journal files.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
-    /// Valid groups by sequence number. For duplicates, the newer incarnation is kept.
+    /// Valid journal groups by sequence number. For duplicates, the newer incarnation is kept.
     pub(super) groups: BTreeMap<u64, Group>,
-    /// Groups with valid checksums whose location does not match their header.
+    /// Journal groups with valid checksums whose location does not match their header.
     misplaced: Vec<(PathBuf, u64, u64)>,
     /// Blocks that start with this journal's group header but fail validation.
     damaged: Vec<(PathBuf, u64)>,
 }
 
-/// Scans every block of every ring file of a shard.
+/// Scans every block of every journal file of a shard.
 pub(super) fn read(
     directory: &Directory,
     (shard_dir, superblock): (&Path, &Superblock),
@@ -56,7 +57,7 @@ pub(super) fn read(
         report.add_finding(
             &shard_dir.join(format!("ring-{slot}")),
             None,
-            "the ring file is missing",
+            "the journal file is missing",
         );
     }
     for &slot in slots {
@@ -68,7 +69,11 @@ pub(super) fn read(
         }
         let is_blank = bytes.iter().take(BLOCK).all(|byte| *byte == 0);
         if is_blank && superblock.ring_state != 0 && slot < superblock.ring_files {
-            report.add_finding(&path, 0, "the ring file begins with zeros: its contents are lost");
+            report.add_finding(
+                &path,
+                0,
+                "the journal file begins with zeros: its contents are lost",
+            );
         }
         for at in (0..bytes.len() / BLOCK).map(|block| block * BLOCK) {
             ring.scan_block(&bytes, at, (&path, slot), superblock);
@@ -152,17 +157,18 @@ pub(super) fn parse(block: &[u8], (path, at): (&Path, u64), uuid: [u8; 16]) -> O
 }
 
 impl Group {
-    /// Returns the byte offset of the entries from the start of the group.
+    /// Returns the byte offset of the entries from the start of the journal group.
     pub(super) fn entries_at(&self) -> usize {
         HEADER_BYTES + self.table.len() * 24
     }
 
-    /// Returns the byte offset of the end of the entries.
+    /// Returns the byte offset of the end of the journal group's entries.
     pub(super) fn payload_end(&self) -> usize {
         HEADER_BYTES + self.payload_bytes
     }
 
-    /// Reads the group's encoded entries, which follow the table.
+    /// Reads the journal group's encoded entries, which follow the table of the previous group's
+    /// offset ranges.
     pub(super) fn entries(&self, directory: &Directory) -> Result<Vec<u8>, VerifyError> {
         use std::os::unix::fs::FileExt;
         let skipped = self.entries_at();
@@ -178,11 +184,13 @@ impl Group {
 #[derive(Debug)]
 pub(super) struct Chain<'a> {
     pub(super) groups: Vec<&'a Group>,
-    /// Offset ranges that were in damaged groups, taken from their successors' tables.
+    /// Offset ranges that were in damaged journal groups, taken from the table in the journal group
+    /// that follows each damaged group.
     pub(super) lost: Vec<Row>,
 }
 
-/// Follows the chain of groups and distinguishes a torn tail from corruption.
+/// Follows the chain of journal groups and distinguishes an incomplete last write (torn tail) from
+/// corruption.
 pub(super) fn chain<'a>(
     ring: &'a Ring,
     superblock: &Superblock,
@@ -191,8 +199,8 @@ pub(super) fn chain<'a>(
 ) -> Chain<'a> {
     let mut groups: Vec<&Group> = Vec::new();
     let mut lost = Vec::new();
-    // The expected position and sequence number of the next group, and the hash and incarnation of
-    // the previous one.
+    // The expected position and sequence number of the next journal group, and the hash and
+    // incarnation of the previous one.
     let mut position = superblock.replay_position;
     let mut sequence = superblock.replay_sequence;
     let mut link = Some(superblock.replay_prev_hash);
@@ -219,13 +227,13 @@ pub(super) fn chain<'a>(
             |group: &&Group| group.incarnation >= incarnation && group.position >= position;
         let Some(next) = ring.groups.range(sequence..).map(|(_, group)| group).find(beyond) else {
             let what = format!(
-                "groups from {sequence} on, below the durable position {durable}, are damaged or missing"
+                "journal groups from {sequence} on, below the durable position {durable}, are damaged or missing"
             );
             report.add_finding(&ring_file_of(ring, shard_dir, position, superblock), None, what);
             break;
         };
         let what = format!(
-            "groups {sequence} to {} are damaged, below the durable position {durable}",
+            "journal groups {sequence} to {} are damaged, below the durable position {durable}",
             next.sequence - 1
         );
         report.add_finding(
@@ -237,7 +245,7 @@ pub(super) fn chain<'a>(
         (position, sequence, link) = (next.position, next.sequence, None);
     }
     for (file, at, sequence) in &ring.misplaced {
-        report.add_finding(file, *at, format!("group {sequence} is at the wrong position"));
+        report.add_finding(file, *at, format!("journal group {sequence} is at the wrong position"));
     }
     let dropped = ring.groups.values().filter(|group| group.position >= position).count();
     let torn = ring.damaged.iter().any(|(file, at)| {
@@ -252,8 +260,8 @@ pub(super) fn chain<'a>(
     Chain { groups, lost }
 }
 
-/// Returns the ring file that contains `position`, inferred from nearby groups, or else the shard
-/// directory.
+/// Returns the journal file that contains `position`, inferred from nearby journal groups, or else
+/// the shard directory.
 fn ring_file_of(ring: &Ring, shard_dir: &Path, position: u64, superblock: &Superblock) -> PathBuf {
     let generation = |position: u64| position / superblock.ring_file_bytes;
     let same = |group: &&Group| generation(group.position) == generation(position);

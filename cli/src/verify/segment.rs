@@ -1,5 +1,5 @@
 //! Checks the checksum, offsets and leader epoch of every batch in a segment
-//! (`docs/internals/format.md` 5.1).
+//! (`docs/internals/format.md`, section 5.1).
 
 use std::path::{Path, PathBuf};
 
@@ -180,7 +180,7 @@ fn accept_compaction_leftovers(
     Ok(())
 }
 
-/// Parses a segment file stem into its base offset and generation.
+/// Parses a segment file stem into its base offset and compaction generation.
 fn parse_stem(stem: &str) -> Option<(i64, u32)> {
     let (base, generation) = match stem.split_once('.') {
         None => (stem, 0),
@@ -232,9 +232,9 @@ struct SegmentScan<'a> {
     bytes: SegmentBytes<'a>,
     /// The offset expected next.
     next: i64,
-    /// Whether the scan is in a range that should contain a batch but does not.
+    /// Whether the scan is in a byte range that should contain a batch but does not.
     in_hole: bool,
-    /// The largest epoch so far in the partition.
+    /// The largest leader epoch so far in the partition.
     epoch: &'a mut i32,
     batches: Vec<Batch>,
 }
@@ -341,7 +341,8 @@ impl SegmentScan<'_> {
         }
     }
 
-    /// Checks that padding is zero. Inside a hole any content is allowed.
+    /// Checks that padding is zero. Any content is allowed in a byte range whose batches are
+    /// missing.
     fn check_padding(
         &mut self,
         position: u64,
@@ -377,8 +378,8 @@ impl SegmentScan<'_> {
         })
     }
 
-    /// Reports offsets that no batch contains, unless they are quarantined or below the log start
-    /// offset.
+    /// Reports offsets that no batch contains, unless they are marked as lost or below the log
+    /// start offset.
     fn report_missing(&self, until: i64, position: u64, report: &mut Report) {
         let mut from = self.next;
         let mut known: Vec<(i64, i64)> = self.partition.quarantined.clone();

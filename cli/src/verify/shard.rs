@@ -1,4 +1,5 @@
-//! Checks one shard's journal (superblock, checkpoint and ring files) and derives its partitions.
+//! Checks one shard's journal (superblock, checkpoint and journal files) and derives its
+//! partitions.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,7 +9,7 @@ use super::replay::{Replica, replay};
 use super::tree::{ExpectedFiles, entries_of};
 use super::{Directory, Report, VerifyError, checkpoint, ring, superblock};
 
-/// How many older checkpoints a crash may leave behind.
+/// How many older checkpoints at most a crash may leave behind.
 const CHECKPOINTS_LEFT: u64 = 16;
 
 /// Reads a shard's journal and returns the state of its partitions after replay.
@@ -64,7 +65,7 @@ pub(super) fn read(
     Ok(replicas.by_log.into_values().collect())
 }
 
-/// Lists the slot numbers of the shard's ring files.
+/// Lists the slot numbers of the shard's journal files, which are named `ring-<slot>`.
 fn slots(
     directory: &Directory,
     dir: &Path,

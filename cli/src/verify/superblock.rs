@@ -1,4 +1,5 @@
-//! Checks the four copies of the superblock, where recovery starts (`docs/internals/format.md` 2).
+//! Checks the four copies of the superblock, where recovery starts (`docs/internals/format.md`,
+//! section 2).
 
 use std::path::Path;
 
@@ -24,9 +25,9 @@ pub(super) struct Superblock {
     pub(super) incarnation: u32,
     /// UUID of the data directory in which the journal was created.
     pub(super) directory: [u8; 16],
-    /// Number of ring files; 0 if not recorded.
+    /// Number of journal files; 0 if not recorded.
     pub(super) ring_files: u32,
-    /// If nonzero, a ring file that starts with zeros is damaged.
+    /// If nonzero, a journal file that starts with zeros is damaged.
     pub(super) ring_state: u32,
 }
 
@@ -66,10 +67,10 @@ pub(super) fn read(
     Ok(newest)
 }
 
-/// Parses and validates one copy.
+/// Parses and validates one copy of the superblock.
 pub(super) fn parse(block: &[u8], shard: u32) -> Result<Superblock, String> {
     if !block.starts_with(b"CORELOGS") {
-        return Err("this is not a superblock".to_owned());
+        return Err("the block is not a superblock".to_owned());
     }
     if u32_at(block, CRC_AT) != crc_without(block, CRC_AT) {
         return Err("the checksum does not match".to_owned());
@@ -78,7 +79,7 @@ pub(super) fn parse(block: &[u8], shard: u32) -> Result<Superblock, String> {
         return Err(format!("version {} is unknown", u32_at(block, 8)));
     }
     if u32_at(block, 40) != shard {
-        return Err(format!("it belongs to shard {}", u32_at(block, 40)));
+        return Err(format!("the superblock belongs to shard {}", u32_at(block, 40)));
     }
     let found = Superblock {
         uuid: block[16..32].try_into().expect("sixteen bytes"),
@@ -95,7 +96,7 @@ pub(super) fn parse(block: &[u8], shard: u32) -> Result<Superblock, String> {
         ring_state: u32_at(block, 120),
     };
     if !found.ring_file_bytes.is_power_of_two() || found.ring_file_bytes < RING_FILE_BYTES_MIN {
-        return Err(format!("invalid ring file size {}", found.ring_file_bytes));
+        return Err(format!("invalid journal file size {}", found.ring_file_bytes));
     }
     if !found.replay_position.is_multiple_of(BLOCK as u64) {
         return Err("the replay position is not block-aligned".to_owned());

@@ -197,7 +197,7 @@ fn missing_and_unknown_files_are_reported() {
             let notes = check(fixture.dir.path()).unwrap();
             assert!(found.iter().any(|it| it.message.contains("no batch")), "{found:?} {notes:?}");
             let matches =
-                |it: &Finding| it.message == "the ring file is missing" && it.file == file;
+                |it: &Finding| it.message == "the journal file is missing" && it.file == file;
             assert!(found.iter().any(matches), "{found:?}");
             continue;
         }

@@ -31,7 +31,7 @@ impl ExpectedFiles {
     }
 }
 
-/// Lists the names in a directory, sorted. Returns an empty list if it does not exist.
+/// Lists the names in a directory, sorted. Returns an empty list if the directory does not exist.
 pub(super) fn entries_of(directory: &Directory, path: &Path) -> Result<Vec<String>, VerifyError> {
     let unreadable = |error| directory.unreadable(path, error);
     let entries = match std::fs::read_dir(directory.root.join(path)) {

@@ -5,7 +5,7 @@ fn quorum_is_parsed_validated_and_sorted_by_id() {
     let quorum = Quorum::parse(" 3@c:3, 1@a.b:65535,2@[::1]:2 ,").unwrap();
     assert_eq!(quorum.to_string(), "1@a.b:65535,2@[::1]:2,3@c:3");
     let cases = [
-        ("", "it is empty"),
+        ("", "the list is empty"),
         ("a:1", "no coordinator ID"),
         ("0@a:1", "above 0"),
         ("x@a:1", "above 0"),

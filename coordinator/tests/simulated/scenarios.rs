@@ -258,7 +258,7 @@ fn single_node_quorum_with_data_loss_fails_to_start() {
         quorum.start(1);
         world.sleep(Duration::from_secs(1)).await;
         let why = quorum.ended(1).unwrap().unwrap_err();
-        assert!(why.contains("its ballot is missing") && why.contains("restore"), "{why}");
+        assert!(why.contains("the ballot file is missing") && why.contains("restore"), "{why}");
     });
 }
 

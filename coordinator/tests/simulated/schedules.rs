@@ -167,7 +167,7 @@ impl FaultInjector {
                 }
             }
             9 => {
-                self.mark("connections break", id);
+                self.mark("connections are reset", id);
                 let faults = LinkFaults { reset: 0.02, ..LinkFaults::default() };
                 self.quorum.sim.net().set_all(faults);
             }

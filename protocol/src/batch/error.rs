@@ -12,7 +12,7 @@ const LENGTH_MIN: i32 = (HEADER_BYTES - LENGTH_COVERS_FROM) as i32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BatchError {
     /// The input is shorter than a batch header.
-    #[error("{actual_bytes} bytes are fewer than a batch header")]
+    #[error("the batch has {actual_bytes} bytes, which is shorter than a batch header")]
     Short { actual_bytes: usize },
     /// The length field is too small for a header, or exceeds the available bytes.
     #[error(
@@ -118,25 +118,25 @@ pub enum RecordFault {
     #[error("a varint is malformed")]
     Varint,
     /// The record length is negative or below the minimum record size.
-    #[error("its length is invalid")]
+    #[error("the record length is invalid")]
     Length,
     /// The offset delta does not equal the record's index in the batch.
-    #[error("its offset delta is out of order")]
+    #[error("the record's offset delta is out of order")]
     OffsetDelta,
     /// The key extends past the end of the record.
-    #[error("its key is longer than the record")]
+    #[error("the key is longer than the record")]
     Key,
     /// The value extends past the end of the record.
-    #[error("its value is longer than the record")]
+    #[error("the value is longer than the record")]
     Value,
     /// The header count is negative or too large for the record.
-    #[error("its header count is invalid")]
+    #[error("the record's header count is invalid")]
     HeaderCount,
     /// A header has a null key or extends past the end of the record.
-    #[error("one of its headers is invalid")]
+    #[error("a record header is invalid")]
     Header,
     /// The record has unused bytes after its last field.
-    #[error("it is longer than its fields")]
+    #[error("the record is longer than its fields")]
     Leftover,
     /// Extra bytes follow the declared number of records.
     #[error("bytes follow the last record")]
@@ -145,7 +145,7 @@ pub enum RecordFault {
     #[error("Compacted topic cannot accept message without key.")]
     NoKey,
     /// The record section is compressed.
-    #[error("it is compressed")]
+    #[error("the records are compressed and must be decompressed first")]
     Compressed,
 }
 

@@ -140,7 +140,7 @@ impl Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum FrameError {
     /// The lengths in the prefix are inconsistent or exceed a limit.
-    #[error("a frame of {frame_bytes} bytes with a header of {header_bytes} is not possible")]
+    #[error("frame size {frame_bytes} and header size {header_bytes} are not a valid combination")]
     Size { frame_bytes: u32, header_bytes: u32 },
     /// The input length differs from the declared frame length.
     #[error("got {actual_bytes} bytes for a frame of {frame_bytes} bytes")]
@@ -149,13 +149,13 @@ pub enum FrameError {
     #[error("the frame's CRC-32C is {computed:#010x}, but its prefix declares {declared:#010x}")]
     Checksum { declared: u32, computed: u32 },
     /// An unknown flag is set.
-    #[error("flags {flags:#06x} are unknown")]
+    #[error("frame flags {flags:#06x} are unknown")]
     Flags { flags: u16 },
     /// The kind is not supported. The receiver sends an error response and continues.
-    #[error("kind {number} is unknown")]
+    #[error("frame kind {number} is unknown")]
     UnknownKind { number: u16, correlation: u64 },
     /// The frame's kind or direction is not the expected one.
-    #[error("a frame of kind {actual:?} where {expected:?} was expected")]
+    #[error("expected a frame of kind {expected:?}, but received {actual:?}")]
     WrongKind { expected: Kind, actual: Kind },
     /// The header is not a valid FlatBuffer of its kind.
     #[error("the header of a {kind:?} frame is malformed")]
@@ -164,7 +164,7 @@ pub enum FrameError {
     #[error("the header of a {kind:?} frame is invalid: {what}")]
     Field { kind: Kind, what: &'static str },
     /// The message is too large to encode in a frame.
-    #[error("{bytes} bytes are too many for a frame")]
+    #[error("{bytes} bytes exceed the maximum frame size")]
     TooLarge { bytes: usize },
 }
 

@@ -52,9 +52,11 @@ fn likely_cause(error: &io::Error, disabled: &str, status: &str) -> &'static str
         mode == Some("2")
     });
     match disabled.trim() {
-        "1" | "2" => "it is disabled by the sysctl kernel.io_uring_disabled; set that to 0",
+        "1" | "2" => {
+            "the interface is disabled by the sysctl kernel.io_uring_disabled; set that to 0"
+        }
         _ if is_filtered => {
-            "it is blocked by a seccomp profile (the default in Docker, containerd and Podman); \
+            "the system call is blocked by a seccomp profile (the default in Docker, containerd and Podman); \
              use deploy/seccomp/corelog.json"
         }
         _ if error.raw_os_error() == Some(libc::ENOSYS) => {

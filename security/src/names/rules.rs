@@ -65,7 +65,8 @@ impl MappingRules {
                 (Rule::Whole, rest)
             } else {
                 let rest = left.strip_prefix("RULE:");
-                let rest = rest.ok_or_else(|| invalid("it must start with RULE: or DEFAULT"))?;
+                let rest =
+                    rest.ok_or_else(|| invalid("a rule must start with RULE: or DEFAULT"))?;
                 let slash = || invalid("expected the form RULE:pattern/replacement/[LU]");
                 let (pattern, rest) = until_slash(rest).ok_or_else(slash)?;
                 let (replacement, rest) = until_slash(rest).ok_or_else(slash)?;

@@ -67,7 +67,7 @@ impl FromStr for CipherSuite {
         let known = &provider().cipher_suites;
         known.iter().find(|suite| name(suite) == text).copied().map(Self).ok_or_else(|| {
             let names: Vec<String> = known.iter().map(name).collect();
-            format!("there is no cipher suite {text:?}; there are {}", names.join(", "))
+            format!("unknown cipher suite {text:?}; the supported suites are {}", names.join(", "))
         })
     }
 }
@@ -242,7 +242,10 @@ impl TlsFiles {
             _ => return Err(invalid_file(certificate, "client authentication requires client-ca")),
         };
         let mut config = builder.with_single_cert(chain, key).map_err(|error| {
-            invalid_file(key_file, format!("it does not fit the certificate: {error}"))
+            invalid_file(
+                key_file,
+                format!("the private key does not match the certificate: {error}"),
+            )
         })?;
         config.ignore_client_order = !self.cipher_suites.is_empty();
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -353,7 +356,7 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err("there is no certificate in PEM in it".to_owned()),
+        Ok(_) => Err("the file contains no PEM certificate".to_owned()),
         Err(error) => Err(error.to_string()),
     }
 }
@@ -363,7 +366,7 @@ fn revocation_lists(pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'stat
     let found = found.map_err(|error| error.to_string())?;
     if found.is_empty() {
         // Reject an empty file, so that a partially written one does not disable revocation.
-        return Err("there is no certificate revocation list in PEM in it".to_owned());
+        return Err("the file contains no PEM certificate revocation list".to_owned());
     }
     let mut scopes = BTreeSet::new();
     for list in &found {
@@ -371,7 +374,10 @@ fn revocation_lists(pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'stat
         let list = CertRevocationList::from(list);
         let point = list.issuing_distribution_point().map(<[u8]>::to_vec);
         if !scopes.insert((list.issuer().to_vec(), point)) {
-            return Err("it has two lists of one authority: keep the newer one".to_owned());
+            return Err(
+                "the file contains two revocation lists from the same CA; keep only the newer list"
+                    .to_owned(),
+            );
         }
     }
     Ok(found)
@@ -379,7 +385,7 @@ fn revocation_lists(pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'stat
 
 fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     let key = PrivateKeyDer::from_pem_slice(pem);
-    key.map_err(|_other| "there is no private key in PEM in it".to_owned())
+    key.map_err(|_other| "the file contains no PEM private key".to_owned())
 }
 
 fn roots(pem: &[u8]) -> Result<RootCertStore, String> {

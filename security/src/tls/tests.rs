@@ -258,9 +258,9 @@ fn load_errors_name_the_invalid_file() {
         let missing = with("/tls/server.pem", "/nowhere");
         assert!(load_error(&missing).await.starts_with("/nowhere: "));
         let swapped = with("/tls/server.pem", "/tls/alice.key");
-        assert!(load_error(&swapped).await.contains("does not fit the certificate"));
+        assert!(load_error(&swapped).await.contains("does not match the certificate"));
         let empty = with("/tls/server.key", "/tls/server.key");
-        assert!(load_error(&empty).await.contains("no certificate"));
+        assert!(load_error(&empty).await.contains("no PEM certificate"));
         let version = files.read(&disk).await.unwrap().digest();
         assert!(files.read(&disk).await.unwrap().digest() == version, "nothing has changed");
         assert!(swapped.read(&disk).await.unwrap().digest() != version);

@@ -58,8 +58,8 @@ impl KeyMap {
         slot[2].checked_sub(1).map(u64::cast_signed)
     }
 
-    /// The slot that holds `hash`, or the empty slot where it would be inserted. At least one slot
-    /// is always empty.
+    /// The hash table slot that holds `hash`, or the empty slot where it would be inserted. At
+    /// least one slot is always empty.
     fn find(&self, hash: [u64; 2]) -> usize {
         let mask = self.slots.len() - 1;
         let mut at = hash[0] as usize & mask;
@@ -126,7 +126,7 @@ mod tests {
     fn map_is_sized_for_the_requested_keys() {
         assert_eq!(KeyMap::new(10, 1 << 30, [0; 2]).slots.len(), 16);
         assert_eq!(KeyMap::new(0, 1 << 30, [0; 2]).slots.len(), 2);
-        // A million keys in 50 MB.
+        // A key map of 50 MB must hold a million keys.
         let large = KeyMap::new(1_000_000, 1 << 30, [0; 2]);
         assert_eq!(large.slots.len(), 1 << 21);
         assert!(large.len_max > 1_000_000);

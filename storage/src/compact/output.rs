@@ -44,7 +44,7 @@ impl SegmentWriter {
         created_ms: i64,
     ) -> io::Result<Self> {
         let path = store.paths.log_of(log.partition(), name);
-        // Remove leftovers of an aborted pass.
+        // Remove leftovers of an aborted compaction pass.
         store.remove_file(&path).await;
         store.remove_file(&store.paths.index_of(log.partition(), name)).await;
         let options = OpenOptions { create: true, write: true, synchronous: false };

@@ -41,7 +41,7 @@ impl CompactionBacklog {
 }
 
 /// Computes a log's backlog. Returns `None` if there is nothing to compact, or if the range has
-/// quarantined offsets, which must not be rewritten.
+/// offsets that are marked as lost, which must not be rewritten.
 ///
 /// A sealed segment can be compacted once all its records are below `settled` (durable and on all
 /// in-sync replicas) and, if it is dirty, older than `min.compaction.lag.ms`.
@@ -79,8 +79,8 @@ pub(crate) fn assess(
     (backlog.until > from && !damaged).then_some(backlog)
 }
 
-/// Splits segments into groups that are each rewritten as one segment. A group takes as many
-/// adjacent segments as fit in `segment_bytes`.
+/// Splits segments into sets that are each rewritten as one segment. A set has as many adjacent
+/// segments as fit in `segment_bytes`.
 pub(crate) fn groups(segments: Vec<SegmentState>, segment_bytes: u32) -> Vec<Vec<SegmentState>> {
     let bytes_max = u64::from(segment_bytes.min(SEGMENT_BYTES_MAX));
     let mut groups: Vec<Vec<SegmentState>> = Vec::new();

@@ -22,13 +22,13 @@ const READ_BYTES: usize = 256 << 10;
 /// Batches of at least this size are decompressed and compressed on the blocking pool.
 const THREAD_FROM_BYTES: usize = 32 << 10;
 /// While clients are appending, compaction pauses this many times as long as it worked. The 5 %
-/// duty cycle keeps it out of the p99 latency.
+/// duty cycle keeps compaction out of the p99 latency.
 const PAUSE_FACTOR: u32 = 19;
 /// The pause factor once compaction has been behind for `BEHIND_AFTER`, so that the disk does not
 /// fill up.
 const PAUSE_FACTOR_BEHIND: u32 = 4;
 const BEHIND_AFTER: Duration = Duration::from_secs(300);
-/// Upper bound for one pause.
+/// Upper bound for one compaction pause.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// Bounds for one rate-limiting sleep. A changed limit takes effect after at most the upper bound.
 const THROTTLE_SLEEP_MIN: Duration = Duration::from_millis(10);
@@ -48,7 +48,7 @@ pub(crate) async fn read(
 
 /// Iterates over the batches in `regions`.
 pub(crate) fn batches(regions: &Regions) -> BatchIter<'_> {
-    // A region starts with a batch, so accept any offset for the first one.
+    // An index region starts with a batch, so accept any offset for the first batch.
     BatchIter::new(&regions.block, regions.start, 0)
 }
 

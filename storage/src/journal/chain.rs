@@ -1,6 +1,6 @@
-//! Finds the end of the journal, and distinguishes a torn tail from corruption. All acknowledged
-//! data depends on this decision. It is a pure function of the ring scan
-//! (`docs/internals/format.md` 3.5).
+//! Finds the end of the journal, and distinguishes an incomplete last write (torn tail) from
+//! corruption. All acknowledged data depends on this decision. The decision is a pure function of
+//! the scan of the journal files (`docs/internals/format.md`, section 3.5).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,50 +9,54 @@ use protocol::mutation::{self, Bug};
 use crate::journal::scan::{RingScan, ScannedGroup};
 use crate::journal::superblock::ChainLink;
 
-/// The inputs from the superblock, which are available before the ring is scanned.
+/// The inputs from the superblock, which are available before the journal files are scanned.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ChainStart {
     pub(crate) anchor: ChainLink,
-    /// All positions below this were synced when the superblock was written.
+    /// All journal positions below this were synced when the superblock was written.
     pub(crate) durable: u64,
-    /// Size of a ring file in bytes.
+    /// Size of a journal file in bytes.
     pub(crate) file_bytes: u64,
-    /// The newest incarnation recorded in the superblock.
+    /// The newest incarnation (number of the broker start) recorded in the superblock.
     pub(crate) incarnation: u32,
 }
 
 /// A range of journal groups that were durable but are missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Gap {
-    /// Number of groups in the chain before the gap.
+    /// Number of journal groups in the replay chain before the missing groups.
     pub(crate) after: usize,
     pub(crate) from: u64,
-    /// The position where the chain resumes, or the durable position if it does not.
+    /// The journal position where replay resumes after the missing journal groups, or the durable
+    /// position if no valid group follows.
     pub(crate) to: u64,
-    /// How many groups are missing, if that is known.
+    /// How many journal groups are missing, if that is known.
     pub(crate) groups: Option<u64>,
     pub(crate) cause: GapCause,
 }
 
-/// Why groups are missing.
+/// Why journal groups are missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GapCause {
-    /// Their blocks fail validation (R4).
+    /// The blocks of the journal groups fail validation (recovery rule R4 in
+    /// `docs/internals/format.md`).
     Damaged,
-    /// A valid group is at the wrong position, or a hash link does not match (R5).
+    /// A valid journal group is at the wrong position, or its `prev_hash` does not match the
+    /// previous group (recovery rule R5 in `docs/internals/format.md`).
     Discontinuous,
-    /// The device returned a read error (R6).
+    /// The device returned a read error (recovery rule R6 in `docs/internals/format.md`).
     Unreadable,
 }
 
 /// How the journal ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ChainEnding {
-    /// Nothing follows the last group.
+    /// Nothing follows the last journal group.
     Clean,
-    /// Writes that were never durable follow the last group and are discarded (R3).
+    /// Writes that were never durable follow the last journal group and are discarded (recovery
+    /// rule R3 in `docs/internals/format.md`).
     Torn,
-    /// Durable groups at the end are lost.
+    /// Durable journal groups at the end are lost.
     Lost,
 }
 
@@ -62,20 +66,23 @@ pub(crate) struct Chain {
     pub(crate) groups: Vec<ScannedGroup>,
     pub(crate) gaps: Vec<Gap>,
     pub(crate) ending: ChainEnding,
-    /// Position, sequence and previous hash for the next group.
+    /// Position, sequence and previous hash for the next journal group.
     pub(crate) end: ChainLink,
-    /// All positions below this were synced (*D* in `docs/internals/format.md` 3.5).
+    /// All journal positions below this were synced (*D* in `docs/internals/format.md`, section
+    /// 3.5).
     pub(crate) durable: u64,
-    /// The newest incarnation in any group or in the superblock.
+    /// The newest incarnation (number of the broker start) in any journal group or in the
+    /// superblock.
     pub(crate) incarnation: u32,
-    /// Number of valid groups beyond the end of the chain, which are discarded.
+    /// Number of valid journal groups beyond the end of the chain, which are discarded.
     pub(crate) discarded: u32,
-    /// The end of the highest valid group. A damaged journal resumes writing beyond it.
+    /// The end of the highest valid journal group. In a damaged journal, writing resumes beyond
+    /// this position.
     pub(crate) highest: u64,
 }
 
-/// Builds the chain from a ring scan. `bad` holds the sequence numbers of groups whose extents
-/// failed their checksum.
+/// Builds the chain of journal groups to replay from a scan of the journal files. `bad` holds the
+/// sequence numbers of groups whose extents (direct segment writes) failed their checksum.
 pub(crate) fn build_chain(start: &ChainStart, scan: &RingScan, bad: &BTreeSet<u64>) -> Chain {
     let file_bytes = start.file_bytes;
     let mut by_sequence: BTreeMap<u64, Vec<ScannedGroup>> = BTreeMap::new();
@@ -121,7 +128,8 @@ pub(crate) fn build_chain(start: &ChainStart, scan: &RingScan, bad: &BTreeSet<u6
             chain.ending = ChainEnding::Lost;
             break;
         };
-        // Resume at the first group after the gap, and accept its `prev_hash` as is.
+        // Resume at the first journal group after the missing groups, and accept its `prev_hash` as
+        // is.
         chain.end = ChainLink {
             position: next.header.position,
             sequence: next.header.sequence,
@@ -138,8 +146,9 @@ pub(crate) fn build_chain(start: &ChainStart, scan: &RingScan, bad: &BTreeSet<u6
     chain
 }
 
-/// The group that continues the chain at `end`. If there are two, the newer incarnation wins: it
-/// discarded the older group during recovery and continued in the next ring file.
+/// The journal group that continues the chain at `end`. If there are two, the group of the newer
+/// incarnation (broker start) wins: that incarnation discarded the older group during recovery and
+/// continued in the next journal file.
 fn find_successor(
     by_sequence: &BTreeMap<u64, Vec<ScannedGroup>>,
     end: &ChainLink,
@@ -151,7 +160,7 @@ fn find_successor(
         let header = &group.header;
         if mutation::on(Bug::RecycledGroupsAccepted) {
             // Seeded bug: compare one byte of the hash and ignore incarnations, which accepts stale
-            // groups of a reused ring.
+            // journal groups in a reused journal file.
             return header.prev_hash as u8 == end.prev_hash as u8 || header.position < end.position;
         }
         header.prev_hash == end.prev_hash
@@ -166,10 +175,11 @@ fn find_successor(
         .copied()
 }
 
-/// The group at which the chain resumes after a gap.
+/// The journal group at which replay resumes after missing groups.
 ///
-/// An abandoned tail may also lie beyond the gap. An incarnation's groups are therefore accepted
-/// only if that incarnation recorded a durable position past the start of the gap.
+/// Groups that an earlier recovery discarded may also lie beyond the missing groups. The groups of
+/// an incarnation (broker start) are therefore accepted only if that incarnation recorded a durable
+/// position past the start of the missing range.
 fn find_group_after_gap(
     by_sequence: &BTreeMap<u64, Vec<ScannedGroup>>,
     end: &ChainLink,
@@ -209,7 +219,7 @@ fn find_group_after_gap(
 fn gap(scan: &RingScan, chain: &Chain, next: Option<&ScannedGroup>, file_bytes: u64) -> Gap {
     let from = chain.end.position;
     let misplaced = scan.misplaced.iter().any(|group| group.header.sequence == chain.end.sequence);
-    // A group with the expected sequence exists, but does not link to this chain.
+    // A journal group with the expected sequence exists, but does not link to this chain.
     let broken = next.is_some_and(|next| next.header.sequence == chain.end.sequence);
     let cause = if misplaced || broken {
         GapCause::Discontinuous
@@ -227,14 +237,14 @@ fn gap(scan: &RingScan, chain: &Chain, next: Option<&ScannedGroup>, file_bytes: 
     }
 }
 
-/// Whether a block where the next group could start has a group header of this journal but is
-/// damaged.
+/// Whether a block where the next journal group could start has a group header of this journal but
+/// is damaged.
 fn damaged_at_end(scan: &RingScan, chain: &Chain, file_bytes: u64) -> bool {
     let at_end = (chain.end.position % file_bytes) as u32;
     let slot = chain.groups.last().map(|group| group.slot);
     scan.damaged.iter().any(|&(found_slot, at)| {
         let here = at == at_end && slot.is_none_or(|slot| slot == found_slot);
-        // The first group of the next generation may lie in any file.
+        // The first journal group of the next journal file generation may be in any journal file.
         here || at == 0 && slot.is_some_and(|slot| slot != found_slot) && at_end != 0
     })
 }

@@ -1,23 +1,23 @@
 //! Encoding and decoding of journal entries, which carry batch data and all other changes to a log
-//! (`docs/internals/format.md` 3.3).
+//! (`docs/internals/format.md`, section 3.3).
 
 use protocol::batch::HEADER_BYTES;
 
 use crate::bytes::{DecodeError, Decoder, Encode};
 use crate::limits::ENTRY_HEADER_BYTES;
 
-/// `Bytes` flag: the data continues an extent of the same group and may start in the middle of a
-/// batch.
+/// `Bytes` flag: the data continues an extent (direct segment write) of the same journal group and
+/// may start in the middle of a batch.
 pub(crate) const FLAG_CONTINUES: u8 = 1;
-/// `Bytes` flag: the data repeats bytes of older groups that are about to be released, and may
-/// start in the middle of a batch.
+/// `Bytes` flag: the data repeats bytes of older journal groups whose journal file is about to be
+/// reused, and may start in the middle of a batch.
 pub(crate) const FLAG_REPEATED: u8 = 2;
 /// `Truncate` flag: the log is empty and starts at the truncation offset.
 pub(crate) const FLAG_EMPTIED: u8 = 1;
 /// `Delete` flag: the log's directory is moved to `.stray` instead of being removed.
 pub(crate) const FLAG_STRAY: u8 = 1;
 
-/// A journal entry, borrowed from its group's payload.
+/// A journal entry, borrowed from its journal group's payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Entry<'a> {
     /// Batch data, and its position in a segment.
@@ -58,8 +58,8 @@ pub(crate) enum Entry<'a> {
         to: i64,
         /// The offsets below are discarded too, and the log starts at `to`.
         emptied: bool,
-        /// The shortened segment, encoded as in a checkpoint record. Empty if no segment was
-        /// shortened.
+        /// The shortened segment, encoded as in a checkpoint record. The slice is empty if no
+        /// segment was shortened.
         kept: &'a [u8],
     },
     LogStart {
@@ -115,12 +115,13 @@ pub(crate) enum Entry<'a> {
 /// The kind of data in a `Bytes` entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BytesKind {
-    /// Whole batches that are journaled for the first time.
+    /// Whole batches that are written to the journal for the first time.
     Whole,
-    /// The remainder of an extent of the same group. May start in the middle of a batch.
+    /// The remainder of an extent (direct segment write) of the same journal group. May start in
+    /// the middle of a batch.
     Continues,
-    /// Data that is journaled again because its original groups are about to be released. May start
-    /// in the middle of a batch.
+    /// A second copy of unflushed data, written because the journal file with the first copy is
+    /// about to be reused. The data may start in the middle of a batch.
     Repeated,
 }
 
@@ -284,7 +285,7 @@ fn put_offset(out: &mut impl Encode, kind: u8, log: u32, to: i64) {
     out.put_i64(to);
 }
 
-/// Why the entries of a group with valid checksums cannot be decoded.
+/// Why the entries of a journal group with valid checksums cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EntryError {
     Truncated,
@@ -297,12 +298,13 @@ impl From<DecodeError> for EntryError {
     }
 }
 
-/// An iterator over the entries of a group.
+/// An iterator over the entries of a journal group.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Entries<'a>(Decoder<'a>);
 
 impl<'a> Entries<'a> {
-    /// `payload` must start after the table of the previous group.
+    /// Creates an iterator over `payload`, which must start at the first entry, after the table of
+    /// the previous journal group's offset ranges.
     pub(crate) const fn new(payload: &'a [u8]) -> Self {
         Self(Decoder(payload))
     }

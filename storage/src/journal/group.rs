@@ -1,4 +1,5 @@
-//! A journal group's header and its table of the previous group (`docs/internals/format.md` 3.2).
+//! The header of a journal group (the entries of one journal write), and its table of the previous
+//! group's offset ranges (`docs/internals/format.md`, section 3.2).
 
 use crate::bytes::{DecodeError, Decoder, Encode};
 use crate::checksum::seed;
@@ -25,16 +26,18 @@ pub(crate) struct GroupHeader {
     pub(crate) previous_count: u32,
     pub(crate) entry_count: u32,
     pub(crate) wall_ms: i64,
-    /// `header crc << 32 | payload crc`. The next group's `prev_hash` must equal it.
+    /// `header crc << 32 | payload crc`. The next journal group's `prev_hash` must equal this
+    /// value.
     pub(crate) hash: u64,
 }
 
-/// Why a block does not start a group.
+/// Why a block does not start a journal group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GroupParseError {
     /// The header bytes are all zero.
     Zero,
-    /// The block holds other data, such as batch bytes or an abandoned payload.
+    /// The block holds other data, such as batch bytes or the payload of an overwritten journal
+    /// group.
     Other,
     /// The block has this journal's magic and id, but a checksum does not match.
     Damaged,
@@ -43,7 +46,8 @@ pub(crate) enum GroupParseError {
 }
 
 impl GroupHeader {
-    /// Where the next group starts unless it moves to the next generation.
+    /// The journal position at which the next journal group starts, unless that group starts in the
+    /// next journal file.
     pub(crate) fn end(&self) -> u64 {
         self.position + u64::from(self.blocks()) * u64::from(BLOCK_BYTES)
     }
@@ -53,7 +57,7 @@ impl GroupHeader {
     }
 
     /// Computes the checksums and writes the header into the first 128 bytes of `group`, which must
-    /// already contain the padded payload. Returns the group's hash.
+    /// already contain the padded payload. Returns the journal group's hash.
     pub(crate) fn seal(&mut self, journal: &JournalId, group: &mut [u8]) -> u64 {
         let payload_end = GROUP_HEADER_BYTES + self.payload_bytes as usize;
         let seeded = seed(journal, self.position);
@@ -84,8 +88,8 @@ impl GroupHeader {
         self.hash
     }
 
-    /// Parses and verifies the group at the start of `bytes`, which must extend to the end of the
-    /// ring file.
+    /// Parses and verifies the journal group at the start of `bytes`, which must extend to the end
+    /// of the journal file.
     pub(crate) fn parse(journal: &JournalId, bytes: &[u8]) -> Result<Self, GroupParseError> {
         let Some(header) = bytes.get(..GROUP_HEADER_BYTES) else {
             return Err(GroupParseError::Other);
@@ -154,17 +158,17 @@ impl GroupHeader {
     }
 }
 
-/// Size in blocks of a group with `payload_bytes` of payload.
+/// Size in blocks of a journal group with `payload_bytes` of payload.
 pub(crate) fn group_blocks(payload_bytes: usize) -> u32 {
     let blocks = (GROUP_HEADER_BYTES + payload_bytes).div_ceil(BLOCK_BYTES as usize);
-    u32::try_from(blocks).expect("a group is far smaller than its ring file")
+    u32::try_from(blocks).expect("a group is far smaller than its journal file")
 }
 
 const fn hash_of(header_crc: u32, payload_crc: u32) -> u64 {
     (header_crc as u64) << 32 | payload_crc as u64
 }
 
-/// An offset range of one log that a group contained.
+/// An offset range of one log that a journal group contained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TableRow {
     pub(crate) log: u32,

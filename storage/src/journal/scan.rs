@@ -1,40 +1,43 @@
-//! Scans ring files for journal groups. Every block is checked; no group is trusted because of its
-//! position alone.
+//! Scans journal files for journal groups. Every block is checked; no group is trusted because of
+//! its position alone.
 
 use crate::journal::group::{GroupHeader, GroupParseError, JournalId};
 use crate::limits::BLOCK_BYTES;
 
-/// A group with valid checksums, and its location in the ring.
+/// A journal group with valid checksums, and its location in the journal files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ScannedGroup {
     pub(crate) header: GroupHeader,
-    /// The ring file it was found in.
+    /// The slot number of the journal file in which the journal group was found.
     pub(crate) slot: u32,
-    /// Byte offset in that file.
+    /// Byte offset of the journal group in its journal file.
     pub(crate) at: u32,
 }
 
-/// The result of scanning all ring files.
+/// The result of scanning all journal files.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RingScan {
-    /// Valid groups at their correct position.
+    /// Valid journal groups at their correct position.
     pub(crate) groups: Vec<ScannedGroup>,
-    /// Groups with valid checksums at the wrong position or in the wrong file (R5).
+    /// Journal groups with valid checksums at the wrong position or in the wrong file (recovery
+    /// rule R5 in `docs/internals/format.md`).
     pub(crate) misplaced: Vec<ScannedGroup>,
-    /// Blocks with a group header of this journal that fails validation, as (slot, byte offset).
+    /// Blocks with a journal group header of this journal that fails validation, as (journal file
+    /// slot, byte offset).
     pub(crate) damaged: Vec<(u32, u32)>,
-    /// Number of read errors (R6). Unreadable blocks count as damaged.
+    /// Number of read errors (recovery rule R6 in `docs/internals/format.md`). Unreadable blocks
+    /// count as damaged.
     pub(crate) unreadable: u32,
-    /// The unreadable blocks, as (slot, byte offset).
+    /// The unreadable blocks, as (journal file slot, byte offset).
     pub(crate) unreadable_blocks: Vec<(u32, u32)>,
-    /// Ring files that begin with a block of zeros.
+    /// Journal files that begin with a block of zeros.
     pub(crate) blank: Vec<u32>,
-    /// Whether a group with a newer format version was found.
+    /// Whether a journal group with a newer format version was found.
     pub(crate) newer: bool,
 }
 
 impl RingScan {
-    /// Scans one ring file. Unreadable blocks must be filled with zeros.
+    /// Scans one journal file. Unreadable blocks must be filled with zeros.
     pub(crate) fn add(&mut self, journal: &JournalId, slot: u32, file: &[u8]) {
         let file_bytes = file.len() as u64;
         let front = file.get(..BLOCK_BYTES as usize).unwrap_or(file);

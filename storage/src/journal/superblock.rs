@@ -1,5 +1,5 @@
 //! The superblock, which is stored in four copies and records where recovery starts
-//! (`docs/internals/format.md` 2).
+//! (`docs/internals/format.md`, section 2).
 
 use protocol::crc::crc32c;
 
@@ -20,7 +20,7 @@ pub(crate) struct Superblock {
     pub(crate) shard: u32,
     /// The checksum of the previous superblock.
     pub(crate) parent_crc: u32,
-    /// Size of each ring file in bytes.
+    /// Size of each journal file in bytes.
     pub(crate) file_bytes: u64,
     /// The checkpoint number, or 0 if there is none yet.
     pub(crate) checkpoint: u64,
@@ -29,22 +29,24 @@ pub(crate) struct Superblock {
     pub(crate) incarnation: u32,
     /// The UUID of the log directory, as in the manifest.
     pub(crate) directory: [u8; 16],
-    /// Number of ring files, in slots from 0 up. 0 if they were not counted.
+    /// Number of journal files, whose slot numbers start at 0. The value 0 means that the number
+    /// was not recorded.
     pub(crate) ring_files: u32,
     pub(crate) ring_state: RingState,
     /// This superblock's checksum, as read or last written.
     pub(crate) crc: u32,
 }
 
-/// Whether a ring file that starts with a block of zeros indicates data loss
-/// (`docs/internals/format.md` 3.1).
+/// Whether a journal file that starts with a block of zeros indicates data loss
+/// (`docs/internals/format.md`, section 3.1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RingState {
-    /// An older release created the ring files, so they may start with zeros.
+    /// An older release created the journal files, so they may start with zeros.
     Unknown,
-    /// Every counted file starts with a group or a marker, never with zeros.
+    /// Every journal file that the superblock counts starts with a journal group or the unused-file
+    /// marker, never with zeros.
     Marked,
-    /// Like `Marked`, but a zeroed file was found and the recovery that found it has not finished.
+    /// Like `Marked`, but recovery found a zeroed journal file and has not finished.
     Wiped,
 }
 
@@ -66,14 +68,16 @@ impl RingState {
     }
 }
 
-/// A point in the group chain: the expected position, sequence and previous hash of the next group.
+/// A point in the journal group chain: the expected position, sequence and previous hash of the
+/// next group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ChainLink {
-    /// Where the next group starts, unless it moves to the next generation.
+    /// The journal position at which the next journal group starts, unless that group starts in the
+    /// next journal file.
     pub(crate) position: u64,
-    /// The next group's sequence number.
+    /// The next journal group's sequence number.
     pub(crate) sequence: u64,
-    /// The hash of the preceding group.
+    /// The hash of the preceding journal group.
     pub(crate) prev_hash: u64,
 }
 
@@ -111,7 +115,7 @@ impl Superblock {
         page
     }
 
-    /// Reads one copy.
+    /// Decodes one copy of the superblock.
     pub(crate) fn decode(page: &[u8]) -> Result<Self, PageError> {
         let crc = verify(page, MAGIC, VERSION)?;
         Self::fields(&page[16..], crc).map_err(|_short| PageError::Damaged).and_then(|it| {

@@ -25,7 +25,8 @@ use crate::store::flush::EVICT_TRIES;
 use crate::store::gather::PendingRun;
 use crate::store::{StoreInner, Ticket, count};
 
-/// Value of `open_run` that makes the next append start a new run.
+/// Value of `open_run` that makes the next append start a new run of batches in the pending journal
+/// group.
 const NO_RUN: (u64, usize) = (0, 0);
 
 /// The source of an appended batch, like Kafka's `AppendOrigin`.
@@ -67,7 +68,7 @@ pub struct AppendInfo {
     /// Whether the batch is a duplicate. If so, the offsets and time are those of the original
     /// append.
     pub duplicate: bool,
-    /// The batch is durable once this ticket is.
+    /// The batch is durable once the journal group with this ticket is durable.
     pub ticket: Ticket,
 }
 
@@ -83,7 +84,8 @@ impl StampedHeader {
 }
 
 impl Log {
-    /// Appends a batch. Its order is fixed when this returns, and it is durable once its ticket is.
+    /// Appends a batch. Its order is fixed when this returns, and it is durable once its journal
+    /// ticket is.
     ///
     /// # Errors
     /// Fails if the batch violates producer sequencing or a topic limit, or if the log cannot
@@ -135,11 +137,12 @@ impl Log {
         let zero_copy = memory
             .and_then(|it| ZeroCopyBlocks::of(it, batch, store.config.tuning.zero_copy_min_bytes));
         let (segment, from, to) = self.put(&store, batch, &stamped, &context, zero_copy);
-        // A marker gets its own run, because the journal may store only the batch headers of a
-        // large run.
+        // A transaction marker gets its own journal entry, because for a large run of batches the
+        // journal may store only the batch headers.
         let is_marker = batch.is_control();
         let mut open_run = if is_marker { NO_RUN } else { self.0.open_run.get() };
-        // Start the run at the log end, so that recovery does not treat skipped offsets as lost.
+        // Start the journal entry's offset range at the log end offset, so that recovery does not
+        // treat skipped offsets as lost.
         let run = Run { log: self.0.id, segment, first: end, next };
         let pending = PendingRun { log: self.clone(), run, from, to };
         let group_bytes = store.config.tuning.group_bytes;
@@ -288,8 +291,8 @@ impl Log {
             }
         };
         if roll {
-            // The new segment starts at the log end, unless the gap would overflow a relative
-            // offset.
+            // The new segment starts at the log end, unless the offset gap would overflow a
+            // relative offset.
             let end = self.0.state.borrow().end;
             let start = if base - end > i64::from(i32::MAX) { base } else { end };
             self.roll(store, start, now_ms);
@@ -331,8 +334,9 @@ impl Log {
         store.queue_entry(self, &Entry::Roll { log: self.0.id, sealed_base, sealed_bytes, base });
     }
 
-    /// Adds the batch to the active segment's tail, without copying `zero_copy`, and updates the
-    /// log state. Returns the segment's base offset and the batch's start and end positions.
+    /// Adds the batch to the active segment's in-memory write state (`SegmentTail`), without
+    /// copying `zero_copy`, and updates the log state. Returns the segment's base offset and the
+    /// batch's start and end positions.
     fn put(
         &self,
         store: &StoreInner,
@@ -387,7 +391,8 @@ impl Log {
         (segment, from, from + bytes)
     }
 
-    /// Copies a batch (header and records) to the end of the tail. Returns its start position.
+    /// Copies a batch (header and records) to the end of the segment's in-memory data. Returns the
+    /// batch's start position.
     fn put_copied(&self, store: &StoreInner, tail: &mut SegmentTail, batch: [&[u8]; 2]) -> u32 {
         let (base, from) = (tail.base, tail.append_at);
         let bytes = (batch[0].len() + batch[1].len()) as u32;
@@ -433,8 +438,8 @@ impl Log {
         from
     }
 
-    /// The size of the next chunk. It doubles with the log's traffic, and is smaller when many logs
-    /// are dirty.
+    /// The size of the next memory chunk. The size doubles with the log's traffic, and is smaller
+    /// when many logs have unflushed data.
     fn next_chunk_bytes(&self, store: &StoreInner, batch_bytes: u32) -> usize {
         let busy = store.memory.dirty.borrow().len().max(1) as u64;
         let share = (store.config.unflushed_bytes / 2 / busy) as usize;
@@ -499,8 +504,8 @@ impl ZeroCopyBlocks {
     }
 }
 
-/// The size of a dedicated chunk for a batch that is written directly to its segment. `None` if the
-/// batch would fill too little of it, or the log may not use chunks that large.
+/// The size of a dedicated memory chunk for a batch that is written directly to its segment. `None`
+/// if the batch would fill too little of the chunk, or the log may not use chunks that large.
 fn own_chunk_bytes(store: &StoreInner, batch_bytes: u32, chunk_bytes_max: usize) -> Option<usize> {
     let bytes = batch_bytes as usize;
     let own = bytes.next_power_of_two().min(store.config.tuning.chunk_bytes);

@@ -23,10 +23,11 @@ use crate::segment::index::{IndexEntry, IndexPage, IndexPageError, SegmentIdenti
 use crate::store::files::FileKey;
 use crate::store::{RecoveryRule, StoreInner, count};
 
-/// Maximum read-ahead in bytes, unless a single region is larger.
+/// Maximum read-ahead in bytes, unless a single index region is larger.
 const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 
-/// A run of index entries, from an index page or from the pending entries, and where it ends.
+/// Consecutive index entries, from an index page or not yet written to one, and where their last
+/// region ends.
 struct IndexSlice {
     entries: Vec<IndexEntry>,
     end_position: u32,
@@ -118,8 +119,8 @@ impl Log {
         });
     }
 
-    /// Returns about `bytes_wanted` of regions, at least one, starting with the one that contains
-    /// `from`. Uses the cache if possible. `None` if the segment changed in the meantime.
+    /// Returns about `bytes_wanted` of index regions, at least one, starting with the one that
+    /// contains `from`. Uses the cache if possible. `None` if the segment changed in the meantime.
     async fn regions(
         &self,
         base: i64,
@@ -129,7 +130,7 @@ impl Log {
         let store = self.0.store.upgrade().ok_or(ReadError::Deleted)?;
         let cached = store.memory.reads.regions(self.0.id, base, from);
         if let Some(regions) = &cached {
-            // The segment may have grown since its last regions were cached.
+            // The segment may have grown since its last index regions were cached.
             let whole = self.with_state(|state| {
                 state.segment(base).is_some_and(|it| it.end == regions.end_offset)
             });
@@ -157,7 +158,7 @@ impl Log {
         Ok(found)
     }
 
-    /// Reads and verifies regions from disk without caching them. `None` if the segment was
+    /// Reads and verifies index regions from disk without caching them. `None` if the segment was
     /// replaced or truncated.
     pub(crate) async fn verified_regions(
         &self,
@@ -200,13 +201,13 @@ impl Log {
             block,
         };
         if let Some(damaged) = first_damaged(&regions, &index_slice, first) {
-            // A concurrent read has already quarantined this range.
+            // A concurrent read has already marked this range as lost.
             if let Some(lost) = self.with_state(|state| state.quarantined_at(from)) {
                 return Err(ReadError::Lost(from..lost.end));
             }
             let entry = index_slice.entries[damaged];
-            // If part of this region is already quarantined, the data before that part may still be
-            // in memory.
+            // If part of this index region is already marked as lost, the data before that part may
+            // still be in memory.
             let known = self.with_state(|state| state.lost_before(from)).unwrap_or(base);
             let lost = (base + i64::from(entry.relative)).max(known)
                 ..index_slice.region_end_offset(damaged, base);
@@ -219,7 +220,7 @@ impl Log {
             if damaged == first {
                 return Err(ReadError::Lost(lost));
             }
-            // Return the intact regions before the corrupt one.
+            // Return the intact index regions before the corrupt one.
             regions.end = index_slice.region_end(damaged - 1);
             regions.end_offset = lost.start;
             regions.entries.truncate(damaged - first);
@@ -228,7 +229,8 @@ impl Log {
         Ok(Some(Rc::new(regions)))
     }
 
-    /// Whether `entry` still matches the log state. The open region may have grown during the read.
+    /// Whether `entry` still matches the log state. The open index region may have grown during the
+    /// read.
     fn unchanged(&self, base: i64, entry: &IndexEntry) -> bool {
         self.with_state(|state| {
             state.segment(base).is_some_and(|segment| {
@@ -238,7 +240,8 @@ impl Log {
         })
     }
 
-    /// For a timestamp lookup: the first regions at or after `from` that may contain `timestamp`.
+    /// For a timestamp lookup: the first index regions at or after `from` that may contain
+    /// `timestamp`.
     pub(crate) async fn regions_for_time(
         &self,
         base: i64,
@@ -437,9 +440,9 @@ impl Log {
         Ok(block)
     }
 
-    /// Quarantines offsets in the log state and records that in the journal.
+    /// Marks offsets as lost in the log state and records that in the journal.
     pub(crate) fn mark_lost(&self, store: &StoreInner, lost: Range<i64>, rule: RecoveryRule) {
-        tracing::error!(partition = %self.partition(), first = lost.start, next = lost.end, "offsets are lost or corrupt; quarantining them");
+        tracing::error!(partition = %self.partition(), first = lost.start, next = lost.end, "offsets are lost or corrupt; marking them as lost on this replica");
         store.count_rule(rule);
         self.with_state_mut(|state| state.quarantine(lost.clone()));
         if !store.rejects_writes() {
@@ -503,7 +506,8 @@ impl StoreInner {
         let truncations = log.truncations();
         let file = self.disk.open(path, options).await?;
         if log.segment_name(name.base) != Some(name) || log.truncations() != truncations {
-            // Do not cache the handle: it would be mistaken for the file of the replacing segment.
+            // Do not cache the handle: a later read would mistake this file for the file of the
+            // segment that replaces it.
             return Ok(Rc::new(file));
         }
         Ok(self.files.put(key, file))

@@ -13,7 +13,8 @@ impl LeaderEpochCache {
         &self.0
     }
 
-    /// Whether epochs and offsets are increasing and within the log (R9).
+    /// Whether epochs and offsets are increasing and within the log (recovery rule R9 in
+    /// `docs/internals/format.md`).
     pub(crate) fn is_consistent(&self, log_end: i64) -> bool {
         self.0.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1)
             && self.0.iter().all(|&(epoch, start)| epoch >= 0 && (0..=log_end).contains(&start))

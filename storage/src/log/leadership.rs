@@ -26,9 +26,9 @@ impl Log {
         offset(self.0.state.borrow().high_watermark)
     }
 
-    /// Records the high watermark of a replicated log. Call it before any other operation on such a
-    /// log. Records above it may still be truncated, so compaction and retention leave them alone.
-    /// It is persisted in checkpoints.
+    /// Records the high watermark of a replicated log. Call this method before any other operation
+    /// on such a log. Records above the high watermark may still be truncated, so compaction and
+    /// retention leave them alone. The high watermark is persisted in checkpoints.
     pub fn update_high_watermark(&self, to: Offset) {
         let mut state = self.0.state.borrow_mut();
         state.high_watermark = state.high_watermark.max(to.get()).min(state.end);
@@ -66,7 +66,8 @@ impl Log {
 
     /// Checks that the log's epoch is not above `newest`, the cluster's latest epoch, and returns
     /// whether the log is usable. A log that is ahead belongs to another cluster, or the cluster
-    /// lost its metadata; it is taken offline (`docs/internals/format.md` 7, R17).
+    /// lost its metadata; such a log is taken offline (recovery rule R17 in
+    /// `docs/internals/format.md`).
     pub fn check_epoch(&self, newest: LeaderEpoch) -> bool {
         let fits = self.0.state.borrow().epoch <= newest.get();
         if !fits {
@@ -79,16 +80,16 @@ impl Log {
         fits
     }
 
-    /// The upper bound for compaction: records below it cannot be truncated, and their transactions
-    /// have ended.
+    /// The upper bound for compaction: records below this offset cannot be truncated, and their
+    /// transactions have ended.
     pub(crate) fn decided_offset(&self) -> i64 {
         let settled = self.settled_offset();
         let undecided = self.with_state(|state| state.transactions.first_undecided(settled));
         undecided.map_or(settled, |first| first.min(settled))
     }
 
-    /// The upper bound for retention: records below it are durable and committed, so they cannot be
-    /// truncated.
+    /// The upper bound for retention: records below this offset are durable and committed, so they
+    /// cannot be truncated.
     pub(crate) fn settled_offset(&self) -> i64 {
         self.0.durable.get().min(self.0.committed.get().unwrap_or(i64::MAX))
     }

@@ -20,7 +20,7 @@ pub struct ActiveProducer {
     pub id: i64,
     /// The producer epoch of the last batch.
     pub epoch: i16,
-    /// The sequence number of its last record, or -1.
+    /// The sequence number of the producer's last record, or -1.
     pub last_sequence: i32,
     /// The largest timestamp of the last batch, in milliseconds since the Unix epoch, or -1.
     pub last_timestamp: i64,

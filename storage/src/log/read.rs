@@ -123,7 +123,7 @@ pub(crate) fn select(
         found.bytes += size as usize;
         found.next = next;
         position += size;
-        // Skip whole regions while they fit.
+        // Skip whole index regions while they fit.
         while at + 1 < source.entries() {
             let entry = source.entry(at + 1);
             let region_end = entry.position - entry.gap;
@@ -177,7 +177,7 @@ fn last_before(count: usize, before: impl Fn(usize) -> bool) -> Option<usize> {
     low.checked_sub(1)
 }
 
-/// The in-memory tail of a segment, as a source of batches.
+/// A segment's in-memory data (`SegmentTail`), as a source of batches.
 struct InMemory<'a> {
     tail: &'a SegmentTail,
     segment: &'a SegmentState,
@@ -203,7 +203,7 @@ impl BatchSource for InMemory<'_> {
 
 impl Log {
     /// Reads whole batches from one segment, starting at `from`. Cached data is returned without
-    /// waiting; data from disk is first verified against its region checksums.
+    /// waiting; data from disk is first verified against its index region checksums.
     ///
     /// The first batch may start below `from`; consumers skip those records.
     ///
@@ -283,7 +283,8 @@ impl Log {
         let Some(segment) = state.segments.get(at) else { return Ok(None) };
         let from = from.max(segment.base);
         if from >= end {
-            // The offsets up to this segment were skipped, and it has no readable records yet.
+            // The offsets up to this segment were skipped, and the segment has no readable records
+            // yet.
             return Ok(None);
         }
         let (max_bytes, at_least_one) = (limit.max_bytes, limit.at_least_one);

@@ -17,7 +17,7 @@ use crate::segment::index::{IndexEntry, IndexPage, SegmentIdentity};
 use crate::segment::walk::{batch_bytes, header_at, next_offset};
 use crate::store::{RecoveryRule, StoreInner};
 
-/// How long to wait for the flusher to release a log before the caller retries.
+/// How long to wait for the flusher to unlock a log's files before the caller retries.
 const FLUSH_WAIT_TIMEOUT: Duration = Duration::from_millis(20);
 
 struct SegmentScan {
@@ -92,8 +92,8 @@ impl Log {
         Ok(())
     }
 
-    /// Scans a segment's batches up to position `until`, and quarantines the offsets of invalid
-    /// ones.
+    /// Scans a segment's batches up to position `until`, and marks the offsets of invalid batches
+    /// as lost.
     async fn scan_segment(
         &self,
         store: &Rc<StoreInner>,
@@ -136,8 +136,8 @@ impl Log {
                 protocol::batch::BatchHeader::peek(batch).expect("a checked batch has one");
             let base_offset = header.base_offset();
             if base_offset > next {
-                // A compacted log, or a replica of one, has offset gaps. They are a loss only after
-                // corrupt bytes.
+                // A compacted log, or its replica, has offset gaps. A gap means lost records only
+                // after corrupt bytes.
                 if missing {
                     self.mark_lost(store, next..base_offset, RecoveryRule::R4);
                 }
@@ -169,7 +169,8 @@ impl Log {
         Ok(SegmentScan { entries, end: scanned.map_or(0, |it| it.length), end_offset })
     }
 
-    /// Checks the segment files against the log state, once per log (R13, R14).
+    /// Checks the segment files against the log state, once per log (recovery rules R13 and R14 in
+    /// `docs/internals/format.md`).
     pub(crate) async fn check_files(&self) -> Result<(), ReadError> {
         if self.0.checked.replace(true) {
             return Ok(());

@@ -18,7 +18,7 @@ pub(crate) enum RetentionScope {
 
 impl Log {
     /// Rolls the active segment if it is too old, advances the log start offset according to
-    /// retention, and returns the segments that are now below it.
+    /// retention, and returns the segments that are now below that offset.
     pub(crate) fn apply_retention(
         &self,
         store: &StoreInner,
@@ -84,7 +84,7 @@ impl Log {
         self.forget_segment(store, base);
     }
 
-    /// Drops a segment's in-memory tail and its cached file handles.
+    /// Drops a segment's in-memory write state (`SegmentTail`) and its cached file handles.
     pub(crate) fn forget_segment(&self, store: &StoreInner, base: i64) {
         let mut freed = 0;
         let mut held = 0;

@@ -53,8 +53,8 @@ pub(crate) struct LogState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SegmentState {
     pub(crate) base: i64,
-    /// How often compaction rewrote the segment; part of its file name. If above 0, the segment is
-    /// fully flushed and may have offset gaps.
+    /// How often compaction rewrote the segment; part of its file name. If this count is above 0,
+    /// the segment is fully flushed and may have offset gaps.
     pub(crate) generation: u32,
     /// The offset after the segment's last batch.
     pub(crate) end: i64,
@@ -104,7 +104,7 @@ impl SegmentState {
         self.length.max(self.flushed)
     }
 
-    /// Where the region at `pending[at]` ends.
+    /// Where the index region at `pending[at]` ends.
     pub(crate) fn pending_end(&self, at: usize) -> u32 {
         self.pending.get(at + 1).map_or(self.length, |next| next.position - next.gap)
     }
@@ -122,11 +122,11 @@ pub(crate) struct BatchPlacement<'a> {
     pub(crate) index_interval: u32,
     /// The transaction marker, if this is a control batch that ends a transaction.
     pub(crate) marker: Option<Marker>,
-    /// Records below this offset can no longer be truncated.
+    /// The records below this offset can no longer be truncated.
     pub(crate) settled: i64,
 }
 
-/// Extends a region's checksum `crc` over a batch.
+/// Extends an index region's checksum `crc` over a batch.
 pub(crate) fn crc_over_pieces(
     crc: u32,
     header: &[u8; HEADER_BYTES],
@@ -204,8 +204,8 @@ impl LogState {
         removed
     }
 
-    /// Updates the state for a batch appended to the active segment. `crc` extends a region's
-    /// checksum over the batch. Returns whether the batch's producer is new to this log.
+    /// Updates the state for a batch appended to the active segment. `crc` extends an index
+    /// region's checksum over the batch. Returns whether the batch's producer is new to this log.
     pub(crate) fn apply_batch(
         &mut self,
         placed: &BatchPlacement<'_>,
@@ -261,7 +261,8 @@ impl LogState {
             let settled = placed.settled.max(self.high_watermark);
             self.transactions.end(producer, last, marker, settled);
         } else if header.record_count() > 0 {
-            // Ignore batches that compaction emptied, because their marker may have been removed.
+            // Ignore batches that compaction emptied, because their transaction marker may have
+            // been removed.
             self.transactions.record_batch(producer, header.producer_epoch(), base);
         }
     }
@@ -306,13 +307,13 @@ impl LogState {
         self.quarantined.splice(at..at + overlapping, [merged]);
     }
 
-    /// The end of the last quarantined range that ends at or below `offset`.
+    /// The end of the last lost offset range that ends at or below `offset`.
     pub(crate) fn lost_before(&self, offset: i64) -> Option<i64> {
         let at = self.quarantined.partition_point(|it| it.end <= offset);
         Some(self.quarantined.get(at.checked_sub(1)?)?.end)
     }
 
-    /// The quarantined range that contains `offset`.
+    /// The lost offset range that contains `offset`.
     pub(crate) fn quarantined_at(&self, offset: i64) -> Option<Range<i64>> {
         let at = self.quarantined.partition_point(|it| it.end <= offset);
         self.quarantined.get(at).filter(|it| it.start <= offset).cloned()

@@ -1,5 +1,5 @@
-//! The in-memory tail of a segment. It holds the data that is not yet flushed to the segment file,
-//! and serves recent reads without copying.
+//! The in-memory write state of a segment, [`SegmentTail`]. This state holds the data that is not
+//! yet flushed to the segment file, and serves recent reads without copying.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -33,10 +33,11 @@ pub(crate) struct SegmentTail {
     pub(crate) journaled: u32,
     /// End of the last batch. Padding may follow.
     data_end: u32,
-    /// (ring generation, position) pairs: which generation holds the bytes from that position on.
+    /// Pairs of journal file generation and segment position: the segment's bytes from that
+    /// position on are in the journal file of that generation.
     marks: VecDeque<(u64, u32)>,
-    /// Chunks in position order, each starting on a block boundary. Gaps between them are in the
-    /// segment file or are lost.
+    /// Memory chunks in position order, each starting on a block boundary. Gaps between them are in
+    /// the segment file or are lost.
     chunks: VecDeque<TailChunk>,
     /// Index entries that were already written to the index file but whose bytes are still in
     /// memory.
@@ -47,10 +48,10 @@ pub(crate) struct SegmentTail {
     pub(crate) preparing: bool,
     /// The file's directory entry is durable.
     pub(crate) name_is_durable: bool,
-    /// Chunks that start below this position accept no bytes beyond it.
+    /// Memory chunks that start below this position accept no bytes beyond this position.
     closed_at: u32,
-    /// End of the bytes that were last journaled again (`docs/internals/format.md` 3.6), or 0 if
-    /// there are none.
+    /// End of the bytes that were last copied to a newer journal group (`docs/internals/format.md`,
+    /// section 3.6), or 0 if no bytes were copied.
     repeated: u32,
 }
 
@@ -81,7 +82,7 @@ impl TailChunk {
     }
 }
 
-/// One part of a segment write: a byte range of a chunk and its position in the segment.
+/// One part of a segment write: a byte range of a memory chunk and its position in the segment.
 pub(crate) struct WritePiece {
     pub(crate) chunk: Chunk,
     pub(crate) range: Range<usize>,
@@ -89,8 +90,8 @@ pub(crate) struct WritePiece {
 }
 
 impl SegmentTail {
-    /// Creates an empty tail for a segment whose bytes below `flushed` are in its file. Appends
-    /// continue at `flushed`, which must be block-aligned.
+    /// Creates an empty write state for a segment whose bytes below `flushed` are in its file.
+    /// Appends continue at `flushed`, which must be block-aligned.
     pub(crate) fn new(base: i64, flushed: u32) -> Self {
         Self {
             base,
@@ -140,9 +141,9 @@ impl SegmentTail {
         self.append_at - self.flushed
     }
 
-    /// The position up to which journaled bytes can be written to the segment: whole blocks, or
-    /// everything if `all` is set. Bytes that are not journaled yet are excluded, because they may
-    /// be about to be written directly.
+    /// The position up to which bytes that are in the journal can be written to the segment: whole
+    /// blocks, or everything if `all` is set. Bytes that are not in the journal yet are excluded,
+    /// because they may be about to be written directly to the segment.
     pub(crate) fn writable(&self, all: bool) -> u32 {
         if self.journaled < self.data_end {
             round_down(self.journaled)
@@ -153,14 +154,14 @@ impl SegmentTail {
         }
     }
 
-    /// Makes further appends start a new chunk once the current block is full. A segment write that
-    /// starts at a chunk boundary needs no copy.
+    /// Makes further appends start a new memory chunk once the current block is full. A segment
+    /// write that starts at a chunk boundary needs no copy.
     pub(crate) fn close_chunk(&mut self) {
         self.closed_at = round_up(self.append_at);
     }
 
-    /// Appends bytes, and calls `on_new_chunk` with the start and capacity of each chunk that it
-    /// allocates.
+    /// Appends bytes, and calls `on_new_chunk` with the start and capacity of each memory chunk
+    /// that it allocates.
     pub(crate) fn push(
         &mut self,
         world: &World,
@@ -205,7 +206,8 @@ impl SegmentTail {
         }
     }
 
-    /// Appends a chunk of whole blocks without copying. The append position must be block-aligned.
+    /// Appends a memory chunk of whole blocks without copying. The append position must be
+    /// block-aligned.
     pub(crate) fn push_zero_copy(&mut self, chunk: Chunk, on_new_chunk: impl FnOnce(u32, usize)) {
         debug_assert!(self.append_at.is_multiple_of(BLOCK_BYTES as u32));
         on_new_chunk(self.append_at, chunk.capacity());
@@ -229,7 +231,7 @@ impl SegmentTail {
     }
 
     /// During recovery, advances the append position to `position`. Skipped bytes become padding
-    /// within the current block, and a hole beyond it.
+    /// within the current block, and are left out of memory beyond that block.
     pub(crate) fn skip_to(
         &mut self,
         world: &World,
@@ -276,8 +278,8 @@ impl SegmentTail {
         self.data_end = end;
     }
 
-    /// Discards the bytes at and after `position`. The part of a chunk that remains is copied,
-    /// because readers or writes may share the chunk.
+    /// Discards the bytes at and after `position`. The part of a memory chunk that remains is
+    /// copied, because readers or writes may share the chunk.
     pub(crate) fn truncate(
         &mut self,
         world: &World,
@@ -306,8 +308,8 @@ impl SegmentTail {
         self.journaled = self.journaled.min(position);
     }
 
-    /// Records that bytes `from..to` are in ring generation `generation`. This supersedes any
-    /// earlier generation.
+    /// Records that bytes `from..to` are in journal file generation `generation`. This supersedes
+    /// any earlier generation.
     pub(crate) fn mark_journaled(&mut self, generation: u64, from: u32, to: u32) {
         self.journaled = self.journaled.max(to);
         while self.marks.back().is_some_and(|last| last.1 >= from) {
@@ -318,15 +320,16 @@ impl SegmentTail {
         }
     }
 
-    /// The ring generation that holds the byte at `position`, if the journal still has it.
+    /// The journal file generation that holds the byte at `position`, if the journal still has it.
     pub(crate) fn generation_of(&self, position: u32) -> Option<u64> {
         let after = self.marks.partition_point(|&(_, from)| from <= position);
         self.marks.get(after.saturating_sub(1)).map(|mark| mark.0)
     }
 
-    /// The range to journal again instead of flushing it, if part of it is in a generation below
-    /// `cut` (`docs/internals/format.md` 3.6). It must be less than a block. The same bytes are not
-    /// repeated twice, since that means that the log was idle for a whole lap of the ring.
+    /// The range to copy to a new journal group instead of flushing it to the segment, if part of
+    /// the range is in a journal file generation below `cut` (`docs/internals/format.md`, section
+    /// 3.6). The range must be less than a block. The same bytes are not copied twice: the log has
+    /// then been idle while every journal file was reused.
     pub(crate) fn repeat(&mut self, cut: u64) -> Option<Range<u32>> {
         let old = self.oldest_generation().is_some_and(|it| it < cut);
         let settled = self.outstanding.is_empty() && self.submitted == self.flushed;
@@ -338,7 +341,7 @@ impl SegmentTail {
         Some(self.flushed..self.append_at)
     }
 
-    /// The ring generation of the oldest byte that is not flushed, if any.
+    /// The journal file generation of the oldest byte that is not flushed, if any.
     pub(crate) fn oldest_generation(&self) -> Option<u64> {
         if self.flushed >= self.append_at { None } else { self.generation_of(self.flushed) }
     }
@@ -378,7 +381,7 @@ impl SegmentTail {
         (range.clone(), self.pieces(range))
     }
 
-    /// Undoes a submitted write that failed for lack of space, so that it is retried.
+    /// Undoes a submitted write that failed for lack of space, so that the write is retried.
     pub(crate) fn withdraw(&mut self, range: &Range<u32>) {
         if let Some(at) = self.outstanding.iter().position(|it| it == range) {
             self.outstanding.swap_remove(at);
@@ -457,13 +460,14 @@ impl SegmentTail {
         Some(())
     }
 
-    /// The chunk slices that make up `range`.
+    /// The memory chunk slices that make up `range`.
     pub(crate) fn slices(&self, range: Range<u32>) -> impl Iterator<Item = ChunkSlice> {
         self.pieces(range).into_iter().map(|piece| piece.chunk.slice(piece.range))
     }
 
-    /// Evicts the oldest chunk if it starts at `start` and is flushed, and returns its capacity.
-    /// Returns `None` if it is still needed, and `Some(0)` if it was already evicted.
+    /// Evicts the oldest memory chunk if it starts at `start` and is flushed, and returns its
+    /// capacity. Returns `None` if the chunk is still needed, and `Some(0)` if it was already
+    /// evicted.
     pub(crate) fn evict(&mut self, start: u32) -> Option<usize> {
         let Some(first) = self.chunks.front().filter(|entry| entry.start == start) else {
             return Some(0);
@@ -477,8 +481,8 @@ impl SegmentTail {
         let capacity = first.chunk.capacity();
         self.chunks.pop_front();
         let from = self.chunks.front().map_or(u32::MAX, |entry| entry.start);
-        // Keep the last entry before the first cached byte; it is needed to find the batches after
-        // it.
+        // Keep the last index entry before the first cached byte; that entry is needed to find the
+        // batches after it.
         while self.index.len() > 1 && self.index[1].position <= from {
             self.index.pop_front();
         }
@@ -488,7 +492,7 @@ impl SegmentTail {
         Some(capacity)
     }
 
-    /// Total capacity of all chunks.
+    /// Total capacity of all memory chunks.
     pub(crate) fn cached_bytes(&self) -> usize {
         self.chunks.iter().map(|entry| entry.chunk.capacity()).sum()
     }

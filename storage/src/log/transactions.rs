@@ -23,9 +23,9 @@ use protocol::offset::Offset;
 use crate::error::{AppendError, ReadError};
 use crate::log::{AppendContext, AppendInfo, AppendOrigin, Log, ReadLimit, ReadOutcome, offset};
 
-/// Maximum number of tracked markers that may still be truncated. This is far more than can be
-/// awaiting replication. Only replay sees this many, and the oldest of those were committed long
-/// ago.
+/// Maximum number of tracked transaction markers that may still be truncated. This is far more than
+/// can be awaiting replication. Only replay sees this many, and the oldest of those were committed
+/// long ago.
 const UNSETTLED_MAX: usize = 16 << 10;
 
 /// The contents of a transaction marker to write.
@@ -95,7 +95,7 @@ pub(crate) struct AbortedEntry {
     /// The marker's offset.
     pub(crate) marker: i64,
     /// The last stable offset after this marker: no transaction with a later marker starts before
-    /// it.
+    /// this offset.
     pub(crate) stable: i64,
 }
 
@@ -124,7 +124,7 @@ pub(crate) struct Transactions {
     unsettled: VecDeque<EndedTransaction>,
     /// Aborted transactions, in marker order.
     aborted: VecDeque<AbortedEntry>,
-    /// The epoch of the coordinator that wrote a producer's last marker.
+    /// The epoch of the transaction coordinator that wrote a producer's last marker.
     coordinators: BTreeMap<i64, i32>,
 }
 
@@ -143,7 +143,7 @@ impl Transactions {
         if self.open.is_empty() { None } else { self.open.get(&producer).copied() }
     }
 
-    /// The epoch of the coordinator that wrote a producer's last marker, or -1.
+    /// The epoch of the transaction coordinator that wrote a producer's last marker, or -1.
     pub(crate) fn coordinator(&self, producer: i64) -> i32 {
         self.coordinators.get(&producer).copied().unwrap_or(-1)
     }
@@ -242,19 +242,19 @@ impl Transactions {
         while self.aborted.pop_front_if(|it| it.marker < to).is_some() {}
     }
 
-    /// Removes a producer's coordinator epoch. Its open transaction, if any, is kept.
+    /// Removes a producer's transaction coordinator epoch. Its open transaction, if any, is kept.
     pub(crate) fn forget(&mut self, producer: i64) {
         self.coordinators.remove(&producer);
     }
 
-    /// Removes the coordinator epochs of all producers for which `is_known` is false.
+    /// Removes the transaction coordinator epochs of all producers for which `is_known` is false.
     pub(crate) fn retain(&mut self, is_known: impl Fn(i64) -> bool) {
         self.coordinators.retain(|producer, _| is_known(*producer));
     }
 }
 
 impl Log {
-    /// Appends a commit or abort marker. It is durable once its ticket is.
+    /// Appends a commit or abort marker. It is durable once its journal ticket is.
     ///
     /// # Errors
     /// Fails if the producer epoch or coordinator epoch is stale, or if the log cannot accept

@@ -42,7 +42,7 @@ impl Drop for TruncationGuard<'_> {
 struct TruncationPoint {
     /// The new log end offset. It is below the requested offset if that falls inside a batch.
     end: i64,
-    /// The segment that is shortened, before and after.
+    /// The segment that is shortened, before and after the truncation.
     inside: Option<(SegmentState, SegmentState)>,
 }
 
@@ -51,7 +51,7 @@ struct TruncatedRegion {
     entry: IndexEntry,
     /// Segment position at which the last retained batch ends.
     length: u32,
-    /// The offset after that batch.
+    /// The offset after the last retained batch.
     next: i64,
     /// The new log end offset.
     end: i64,
@@ -60,8 +60,8 @@ struct TruncatedRegion {
 impl Log {
     /// Removes all records from offset `to` on, with their leader epochs and producer state, and
     /// lowers the durable offset. The log may end below `to`: a batch that spans `to` is removed
-    /// whole, and so is a region that cannot be read. Does nothing if the log ends at or before
-    /// `to`. The truncation is durable on return; until then, appends fail with
+    /// whole, and so is an index region that cannot be read. Does nothing if the log ends at or
+    /// before `to`. The truncation is durable on return; until then, appends fail with
     /// [`crate::AppendError::Busy`].
     ///
     /// # Errors
@@ -221,8 +221,8 @@ impl Log {
         }
         let shorter =
             shorter.filter(|it| self.segment_name(it.base) == Some(it.name()) && it.base < end);
-        // The new segment may have the name of a file that is about to be deleted, so block its
-        // creation until then.
+        // The new segment may have the name of a file that is about to be deleted, so block the
+        // segment's creation until that file is deleted.
         let mut fresh = SegmentTail::new(end, 0);
         fresh.preparing = true;
         self.with_tails(|tails| tails.push_back(fresh));
@@ -232,8 +232,8 @@ impl Log {
         self.check_invariants();
         let has_producer_state = emptied && producers_after > 0;
         if has_producer_state {
-            // Start a new journal group so that both entries are in it: a crash keeps both or
-            // neither.
+            // Start a new journal group so that the `Truncate` and `Adopt` entries are in the same
+            // group: a crash keeps both or neither.
             store.journal.pending_groups.borrow_mut().close_group();
         }
         let entry = Entry::Truncate { log: self.id(), to: end, emptied, kept: &record };
@@ -303,7 +303,7 @@ impl Log {
                     (after.length, after.end, to) = (remains.length, remains.next, remains.end);
                     break;
                 }
-                // Nothing of this region remains, so continue with the previous one.
+                // Nothing of this index region remains, so continue with the previous region.
                 None => to = base + i64::from(entry.relative),
             }
         }
@@ -312,8 +312,8 @@ impl Log {
         Ok(found.then_some(TruncationPoint { end: to, inside: Some((before, after)) }))
     }
 
-    /// The part of a region that remains below `to`, if any. An unreadable region is removed whole,
-    /// since the leader has its records.
+    /// The part of an index region that remains below `to`, if any. An unreadable region is removed
+    /// whole, since the leader has its records.
     async fn truncate_region(
         &self,
         store: &Rc<StoreInner>,

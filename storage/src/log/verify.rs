@@ -9,7 +9,7 @@ use crate::log::{Log, offset};
 
 impl Log {
     /// Verifies about `bytes` of the log against its checksums, starting at `from`. Segments with
-    /// no flushed data are skipped. Corrupt offsets are quarantined (see [`Log::lost_ranges`]).
+    /// no flushed data are skipped. Corrupt offsets are marked as lost (see [`Log::lost_ranges`]).
     /// Returns the offset at which to continue, or `None` at the end.
     ///
     /// # Errors
@@ -34,7 +34,7 @@ impl Log {
         Ok(Some(offset(next.max(at + 1))))
     }
 
-    /// Whether any offsets are quarantined, or a disk read failed since the store was opened.
+    /// Whether any offsets are marked as lost, or a disk read failed since the store was opened.
     pub fn has_lost_data(&self) -> bool {
         self.0.unreadable.get() || self.with_state(|state| !state.quarantined.is_empty())
     }

@@ -1,5 +1,5 @@
 //! The sparse segment index: the position, largest timestamp and checksum of each region
-//! (`docs/internals/format.md` 5.2).
+//! (`docs/internals/format.md`, section 5.2).
 
 use crate::bytes::{DecodeError, Decoder, Encode};
 use crate::limits::{INDEX_PAGE_ENTRIES, PAGE_BYTES};
@@ -11,18 +11,19 @@ const FRONT_BYTES: usize = 64;
 /// Encoded size of an index entry.
 pub(crate) const ENTRY_BYTES: usize = 24;
 
-/// Describes one region: the whole batches from `position` to the next entry's `position - gap`.
+/// Describes one index region: the whole batches from `position` to the next entry's
+/// `position - gap`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IndexEntry {
     /// The first batch's base offset, relative to the segment's.
     pub(crate) relative: u32,
     /// The position of the first batch.
     pub(crate) position: u32,
-    /// The largest timestamp in the region, or -1 if there is none.
+    /// The largest timestamp in the index region, or -1 if there is none.
     pub(crate) max_timestamp: i64,
-    /// CRC-32C of the region.
+    /// CRC-32C of the index region.
     pub(crate) crc: u32,
-    /// Bytes between the previous region's end and `position`.
+    /// Bytes between the previous index region's end and `position`.
     pub(crate) gap: u32,
 }
 
@@ -70,11 +71,13 @@ pub(crate) struct IndexPage {
 /// Why an index page was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IndexPageError {
-    /// The page is missing, torn or corrupt (R7).
+    /// The index page is missing, torn or corrupt (recovery rule R7 in `docs/internals/format.md`).
     Damaged,
-    /// The page is intact but belongs to another partition or segment (R16).
+    /// The index page is intact but belongs to another partition or segment (recovery rule R16 in
+    /// `docs/internals/format.md`).
     Foreign,
-    /// The page is intact but inconsistent with the log (R8).
+    /// The index page is intact but inconsistent with the log (recovery rule R8 in
+    /// `docs/internals/format.md`).
     Inconsistent,
 }
 

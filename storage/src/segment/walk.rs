@@ -1,5 +1,5 @@
-//! Iterates over the batches in a segment's bytes, skipping padding (`docs/internals/format.md`
-//! 5.1).
+//! Iterates over the batches in a segment's bytes, skipping padding (`docs/internals/format.md`,
+//! section 5.1).
 
 use protocol::batch::{BatchHeader, HEADER_BYTES, LENGTH_COVERS_FROM, MAGIC};
 

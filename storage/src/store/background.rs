@@ -1,4 +1,5 @@
-//! Background work of a store: retention, file deletion, ring growth and cleanup of unknown files.
+//! Background work of a store: retention, file deletion, adding journal files and cleanup of
+//! unknown files.
 
 use std::io;
 use std::path::Path;
@@ -17,7 +18,7 @@ use crate::log::state::Lifecycle;
 use crate::segment::SegmentName;
 use crate::store::{RecoveryRule, StoreInner, init};
 
-/// Replayed data is flushed once the journal has been idle for `IDLE`. That is checked up to
+/// Replayed data is flushed once the journal has been idle for `IDLE`. Idleness is checked up to
 /// `IDLE_TRIES` times.
 const IDLE: Duration = Duration::from_secs(1);
 const IDLE_TRIES: usize = 10;
@@ -26,7 +27,7 @@ const REMOVE_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 impl StoreInner {
     /// Once the journal is idle, flushes the data that replay loaded into memory and frees that
-    /// memory, which readers have not needed. A store that is never idle does the same gradually
+    /// memory, which readers have not needed. A store that is never idle frees the memory gradually
     /// through normal flushing.
     pub(crate) async fn release_replayed_memory(self: Rc<Self>) {
         for _ in 0..IDLE_TRIES {
@@ -36,7 +37,7 @@ impl StoreInner {
                 return;
             }
             if self.durability.durable_sequence.get() == before {
-                // Ignore the error: fencing has already logged it.
+                // Ignore the error: the error was logged when the store was fenced.
                 if self.flush_all().await.is_ok() {
                     self.evict_down_to(0, usize::MAX);
                     self.world.release_memory();
@@ -110,13 +111,13 @@ impl StoreInner {
         if let Err(error) = self.disk.remove_file(path).await
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(%error, path = %path.display(), "cannot remove a file");
+            tracing::warn!(%error, path = %path.display(), "cannot remove a file; its disk space is not freed");
         }
     }
 
     /// Deletes the files of a log whose deletion is durable, or moves them to `.stray`.
     pub(crate) async fn remove_files(self: &Rc<Self>, log: Log) {
-        // No entry may follow the clean shutdown marker.
+        // No journal entry may follow the clean shutdown marker.
         if self.rejects_writes() || self.confirm_durable().await.is_err() {
             return;
         }
@@ -143,8 +144,8 @@ impl StoreInner {
         if self.rejects_writes() {
             return;
         }
-        // After this entry, recovery never touches the directory again: it may then belong to
-        // another log, possibly on another shard.
+        // After this journal entry, recovery never touches the partition directory again: the
+        // directory may then belong to another log, possibly on another shard.
         let shard = u32::from(self.config.shard.0);
         let removed = self.queue_entry(&log, &Entry::Disown { log: log.id(), shard });
         if self.durable(removed.0).await.is_ok() {
@@ -190,8 +191,8 @@ impl StoreInner {
         self.disk.sync_dir(self.paths.topic(log.partition().topic)).await
     }
 
-    /// Moves unknown files out of a partition's directory (R14), and deletes leftovers of
-    /// compaction.
+    /// Moves unknown files out of a partition's directory (recovery rule R14 in
+    /// `docs/internals/format.md`), and deletes leftovers of compaction.
     pub(crate) async fn sweep_partition(self: &Rc<Self>, log: &Log) -> io::Result<()> {
         let dir = self.paths.partition(log.partition());
         let names = match self.disk.list(&dir).await {
@@ -223,7 +224,7 @@ impl StoreInner {
         Ok(())
     }
 
-    /// Grows the ring in the background, up to a tenth of the available disk space.
+    /// Adds journal files in the background, up to a tenth of the available disk space.
     pub(crate) fn grow_in_background(self: &Rc<Self>) {
         if self.journal.growing.replace(true) {
             return;
@@ -241,7 +242,7 @@ impl StoreInner {
                     break;
                 }
                 if let Err(error) = inner.grow().await {
-                    tracing::warn!(%error, "cannot add a ring file to the journal");
+                    tracing::warn!(%error, "cannot add a journal file; the journal keeps its current size");
                     break;
                 }
             }
@@ -249,7 +250,7 @@ impl StoreInner {
         });
     }
 
-    /// Adds a file to the ring. Before it is used, it is zeroed, marked as unused, synced with its
+    /// Adds a journal file. Before use, the file is zeroed, marked as unused, synced with its
     /// directory entry, and counted in the superblock.
     pub(crate) async fn grow(&self) -> io::Result<()> {
         let lock = self.journal.superblock_lock.acquire(1).await;

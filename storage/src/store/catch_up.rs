@@ -23,7 +23,7 @@ use crate::store::StoreInner;
 /// Bounds for the read window: the number of read bytes in flight.
 const WINDOW_MIN: u32 = 64 << 10;
 const WINDOW_MAX: u32 = 16 << 20;
-/// The window is divided into this many semaphore units, whatever its size.
+/// The read window is divided into this many semaphore units, whatever its size.
 const SHARES: u64 = 1 << 16;
 /// Appends count as ongoing for this long after the last journal group.
 const APPEND_ACTIVITY_WINDOW: Duration = Duration::from_millis(100);
@@ -143,7 +143,7 @@ impl StoreInner {
             if is_alone && piece == WINDOW_MIN {
                 reads.record_small_read(took);
             }
-            // Adjust the window only when at least half of it is in use.
+            // Adjust the read window only when at least half of the window is in use.
             if piece >= window || !is_alone && reads.shares.free() <= SHARES / 2 {
                 reads.record_window_read(took);
             }
@@ -156,7 +156,8 @@ impl StoreInner {
         Ok(chunk.slice(within(range.start)..within(range.end)).into())
     }
 
-    /// The read window that keeps up with the current writes: twice their size, in whole blocks.
+    /// The read window that keeps up with the current writes: twice the size of the journal groups,
+    /// in whole blocks.
     fn min_read_window(&self) -> u32 {
         let in_flight_bytes: usize =
             self.journal.in_flight.borrow().iter().map(|it| it.bytes).sum();

@@ -19,7 +19,7 @@ const GROUP_TIME_USUAL: Duration = Duration::from_millis(10);
 pub(crate) struct InFlightGroup {
     pub(crate) sequence: u64,
     pub(crate) since: Nanos,
-    /// The group's end position in the journal.
+    /// The journal group's end position in the journal.
     pub(crate) end: u64,
     /// Bytes of records and entries, including those written directly to segments.
     pub(crate) bytes: usize,
@@ -27,7 +27,7 @@ pub(crate) struct InFlightGroup {
     pub(crate) runs: Vec<InFlightRun>,
 }
 
-/// A run that becomes durable with its group.
+/// A run of one log's batches that becomes durable together with its journal group.
 pub(crate) struct InFlightRun {
     pub(crate) log: Log,
     pub(crate) segment: i64,
@@ -43,7 +43,7 @@ impl StoreInner {
         age.is_some_and(|age| age.max(self.durability.last_group_latency.get()) > GROUP_TIME_USUAL)
     }
 
-    /// Records that a group and all its extents are on disk.
+    /// Records that a journal group and all its extents (direct segment writes) are on disk.
     pub(crate) fn group_done(self: &Rc<Self>, sequence: u64) {
         let now = self.world.now();
         if let Some(group) =
@@ -91,8 +91,9 @@ impl StoreInner {
     }
 
     /// Waits for a journal group that records all currently durable groups as durable. Files may be
-    /// deleted only after that (`docs/internals/format.md` 3.4, rule 6). Otherwise replay would
-    /// treat a missing extent as a torn write and end the chain at its group.
+    /// deleted only after that (`docs/internals/format.md`, section 3.4, rule 6). Otherwise replay
+    /// would treat a missing extent (direct segment write) as a torn write and stop at the journal
+    /// group that describes the extent.
     pub(crate) async fn confirm_durable(&self) -> Result<(), Fenced> {
         let sequence =
             self.journal.pending_groups.borrow_mut().add_marker(self.config.tuning.group_bytes);
@@ -100,7 +101,7 @@ impl StoreInner {
         self.durable(sequence).await
     }
 
-    /// Waits until the group with this sequence number is durable.
+    /// Waits until the journal group with this sequence number is durable.
     pub(crate) async fn durable(&self, sequence: u64) -> Result<(), Fenced> {
         poll_fn(|context| {
             if self.durability.durable_sequence.get() >= sequence {
@@ -121,9 +122,9 @@ impl StoreInner {
         .await
     }
 
-    /// If the journal is idle and its last group had entries, schedules an empty group. It records
-    /// that all earlier groups are durable, so that recovery can distinguish corruption from a torn
-    /// tail.
+    /// If the journal is idle and its last journal group had entries, schedules an empty group. The
+    /// empty group records that all earlier groups are durable, so that recovery can distinguish
+    /// corruption from an incomplete last write (torn tail).
     fn schedule_idle_marker(self: &Rc<Self>) {
         let idle = self.journal.in_flight.borrow().is_empty()
             && self.journal.pending_groups.borrow().front().is_none();

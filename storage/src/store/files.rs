@@ -76,11 +76,11 @@ impl Paths {
     pub(crate) fn index(&self, partition: TopicPartition, base: i64) -> PathBuf {
         self.index_of(partition, SegmentName::first(base))
     }
-    /// The log file of a segment of any generation.
+    /// The log file of a segment of any compaction generation.
     pub(crate) fn log_of(&self, partition: TopicPartition, name: SegmentName) -> PathBuf {
         self.partition(partition).join(format!("{}.log", name.stem()))
     }
-    /// The index file of a segment of any generation.
+    /// The index file of a segment of any compaction generation.
     pub(crate) fn index_of(&self, partition: TopicPartition, name: SegmentName) -> PathBuf {
         self.partition(partition).join(format!("{}.index", name.stem()))
     }

@@ -1,5 +1,5 @@
-//! The flusher. When the ring or memory fills up, it writes journaled data to the segments and
-//! syncs them. It takes a checkpoint before ring files are reused.
+//! The flusher. When the journal or memory fills up, the flusher writes data from the journal to
+//! the segments and syncs them. The flusher takes a checkpoint before journal files are reused.
 
 use std::io;
 use std::ops::Range;
@@ -25,12 +25,14 @@ const ROUND_LOGS: usize = 256;
 /// Maximum number of cached chunks that an append tries to evict when the cache is full.
 pub(crate) const EVICT_TRIES: usize = 16;
 
-/// At most 1/`REPEATED_SHARE` of the released ring bytes may be journaled again.
+/// When journal files are freed for reuse, a log's last partial block may be copied to a new
+/// journal group instead of being flushed. These copies may total at most 1/`REPEATED_SHARE` of the
+/// freed bytes.
 const REPEATED_SHARE: u64 = 4;
 
 /// The reason for a flush pass.
 enum FlushReason {
-    /// Release the ring files below this generation.
+    /// Free the journal files older than this journal file generation for reuse.
     Release(Generation),
     /// Reduce the unflushed data in memory.
     MemoryPressure,
@@ -83,14 +85,14 @@ impl StoreInner {
         (full || self.health.disk_full.get()).then_some(FlushReason::MemoryPressure)
     }
 
-    /// Number of dirty logs, which share the memory and the ring.
+    /// Number of logs with unflushed data. These logs share the memory and the journal space.
     pub(crate) fn busy_logs(&self) -> usize {
         self.memory.dirty.borrow().len()
     }
 
-    /// Unflushed bytes above which the flusher starts writing. It then keeps pace with appends
-    /// instead of writing everything at once. Each log is flushed about once per twice this many
-    /// bytes, so the threshold is below half of a ring that cannot grow.
+    /// Unflushed bytes above which the flusher starts writing. The flusher then keeps pace with
+    /// appends instead of writing everything at once. Each log is flushed about once per twice this
+    /// many bytes, so the threshold is below half of the journal's size if the journal cannot grow.
     pub(crate) fn flush_threshold(&self) -> u64 {
         let memory = self.config.unflushed_bytes / 4 * 3;
         let ring = self.journal.ring.borrow();
@@ -127,8 +129,8 @@ impl StoreInner {
                 self.memory.capacity_freed.notify_all();
             }
             FlushReason::All => {
-                // Take the anchor first: data appended during the flush is in this generation or a
-                // later one.
+                // Choose the new replay start first: data appended during the flush is in this
+                // journal file generation or a later one.
                 let anchor = self.journal.ring.borrow().live.back().map(|it| (it.number, it.first));
                 self.flush_dirty(None, FlushDepth::Everything).await?;
                 if let Some((number, first)) = anchor {
@@ -144,8 +146,8 @@ impl StoreInner {
     }
 
     /// The logs with the most writable bytes, enough for one round. Empty if more than half of the
-    /// unflushed data is not writable yet: the journal writer is handling it, and writes part of it
-    /// directly to segments.
+    /// unflushed data is not writable yet: the journal writer is handling that data, and writes
+    /// part of it directly to segments.
     fn fullest(&self, depth: FlushDepth) -> Vec<Log> {
         let by_id = self.by_id.borrow();
         let dirty = self.memory.dirty.borrow();
@@ -193,7 +195,8 @@ impl StoreInner {
         }
     }
 
-    /// Flushes the logs whose oldest byte is in a generation below `cut`, or all dirty ones.
+    /// Flushes the logs whose oldest unflushed byte is in a journal file generation below `cut`, or
+    /// all logs with unflushed data.
     async fn flush_dirty(self: &Rc<Self>, cut: Option<u64>, depth: FlushDepth) -> io::Result<()> {
         let end = (cut.unwrap_or(u64::MAX), 0);
         let ids: Vec<u32> = self.memory.dirty.borrow().range(..end).map(|(_, id)| *id).collect();
@@ -202,7 +205,7 @@ impl StoreInner {
             ids.iter().filter_map(|id| by_id.get(id).cloned()).collect()
         };
         if let FlushDepth::Below(cut) = depth {
-            // Limit how much of the released space is refilled with repeated bytes.
+            // Limit how much of the freed journal space is refilled with copies of partial blocks.
             let mut budget = self.journal.ring.borrow().bytes_below(cut) / REPEATED_SHARE;
             logs.retain(|log| !self.repeat(log, cut, &mut budget));
         }
@@ -233,8 +236,9 @@ impl StoreInner {
         Ok(())
     }
 
-    /// Journals a log's last partial block again, if that is its only unflushed data below
-    /// generation `cut`. This avoids a padded segment write and a sync. Returns whether it did.
+    /// Copies a log's last partial block to a new journal group, if that block is the log's only
+    /// unflushed data in journal file generations below `cut`. This avoids a padded segment write
+    /// and a sync. Returns whether the block was copied.
     fn repeat(&self, log: &Log, cut: u64, budget: &mut u64) -> bool {
         if *budget < u64::from(BLOCK_BYTES) || log.is_being_deleted() || log.is_flushing() {
             return false;
@@ -304,7 +308,7 @@ impl StoreInner {
         }
     }
 
-    /// Records which ring generation holds a byte range of a log.
+    /// Records which journal file generation holds a byte range of a log.
     pub(crate) fn mark_journaled(&self, log: &Log, base: i64, generation: u64, from: u32, to: u32) {
         log.with_tail(base, |tail| tail.mark_journaled(generation, from, to));
         self.update_dirty(log);

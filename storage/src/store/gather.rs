@@ -6,7 +6,7 @@ use crate::journal::entry::Run;
 use crate::limits::{ENTRY_HEADER_BYTES, TABLE_ROW_BYTES};
 use crate::log::Log;
 
-/// Initial capacity of a group's item list.
+/// Initial capacity of a journal group's item list.
 const ITEMS_AT_FIRST: usize = 4;
 
 /// A journal group that is not yet submitted. Its sequence number is the ticket for all its items.
@@ -15,9 +15,9 @@ pub(crate) struct PendingGroup {
     pub(crate) items: Vec<GroupItem>,
     /// Upper bound on the payload size, assuming that nothing is written directly to a segment.
     pub(crate) bytes: usize,
-    /// The group accepts no more items.
+    /// The journal group accepts no more items.
     pub(crate) closed: bool,
-    /// Write the group even if it is empty, to record that all earlier groups are durable.
+    /// Write the journal group even if it is empty, to record that all earlier groups are durable.
     pub(crate) marker: bool,
 }
 
@@ -26,7 +26,7 @@ pub(crate) enum GroupItem {
     Run(PendingRun),
     /// An encoded entry.
     Entry(Vec<u8>),
-    /// A log's last partial block that is journaled again, and its encoded entry.
+    /// A log's last partial block that is copied from an older journal file, and its encoded entry.
     Repeated(PendingRun, Vec<u8>),
 }
 
@@ -44,21 +44,21 @@ impl PendingRun {
     }
 }
 
-/// Journal bytes that a run needs in addition to its batches.
+/// Journal bytes that a run of batches needs in addition to the batches themselves.
 const RUN_OVERHEAD: usize = ENTRY_HEADER_BYTES + 56 + TABLE_ROW_BYTES;
 
 /// The queue of journal groups that the writer has not taken yet.
 #[derive(Default)]
 pub(crate) struct PendingGroups {
     waiting: VecDeque<PendingGroup>,
-    /// The sequence of the next group to be opened.
+    /// The sequence of the next journal group to be opened.
     pub(crate) next_sequence: u64,
-    /// Total bytes in all pending groups.
+    /// Total bytes in all pending journal groups.
     pub(crate) bytes: usize,
 }
 
 impl PendingGroups {
-    /// The group that accepts new items. Opens a new one if the last is closed or full.
+    /// The journal group that accepts new items. Opens a new one if the last is closed or full.
     pub(crate) fn open(&mut self, group_bytes: usize) -> &mut PendingGroup {
         let fits = self.waiting.back().is_some_and(|it| !it.closed && it.bytes < group_bytes);
         if !fits {
@@ -75,8 +75,8 @@ impl PendingGroups {
         self.waiting.back_mut().expect("one was just opened")
     }
 
-    /// Adds a log's bytes, extending its last run if they are contiguous. `open_run` tracks that
-    /// run. Returns the group's sequence number.
+    /// Adds a log's bytes, extending the log's last run of batches if the bytes are contiguous.
+    /// `open_run` tracks that run. Returns the journal group's sequence number.
     pub(crate) fn add_run(
         &mut self,
         group_bytes: usize,
@@ -106,7 +106,8 @@ impl PendingGroups {
         sequence
     }
 
-    /// Adds bytes of a log that are also in older groups. Returns the group's sequence number.
+    /// Adds bytes of a log that are also in older journal groups. Returns the group's sequence
+    /// number.
     pub(crate) fn add_repeated(
         &mut self,
         group_bytes: usize,
@@ -132,8 +133,8 @@ impl PendingGroups {
         sequence
     }
 
-    /// Closes the open group unless it is empty. Returns the sequence number of the group that will
-    /// take the next item.
+    /// Closes the open journal group unless it is empty. Returns the sequence number of the group
+    /// that will take the next item.
     pub(crate) fn close_group(&mut self) -> u64 {
         if let Some(last) = self.waiting.back_mut() {
             if last.items.is_empty() && !last.marker && !last.closed {
@@ -144,14 +145,15 @@ impl PendingGroups {
         self.next_sequence
     }
 
-    /// Requests a group even if there are no entries. Returns its sequence number.
+    /// Requests a journal group even if there are no entries. Returns its sequence number.
     pub(crate) fn add_marker(&mut self, group_bytes: usize) -> u64 {
         let group = self.open(group_bytes);
         group.marker = true;
         group.sequence
     }
 
-    /// The next group to write, if it has items or is a marker.
+    /// The next journal group to write, if it has items or was requested as an empty durability
+    /// marker.
     pub(crate) fn front(&self) -> Option<&PendingGroup> {
         self.waiting.front().filter(|it| !it.items.is_empty() || it.marker)
     }

@@ -11,8 +11,8 @@ use crate::journal::superblock::{ChainLink, RingState, Superblock};
 use crate::limits::{BLOCK_BYTES, RING_FILE_BYTES_MAX, RING_FILE_BYTES_MIN, SUPERBLOCK_COPIES};
 use crate::store::files::Paths;
 
-/// Initial number of ring files. Two may be full while a third is written, and one is reserved for
-/// the groups that a checkpoint needs before it can release any.
+/// Initial number of journal files. Two may be full while a third is written, and one is reserved
+/// for the journal groups that a checkpoint needs before any file can be freed.
 pub(crate) const SLOTS_AT_START: u32 = 4;
 
 /// Validates the store's tuning parameters.
@@ -21,12 +21,14 @@ pub(crate) fn check(config: &StoreConfig) -> Result<(), OpenError> {
     let size = tuning.ring_file_bytes;
     if !size.is_power_of_two() || !(RING_FILE_BYTES_MIN..=RING_FILE_BYTES_MAX).contains(&size) {
         return Err(OpenError::Config(
-            "the ring file size must be a power of two from 16 KiB to 1 GiB",
+            "the journal file size must be a power of two from 16 KiB to 1 GiB",
         ));
     }
     let group = 2 * tuning.group_bytes as u64 + u64::from(tuning.direct_bytes) + 4096;
     if group > size {
-        return Err(OpenError::Config("a ring file must be large enough for two journal groups"));
+        return Err(OpenError::Config(
+            "a journal file must be large enough for two journal groups",
+        ));
     }
     if tuning.groups_in_flight == 0 || tuning.chunk_bytes < runtime::BLOCK_BYTES {
         return Err(OpenError::Config(
@@ -36,7 +38,8 @@ pub(crate) fn check(config: &StoreConfig) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Creates a new journal: first the ring files, then the superblock, which makes it valid.
+/// Creates a new journal: first the journal files, then the superblock, which makes the journal
+/// valid.
 pub(crate) async fn create_journal(
     world: &World,
     config: &StoreConfig,
@@ -72,11 +75,12 @@ async fn make_files(
     Ok(superblock)
 }
 
-/// The marker at the start of an unused ring file. A file that starts with zeros has lost its
-/// contents (`docs/internals/format.md` 3.1).
+/// The marker at the start of an unused journal file. A file that starts with zeros has lost its
+/// contents (`docs/internals/format.md`, section 3.1).
 const UNUSED: &[u8] = b"CORELOGR";
 
-/// Writes the unused marker to the start of a file. It is durable once the file is synced.
+/// Writes the unused-file marker to the start of a journal file. The marker is durable once the
+/// file is synced.
 pub(crate) async fn mark_unused(world: &World, file: &File) -> io::Result<()> {
     let chunk = world.chunk(BLOCK_BYTES as usize);
     chunk.push(UNUSED).map_err(io::Error::other)?;
@@ -84,7 +88,8 @@ pub(crate) async fn mark_unused(world: &World, file: &File) -> io::Result<()> {
     file.write_chunk(&chunk, 0..chunk.len(), 0).await
 }
 
-/// Creates an unused ring file. Its contents are durable on return, but its directory entry is not.
+/// Creates an unused journal file. Its contents are durable on return, but its directory entry is
+/// not.
 pub(crate) async fn make_ring_file(
     world: &World,
     paths: &Paths,
@@ -96,7 +101,7 @@ pub(crate) async fn make_ring_file(
     finish_ring_file(file, u64::from(BLOCK_BYTES)..file_bytes).await
 }
 
-/// Creates and preallocates a ring file.
+/// Creates and preallocates a journal file.
 pub(crate) async fn begin_ring_file(
     disk: &Disk,
     paths: &Paths,
@@ -109,7 +114,7 @@ pub(crate) async fn begin_ring_file(
     Ok(file)
 }
 
-/// Zeroes the rest of a new ring file, syncs it and closes it.
+/// Zeroes the rest of a new journal file, syncs it and closes it.
 pub(crate) async fn finish_ring_file(file: File, rest: Range<u64>) -> io::Result<()> {
     file.zero(rest).await?;
     file.sync().await?;

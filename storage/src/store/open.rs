@@ -44,7 +44,7 @@ fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenEr
     move |error| OpenError::Io { what, path, error }
 }
 
-/// A journal that was replayed, before any new group is written or any task is started.
+/// A journal that was replayed, before any new journal group is written or any task is started.
 pub(crate) struct RecoveredStore {
     pub(crate) inner: Rc<StoreInner>,
     chain: Chain,
@@ -77,7 +77,7 @@ pub(crate) async fn open(
     }
     inner.finish_removals(replayed).await;
     inner.resume_deletions();
-    // Free the memory that was used to read the ring.
+    // Free the memory that was used to read the journal files.
     world.release_memory();
     if inner.memory.cached.get() > inner.config.cache_bytes / REPLAYED_SHARE {
         world.spawn(TaskClass::Background, inner.clone().release_replayed_memory());
@@ -112,7 +112,8 @@ pub(crate) async fn recover(
         .iter()
         .any(|&(slot, at)| at == end_at && end_slot.is_none_or(|end_slot| end_slot == slot));
     if end_is_unreadable {
-        // The unreadable block may hold a durable group, so the end of the journal is unknown.
+        // The unreadable block may hold a durable journal group, so the end of the journal is
+        // unknown.
         return Err(OpenError::Journal("the block at the end of the journal is unreadable"));
     }
     let inner = make_inner(world.clone(), config, paths, superblock, files);
@@ -155,7 +156,7 @@ async fn load_start(
     let disk = world.disk();
     let path = paths.superblock();
     if !disk.exists(&path).await.map_err(io_error("check for", &path))? {
-        // All journals of a later set are created before the manifest refers to that set.
+        // All journals of a later journal set are created before the manifest refers to that set.
         let is_later = manifest.journal_set > 0;
         let found = has_history(world, paths).await.map_err(io_error("inspect", &paths.shard))?;
         if is_later || found {
@@ -168,7 +169,8 @@ async fn load_start(
     for dir in [&paths.shard, paths.journals(), &paths.root] {
         disk.sync_dir(dir).await.map_err(io_error("sync", dir))?;
     }
-    // Sync the superblock too, because the ring files that it releases are about to be overwritten.
+    // Sync the superblock too, because the journal files that the superblock frees for reuse are
+    // about to be overwritten.
     let options = OpenOptions { create: false, write: true, synchronous: false };
     let file = disk.open(&path, options).await.map_err(io_error("open", &path))?;
     file.sync().await.map_err(io_error("sync", &path))?;
@@ -222,8 +224,8 @@ async fn has_history(world: &World, paths: &Paths) -> io::Result<bool> {
             let file = disk.open(paths.shard.join(&name), OpenOptions::default()).await?;
             let first = file.read_at(0, BLOCK_BYTES as usize).await?;
             file.close().await?;
-            // A file that was ever used starts with a group. Anything else is left over from an
-            // interrupted creation.
+            // A journal file that was ever used starts with a journal group. Anything else is left
+            // over from an interrupted creation.
             if first.starts_with(&crate::journal::group::MAGIC) {
                 return Ok(true);
             }
@@ -232,8 +234,9 @@ async fn has_history(world: &World, paths: &Paths) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Opens the ring files, indexed by slot. Fails if a file that the superblock counts is missing or
-/// short, because it may have held the only copy of some groups and nothing else would reveal that.
+/// Opens the journal files, indexed by slot. Fails if a file that the superblock counts is missing
+/// or short, because that file may have held the only copy of some journal groups and nothing else
+/// would reveal that.
 async fn open_ring(
     world: &World,
     paths: &Paths,
@@ -253,7 +256,7 @@ async fn open_ring(
             return Err(OpenError::Ring { path, what: "shorter than it was", bytes: file_bytes });
         }
         if length < file_bytes {
-            // The process crashed while growing the ring, so this file was never used.
+            // The process crashed while adding a journal file, so this file was never used.
             let zeroed = async {
                 file.allocate(file_bytes).await?;
                 file.zero(length / u64::from(BLOCK_BYTES) * u64::from(BLOCK_BYTES)..file_bytes)
@@ -264,7 +267,7 @@ async fn open_ring(
         } else {
             // Direct writes of a killed process may still be in flight after its lock is released.
             // A redundant fallocate changes nothing but makes the kernel wait for them, so that
-            // they cannot overwrite new groups.
+            // they cannot overwrite new journal groups.
             file.allocate(length).await.map_err(io_error("settle", &path))?;
         }
         let at = slot as usize;
@@ -280,15 +283,15 @@ async fn open_ring(
         return Err(OpenError::Ring { path: paths.ring(slot), what: "missing", bytes: file_bytes });
     }
     if counted > 0 {
-        // Files after a gap come from ring growth that a power loss interrupted, and were never
-        // used.
+        // Journal files after a missing slot number were being added when the power failed, and
+        // were never used.
         files.truncate(files.iter().take_while(|file| file.is_some()).count());
     }
     Ok(files)
 }
 
-/// Reports ring files that were zeroed, and returns whether there are any. It is unknown which
-/// groups they held.
+/// Reports journal files that were zeroed, and returns whether there are any. It is unknown which
+/// journal groups they held.
 fn report_wiped_files(inner: &StoreInner, scan: &RingScan, report: &mut RecoveryReport) -> bool {
     let superblock = inner.journal.superblock.borrow();
     let wiped = match superblock.ring_state {
@@ -302,14 +305,14 @@ fn report_wiped_files(inner: &StoreInner, scan: &RingScan, report: &mut Recovery
     }
     if wiped {
         let files = &scan.blank;
-        tracing::error!(?files, "a journal ring file is full of zeros; its contents are lost");
+        tracing::error!(?files, "a journal file is full of zeros; its contents are lost");
     }
     wiped
 }
 
-/// Writes the unused marker to the ring files in `blank`, and updates the superblock's ring state
-/// and file count, including files that growth created but did not count. Must run before any group
-/// is written.
+/// Writes the unused-file marker to the journal files in `blank`, and updates the superblock's ring
+/// state and file count, including files that were added but not yet counted. Must run before any
+/// journal group is written.
 async fn repair_ring_markers(inner: &StoreInner, blank: &[u32], is_wiped: bool) -> io::Result<()> {
     let (counted, state) = {
         let superblock = inner.journal.superblock.borrow();
@@ -324,8 +327,8 @@ async fn repair_ring_markers(inner: &StoreInner, blank: &[u32], is_wiped: bool) 
     }
     let lock = inner.journal.superblock_lock.acquire(1).await;
     if is_wiped && state != wanted {
-        // Record the damage first: if this start is interrupted, the markers would hide it from the
-        // next one.
+        // Record the damage first: if this start is interrupted, the unused-file markers would hide
+        // the damage from the next start.
         inner.rewrite_superblock(&lock, |next| next.ring_state = wanted).await?;
     }
     for (slot, file) in files.iter().enumerate() {
@@ -334,8 +337,8 @@ async fn repair_ring_markers(inner: &StoreInner, blank: &[u32], is_wiped: bool) 
         if is_blank {
             init::mark_unused(&inner.world, file).await?;
         }
-        // Uncounted files have durable directory entries by now, but their contents may not be
-        // synced.
+        // Journal files that the superblock does not count have durable directory entries by now,
+        // but their contents may not be synced.
         if is_blank || slot >= counted {
             file.sync().await?;
         }
@@ -426,7 +429,8 @@ fn make_inner(
     })
 }
 
-/// Records the rules for the chain's ending and gaps in the recovery report.
+/// Records in the recovery report which recovery rules apply to the end of the journal and to
+/// missing journal groups.
 fn report_ending(chain: &Chain, scan: &RingScan, report: &mut RecoveryReport) {
     report.discarded_groups = chain.discarded;
     report.damaged_blocks = scan.damaged.len() as u32;
@@ -454,7 +458,7 @@ fn report_ending(chain: &Chain, scan: &RingScan, report: &mut RecoveryReport) {
     }
 }
 
-/// Restores the ring's live generations and free slots, and sets the next write position.
+/// Restores which journal files are in use and which are free, and sets the next write position.
 fn restore_ring(inner: &StoreInner, chain: &Chain, scan: &RingScan, damaged: bool) {
     let ring = &mut *inner.journal.ring.borrow_mut();
     for found in &chain.groups {
@@ -470,7 +474,8 @@ fn restore_ring(inner: &StoreInner, chain: &Chain, scan: &RingScan, damaged: boo
     }
     ring.next = chain.end;
     if damaged {
-        // Continue beyond all existing groups, so that none of them can be mistaken for a new one.
+        // Continue beyond all existing journal groups, so that none of them can be mistaken for a
+        // new group.
         let sequences = scan.groups.iter().map(|found| found.header.sequence + 1);
         ring.next.sequence = sequences.max().unwrap_or(0).max(chain.end.sequence);
         let beyond = chain.highest.max(chain.durable).max(chain.end.position);
@@ -482,7 +487,8 @@ fn restore_ring(inner: &StoreInner, chain: &Chain, scan: &RingScan, damaged: boo
         slots.filter(|slot| !used.contains(slot) && ring.files[*slot as usize].is_some()).collect();
 }
 
-/// Starts the writer and the flusher, and writes the `Opened` entry of the new incarnation.
+/// Starts the writer and the flusher, and writes the `Opened` entry of the new incarnation (this
+/// start of the broker).
 async fn start_incarnation(
     inner: &Rc<StoreInner>,
     chain: &Chain,
@@ -505,12 +511,13 @@ async fn start_incarnation(
     .encode(&mut entry);
     let group_bytes = inner.config.tuning.group_bytes;
     let sequence = inner.journal.pending_groups.borrow_mut().add_entry(group_bytes, entry);
-    // The `Opened` entry must be durable before any other entry, so it gets its own group.
+    // The `Opened` entry must be durable before any other entry, so that entry gets its own journal
+    // group.
     inner.journal.pending_groups.borrow_mut().close_group();
     inner.journal.wake_writer.notify_one();
     inner.durable(sequence).await.map_err(|_fenced| fence_error(inner))
 }
 
-/// Maps each log id to its checkpoint record's *as of* sequence number (`docs/internals/format.md`
-/// 4.2).
+/// Maps each log id to its checkpoint record's *as of* sequence number (`docs/internals/format.md`,
+/// section 4.2).
 pub(crate) type AsOf = BTreeMap<u32, u64>;

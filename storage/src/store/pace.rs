@@ -2,9 +2,9 @@
 //!
 //! A multi-megabyte write delays the small synchronous journal writes behind it, which clients are
 //! waiting for. The flusher therefore writes in small sequential pieces, spread over half the time
-//! in which the ring filled its last file. If that is too short for pauses, or a task is waiting
-//! for the flusher, it writes at full speed, because throughput then matters more than tail
-//! latency.
+//! in which the last journal file was filled. If that is too short for pauses, or a task is waiting
+//! for the flusher, the flusher writes at full speed, because throughput then matters more than
+//! tail latency.
 
 use std::cell::Cell;
 use std::io;
@@ -19,10 +19,10 @@ use crate::store::writer::check_write_outcome;
 
 /// Size of one paced write. Larger ones would delay journal writes.
 const PIECE_BYTES: usize = 128 << 10;
-/// Pacing is disabled if a ring file fills faster than this.
+/// Pacing is disabled if a journal file fills faster than this.
 const FILE_FILL_TIME_MIN: Duration = Duration::from_millis(200);
-/// Maximum pause. It ensures progress when the ring fills slowly, and bounds the delay for a task
-/// that starts waiting for the flusher.
+/// Maximum pause. The limit ensures progress when the journal fills slowly, and bounds the delay
+/// for a task that starts waiting for the flusher.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// The flusher's pacing state.
@@ -31,11 +31,11 @@ pub(crate) struct FlushPacer {
     lock: Semaphore,
     /// The pause after each full piece. `None` disables pacing.
     pause: Cell<Option<Duration>>,
-    /// When the last pass started, and the newest ring generation at that time.
+    /// When the last flush pass started, and the newest journal file generation at that time.
     began: Cell<Nanos>,
     newest: Cell<u64>,
-    /// Number of generations that the pass releases. As many may fill up before the next pass must
-    /// start.
+    /// Number of journal files that the flush pass frees. As many files may fill up before the next
+    /// pass must start.
     releases: Cell<u64>,
 }
 
@@ -50,7 +50,8 @@ impl FlushPacer {
         }
     }
 
-    /// Starts a pass that releases `files` ring files, while generation `newest` is being written.
+    /// Starts a flush pass that frees `files` journal files, while journal file generation `newest`
+    /// is being written.
     fn begin(&self, now: Nanos, newest: u64, (files, file_bytes): (u64, u64)) {
         self.releases.set(files);
         let filled = newest.saturating_sub(self.newest.replace(newest)).max(1);
@@ -63,7 +64,7 @@ impl FlushPacer {
 }
 
 impl StoreInner {
-    /// Sets the pace of a pass that releases the generations below `cut`.
+    /// Sets the pace of a flush pass that frees the journal file generations below `cut`.
     pub(crate) fn set_pace(&self, cut: u64) {
         let ring = self.journal.ring.borrow();
         let newest = ring.live.back().map_or(0, |it| it.number);
@@ -88,7 +89,7 @@ impl StoreInner {
         Some(pause)
     }
 
-    /// Writes part of a chunk to a segment, in paced pieces if pacing is enabled.
+    /// Writes part of a memory chunk to a segment, in paced pieces if pacing is enabled.
     pub(crate) async fn write_paced(
         &self,
         file: &File,
@@ -140,7 +141,7 @@ mod tests {
         };
         pace.begin(at(1_000), 1, (1, FILE));
         assert_eq!(time_per_file(&pace), Duration::from_millis(500));
-        // Two files in 0.8 s.
+        // Two journal files fill in 0.8 s.
         pace.begin(at(1_800), 3, (2, FILE));
         assert_eq!(time_per_file(&pace), Duration::from_millis(200));
     }

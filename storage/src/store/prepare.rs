@@ -81,7 +81,7 @@ impl StoreInner {
         reservation.map(Some)
     }
 
-    /// Completes a reservation. `None` means that it failed.
+    /// Completes a reservation of segment space. `None` means that the reservation failed.
     pub(crate) fn finish_reservation(
         &self,
         log: &Log,
@@ -141,8 +141,8 @@ impl StoreInner {
         Ok(SegmentReservation { file, allocated, dirs_to_sync })
     }
 
-    /// Creates a partition's directory if needed. Returns the directories to sync so that it and
-    /// its new files are durable.
+    /// Creates a partition's directory if needed. Returns the directories to sync so that the
+    /// partition directory and its new files are durable.
     async fn make_partition_dir(&self, log: &Log) -> io::Result<Vec<PathBuf>> {
         let topic = log.partition().topic;
         let dir = self.paths.partition(log.partition());
@@ -182,8 +182,8 @@ impl StoreInner {
         });
     }
 
-    /// Opens a segment's index file. The flag is true if it may have been created, so that its
-    /// directory must be synced.
+    /// Opens a segment's index file. The flag is true if the file may have been created, so that
+    /// its directory must be synced.
     pub(crate) async fn index_file(
         &self,
         log: &Log,

@@ -1,5 +1,5 @@
-//! Journal replay: applies the entries of the group chain on top of the checkpoint
-//! (`docs/internals/format.md` 4.3).
+//! Journal replay: applies the entries of the journal group chain on top of the checkpoint
+//! (`docs/internals/format.md`, section 4.3).
 
 mod apply;
 mod finish;
@@ -37,14 +37,14 @@ pub(crate) struct Replay {
     inner: Rc<StoreInner>,
     chain: Chain,
     as_of: AsOf,
-    /// The slot and contents of the ring file that is being replayed.
+    /// The slot and contents of the journal file that is being replayed.
     loaded: Option<(u32, ReadBlock)>,
-    /// Ring files that the scan left in memory.
+    /// Journal files that the scan left in memory.
     cached_files: CachedRingFiles,
     outcome: ReplayOutcome,
     holes: Holes,
-    /// Each segment's flushed position as the checkpoint recorded it, before older groups raised
-    /// it.
+    /// Each segment's flushed position as the checkpoint recorded it, before older journal groups
+    /// raised that position.
     checkpoint_flushed: BTreeMap<(u32, i64), u32>,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Replay {
 pub(crate) struct ReplayOutcome {
     /// Whether durable data was lost.
     pub(crate) damaged: bool,
-    /// Ring files with groups that may not be synced yet.
+    /// Journal files with journal groups that may not be synced yet.
     pub(crate) unsynced: Vec<u32>,
     /// Segments that are below the log start or were replaced. Their files may still need deleting.
     pub(crate) obsolete: Vec<(Log, Vec<SegmentName>)>,
@@ -102,8 +102,8 @@ impl Replay {
         self.inner.by_id.borrow().get(&id).cloned()
     }
 
-    /// Replays the chain. Returns it, truncated at the first non-durable group whose extents are
-    /// invalid.
+    /// Replays the chain of journal groups. Returns the chain, truncated at the first non-durable
+    /// group whose extents (direct segment writes) are invalid.
     pub(crate) async fn run(
         mut self,
         report: &mut RecoveryReport,
@@ -137,8 +137,8 @@ impl Replay {
         Ok((self.chain, self.outcome))
     }
 
-    /// Ends the chain before group `at`, whose extents are not on disk and which was therefore
-    /// never durable.
+    /// Ends the chain before journal group `at`, whose extents (direct segment writes) are not on
+    /// disk and which was therefore never durable.
     fn truncate_chain(&mut self, at: usize, group: &ScannedGroup) {
         self.chain.discarded += (self.chain.groups.len() - at) as u32;
         self.chain.groups.truncate(at);
@@ -152,8 +152,8 @@ impl Replay {
         self.chain.gaps.retain(|gap| gap.after < remaining);
     }
 
-    /// Reads a group's payload. Apart from the cached files, only one ring file is in memory at a
-    /// time.
+    /// Reads a journal group's payload. Apart from the cached files, only one journal file is in
+    /// memory at a time.
     async fn payload(&mut self, group: &ScannedGroup) -> Result<ReadBlock, OpenError> {
         let payload_bytes = group.header.payload_bytes as usize;
         if self.loaded.as_ref().is_none_or(|(slot, _)| *slot != group.slot) {
@@ -161,13 +161,13 @@ impl Replay {
                 let ring = self.inner.journal.ring.borrow();
                 (ring.files.get(group.slot as usize).cloned().flatten(), ring.file_bytes)
             };
-            let file = file.ok_or(OpenError::Journal("a ring file is missing"))?;
+            let file = file.ok_or(OpenError::Journal("a journal file is missing"))?;
             let bytes = match self.cached_files.remove(&group.slot) {
                 Some(bytes) => Ok(bytes),
                 None => file.read_at(0, file_bytes as usize).await,
             };
             let Ok(bytes) = bytes else {
-                // Part of the file is unreadable, so read only this group.
+                // Part of the file is unreadable, so read only this journal group.
                 let path = self.inner.paths.ring(group.slot);
                 let size = GROUP_HEADER_BYTES + payload_bytes;
                 let bytes = file.read_at(u64::from(group.at), size).await;
@@ -180,11 +180,12 @@ impl Replay {
             Some((_, bytes)) => {
                 within(bytes, group.at as usize + GROUP_HEADER_BYTES, payload_bytes)
             }
-            None => Err(OpenError::Journal("a ring file is missing")),
+            None => Err(OpenError::Journal("a journal file is missing")),
         }
     }
 
-    /// Whether the segment files contain the group's extents with matching checksums.
+    /// Whether the segment files contain the journal group's extents (direct segment writes) with
+    /// matching checksums.
     async fn verify_extents(
         &self,
         group: &ScannedGroup,
@@ -193,7 +194,7 @@ impl Replay {
         let front = group.header.previous_count as usize * crate::limits::TABLE_ROW_BYTES;
         for entry in Entries::new(payload.get(front..).unwrap_or(&[])) {
             let Ok(Entry::Extent { run, write_start, end, crc, .. }) = entry else { continue };
-            // A log may be created and written to in the same group.
+            // A log may be created and written to in the same journal group.
             let created = || created_in(payload.get(front..).unwrap_or(&[]), run.log);
             let partition = self.log(run.log).map(|log| log.partition()).or_else(created);
             let Some(partition) = partition else { continue };
@@ -226,8 +227,8 @@ impl Replay {
         Ok(true)
     }
 
-    /// After a gap, quarantines the offsets of the last lost group, which the next group's table
-    /// lists.
+    /// After missing journal groups, marks the offsets of the last missing group as lost. The table
+    /// in the next group lists those offsets.
     fn quarantine_lost_runs(
         &mut self,
         group: &ScannedGroup,
@@ -256,7 +257,8 @@ impl Replay {
         report.lost.push(DamagedRange { partition: log.partition(), first, next });
     }
 
-    /// Applies a group's entries. Returns whether it contains a clean shutdown marker.
+    /// Applies a journal group's entries. Returns whether the group contains a clean shutdown
+    /// marker.
     fn apply_group(
         &mut self,
         group: &ScannedGroup,
@@ -274,7 +276,9 @@ impl Replay {
         for entry in Entries::new(payload.get(front..).unwrap_or(&[])) {
             let entry = entry.map_err(|error| match error {
                 EntryError::UnknownKind(_) => OpenError::Journal("an entry has a newer format"),
-                EntryError::Truncated => OpenError::Journal("a group's entries are truncated"),
+                EntryError::Truncated => {
+                    OpenError::Journal("a journal group's entries are truncated")
+                }
             })?;
             if let Entry::Bytes { run, .. } | Entry::Extent { run, .. } = &entry {
                 let row = TableRow { log: run.log, first: run.first, next: run.next };
@@ -292,7 +296,7 @@ impl Replay {
 
 fn within(bytes: &ReadBlock, start: usize, count: usize) -> Result<ReadBlock, OpenError> {
     let is_valid = bytes.len().checked_sub(start).is_some_and(|left| left >= count);
-    let beyond = OpenError::Journal("a group extends past the end of its ring file");
+    let beyond = OpenError::Journal("a journal group extends past the end of its journal file");
     if is_valid { Ok(bytes.slice(start..start + count)) } else { Err(beyond) }
 }
 

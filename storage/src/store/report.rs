@@ -4,7 +4,7 @@ use std::fmt;
 
 use protocol::ids::TopicPartition;
 
-/// The recovery rules of `docs/internals/format.md` 7.
+/// The recovery rules in section 7 of `docs/internals/format.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "the rules are described in docs/internals/format.md 7")]
 pub enum RecoveryRule {
@@ -29,7 +29,7 @@ pub enum RecoveryRule {
 }
 
 impl RecoveryRule {
-    /// All rules, in order.
+    /// All recovery rules, in order.
     pub const ALL: [Self; 18] = [
         Self::R1,
         Self::R2,
@@ -59,7 +59,7 @@ pub struct DamagedRange {
     pub partition: TopicPartition,
     /// The first lost offset.
     pub first: i64,
-    /// The offset after the last lost one.
+    /// The offset after the last lost offset.
     pub next: i64,
 }
 
@@ -68,26 +68,27 @@ pub struct DamagedRange {
 pub struct RecoveryReport {
     /// No journal existed, and a new one was created.
     pub fresh: bool,
-    /// The previous run ended with [`crate::Store::close`].
+    /// The store was last shut down with [`crate::Store::close`].
     pub clean: bool,
-    /// The journal incarnation of this run, starting at 1.
+    /// The journal's incarnation: how many times the journal has been opened for writing, starting
+    /// at 1.
     pub incarnation: u32,
     /// Number of journal groups replayed.
     pub groups: u64,
     /// Number of logs after recovery.
     pub logs: u64,
-    /// Number of intact groups beyond the end of the journal. They were discarded because an
-    /// earlier group was never durable.
+    /// Number of intact journal groups beyond the end of the journal. They were discarded because
+    /// an earlier group was never durable.
     pub discarded_groups: u32,
-    /// Number of ring blocks with a group header that failed validation.
+    /// Number of journal blocks with a journal group header that failed validation.
     pub damaged_blocks: u32,
     /// Offset ranges that were durable but are lost.
     pub lost: Vec<DamagedRange>,
-    /// Number of durable groups that were lost, if any. The affected logs may be unknown.
+    /// Number of durable journal groups that were lost, if any. The affected logs may be unknown.
     pub lost_groups: Option<u64>,
-    /// How often each rule was applied, in the order of [`RecoveryRule::ALL`].
+    /// How often each recovery rule was applied, in the order of [`RecoveryRule::ALL`].
     pub rules: [u32; RecoveryRule::ALL.len()],
-    /// Bytes of ring files scanned.
+    /// Bytes of journal files scanned.
     pub scanned_bytes: u64,
     /// Duration of the recovery in milliseconds.
     pub took_ms: u64,
@@ -98,12 +99,12 @@ impl RecoveryReport {
         self.rules[rule as usize] += 1;
     }
 
-    /// How often a rule was applied.
+    /// How often a recovery rule was applied.
     pub const fn count(&self, rule: RecoveryRule) -> u32 {
         self.rules[rule as usize]
     }
 
-    /// A bit mask of the applied rules, with R1 as the lowest bit.
+    /// A bit mask of the applied recovery rules, with the first rule as the lowest bit.
     pub(crate) fn rule_bits(&self) -> u32 {
         let bit = |(at, count): (usize, &u32)| u32::from(*count > 0) << at;
         self.rules.iter().enumerate().map(bit).sum()

@@ -1,5 +1,5 @@
 //! Changes the shard count. Every log moves to a new journal, and a single manifest write switches
-//! from the old journal set to the new one (`docs/internals/format.md` 1.1).
+//! from the old journal set to the new one (`docs/internals/format.md`, section 1.1).
 
 mod journal;
 
@@ -29,7 +29,7 @@ use crate::store::{StoreInner, init};
 pub struct ReshardReport {
     /// The recovery report of each old journal, by shard.
     pub reports: Vec<RecoveryReport>,
-    /// Partitions whose old journal lost groups. Any of them may be missing records.
+    /// Partitions whose old journal lost journal groups. Any of them may be missing records.
     pub possibly_incomplete: Vec<TopicPartition>,
     /// Number of live logs.
     pub logs: usize,
@@ -43,12 +43,12 @@ type SourcedLog = (usize, Log);
 
 impl DataDir {
     /// Changes the directory to `shards` journals and assigns each log to the shard that
-    /// `shard_for` returns. Call it before any store is opened. `config` applies to all new shards;
-    /// its shard id is ignored.
+    /// `shard_for` returns. Call this method before any store is opened. `config` applies to all
+    /// new shards; its shard id is ignored.
     ///
-    /// It recovers the old journals and copies their unflushed data. If it fails or is interrupted,
-    /// the directory keeps its old journals and can be opened with any shard count. The old
-    /// journals remain until [`DataDir::remove_old_journals`] or the next start.
+    /// The method recovers the old journals and copies their unflushed data. If the change fails or
+    /// is interrupted, the directory keeps its old journals and can be opened with any shard count.
+    /// The old journals remain until [`DataDir::remove_old_journals`] or the next start.
     ///
     /// # Errors
     /// Fails if a journal cannot be recovered, the shard count or an assignment is invalid, or the
@@ -109,7 +109,7 @@ impl DataDir {
     }
 }
 
-/// Creates all journals of a set concurrently, and makes them durable.
+/// Creates all journals of a journal set concurrently, and makes them durable.
 async fn create_journal_set(
     world: &World,
     set: &Path,
@@ -118,7 +118,7 @@ async fn create_journal_set(
     join_all(journals).await?;
     let disk = world.disk();
     disk.sync_dir(set).await?;
-    // The set's directory entry must be durable before the manifest refers to it.
+    // The journal set's directory entry must be durable before the manifest refers to it.
     disk.sync_dir(set.parent().unwrap_or(set)).await
 }
 
@@ -128,8 +128,8 @@ fn ids(shards: u32) -> Result<impl Iterator<Item = ShardId>, OpenError> {
     Ok((0..shards).map(ShardId))
 }
 
-/// Recovers an old journal without adding groups to it, so that an interrupted change can be
-/// repeated.
+/// Recovers an old journal without adding journal groups to it, so that an interrupted change can
+/// be repeated.
 async fn recover_old_journal(
     world: &World,
     config: StoreConfig,
@@ -165,7 +165,8 @@ fn logs_of(old_journals: &OldJournals) -> BTreeMap<TopicPartition, SourcedLog> {
                     if !log.is_being_deleted() && !other.is_being_deleted() {
                         tracing::error!(partition = %log.partition(), "two journals have a live log for this partition; keeping the one with the newer epoch");
                     }
-                    // The files belong to the live log, or else to the one with the newest epoch.
+                    // The files belong to the live log, or else to the log with the newest leader
+                    // epoch.
                     let rank =
                         |log: &Log| (!log.is_being_deleted(), log.with_state(|state| state.epoch));
                     if rank(log) >= rank(other) {
@@ -178,8 +179,8 @@ fn logs_of(old_journals: &OldJournals) -> BTreeMap<TopicPartition, SourcedLog> {
     logs
 }
 
-/// Flushes the logs whose unflushed data is too large for the new journal's first groups, or is not
-/// contiguous in memory because part of it is already in the segment.
+/// Flushes the logs whose unflushed data is too large for the new journal's first groups,
+/// or is not contiguous in memory because part of it is already in the segment.
 async fn flush_large(
     old_journals: &OldJournals,
     assignments: &[Vec<SourcedLog>],
@@ -187,7 +188,7 @@ async fn flush_large(
 ) -> io::Result<()> {
     let mut large: Vec<Vec<Log>> = vec![Vec::new(); old_journals.len()];
     for assigned in assignments {
-        // Use at most a quarter of the largest possible ring.
+        // Use at most a quarter of the largest possible journal.
         let ring_bytes = config.tuning.ring_file_bytes * u64::from(RING_SLOTS_MAX);
         let mut budget = config.journal_bytes.min(ring_bytes / 4);
         for (source, log) in assigned {

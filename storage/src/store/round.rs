@@ -24,7 +24,7 @@ use crate::store::writer::{check_write_outcome, join_all};
 
 /// Number of segments written concurrently.
 const WRITE_WIDTH: usize = 32;
-/// Maximum bytes per segment and round, so that other logs are not delayed for long.
+/// Maximum bytes per segment and flush round, so that other logs are not delayed for long.
 pub(crate) const ROUND_BYTES: u32 = 16 << 20;
 /// Pieces below this average size are coalesced before they are written.
 const PIECE_BYTES_SMALL: usize = 64 << 10;
@@ -34,17 +34,18 @@ const GATHER_BYTES: usize = 512 << 10;
 /// How much of a log a flush must write.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum FlushDepth {
-    /// Only whole blocks that are already journaled.
+    /// Only whole blocks that are already in the journal.
     Blocks,
-    /// Also the padded last block, if its first byte is in a ring generation below this one.
+    /// Also the padded last block, if its first byte is in a journal file generation below the
+    /// given generation.
     Below(u64),
     /// Everything, including the padded last block.
     Everything,
 }
 
 impl SegmentTail {
-    /// The position up to which the segment must be written. Releasing ring files requires only the
-    /// journaled bytes; the journal writer is already handling the rest.
+    /// The position up to which the segment must be written. Freeing journal files requires only
+    /// the bytes that are in the journal; the journal writer is already handling the rest.
     fn flush_target(&self, depth: FlushDepth) -> u32 {
         match depth {
             FlushDepth::Below(_) => self.append_at.min(round_up(self.journaled)),
@@ -53,11 +54,11 @@ impl SegmentTail {
     }
 }
 
-/// A segment write of the current round that is not synced yet.
+/// A segment write of the current flush round that is not synced yet.
 struct SegmentWrite {
     log: Log,
     base: i64,
-    /// All bytes below this position are flushed when the round ends.
+    /// All bytes below this position are flushed when the flush round ends.
     target: u32,
     range: Option<Range<u32>>,
     /// The page number and entry count of each index page written.
@@ -255,8 +256,8 @@ impl StoreInner {
         Ok(())
     }
 
-    /// Completes a segment's write. If it is not durable, its bytes become unsubmitted again: a
-    /// full disk is retried, and any other error fences the store.
+    /// Completes a segment's write. If the write is not durable, its bytes become unsubmitted
+    /// again: a full disk is retried, and any other error fences the store.
     fn finish_segment_write(&self, written: &SegmentWrite, durable: bool) {
         let SegmentWrite { log, base, range, reservation, .. } = written;
         if let Some(reservation) = reservation {
@@ -311,8 +312,8 @@ impl StoreInner {
         join_all(writes).await
     }
 
-    /// Writes one range. A flush that releases ring files is paced; all others have waiters and run
-    /// at full speed.
+    /// Writes one range. A flush that frees journal files is paced; all other flushes have waiters
+    /// and run at full speed.
     async fn write_range(
         &self,
         file: &File,
@@ -372,7 +373,7 @@ fn next_page(
         let partition = state.partition;
         let segment = state.segment(base)?;
         let pending = segment.pending.get(skip..)?;
-        // The last region of the active segment may still grow.
+        // The last index region of the active segment may still grow.
         let closed = pending.len() - usize::from(!sealed && !pending.is_empty());
         let ready = (0..closed).take_while(|at| segment.pending_end(skip + at) <= target).count();
         let count = ready.min(INDEX_PAGE_ENTRIES);

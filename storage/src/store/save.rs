@@ -1,4 +1,4 @@
-//! Writes checkpoints and superblocks, which allow ring files to be released.
+//! Writes checkpoints and superblocks, which allow journal files to be reused.
 
 use std::io;
 use std::rc::Rc;
@@ -22,12 +22,13 @@ impl StoreInner {
     /// before `anchor` must already be synced to segments.
     pub(crate) async fn checkpoint(self: &Rc<Self>, anchor: ChainLink) -> io::Result<()> {
         let mut writer = CheckpointWriter::default();
-        // Logs with this id or a later one are only in the journal.
+        // Logs with this id or a higher id are only in the journal.
         let next_log = self.next_log.get();
         let logs: Vec<Log> = self.by_id.borrow().values().cloned().collect();
         let mut as_of = self.journal.pending_groups.borrow_mut().close_group();
         for batch in logs.chunks(RECORDS_PER_YIELD) {
-            // Close the open group, so that the record reflects exactly the groups below `as_of`.
+            // Close the open journal group, so that the record reflects exactly the groups below
+            // `as_of`.
             as_of = self.journal.pending_groups.borrow_mut().close_group();
             for log in batch {
                 log.with_state(|state| writer.add(state, as_of));
@@ -41,8 +42,8 @@ impl StoreInner {
         let file = writer.finish(&journal, number, next_log);
         add(&self.counters.checkpoint_bytes, 2 * file.len() as u64);
         add(&self.counters.checkpoints, 1);
-        // Keep the previous checkpoint for debugging. Remove the one before it first, so that a
-        // crash cannot leave it behind permanently.
+        // Keep the previous checkpoint for debugging. Remove the checkpoint before that one first,
+        // so that a crash cannot leave the older checkpoint behind permanently.
         if let Some(old) = number.checked_sub(2).filter(|it| *it > 0) {
             for copy in ['a', 'b'] {
                 match self.disk.remove_file(self.paths.checkpoint(old, copy)).await {
@@ -100,7 +101,8 @@ impl StoreInner {
     }
 }
 
-/// Writes the four copies two at a time, so that two intact copies exist at any moment.
+/// Writes the four copies of the superblock two at a time, so that two intact copies exist at any
+/// moment.
 pub(crate) async fn write_superblock(
     world: &World,
     paths: &Paths,

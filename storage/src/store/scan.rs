@@ -1,5 +1,5 @@
-//! Reads the ring during recovery. Files are kept in memory for replay as far as they fit, to avoid
-//! a second read.
+//! Reads the journal files during recovery. Files are kept in memory for replay as far as they fit,
+//! to avoid a second read.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -15,14 +15,14 @@ use crate::limits::{BLOCK_BYTES, READ_ERRORS_MAX};
 use crate::store::report::RecoveryReport;
 use crate::store::writer::join_all;
 
-/// Number of ring files read concurrently, to keep the device's queue full.
+/// Number of journal files read concurrently, to keep the device's queue full.
 const SCAN_WIDTH: usize = 4;
 
-/// Contents of ring files, by slot.
+/// Contents of journal files, by slot.
 pub(crate) type CachedRingFiles = BTreeMap<u32, ReadBlock>;
 
-/// Scans every block of the ring. Also returns the contents of the files that replay may need, up
-/// to `cached_bytes_max`.
+/// Scans every block of the journal files. Also returns the contents of the files that replay may
+/// need, up to `cached_bytes_max`.
 pub(crate) async fn scan_ring(
     files: &[Option<Rc<File>>],
     superblock: &Superblock,
@@ -56,20 +56,20 @@ pub(crate) async fn scan_ring(
         unreachable!("read errors are recorded in the scan")
     };
     let mut scan = scan.into_inner();
-    // Files complete in any order, so sort the groups.
+    // Journal file reads complete in any order, so sort the journal groups.
     scan.groups.sort_unstable_by_key(|group| (group.slot, group.at));
     report.scanned_bytes += file_bytes * files.iter().flatten().count() as u64;
     if scan.newer {
-        return Err(OpenError::Journal("a group has a newer format"));
+        return Err(OpenError::Journal("a journal group has a newer format"));
     }
     if scan.unreadable > READ_ERRORS_MAX {
-        return Err(OpenError::Journal("too many read errors in the ring"));
+        return Err(OpenError::Journal("too many read errors in the journal files"));
     }
     Ok((scan, cached.into_inner()))
 }
 
 /// Scans a partly unreadable file block by block. Unreadable blocks count as damaged and are not
-/// retried (R6).
+/// retried (recovery rule R6 in `docs/internals/format.md`).
 async fn scan_blocks(
     journal: &JournalId,
     slot: u32,

@@ -89,7 +89,7 @@ mod tests {
         assert!(!schedule.is_due(at(5), INTERVAL, Some(100 * GIB)));
         // 1 GiB in 5 s is 58 GiB until the next check, and 99 GiB are free.
         assert!(!schedule.is_due(at(10), INTERVAL, Some(99 * GIB)));
-        // 5 GiB in 5 s.
+        // The disk fills by 5 GiB in 5 s.
         assert!(schedule.is_due(at(15), INTERVAL, Some(94 * GIB)));
         // Retention has freed some space.
         assert!(!schedule.is_due(at(20), INTERVAL, Some(95 * GIB)));

@@ -13,10 +13,10 @@ pub struct StoreStats {
     pub batches: u64,
     /// Number of journal groups written.
     pub groups: u64,
-    /// Bytes written to the journal ring.
+    /// Bytes written to the journal files.
     pub journal_bytes: u64,
-    /// Bytes that were journaled again so that older ring files could be released
-    /// (`docs/internals/format.md` 3.6).
+    /// Bytes that were copied to a newer journal group so that older journal files could be reused
+    /// (`docs/internals/format.md`, section 3.6).
     pub repeated_bytes: u64,
     /// Bytes written to segments, including direct writes.
     pub segment_bytes: u64,
@@ -26,7 +26,7 @@ pub struct StoreStats {
     pub index_bytes: u64,
     /// Bytes written as checkpoints and superblocks.
     pub checkpoint_bytes: u64,
-    /// Number of explicit syncs, not counting the ring's synchronous writes.
+    /// Number of explicit syncs, not counting the synchronous journal writes.
     pub syncs: u64,
     /// Number of checkpoints taken.
     pub checkpoints: u64,
@@ -46,11 +46,11 @@ pub struct StoreStats {
     pub unflushed_bytes: u64,
     /// Current bytes of memory in cached chunks.
     pub cached_bytes: u64,
-    /// Current number of ring files.
+    /// Current number of journal files.
     pub ring_files: u64,
     /// Total write latency of all journal groups, in nanoseconds.
     pub group_nanos: u64,
-    /// Number of journal groups that had to wait for a ring file to be released.
+    /// Number of journal groups that had to wait for a journal file to become free.
     pub ring_stalls: u64,
     /// Current number of idempotent producer states.
     pub producers: u64,

@@ -1,5 +1,6 @@
-//! The journal writer. Whenever the number of groups in flight allows, it takes the next pending
-//! group and writes it. Large runs are written directly to their segments at the same time.
+//! The journal writer. Whenever the number of journal groups in flight allows, the writer takes the
+//! next pending group and writes it. Large runs of batches are written directly to their segments
+//! at the same time.
 
 use std::future::Future;
 use std::io;
@@ -36,7 +37,7 @@ struct DirectWrite {
     pieces: Vec<WritePiece>,
 }
 
-/// An encoded journal group that has no position in the ring yet.
+/// An encoded journal group that has no position in the journal yet.
 struct EncodedGroup {
     chunk: Chunk,
     payload_bytes: usize,
@@ -54,7 +55,7 @@ struct EncodedGroup {
 
 impl EncodedGroup {
     /// Starts the direct writes immediately, because the flusher may have to wait for them before
-    /// it can free ring space for this group.
+    /// it can free journal space for this journal group.
     fn start_direct_writes(&mut self, inner: &Rc<StoreInner>) {
         if self.directs.is_empty() {
             return;
@@ -71,8 +72,8 @@ impl EncodedGroup {
     }
 }
 
-/// A group is small below 1/`SMALL_PART` of the maximum size. By default that is 256 KiB, which
-/// cloud volumes count as one operation.
+/// A journal group is small below 1/`SMALL_PART` of the maximum size. By default that is 256 KiB,
+/// which cloud volumes count as one operation.
 const SMALL_PART: usize = 8;
 
 /// The writer task. Runs until the store stops.
@@ -113,8 +114,8 @@ pub(crate) async fn run(inner: Rc<StoreInner>) {
     }
 }
 
-/// A group that is too large for a ring file needs direct writes, so wait until its segments are
-/// preallocated.
+/// A journal group that is too large for a journal file needs direct writes, so wait until its
+/// segments are preallocated.
 async fn prepare_large(inner: &Rc<StoreInner>) {
     loop {
         let large: Vec<_> = {
@@ -150,14 +151,14 @@ async fn prepare_large(inner: &Rc<StoreInner>) {
 }
 
 impl PendingRun {
-    /// Whether the segment file exists and has enough space allocated for the run.
+    /// Whether the segment file exists and has enough space allocated for the run of batches.
     fn is_ready(&self) -> bool {
         self.log.with_tail(self.run.segment, |tail| tail.allocated >= u64::from(self.to))
             == Some(true)
     }
 }
 
-/// Encodes a pending group into one chunk and prepares its direct writes.
+/// Encodes a pending journal group into one memory chunk and prepares its direct writes.
 fn build(inner: &Rc<StoreInner>, pending_group: PendingGroup) -> EncodedGroup {
     let rows_before = std::mem::take(&mut inner.journal.ring.borrow_mut().rows);
     let mut front = Vec::with_capacity(rows_before.len() * 24);
@@ -214,7 +215,7 @@ fn add_run(inner: &Rc<StoreInner>, encoded: &mut EncodedGroup, pending: PendingR
             fragment = (direct.range.end, true);
             encoded.directs.push(direct);
         }
-        // Preallocate enough for two more runs of this size.
+        // Preallocate enough for two more runs of batches of this size.
         let reserve_upto = to.saturating_add(2 * (to - from));
         if log.with_tail(run.segment, |tail| tail.allocated < reserve_upto.into()) == Some(true) {
             inner.prepare_in_background(&log, run.segment, reserve_upto);
@@ -238,8 +239,8 @@ fn add_run(inner: &Rc<StoreInner>, encoded: &mut EncodedGroup, pending: PendingR
     encoded.runs.push(InFlightRun { log, segment: run.segment, to, next: run.next });
 }
 
-/// Prepares a direct write for a run and encodes its extent entry. `None` if the segment has too
-/// little space allocated.
+/// Prepares a direct write for a run of batches and encodes its `Extent` journal entry. `None` if
+/// the segment has too little space allocated.
 fn start_direct(log: &Log, run: &Run, from: u32, to: u32) -> Option<(DirectWrite, Vec<u8>)> {
     log.with_tail(run.segment, |tail| {
         let end = round_down(to);
@@ -284,7 +285,7 @@ fn start_direct(log: &Log, run: &Run, from: u32, to: u32) -> Option<(DirectWrite
     })?
 }
 
-/// Waits for space in the ring. Returns `None` if the store stops.
+/// Waits for space in the journal. Returns `None` if the store stops.
 async fn allocate_location(
     inner: &Rc<StoreInner>,
     blocks: u32,
@@ -318,9 +319,10 @@ async fn allocate_location(
         }
         inner.memory.wake_flusher.notify_one();
         if reserve {
-            // The checkpoint that would free a file is waiting for this group, so grow the ring.
+            // The checkpoint that would free a journal file is waiting for this journal group, so
+            // add a journal file.
             if let Err(error) = inner.grow().await {
-                tracing::warn!(%error, "cannot add a ring file to the journal");
+                tracing::warn!(%error, "cannot add a journal file; the journal keeps its current size");
                 inner.world.sleep(Duration::from_millis(50)).await;
             }
             continue;
@@ -329,7 +331,7 @@ async fn allocate_location(
     }
 }
 
-/// Writes the group's header for its location and submits the write.
+/// Writes the journal group's header for its location and submits the write.
 fn submit(
     inner: &Rc<StoreInner>,
     mut encoded: EncodedGroup,
@@ -371,7 +373,7 @@ fn submit(
         runs: encoded.runs,
     });
     let group_bytes = encoded.chunk.len() as u64;
-    assert!(group_bytes <= inner.journal.ring.borrow().file_bytes, "a group fits a ring file");
+    assert!(group_bytes <= inner.journal.ring.borrow().file_bytes, "a group fits a journal file");
     add(&inner.counters.groups, 1);
     add(&inner.counters.journal_bytes, group_bytes);
     let at = location.position % inner.journal.ring.borrow().file_bytes;
@@ -389,7 +391,7 @@ fn submit(
     });
 }
 
-/// Writes a group and waits for its direct writes. Everything is durable on success.
+/// Writes a journal group and waits for its direct writes. Everything is durable on success.
 async fn write(
     file: &File,
     chunk: &Chunk,

@@ -103,7 +103,7 @@ pub fn recover(
         let broken: Vec<_> = offline.map(|log| directory(log.partition())).collect();
         assert!(!damage.is_harmless() || report.lost.is_empty(), "{damage:?}: {:?}", report.lost);
         let is_noticed = damage != Damage::RingZeros || report.lost_groups.is_some();
-        assert!(is_noticed, "a zeroed ring file was not reported: {report:?}");
+        assert!(is_noticed, "a zeroed journal file was not reported: {report:?}");
         let mut swept = [0; RecoveryRule::ALL.len()];
         if damage == Damage::UnknownPartition {
             let known = store.logs().iter().map(Log::partition).collect();
@@ -312,7 +312,7 @@ fn plant(damage: Damage, disk: &SimDisk, random: &mut Random) -> Option<()> {
     }
 }
 
-/// Picks a ring file and returns the positions of its groups.
+/// Picks a journal file and returns the positions of its groups.
 fn ring_groups(disk: &SimDisk, random: &mut Random) -> Option<(PathBuf, Vec<usize>)> {
     let rings: Vec<PathBuf> = disk.files().into_iter().filter(|it| is_ring(it)).collect();
     let ring = pick(random, &rings)?.clone();

@@ -91,10 +91,10 @@ fn resolve_dlq_partition(
     let prefix = broker_key("errors.deadletterqueue.topic.name.prefix");
     let prefix = prefix.and_then(|key| layers.broker_value(key).0).unwrap_or_default().trim();
     if !name.starts_with(prefix) || name.starts_with("__") || topic_name::check(name).is_err() {
-        return Err(DlqError::Invalid(format!("its name must begin with {prefix:?}")));
+        return Err(DlqError::Invalid(format!("the topic name must begin with {prefix:?}")));
     }
     let Some(topic) = image.topic_by_name(name) else {
-        let reason = format!("it does not exist, and {AUTO_CREATE_SETTING} is not true");
+        let reason = format!("the topic does not exist, and {AUTO_CREATE_SETTING} is not true");
         return Err(if layers.flag(AUTO_CREATE_SETTING) {
             DlqError::Missing
         } else {
@@ -104,11 +104,12 @@ fn resolve_dlq_partition(
     let key = topic_key("errors.deadletterqueue.group.enable")
         .ok_or("the DLQ topic setting is unknown")?;
     if !layers.topic_value(Some(&topic.configs), key).0.trim().eq_ignore_ascii_case("true") {
-        return Err(DlqError::Invalid(format!("its {} is not true", key.name)));
+        return Err(DlqError::Invalid(format!("the topic's {} is not true", key.name)));
     }
     // A fixed mapping preserves the order of each source partition.
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX).max(1);
-    let index = PartitionIndex::new(source.index.get() % count).ok_or("it has no partitions")?;
+    let index =
+        PartitionIndex::new(source.index.get() % count).ok_or("the topic has no partitions")?;
     let leader = topic.partition(index).and_then(|assignment| assignment.leader);
     Ok((TopicPartition { topic: topic.id, index }, leader))
 }

@@ -1,6 +1,6 @@
 //! Counts the open transactions of a shard, in total and per user. Each one blocks `read_committed`
-//! consumers, so both counts are limited (S23); the per-user limit keeps one user from using up the
-//! total.
+//! consumers, so both counts are limited (limit S23 in `docs/user/operations.md`); the per-user
+//! limit keeps one user from using up the total.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -294,7 +294,9 @@ impl TransactionPartition {
         }
     }
 
-    /// The limit that keeps a producer from beginning a transaction, if nothing else does.
+    /// Returns the open-transaction limit that a new transaction of this producer would exceed.
+    /// Returns `None` if no limit is reached, if the ID is unknown or already has an open
+    /// transaction, or if the producer fails validation.
     pub(crate) fn exceeded_limit(
         &self,
         shard: &Shard,

@@ -70,7 +70,7 @@ impl VisibleLog<'_> {
             }
             Err(error) => {
                 if !matches!(error, ReadError::OutOfRange { .. }) {
-                    tracing::error!(shard = %shard.id, partition = %log.partition(), offset, %error, "read failed");
+                    tracing::error!(shard = %shard.id, partition = %log.partition(), offset, %error, "failed to read a log; returning an error for the partition");
                 }
                 result.error = read_code(&error);
             }

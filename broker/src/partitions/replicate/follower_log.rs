@@ -168,7 +168,7 @@ impl FollowerLog {
                 }
                 Err(error) => {
                     if !matches!(error, AppendError::Full | AppendError::Busy) {
-                        tracing::warn!(partition = %self.id, %error, "a replicated batch was rejected");
+                        tracing::warn!(partition = %self.id, %error, "the follower's log rejected a batch from the leader");
                     }
                     if self.phase.get() == Phase::Streaming {
                         fetcher.retry_later(shard, self);
@@ -312,7 +312,7 @@ impl FollowerLog {
                 Ok(()) => fetcher.schedule_position(&this, task_shard.world.now()),
                 Err(error) => {
                     if error != StoreError::NotFound {
-                        tracing::error!(partition = %this.id, %error, "failed to truncate a log");
+                        tracing::error!(partition = %this.id, %error, "failed to truncate a follower's log; retrying");
                     }
                     fetcher.retry_later(&task_shard, &this);
                 }

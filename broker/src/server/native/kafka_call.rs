@@ -147,7 +147,7 @@ fn authenticate_broker(
             if !is_proven {
                 connection.client.cancel();
                 tracing::warn!(peer = %connection.peer, "inter-broker authentication failed");
-                let message = "this is not the cluster's key";
+                let message = "the peer's key is not the cluster's key";
                 return Err(NativeError::rejected(ErrorCode::ClusterAuthorizationFailed, message));
             }
             connection.is_broker.set(true);

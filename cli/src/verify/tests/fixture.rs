@@ -18,7 +18,7 @@ const LOG: u32 = 3;
 /// A test data directory and the positions that tests corrupt.
 pub(super) struct Fixture {
     pub(super) dir: tempfile::TempDir,
-    /// Start and end position of each journal group in the ring file.
+    /// Start and end position of each journal group in the journal file.
     pub(super) groups: Vec<(usize, usize)>,
     /// Size of the sealed segment's batches in bytes; the rest of its file is padding.
     pub(super) sealed_length: usize,

@@ -1,4 +1,5 @@
-//! Tests that each kind of malformed batch yields the right error (rules S11, S12 and S13).
+//! Tests that each kind of malformed batch yields the right error (cases S11 to S13 in
+//! `docs/user/operations.md`).
 
 use super::*;
 

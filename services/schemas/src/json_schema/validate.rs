@@ -32,7 +32,7 @@ impl JsonSchema {
         let instance: Value =
             serde_json::from_str(&text).map_err(|error| invalid_data("", error))?;
         if budget.spent() > MAX_EXPLAINED_STEPS && !validator.is_valid(&instance) {
-            return Err(invalid_data("", "it does not match the schema"));
+            return Err(invalid_data("", "the value does not match the schema"));
         }
         validator
             .validate(&instance)
@@ -54,7 +54,9 @@ impl JsonSchema {
             // This engine runs in linear time; it rejects look-around and backreferences.
             .with_pattern_options(jsonschema::PatternOptions::regex().size_limit(MAX_REGEX_BYTES))
             .build(&json!({"$ref": "#/$defs/0", "$defs": definitions}))
-            .map_err(|error| invalid(format!("it cannot be used to validate records: {error}")))
+            .map_err(|error| {
+                invalid(format!("the schema cannot be used to validate records: {error}"))
+            })
     }
 
     /// Bounds the longest path without a repeated node, which bounds the recursion of the compiler.

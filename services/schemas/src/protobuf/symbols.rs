@@ -221,7 +221,7 @@ impl<'a> Symbols<'a> {
         let problem = if !(1..=MAX_FIELD_NUMBER).contains(&field.number)
             || (19_000..20_000).contains(&field.number)
         {
-            "its number must be from 1 to 536870911, excluding 19000 to 19999"
+            "the field number must be from 1 to 536870911, excluding 19000 to 19999"
         } else if field.map_key.as_deref().is_some_and(|key| !is_map_key(key)) {
             "a map key must be an integer, a bool or a string"
         } else if file.syntax == "proto3" && field.label == Some(Label::Required) {

@@ -1,4 +1,4 @@
-//! Tests of how the blocks of a ring file are classified.
+//! Tests of how the blocks of a journal file are classified.
 
 use super::*;
 use crate::journal::group::group_blocks;

@@ -11,15 +11,15 @@ use runtime::sync::Notify;
 use crate::log::read::BatchSource;
 use crate::segment::index::{IndexEntry, IndexPage};
 
-/// Consecutive regions of a segment, read and verified.
+/// Consecutive index regions of a segment, read and verified.
 pub(crate) struct Regions {
     pub(crate) log: u32,
     pub(crate) base: i64,
-    /// Byte position where the first region starts.
+    /// Byte position where the first index region starts.
     pub(crate) start: u32,
-    /// Byte position where the last region ends.
+    /// Byte position where the last index region ends.
     pub(crate) end: u32,
-    /// The offset after the last region.
+    /// The offset after the last index region.
     pub(crate) end_offset: i64,
     pub(crate) entries: Vec<IndexEntry>,
     pub(crate) block: ReadBlock,
@@ -56,11 +56,12 @@ struct Prefetch {
     done: Rc<Notify>,
 }
 
-/// Maximum cached reads. Enough for one per lagging reader, as long as there are few.
+/// Maximum number of cached disk reads: one for each lagging reader, as long as there are few such
+/// readers.
 const CACHED_REGIONS_MAX: usize = 16;
 /// Maximum number of readers tracked for read-ahead.
 const TRACKED_READERS_MAX: usize = 64;
-/// Maximum concurrent read-aheads. Limited so that new ones do not evict those that were not
+/// Maximum concurrent read-aheads. Limited so that new read-aheads do not evict data that was not
 /// consumed yet.
 const PREFETCHES_MAX: usize = CACHED_REGIONS_MAX / 2;
 /// Maximum number of cached index pages.

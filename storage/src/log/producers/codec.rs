@@ -1,5 +1,5 @@
-//! Encoding of producer state, used in partition records (`docs/internals/format.md` 4.2) and in
-//! the snapshot that a leader sends to a replica that starts at a later offset
+//! Encoding of producer state, used in partition records (`docs/internals/format.md`, section 4.2)
+//! and in the snapshot that a leader sends to a replica that starts at a later offset
 //! (`docs/internals/native-protocol.md`).
 
 use protocol::crc::crc32c;

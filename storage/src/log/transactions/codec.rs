@@ -1,10 +1,11 @@
-//! Encoding of transaction state in a partition record (`docs/internals/format.md` 4.2).
+//! Encoding of transaction state in a partition record (`docs/internals/format.md`, section 4.2).
 
 use super::{AbortedEntry, EndedTransaction, OpenTransaction, Transactions};
 use crate::bytes::{DecodeError, Decoder, Encode};
 
-/// Appends the four lists. Writes nothing if all are empty, so that the record of a log without
-/// transactions keeps its original format.
+/// Appends the lists of open, unsettled and aborted transactions and of transaction coordinator
+/// epochs. Writes nothing if all are empty, so that the record of a log without transactions keeps
+/// its original format.
 pub(crate) fn encode(out: &mut Vec<u8>, transactions: &Transactions) {
     if transactions.is_empty() {
         return;

@@ -22,7 +22,7 @@ use crate::store::report::RecoveryReport;
 /// Index interval used during replay, when the topic's configuration is not yet available.
 const INDEX_INTERVAL: u32 = 4096;
 
-/// The fields of an `Extent` entry other than its run.
+/// The fields of an `Extent` entry other than its log id and offset range.
 struct ExtentEntry<'a> {
     write_start: u32,
     start: u32,
@@ -30,7 +30,7 @@ struct ExtentEntry<'a> {
     headers: &'a [u8],
 }
 
-/// The fields of a `Bytes` entry other than its run.
+/// The fields of a `Bytes` entry other than its log id and offset range.
 struct BytesEntry<'a> {
     position: u32,
     kind: BytesKind,
@@ -149,7 +149,7 @@ impl Replay {
         self.as_of.get(&id).is_some_and(|as_of| at.sequence < *as_of)
     }
 
-    /// Replays a `Swap`. The files of the replaced segments may still exist.
+    /// Replays a `Swap` journal entry. The files of the replaced segments may still exist.
     fn swap(&mut self, id: u32, at: GroupContext, bases: Range<i64>, segment: &[u8]) {
         if self.is_reflected(id, at) {
             return;
@@ -161,9 +161,9 @@ impl Replay {
         self.outcome.obsolete.push((log, names));
     }
 
-    /// Replays a `Truncate`. The log was fully flushed at that point, so everything replayed into
-    /// memory so far is either in a segment or discarded. This holds even if the checkpoint already
-    /// reflects the truncation.
+    /// Replays a `Truncate` journal entry. The log was fully flushed at that point, so everything
+    /// replayed into memory so far is either in a segment or discarded. This holds even if the
+    /// checkpoint already reflects the truncation.
     fn truncate(&mut self, id: u32, at: GroupContext, (to, emptied): (i64, bool), kept: &[u8]) {
         let Some(log) = self.log(id) else { return };
         let bases: Vec<i64> = log.with_tails(|tails| tails.iter().map(|it| it.base).collect());
@@ -209,7 +209,7 @@ impl Replay {
         self.outcome.shorter.extend(kept.map(|kept| (log, kept)));
     }
 
-    /// Replays an `Adopt`, which replaces a log's whole state.
+    /// Replays an `Adopt` journal entry, which replaces a log's whole state.
     fn adopt(&mut self, state: LogState, at: GroupContext) {
         if self.is_reflected(state.id, at) {
             return;
@@ -233,8 +233,8 @@ impl Replay {
         log.with_state_mut(|it| *it = state);
     }
 
-    /// Rolls the run's segment if needed and quarantines any offsets missing before the run.
-    /// Returns false if the log already contains the run.
+    /// Prepares to replay a run of batches: rolls to the run's segment if needed, and marks any
+    /// offset gap before the run as lost. Returns false if the log already contains the run.
     fn begin_run(
         &mut self,
         log: &Log,
@@ -256,7 +256,7 @@ impl Replay {
         true
     }
 
-    /// Replays a `Bytes` entry. Returns false if it is a repetition that was rejected.
+    /// Replays a `Bytes` entry. Returns false if the entry repeats older bytes and was rejected.
     fn apply_bytes(
         &mut self,
         run: &Run,
@@ -286,8 +286,8 @@ impl Replay {
         let segment = |state: &LogState| state.segment(run.segment).and_then(journaled_range);
         let Some((flushed, length)) = log.with_state(segment) else { return true };
         if kind == BytesKind::Repeated && position as usize + bytes.len() > length as usize {
-            // The groups with the original bytes are damaged; that loss is reported for those
-            // groups.
+            // The journal groups with the original bytes are damaged; that loss is reported for
+            // those groups.
             return false;
         }
         let skipped = flushed.saturating_sub(position) as usize;
@@ -341,7 +341,7 @@ impl Replay {
                         bytes,
                         now_ms: at.wall_ms,
                         index_interval: INDEX_INTERVAL,
-                        // Markers are never written as extents.
+                        // Transaction markers are never written directly to a segment as extents.
                         marker: None,
                         settled: 0,
                     };
@@ -377,7 +377,7 @@ impl Replay {
 }
 
 /// A segment's flushed position and length; the bytes between them are only in the journal. `None`
-/// if it was compacted, which makes its journal data obsolete.
+/// if the segment was compacted, which makes its journal data obsolete.
 fn journaled_range(segment: &SegmentState) -> Option<(u32, u32)> {
     (segment.generation == 0).then_some((segment.flushed, segment.length))
 }
@@ -398,7 +398,8 @@ pub(super) fn append_at(log: &Log, base: i64, flushed: u32) -> u32 {
     })
 }
 
-/// Calls `with` on a segment's tail, creating the tail if needed.
+/// Calls `with` on a segment's in-memory write state (`SegmentTail`), creating that state if
+/// needed.
 fn with_tail<R>(log: &Log, base: i64, flushed: u32, with: impl FnOnce(&mut SegmentTail) -> R) -> R {
     log.with_tails(|tails| {
         let at = tails.partition_point(|tail| tail.base < base);

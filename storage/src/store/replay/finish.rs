@@ -30,7 +30,8 @@ impl Replay {
         let active = log.with_state(|state| state.active().map(|it| it.base));
         let obsolete: Vec<SegmentName> = log.with_state_mut(|state| {
             if state.end < state.log_start {
-                // R12: never delete anything based on inconsistent state.
+                // Never delete anything based on inconsistent state (recovery rule R12 in
+                // `docs/internals/format.md`).
                 return Vec::new();
             }
             let start = state.log_start;
@@ -113,7 +114,8 @@ pub(super) fn first_beyond(segment: &SegmentState, position: u32) -> i64 {
 }
 
 impl StoreInner {
-    /// Deletes and shortens the segment files that the previous run did not get to.
+    /// Deletes and shortens the segment files that the previous broker process did not finish
+    /// removing.
     pub(crate) async fn finish_removals(&self, outcome: ReplayOutcome) {
         // Skip deleted logs: their directory is removed as a whole, and may already belong to
         // another log.
@@ -121,7 +123,7 @@ impl StoreInner {
             outcome.obsolete.into_iter().filter(|(log, _)| !log.is_being_deleted())
         {
             // The segment that starts at a truncation point may have the same name as a removed
-            // one.
+            // segment.
             names.retain(|name| !log.owns_segment(*name));
             self.remove_segment_files(&log, &names).await;
         }

@@ -1,5 +1,5 @@
-//! Tracks gaps in a log's bytes during replay. A lost group is detected when a later run does not
-//! continue the previous one.
+//! Tracks missing byte ranges of a log during replay. A lost journal group is detected when a later
+//! run of batches does not continue the previous run.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,7 +10,8 @@ use crate::journal::entry::Run;
 use crate::log::Log;
 use crate::log::state::LogState;
 
-/// A byte range of a segment that was in no replayed group and may be missing from its file.
+/// A byte range of a segment that was in no replayed journal group and may be missing from its
+/// file.
 struct Hole {
     segment: i64,
     positions: Range<u32>,
@@ -18,24 +19,26 @@ struct Hole {
     offsets: Range<i64>,
 }
 
-/// The holes found so far, by log id.
+/// The missing byte ranges found so far, by log id.
 #[derive(Default)]
 pub(super) struct Holes {
     holes: BTreeMap<u32, Vec<Hole>>,
-    /// The offset at which each log's next run starts if no group is lost.
+    /// The offset at which each log's next run of batches starts if no journal group is lost.
     next: BTreeMap<u32, i64>,
 }
 
 impl Holes {
-    /// Records that a run was replayed.
+    /// Records that a run of batches was replayed.
     pub(super) fn record_run(&mut self, run: &Run) {
         self.next.insert(run.log, run.next);
     }
 
-    /// Checks a run that is about to be applied at `position`. If that is beyond the data in memory
-    /// and offsets were skipped, the bytes in between are a hole; otherwise they are padding.
+    /// Checks a run of batches that is about to be applied at `position`. If `position` is beyond
+    /// the data in memory and offsets were skipped, the bytes in between are missing; otherwise
+    /// they are padding.
     ///
-    /// The log end offset alone cannot reveal this, because the checkpoint may already include it.
+    /// The log end offset alone cannot reveal the loss, because the checkpoint may already include
+    /// the lost offsets.
     pub(super) fn check_gap(&mut self, log: &Log, run: &Run, position: u32) {
         let next = self.next.get(&run.log).copied();
         if next == Some(run.first) {
@@ -53,7 +56,8 @@ impl Holes {
         self.holes.entry(run.log).or_default().push(hole);
     }
 
-    /// Removes the holes that `bytes` covers, since repeated bytes can fill them.
+    /// Removes the missing byte ranges that `bytes` covers, since a later copy in the journal
+    /// restores them.
     pub(super) fn fill(&mut self, run: &Run, bytes: Range<u32>) {
         let Some(holes) = self.holes.get_mut(&run.log) else { return };
         holes.retain(|hole| {
@@ -62,7 +66,8 @@ impl Holes {
         });
     }
 
-    /// Handles an `Adopt`: discards the holes beyond the new state's end.
+    /// Handles an `Adopt` journal entry: discards the missing byte ranges beyond the new state's
+    /// end.
     pub(super) fn adopted(&mut self, state: &LogState) {
         self.next.insert(state.id, state.end);
         if let Some(holes) = self.holes.get_mut(&state.id) {
@@ -72,14 +77,14 @@ impl Holes {
         }
     }
 
-    /// Handles a `Truncate` to `end`. All remaining data was in segment files, so there are no
-    /// holes.
+    /// Handles a `Truncate` journal entry for offset `end`. All remaining data was in segment
+    /// files, so no bytes are missing.
     pub(super) fn truncated(&mut self, log: u32, end: i64) {
         self.next.insert(log, end);
         self.holes.remove(&log);
     }
 
-    /// Takes a log's missing offset ranges, except those that are already quarantined or whose
+    /// Takes a log's missing offset ranges, except those that are already marked as lost or whose
     /// segment was compacted or removed.
     pub(super) fn take_missing(&mut self, state: &LogState) -> Vec<Range<i64>> {
         let holes = self.holes.remove(&state.id).unwrap_or_default().into_iter();

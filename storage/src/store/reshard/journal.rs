@@ -1,5 +1,5 @@
 //! Creates a new journal from existing logs. Their state goes into its first checkpoint, and their
-//! unflushed data into its first groups.
+//! unflushed data into its first journal groups.
 
 use std::cell::RefCell;
 use std::io;
@@ -19,9 +19,9 @@ use crate::store::files::Paths;
 use crate::store::init::{self, SLOTS_AT_START};
 use crate::store::writer::join_all;
 
-/// The incarnation of the initial groups.
+/// The incarnation number of the initial journal groups.
 const INCARNATION: u32 = 1;
-/// Number of ring files written concurrently, so that the next is assembled while others are
+/// Number of journal files written concurrently, so that the next is assembled while others are
 /// written and synced.
 const FILES_AT_ONCE: usize = 3;
 
@@ -60,8 +60,9 @@ pub(super) fn unflushed_bytes(log: &Log) -> Option<u64> {
     Some(unflushed_ranges(log)?.iter().map(|(_, range)| range.len() as u64).sum())
 }
 
-/// Creates a shard's journal containing `logs`. On return it is durable, except for the entries of
-/// its parent directories. It takes effect when the manifest refers to its set.
+/// Creates a shard's journal containing `logs`. On return the journal is durable, except for the
+/// entries of its parent directories. The journal takes effect when the manifest refers to its
+/// journal set.
 pub(super) async fn create_journal(
     world: &World,
     config: StoreConfig,
@@ -77,8 +78,8 @@ pub(super) async fn create_journal(
     let ranges: Vec<UnflushedRange<'_>> = numbered()
         .flat_map(|(log, id)| {
             let end = log.log_end_offset().get();
-            // Bytes that are still not in memory after the flush are lost, and are already
-            // quarantined.
+            // Bytes that are still not in memory after the flush are lost, and are already marked
+            // as lost.
             let ranges = unflushed_ranges(log).unwrap_or_default().into_iter();
             ranges.map(move |(segment, range)| {
                 let run = Run { log: id, segment, first: end, next: end };
@@ -94,7 +95,8 @@ pub(super) async fn create_journal(
         opening: Some(Entry::Opened { incarnation: INCARNATION, rules, end: 0, durable: 0 }),
         rest: Some(&ranges),
         files: 0,
-        // Together with the last written file, this makes the usual initial number of ring files.
+        // Together with the last written file, this makes the usual initial number of journal
+        // files.
         unused: SLOTS_AT_START - 1,
         next: superblock.replay,
         rows: Vec::new(),
@@ -126,8 +128,8 @@ pub(super) async fn create_journal(
     disk.sync_dir(&paths.shard).await
 }
 
-/// Creates a ring file that starts with `groups`, if any. Its contents are durable on return, but
-/// its directory entry is not.
+/// Creates a journal file that starts with `groups`, if any. Its contents are durable on return,
+/// but its directory entry is not.
 async fn write_file(
     world: &World,
     paths: &Paths,
@@ -146,17 +148,17 @@ async fn write_file(
     init::finish_ring_file(file, at..file_bytes).await
 }
 
-/// Builds the contents of a new ring, one file at a time.
+/// Builds the contents of a new journal, one file at a time.
 struct RingBuilder<'a> {
     world: &'a World,
     journal: JournalId,
     file_bytes: u64,
     group_bytes: usize,
-    /// The `Opened` entry, until the first group is built.
+    /// The `Opened` entry, until the first journal group is built.
     opening: Option<Entry<'static>>,
-    /// The ranges that are in no group yet. `None` once the last group is built.
+    /// The unflushed ranges that are in no journal group yet. `None` once the last group is built.
     rest: Option<&'a [UnflushedRange<'a>]>,
-    /// Number of files built so far, and of unused files still to add.
+    /// Number of journal files built so far, and of unused files still to add.
     files: u32,
     unused: u32,
     next: ChainLink,
@@ -164,7 +166,7 @@ struct RingBuilder<'a> {
 }
 
 impl RingBuilder<'_> {
-    /// The slot of the next file, and its groups.
+    /// The slot number of the next journal file, and its journal groups.
     fn next_file(&mut self) -> io::Result<Option<(u32, Vec<Chunk>)>> {
         if self.rest.is_none() {
             let Some(unused) = self.unused.checked_sub(1) else { return Ok(None) };
@@ -179,8 +181,8 @@ impl RingBuilder<'_> {
         Ok(Some((self.files - 1, groups)))
     }
 
-    /// Builds the next group. `None` if there is none, or if it does not fit at position `at` of
-    /// the current file.
+    /// Builds the next journal group. `None` if there is none, or if it does not fit at position
+    /// `at` of the current file.
     fn next_group(&mut self, at: u64) -> io::Result<Option<Chunk>> {
         let Some(rest) = self.rest else { return Ok(None) };
         let mut bytes = 0;
@@ -188,7 +190,7 @@ impl RingBuilder<'_> {
             bytes += range.entry_bytes();
             bytes <= self.group_bytes
         };
-        // A single range may slightly exceed the group size.
+        // A single unflushed range may slightly exceed the journal group size.
         let count = rest.iter().take_while(fits).count().max(1).min(rest.len());
         let (ranges, later) = rest.split_at(count);
         let closing =

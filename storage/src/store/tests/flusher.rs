@@ -71,7 +71,7 @@ fn replayed_data_is_flushed_and_evicted_when_idle() {
     let fill = async |world: World| {
         let (store, _) = open(&world).await;
         let log = create(&store, 0).await;
-        // Write few groups, so that no ring file is released and all are replayed.
+        // Write few groups, so that no journal file is released and all are replayed.
         for _ in 0..20 {
             let last = (0..10).map(|_| append_without_waiting(&log, 500)).max().unwrap();
             store.durable(last).await.unwrap();

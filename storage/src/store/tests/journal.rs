@@ -1,4 +1,4 @@
-//! Tests of damage to the journal: groups, superblock and ring files.
+//! Tests of damage to the journal: groups, superblock and journal files.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ fn r5_swapped_groups_are_rejected() {
 fn r6_unreadable_block_counts_as_damaged() {
     let damage = |disk: &SimDisk| {
         // Skip two reads of the manifest and one of the superblock. Then fail the read of the whole
-        // ring file, and that of its sixth block.
+        // journal file, and that of its sixth block.
         disk.fail_next(DiskOp::Read, 3, std::io::ErrorKind::Other);
         disk.fail_next(DiskOp::Read, 5, std::io::ErrorKind::Other);
     };
