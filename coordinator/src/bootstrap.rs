@@ -1,6 +1,6 @@
 //! Cluster bootstrap, and cluster discovery for a coordinator without a log.
 //!
-//! A new disk belongs to no cluster. Its coordinator greets the others until one of them reports a
+//! A new disk belongs to no cluster. Its coordinator exchanges identities with the others until one of them reports a
 //! cluster, then joins that cluster and receives the log from it. If none reports a cluster, the
 //! coordinator with the lowest ID creates one, after all others have confirmed that their disks are
 //! new too. A lost disk is therefore never mistaken for a new cluster while any other disk
@@ -38,9 +38,9 @@ pub(crate) async fn find(
         let others = quorum.0.iter().filter(|(id, _)| **id != me.id);
         let others: Vec<_> =
             others.map(|(id, address)| (*id, address, links.peer_info(address))).collect();
-        let greetings = others.iter().filter_map(|(_, _, greeted)| greeted.as_ref());
+        let identities = others.iter().filter_map(|(_, _, reported)| reported.as_ref());
         if let Some((cluster_id, formats)) =
-            greetings.clone().find_map(|it| it.cluster_id.clone().zip(Some(it.formats)))
+            identities.clone().find_map(|it| it.cluster_id.clone().zip(Some(it.formats)))
         {
             return DiscoveredCluster { cluster_id, founders: None, formats };
         }
@@ -54,7 +54,7 @@ pub(crate) async fn find(
                     members = founders.voters.len(),
                     "creating a new cluster"
                 );
-                let formats = greetings.map(|it| it.formats_known).fold(formats::NEWEST, i16::min);
+                let formats = identities.map(|it| it.formats_known).fold(formats::NEWEST, i16::min);
                 return DiscoveredCluster { cluster_id, founders: Some(founders), formats };
             }
             Err(why) if last_logged.as_ref() != Some(&why) => {
@@ -78,23 +78,23 @@ fn initial_voters(
         members.known.insert(disk, Member { id, address: address.to_owned() });
     };
     add(me.disk.get(), me.id, &me.address);
-    for (id, address, greeted) in others {
-        let Some(greeted) = greeted else {
+    for (id, address, reported) in others {
+        let Some(reported) = reported else {
             return Err(format!("coordinator {id} at {address} does not respond"));
         };
-        if greeted.id != *id {
-            return Err(format!("{address} is coordinator {}, not {id}", greeted.id));
+        if reported.id != *id {
+            return Err(format!("{address} is coordinator {}, not {id}", reported.id));
         }
-        if greeted.quorum != me.quorum {
+        if reported.quorum != me.quorum {
             return Err(format!(
                 "coordinator {id} was started with the quorum {}, this one with {}",
-                greeted.quorum, me.quorum
+                reported.quorum, me.quorum
             ));
         }
         if *id < me.id {
             return Err(format!("coordinator {id} is responsible for creating it"));
         }
-        add(greeted.disk, *id, address);
+        add(reported.disk, *id, address);
     }
     members.voters.sort_unstable();
     Ok(members)

@@ -1,13 +1,13 @@
-//! The cluster that decides: a few small processes that agree on the metadata of all brokers.
+//! The metadata quorum: a few small processes that replicate the cluster's metadata with Raft.
 //!
 //! ```text
 //! serve.rs ─▶ controller.rs ─▶ node.rs ─▶ consensus.rs (Raft, pure)
-//! frames      one decision     does Raft's I/O
+//! frames      one command      does Raft's I/O
 //!             at a time        ├─▶ disk: persist.rs, raft_log.rs, ballot.rs, snapshot.rs
 //!                              ├─▶ peers: links.rs
 //!                              └─▶ committed state: state.rs
 //! ```
-//! `docs/internals/replication.md` says what is decided and why; the rules themselves are
+//! `docs/internals/replication.md` explains what the controller decides and why; see also
 //! [`rules`].
 
 mod ballot;

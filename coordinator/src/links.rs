@@ -1,5 +1,5 @@
 //! Outbound connections to the other coordinators: one per peer, reconnected on failure and
-//! identified by a greeting.
+//! identified by an Identify request.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use client::{Peer, PeerConfig};
 use futures_lite::future::or;
 use protocol::native::Frame;
-use protocol::native::quorum::Greeting;
+use protocol::native::quorum::CoordinatorIdentity;
 use runtime::sync::Gate;
 use runtime::{TaskClass, World};
 use security::tls::InterBrokerTls;
@@ -19,8 +19,8 @@ use crate::consensus::Message;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum reconnect backoff. Jitter makes it up to twice as long.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// Interval at which greetings are exchanged on an open connection.
-const GREETING_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval at which identities are exchanged on an open connection.
+const IDENTIFY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// This coordinator's identity, as sent to its peers.
 #[derive(Debug)]
@@ -37,10 +37,10 @@ pub(crate) struct LocalIdentity {
 }
 
 impl LocalIdentity {
-    /// Builds this coordinator's greeting. The caller passes the cluster ID, because it can change
+    /// Builds this coordinator's identity. The caller passes the cluster ID, because it can change
     /// at any time.
-    pub(crate) fn greeting<'a>(&'a self, cluster_id: &'a str) -> Greeting<'a> {
-        Greeting {
+    pub(crate) fn identity<'a>(&'a self, cluster_id: &'a str) -> CoordinatorIdentity<'a> {
+        CoordinatorIdentity {
             id: self.id,
             disk: self.disk.get(),
             address: &self.address,
@@ -50,7 +50,7 @@ impl LocalIdentity {
     }
 }
 
-/// The identity that a peer reported in its greeting.
+/// The identity that a peer reported in its Identify response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PeerInfo {
     pub(crate) id: u32,
@@ -116,7 +116,9 @@ impl Links {
         let links = self.links.borrow();
         links.values().find_map(|link| {
             let open = link.open.borrow();
-            open.as_ref().filter(|(greeted, _)| greeted.disk == disk).map(|(_, peer)| peer.clone())
+            open.as_ref()
+                .filter(|(reported, _)| reported.disk == disk)
+                .map(|(_, peer)| peer.clone())
         })
     }
 
@@ -124,7 +126,7 @@ impl Links {
     pub(crate) fn peer_info(&self, address: &str) -> Option<PeerInfo> {
         let links = self.links.borrow();
         let open = links.get(address)?.open.borrow();
-        open.as_ref().map(|(greeted, _)| greeted.clone())
+        open.as_ref().map(|(reported, _)| reported.clone())
     }
 }
 
@@ -139,7 +141,7 @@ impl Link {
                 trust: me.members.as_ref().map(|members| members.trust.clone()),
             };
             match Peer::connect(world, address, config).await {
-                Ok(peer) => self.exchange_greetings(world, me, &peer).await,
+                Ok(peer) => self.exchange_identities(world, me, &peer).await,
                 Err(error) => tracing::debug!(%error, "cannot connect to another coordinator"),
             }
             self.open.take();
@@ -148,27 +150,27 @@ impl Link {
         }
     }
 
-    /// Exchanges greetings periodically until the connection closes.
-    async fn exchange_greetings(&self, world: &World, me: &LocalIdentity, peer: &Peer) {
+    /// Exchanges identities periodically until the connection closes.
+    async fn exchange_identities(&self, world: &World, me: &LocalIdentity, peer: &Peer) {
         while peer.is_alive() {
             let cluster_id = me.cluster_id.borrow().clone();
-            let own = me.greeting(&cluster_id);
+            let own = me.identity(&cluster_id);
             let call = peer.call(CONNECT_TIMEOUT, Vec::new(), |id, to| own.encode(id, to));
             let Ok(response) = call.await else { return };
             let read = Frame::parse(&response).and_then(|frame| {
-                let greeting = Greeting::read_response(&frame)?;
+                let identity = CoordinatorIdentity::read_response(&frame)?;
                 Ok(PeerInfo {
-                    id: greeting.id,
-                    disk: greeting.disk,
-                    cluster_id: greeting.cluster_id.map(str::to_owned),
-                    quorum: greeting.quorum.to_owned(),
+                    id: identity.id,
+                    disk: identity.disk,
+                    cluster_id: identity.cluster_id.map(str::to_owned),
+                    quorum: identity.quorum.to_owned(),
                     formats_known: peer.formats_known(),
                     formats: peer.formats(),
                 })
             });
-            let Ok(greeted) = read else { return };
-            *self.open.borrow_mut() = Some((greeted, peer.clone()));
-            or(peer.ended(), world.sleep(GREETING_INTERVAL)).await;
+            let Ok(reported) = read else { return };
+            *self.open.borrow_mut() = Some((reported, peer.clone()));
+            or(peer.ended(), world.sleep(IDENTIFY_INTERVAL)).await;
         }
     }
 }

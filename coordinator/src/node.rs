@@ -398,7 +398,7 @@ impl Node {
             let (progress, state) = (consensus.progress(), self.state.borrow());
             let mut requests = self.requests.borrow_mut();
             requests.applicants.retain(|disk, _| self.is_alive(*disk));
-            // The leader does not greet itself, so report its own address here in case it has
+            // The leader sends itself no Identify, so report its own address here in case it has
             // changed.
             let (own, address) = (consensus.disk(), self.links.me.address.clone());
             requests.applicants.insert(own, Member { id: self.links.me.id, address });
@@ -441,7 +441,7 @@ impl Node {
         }
     }
 
-    /// Allows a new coordinator to join as soon as it sends a greeting.
+    /// Allows a new coordinator to join as soon as it sends an Identify request.
     pub(crate) fn invite(&self, id: u32, address: &str) {
         let mut requests = self.requests.borrow_mut();
         requests.leaving.remove(&id);

@@ -90,8 +90,8 @@ impl Node {
                 let base = LogRecord::Base { index: at.0, term: at.1, fresh: false };
                 self.raft_log.append(&[base]).await.map_err(|error| error.to_string())?;
                 let kept = self.raft_log.trim().map_err(|error| error.to_string())?;
-                let kept_files = self.snapshots.keep(&kept).await;
-                kept_files.map_err(|error| error.to_string())?;
+                let retained = self.snapshots.keep(&kept).await;
+                retained.map_err(|error| error.to_string())?;
                 let older = kept.first().copied().unwrap_or(0);
                 let conf = (&members.voters[..], &members.learners[..]);
                 self.consensus.borrow_mut().offer_snapshot(at, conf, older);

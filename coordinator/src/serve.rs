@@ -234,12 +234,12 @@ struct Connection {
 
 impl Connection {
     async fn read_all(&self, mut receiver: Receiver) {
-        let (mut buffer, mut greeted) = (BytesMut::with_capacity(READ_BYTES), None);
+        let (mut buffer, mut peer_formats) = (BytesMut::with_capacity(READ_BYTES), None);
         let in_flight = Semaphore::new(IN_FLIGHT_MAX);
         loop {
-            let most = if greeted.is_some() { FRAME_BYTES_MAX } else { HANDSHAKE_BYTES_MAX };
+            let most = if peer_formats.is_some() { FRAME_BYTES_MAX } else { HANDSHAKE_BYTES_MAX };
             let taken = match self.next_frame(&mut receiver, &mut buffer, most).await {
-                Ok(Some(bytes)) => self.handle_frame(&bytes, &mut greeted, &in_flight).await,
+                Ok(Some(bytes)) => self.handle_frame(&bytes, &mut peer_formats, &in_flight).await,
                 Ok(None) => return,
                 Err(error) => Err(error),
             };
@@ -285,11 +285,11 @@ impl Connection {
     }
 
     /// Handles one frame: Raft messages and the handshake inline, other requests concurrently.
-    /// After the handshake, `greeted` holds the highest format level that the peer supports.
+    /// After the handshake, `peer_formats` holds the highest format level that the peer supports.
     async fn handle_frame(
         &self,
         bytes: &Bytes,
-        greeted: &mut Option<i16>,
+        peer_formats: &mut Option<i16>,
         in_flight: &Semaphore,
     ) -> Result<(), FrameError> {
         let frame = match Frame::parse(bytes) {
@@ -300,7 +300,7 @@ impl Connection {
             }
             Err(error) => return Err(error),
         };
-        if frame.kind() == Kind::Raft && greeted.is_some() {
+        if frame.kind() == Kind::Raft && peer_formats.is_some() {
             let message = Message::read(&frame)?;
             if let (Some(message), Some(controller)) = (message, &*self.server.controller.borrow())
             {
@@ -319,15 +319,15 @@ impl Connection {
             return Ok(());
         }
         let correlation = frame.correlation();
-        if frame.kind() == Kind::Hello && greeted.is_none() {
+        if frame.kind() == Kind::Hello && peer_formats.is_none() {
             let outcome = self.handshake(&frame).map(|(response, known)| {
-                *greeted = Some(known);
+                *peer_formats = Some(known);
                 response
             });
             self.respond(correlation, outcome).await;
             return Ok(());
         }
-        let Some(formats_known) = *greeted else {
+        let Some(formats_known) = *peer_formats else {
             let message = "the first frame must be a handshake".to_owned();
             let error = RequestError::Rejected(ErrorCode::InvalidRequest, message);
             self.respond(correlation, Err(error)).await;
@@ -401,7 +401,7 @@ impl Connection {
             Kind::Follow => self.follow(frame).await,
             Kind::Decide => self.decide(frame).await,
             Kind::SnapshotPiece => self.snapshot_piece(frame).await,
-            Kind::Greet => self.greet(frame),
+            Kind::Identify => self.identify(frame),
             Kind::Quorum => self.quorum(frame),
             Kind::Hello | Kind::Raft | Kind::Error => Err(RequestError::Rejected(
                 ErrorCode::InvalidRequest,

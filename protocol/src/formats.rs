@@ -1,9 +1,10 @@
-//! The level of a cluster's formats: what its members may write to disks, and say to each other.
+//! The cluster's format level, which determines the on-disk and inter-node formats that nodes may
+//! write.
 //!
-//! A program reads every level up to the newest that it knows, and writes that of the cluster. The
-//! level rises only when an operator says so (`corelog cluster finalize`); until then there is a
-//! way back to the release before. Whatever changes bytes that an older program would read begins a
-//! row here, and asks `metadata::Image::formats` before it writes them.
+//! A release reads every level up to the newest it supports, and writes the cluster's current
+//! level. Only an operator raises the level (`corelog cluster finalize`); until then the cluster
+//! can be downgraded to the previous release. Any change to bytes that an older release would read
+//! must add a level here and check `metadata::Image::formats` before writing the new format.
 
 /// The name of the feature that holds the format level, as shown by Kafka's tools.
 pub const FORMATS: &str = "corelog.version";

@@ -8,7 +8,7 @@ use std::time::Duration;
 use metadata::control;
 use protocol::native::cluster::{DecideRequest, Heartbeat};
 use protocol::native::error_response::ErrorResponse;
-use protocol::native::quorum::Greeting;
+use protocol::native::quorum::CoordinatorIdentity;
 use protocol::native::{Encoder, Frame, FrameError, replica};
 use protocol::{BrokerId, ErrorCode};
 use tests::broker::{Broker, BrokerKind, LaunchPlan, Role};
@@ -62,9 +62,14 @@ fn check_impersonation_is_rejected(dir: &Path, coordinator: u16, broker: u16) {
         };
         assert_eq!(is_rejected(broker, &[], &|it| fetch.encode(2, it)), is_another);
     }
-    let greeting =
-        Greeting { id: 1, disk: 7, address: "127.0.0.1:1", cluster_id: None, quorum: "" };
-    assert!(is_rejected(coordinator, &[], &|it| greeting.encode(2, it)));
+    let identity = CoordinatorIdentity {
+        id: 1,
+        disk: 7,
+        address: "127.0.0.1:1",
+        cluster_id: None,
+        quorum: "",
+    };
+    assert!(is_rejected(coordinator, &[], &|it| identity.encode(2, it)));
 }
 
 /// Uses coordinator 2's certificate to claim coordinator 1's own disk id.
@@ -74,14 +79,19 @@ fn check_foreign_disk_id_is_rejected(dir: &Path, coordinator: u16) {
         Certificate { certificate: file("coordinator-2.pem"), key: file("coordinator-2.key") };
     let client = Client::with_certificate(&file("ca.pem"), &own).unwrap();
     let mut peer = Peer::over(client.connect(coordinator).unwrap());
-    let mut greet = |disk| {
-        let greeting =
-            Greeting { id: 2, disk, address: "127.0.0.1:1", cluster_id: None, quorum: "" };
-        peer.request(&[], |encoder| greeting.encode(2, encoder).map(<[u8]>::to_vec))
+    let mut identify = |disk| {
+        let identity = CoordinatorIdentity {
+            id: 2,
+            disk,
+            address: "127.0.0.1:1",
+            cluster_id: None,
+            quorum: "",
+        };
+        peer.request(&[], |encoder| identity.encode(2, encoder).map(<[u8]>::to_vec))
     };
-    let response = greet(7);
-    let other = Greeting::read_response(&Frame::parse(&response).unwrap()).unwrap().disk;
-    let response = greet(other);
+    let response = identify(7);
+    let other = CoordinatorIdentity::read_response(&Frame::parse(&response).unwrap()).unwrap().disk;
+    let response = identify(other);
     let frame = Frame::parse(&response).unwrap();
     let code = ErrorResponse::read(&frame).unwrap().map(|it| it.code);
     assert_eq!(code, Some(ErrorCode::ClusterAuthorizationFailed));

@@ -75,7 +75,7 @@ fn isolated_or_stopping_broker_resets_new_connections() {
     let Some(mut cluster) = two_brokers("resets") else { return };
     let (lead, follow) = leader_and_follower(&cluster);
     let port = cluster.brokers[lead].plan.kafka;
-    let greeted = || {
+    let handshaken = || {
         let mut wire = Wire::connect(port).unwrap();
         wire.ping().unwrap();
         wire
@@ -83,20 +83,20 @@ fn isolated_or_stopping_broker_resets_new_connections() {
     let request_metadata = |wire: &mut Wire| {
         wire.call(METADATA, 1, &Bytes::default().i32(0)).err().map(|it| it.kind())
     };
-    let (mut used, mut unused) = (greeted(), greeted());
+    let (mut used, mut unused) = (handshaken(), handshaken());
     assert_eq!(request_metadata(&mut used), None);
     // Kill the coordinator first; otherwise it would remove the follower from the ISR.
     cluster.coordinators[0].kill().unwrap();
     cluster.brokers[follow].kill().unwrap();
     let mut ended = None;
     crate::retention::until("the broker detects that it is isolated", || {
-        ended = request_metadata(&mut greeted());
+        ended = request_metadata(&mut handshaken());
         ended.is_some()
     });
     assert_eq!(ended, Some(ErrorKind::ConnectionReset));
     cluster.coordinators[0].start().unwrap();
     crate::retention::until("the broker serves again", || {
-        request_metadata(&mut greeted()).is_none()
+        request_metadata(&mut handshaken()).is_none()
     });
     finish(cluster, lead);
     let end = |wire: &mut Wire| wire.read_response().err().map(|it| it.kind());

@@ -114,12 +114,13 @@ fn malformed_frames_close_the_connection() {
         }),
     ];
     for (name, corrupt) in corruptions {
-        for greeted in [false, true] {
-            let mut peer = if greeted { Peer::with_handshake() } else { Peer::without_handshake() };
+        for handshaken in [false, true] {
+            let mut peer =
+                if handshaken { Peer::with_handshake() } else { Peer::without_handshake() };
             let mut bytes = peer.encode(|id, encoder| handshake_request(None).encode(id, encoder));
             corrupt(&mut bytes);
             peer.send_raw(&bytes);
-            assert!(peer.is_closed(), "{name} was not closed, greeted: {greeted}");
+            assert!(peer.is_closed(), "{name} was not closed, handshaken: {handshaken}");
         }
     }
 }

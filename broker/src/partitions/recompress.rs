@@ -16,8 +16,8 @@ use crate::partitions::partition::ProduceError;
 /// Byte position of the attributes field in a batch.
 const ATTRIBUTES_AT: usize = CRC_COVERS_FROM;
 
-/// The same records under `codec`. Whatever is inside is looked at, since it must be unpacked
-/// anyway. Also returns the records' largest timestamp, which the header may misstate.
+/// Returns the batch compressed with `codec`, and the largest record timestamp, which the header
+/// may misstate. The records are also validated, since they are decompressed anyway.
 pub(crate) fn recompress(
     batch: &CheckedBatch<'_>,
     codec: Compression,

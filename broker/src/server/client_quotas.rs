@@ -96,8 +96,9 @@ impl ClientQuotas {
         self.throttle_time(now)
     }
 
-    /// The most bytes that a fetch should read now: what is left of `consumer_byte_rate`, but at
-    /// least one second's worth, and 0 while the client is over the quota (KAFKA-9677).
+    /// The maximum number of bytes for a fetch to read now: the remaining `consumer_byte_rate`
+    /// quota, but at least one second's worth, or 0 while the client exceeds the quota
+    /// (KAFKA-9677).
     pub(crate) fn fetch_bytes_max(&self, now: Nanos) -> u32 {
         let Some(budget) = &self.fetch_budget else { return u32::MAX };
         let balance = budget.balance(now);
@@ -122,8 +123,8 @@ impl ClientQuotas {
         self.throttle(budget.charge(now, 0.0));
     }
 
-    /// Charges fetched bytes to a client that must come back within a time. What is left to be paid
-    /// then counts for the next request.
+    /// Charges fetched bytes, but caps the throttle time for a client that must send its next
+    /// request before a deadline. The excess applies to that request.
     pub(crate) fn consumed_within(
         &self,
         now: Nanos,

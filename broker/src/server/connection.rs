@@ -122,7 +122,7 @@ pub(crate) enum RequestOutcome {
     Unacknowledged(Box<PendingProduce>),
     /// Like [`RequestOutcome::Respond`], then close the connection.
     RespondAndClose(PendingResponse, Stage),
-    /// The peer does not keep to the protocol, for this reason. An empty reason means that the
+    /// Close the connection because of this protocol violation. An empty reason means that the
     /// cause is already logged and counted.
     Close(&'static str),
 }
@@ -436,7 +436,7 @@ impl Connection {
     }
 
     /// [`Self::client_quotas`] for a native client.
-    pub(crate) fn native_account(&self) -> Option<Rc<ClientQuotas>> {
+    pub(crate) fn native_client_quotas(&self) -> Option<Rc<ClientQuotas>> {
         self.client_quotas(self.native_client_id.get().map_or("", |id| id))
     }
 

@@ -401,7 +401,7 @@ pub(in crate::server) async fn serve_tunneled(
         arrived,
         caller: connection.caller(),
         client: Rc::clone(&connection.client),
-        client_quotas: connection.native_account(),
+        client_quotas: connection.native_client_quotas(),
     };
     let authorizer = request.authorizer();
     let response = match api {

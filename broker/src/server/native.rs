@@ -167,8 +167,11 @@ pub(crate) async fn handle(
     };
     // Frames that brokers send are exempt from quotas, even before the broker has authenticated.
     let is_exempt = matches!(frame.kind(), Kind::Hello | Kind::KafkaCall | Kind::ReplicaFetch);
-    let client_quotas =
-        if is_exempt || connection.is_broker.get() { None } else { connection.native_account() };
+    let client_quotas = if is_exempt || connection.is_broker.get() {
+        None
+    } else {
+        connection.native_client_quotas()
+    };
     let request =
         Request { connection, shard, bytes: &bytes, frame, arrived, authorizer, client_quotas };
     match serve(&request).await {
@@ -232,7 +235,7 @@ async fn serve(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
         | Kind::Decide
         | Kind::Raft
         | Kind::SnapshotPiece
-        | Kind::Greet
+        | Kind::Identify
         | Kind::Quorum => Err(NativeError::rejected(
             ErrorCode::MismatchedEndpointType,
             "this request is for a coordinator, not a broker",

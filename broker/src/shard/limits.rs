@@ -16,7 +16,7 @@ const WARN_FROM: f64 = 0.8;
 /// Usage must fall below this before the warning is written again.
 const REARM_BELOW: f64 = 0.7;
 /// How long [`observe`] keeps a peak against lower values.
-const PEAK_KEPT: Duration = Duration::from_secs(60);
+const PEAK_RETENTION: Duration = Duration::from_secs(60);
 
 /// Declares the limits: variant, setting, and what happens beyond it.
 macro_rules! limits {
@@ -56,7 +56,7 @@ limits! {
 
 const COUNT: usize = LIMITS.len();
 
-/// What the shards of a broker share about each limit.
+/// The broker-wide usage and log rate limits of each limit, shared by all shards.
 #[derive(Debug, Default)]
 pub(crate) struct BrokerLimits([SharedUsage; COUNT]);
 
@@ -129,7 +129,7 @@ pub(crate) fn record(shard: &Shard, limit: Limit, used: u64, max: u64) {
 /// Like [`record`] for a limit that applies to each address, user or group: keeps the recent peak.
 pub(crate) fn observe(shard: &Shard, limit: Limit, used: usize, max: usize) {
     let ((usage, _), now) = (state(shard, limit), shard.world.now());
-    let is_recent = usage.recorded_at.get().is_some_and(|at| now.since(at) < PEAK_KEPT);
+    let is_recent = usage.recorded_at.get().is_some_and(|at| now.since(at) < PEAK_RETENTION);
     if !is_recent || ratio(used as u64, max as u64) >= usage.ratio() {
         record(shard, limit, used as u64, max as u64);
     }

@@ -113,7 +113,7 @@ impl TransactionCommand {
     }
 }
 
-/// Runs the command and writes what it says to `out`.
+/// Runs the command and writes its output to `out`.
 pub(crate) fn run(command: TransactionCommand, out: &mut dyn Write) -> Result<(), CliError> {
     let config = cluster_config(command.cluster())?;
     with_cluster(config, async |cluster: Cluster| match command {

@@ -9,7 +9,7 @@ pub(crate) fn settings_text(configs: &[ConfigEntry]) -> String {
     if configs.is_empty() {
         return String::new();
     }
-    let mut table = new_table(&["SETTING", "VALUE", "FROM"]);
+    let mut table = new_table(&["SETTING", "VALUE", "SOURCE"]);
     for config in configs {
         let source = match config.source {
             ConfigSource::Topic => "topic",

@@ -8,10 +8,10 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::fmt::format::{self, Writer};
 
-/// Writes log lines of `level` and above to standard error, unless `CORELOG_LOG` says otherwise (as
-/// `RUST_LOG` does elsewhere: `debug`, or `info,broker=trace`).
+/// Logs events of `level` and above to standard error. `CORELOG_LOG` overrides the filter, using
+/// `RUST_LOG` syntax such as `debug` or `info,broker=trace`.
 ///
-/// Audit lines are written at every level; only a directive such as `audit=off` changes that.
+/// Audit events are logged at every level; only a directive such as `audit=off` disables them.
 pub(crate) fn to_stderr(level: &str) {
     // Of two directives for one target the later one applies.
     let with_audit = |directives: &str| format!("audit=info,{directives}");

@@ -67,7 +67,7 @@ impl Draft<'_> {
         let twice = members
             .iter()
             .enumerate()
-            .any(|(place, (member, _))| members[..place].iter().any(|(other, _)| other == member));
+            .any(|(index, (member, _))| members[..index].iter().any(|(other, _)| other == member));
         let known = members.iter().all(|(member, _)| partition.replicas.contains(member));
         if twice || !known || !members.iter().any(|(member, _)| *member == leader) {
             return Err(CommandError::new(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use protocol::ErrorCode;
 use protocol::native::quorum::{
-    Greeting, Member as WireMember, QuorumRequest, QuorumResponse, SnapshotPiece,
+    CoordinatorIdentity, Member as WireMember, QuorumRequest, QuorumResponse, SnapshotPiece,
     SnapshotPieceResponse,
 };
 use protocol::native::{Frame, PAYLOAD_BYTES_MAX};
@@ -42,13 +42,13 @@ impl Connection {
         Ok(Response { head, payload: vec![piece] })
     }
 
-    pub(super) fn greet(&self, frame: &Frame<'_>) -> Result<Response, RequestError> {
-        let greeting = Greeting::read(frame)?;
-        self.nodes.check(Node::Coordinator(greeting.id)).map_err(identity_mismatch)?;
+    pub(super) fn identify(&self, frame: &Frame<'_>) -> Result<Response, RequestError> {
+        let identity = CoordinatorIdentity::read(frame)?;
+        self.nodes.check(Node::Coordinator(identity.id)).map_err(identity_mismatch)?;
         if let Some(controller) = &*self.server.controller.borrow() {
             let node = &controller.node;
-            let member = Member { id: greeting.id, address: greeting.address.to_owned() };
-            let known = node.state.borrow().members.known.get(&greeting.disk).cloned();
+            let member = Member { id: identity.id, address: identity.address.to_owned() };
+            let known = node.state.borrow().members.known.get(&identity.disk).cloned();
             // A disk ID stays bound to its coordinator ID. Otherwise one certificate could cast the
             // votes of other coordinators.
             if let Some(owner) = known.as_ref().filter(|known| known.id != member.id) {
@@ -57,18 +57,18 @@ impl Connection {
                     "coordinator {id} claims the disk of coordinator {owner}"
                 )));
             }
-            node.record_contact(greeting.disk);
+            node.record_contact(identity.disk);
             if known.as_ref() != Some(&member) {
                 // Connect to a moved coordinator's new address before the address change is
                 // committed.
                 if known.is_some() {
                     node.links.maintain(&member.address);
                 }
-                node.requests.borrow_mut().applicants.insert(greeting.disk, member);
+                node.requests.borrow_mut().applicants.insert(identity.disk, member);
             }
         }
         let cluster_id = self.server.me.cluster_id.borrow();
-        let own = self.server.me.greeting(&cluster_id);
+        let own = self.server.me.identity(&cluster_id);
         plain(|encoder| own.encode_response(frame.correlation(), encoder))
     }
 

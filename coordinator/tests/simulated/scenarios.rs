@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use metadata::Image;
 use metadata::control::{Command, Reply};
-use protocol::native::quorum::QuorumRequest as Ask;
+use protocol::native::quorum::QuorumRequest;
 use runtime::World;
 
 use crate::broker::{ControllerClient, NodeStatus};
@@ -22,7 +22,7 @@ pub(crate) fn leader(members: &[NodeStatus]) -> u32 {
 /// Waits until exactly these coordinators are voters and all of them have caught up.
 async fn until_voters(client: &mut ControllerClient, numbers: &[u32]) -> Vec<NodeStatus> {
     loop {
-        let members = client.quorum(Ask::default()).await;
+        let members = client.quorum(QuorumRequest::default()).await;
         let mut caught_up: Vec<u32> =
             members.iter().filter(|it| it.votes && it.caught_up).map(|it| it.id).collect();
         caught_up.sort_unstable();
@@ -107,7 +107,7 @@ fn new_controller_is_elected_when_the_controller_dies() {
             client.decide(feature("after", round)).await;
             let took = world.now().since(since);
             assert!(took < Duration::from_millis(3_500), "round {round}: {took:?}");
-            assert_ne!(leader(&client.quorum(Ask::default()).await), first);
+            assert_ne!(leader(&client.quorum(QuorumRequest::default()).await), first);
             quorum.start(first);
         }
         let image = image(&world, 3).await;
@@ -275,13 +275,13 @@ fn voters_are_added_and_removed_one_at_a_time() {
         four.start(4);
         world.sleep(Duration::from_secs(2)).await;
         until_voters(&mut client, &[1, 2, 3]).await;
-        client.quorum(Ask { add: Some("4@10.0.0.4:9500"), remove: None }).await;
+        client.quorum(QuorumRequest { add: Some("4@10.0.0.4:9500"), remove: None }).await;
         let members = until_voters(&mut client, &[1, 2, 3, 4]).await;
         // Even the leader can be removed.
         let first = leader(&members);
         let left: Vec<u32> = (1..=4).filter(|id| *id != first).collect();
         // The request is lost when the controller changes, so repeat it until it takes effect.
-        while client.quorum(Ask { add: None, remove: Some(first) }).await.len() > 3 {
+        while client.quorum(QuorumRequest { add: None, remove: Some(first) }).await.len() > 3 {
             world.sleep(Duration::from_millis(100)).await;
         }
         until_voters(&mut client, &left).await;
@@ -313,7 +313,7 @@ fn coordinator_can_change_its_address_and_keep_its_disk() {
         until_voters(&mut client, &[1, 2, 3]).await;
         world.sleep(Duration::from_secs(2)).await;
         // The others were not reconfigured, and need the moved coordinator for a majority.
-        let other = leader(&client.quorum(Ask::default()).await);
+        let other = leader(&client.quorum(QuorumRequest::default()).await);
         quorum.kill(other);
         client.decide(feature("test", 3)).await;
     });

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use metadata::{Image, Record};
 use protocol::Offset;
-use protocol::native::quorum::QuorumRequest as Ask;
+use protocol::native::quorum::QuorumRequest;
 use runtime::sim::{DiskFaults, LinkFaults, Sim};
 use runtime::{TaskClass, World};
 
@@ -206,7 +206,7 @@ impl FaultInjector {
         loop {
             let some = i16::try_from(seed % 30_000).unwrap() + 1;
             client.decide(feature("whole", some)).await;
-            let members = client.quorum(Ask::default()).await;
+            let members = client.quorum(QuorumRequest::default()).await;
             if members.len() == self.count as usize
                 && members.iter().all(|it| it.votes && it.caught_up)
             {

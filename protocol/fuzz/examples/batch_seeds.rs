@@ -1,5 +1,5 @@
-//! Writes the seeds of the batch, decompress, message_set and native targets.
-//! `ci/fuzz --seeds` runs it.
+//! Writes the seed corpus for the `batch`, `decompress`, `message_set` and `native` fuzz targets.
+//! Run by `ci/fuzz --seeds`.
 
 use std::fs;
 use std::path::Path;

@@ -61,13 +61,13 @@ macro_rules! apis {
     };
 }
 
-/// Gives the macro `$rows_to` one row for each API: its key and name, the versions served, the
-/// first flexible one, and the file and the names of its messages.
+/// Invokes the macro `$rows_to` with one row per API: key, name, supported versions, first flexible
+/// version, module and message types.
 macro_rules! for_each_api {
     ($rows_to:ident) => {
         $rows_to! {
             'a 'r;
-            /// Append record batches to partitions.
+            /// Appends record batches to partitions.
             0 Produce serves 0..=13, flexible from 9,
                 in produce: ProduceRequest<'a> => ProduceResponse<'r>;
             /// Reads record batches from partitions.

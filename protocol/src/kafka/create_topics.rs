@@ -1,8 +1,8 @@
-//! CreateTopics (key 19): create topics.
+//! CreateTopics (key 19): creates topics.
 //!
-//! Served in versions 0 to 7. 1 validation and error messages; 2 throttle time; 4 defaults by -1
-//! (KIP-464); 5 flexible, the settings in the response (KIP-525); 6 quotas (KIP-599);
-//! 7 topic id in the response.
+//! Supports versions 0 to 7. Changes: v1 validation and error messages; v2 throttle time; v4 -1
+//! selects the default (KIP-464); v5 flexible, the configs in the response (KIP-525); v6 quotas
+//! (KIP-599); v7 topic id in the response.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;

@@ -1,6 +1,7 @@
-//! DeleteTopics (key 20): delete topics.
+//! DeleteTopics (key 20): deletes topics.
 //!
-//! Served in versions 0 to 6. 4 flexible; 5 error message; 6 by id as well as by name (KIP-516).
+//! Supports versions 0 to 6. Changes: v4 flexible; v5 error message; v6 by id as well as by name
+//! (KIP-516).
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;

@@ -1,6 +1,7 @@
-//! DescribeConfigs (key 32): the settings of topics, brokers and groups, and where they come from.
+//! DescribeConfigs (key 32): describes the configs of topics, brokers and groups.
 //!
-//! Served in versions 0 to 4. 1 sources and synonyms; 3 types and explanations; 4 flexible.
+//! Supports versions 0 to 4. Changes: v1 sources and synonyms; v3 config types and documentation;
+//! v4 flexible.
 
 use crate::error_code::ErrorCode;
 

@@ -51,10 +51,10 @@ pub enum HeaderError {
     #[error("malformed request header: {0}")]
     Malformed(#[from] DecodeError),
     /// The API key is not supported.
-    #[error("API key {} is not served", .0.api_key)]
+    #[error("API key {} is not supported", .0.api_key)]
     UnknownApi(RequestHead),
     /// The API version is not supported. An ApiVersions request still gets a version 0 response.
-    #[error("version {} of {api} is not served", .head.api_version)]
+    #[error("version {} of {api} is not supported", .head.api_version)]
     UnsupportedVersion {
         /// The API.
         api: Api,

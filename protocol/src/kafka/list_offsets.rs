@@ -1,8 +1,9 @@
-//! ListOffsets (key 2): which offset stands for a time, the beginning or the end?
+//! ListOffsets (key 2): looks up the earliest offset, the latest offset, or the offset for a
+//! timestamp.
 //!
-//! Served in versions 0 to 11. 1 one offset with its timestamp; 2 isolation level; 4 leader epochs;
-//! 6 flexible; 7 largest timestamp; 8 earliest local;
-//! 9 latest tiered; 10 timeout; 11 earliest not yet uploaded.
+//! Supports versions 0 to 11. Changes: v1 a single offset with its timestamp; v2 isolation level;
+//! v4 leader epochs; v6 flexible; v7 largest timestamp; v8 earliest local; v9 latest tiered; v10
+//! timeout; v11 earliest not yet uploaded.
 
 use crate::error_code::ErrorCode;
 

@@ -1,7 +1,8 @@
-//! OffsetCommit (key 8): remember how far a group has read.
+//! OffsetCommit (key 8): commits a group's offsets.
 //!
-//! Served in versions 1 to 10. 2 retention time; 3 throttle time; 5 no retention time; 6 leader
-//! epochs; 7 static members (KIP-345); 8 flexible; 9 member epochs (KIP-848); 10 topics by id.
+//! Supports versions 1 to 10. Changes: v2 retention time; v3 throttle time; v5 no retention time;
+//! v6 leader epochs; v7 static members (KIP-345); v8 flexible; v9 member epochs (KIP-848); v10
+//! topics by id.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;

@@ -1,8 +1,9 @@
-//! Produce (key 0): append record batches to partitions.
+//! Produce (key 0): appends record batches to partitions.
 //!
-//! Served in versions 0 to 13. 1 throttle time; 2 log append time; 3 transactional id, batches of
-//! magic 2; 5 log start offset; 7 zstd; 8 record errors (KIP-467); 9 flexible; 10 current leader
-//! (KIP-951); 12 implicit transaction partitions (KIP-890); 13 topic ids (KIP-516).
+//! Supports versions 0 to 13. Changes: v1 throttle time; v2 log append time; v3 transactional id
+//! and magic 2 batches; v5 log start offset; v7 zstd; v8 record errors (KIP-467); v9 flexible; v10
+//! current leader (KIP-951); v12 implicit transaction partitions (KIP-890); v13 topic ids
+//! (KIP-516).
 
 pub mod walk;
 

@@ -1,6 +1,6 @@
-//! UnregisterController (key 94): forget a controller node that will not come back.
+//! UnregisterController (key 94): removes the registration of a decommissioned controller node.
 //!
-//! Served in version 0, flexible.
+//! Supports version 0, which is flexible.
 
 use crate::error_code::ErrorCode;
 

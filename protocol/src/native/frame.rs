@@ -124,7 +124,7 @@ kinds! {
     99 Decide: "A command for the controller; the payloads are the command and the reply.";
     128 Raft: "One Raft message between coordinators; has no response.";
     129 SnapshotPiece: "Fetches a piece of a coordinator's snapshot, returned in the response payload.";
-    130 Greet: "Exchanges identities between coordinators.";
+    130 Identify: "Exchanges identities between coordinators.";
     131 Quorum: "Describes or changes the members of the quorum.";
     160 KafkaCall: "An inter-broker Kafka request; the payloads are the request and response bodies.";
 }

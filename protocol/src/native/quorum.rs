@@ -1,4 +1,4 @@
-//! Messages for quorum membership: snapshot pieces (kind 129), greetings (130) and quorum changes
+//! Messages for quorum membership: snapshot pieces (kind 129), identities (130) and quorum changes
 //! (131).
 
 use super::encoder::Encoder;
@@ -26,7 +26,7 @@ pub struct SnapshotPieceResponse {
 
 /// A coordinator's identity, sent as both request and response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Greeting<'a> {
+pub struct CoordinatorIdentity<'a> {
     /// The coordinator's configured id.
     pub id: u32,
     /// The disk id. A coordinator with a new disk is a new member.
@@ -140,7 +140,7 @@ impl SnapshotPieceResponse {
     }
 }
 
-impl<'a> Greeting<'a> {
+impl<'a> CoordinatorIdentity<'a> {
     /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
@@ -150,7 +150,7 @@ impl<'a> Greeting<'a> {
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.request(Kind::Greet, correlation, 0, |builder| {
+        encoder.request(Kind::Identify, correlation, 0, |builder| {
             let fields = generated::GreetRequestArgs {
                 id: self.id,
                 disk: self.disk,
@@ -171,7 +171,7 @@ impl<'a> Greeting<'a> {
         correlation: u64,
         encoder: &'e mut Encoder,
     ) -> Result<&'e [u8], FrameError> {
-        encoder.response(Kind::Greet, correlation, 0, |builder| {
+        encoder.response(Kind::Identify, correlation, 0, |builder| {
             let fields = generated::GreetResponseArgs {
                 id: self.id,
                 disk: self.disk,
@@ -188,7 +188,7 @@ impl<'a> Greeting<'a> {
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::GreetRequest<'a>>(Kind::Greet, false)?;
+        let table = frame.table::<generated::GreetRequest<'a>>(Kind::Identify, false)?;
         no_payload(frame)?;
         Ok(Self {
             id: table.id(),
@@ -204,7 +204,7 @@ impl<'a> Greeting<'a> {
     /// # Errors
     /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read_response(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::GreetResponse<'a>>(Kind::Greet, true)?;
+        let table = frame.table::<generated::GreetResponse<'a>>(Kind::Identify, true)?;
         no_payload(frame)?;
         Ok(Self {
             id: table.id(),

@@ -126,8 +126,10 @@ pub fn visit(bytes: &[u8]) -> Result<usize, FrameError> {
         (Kind::SnapshotPiece, true) => {
             let _file = quorum::SnapshotPieceResponse::read(&frame)?;
         }
-        (Kind::Greet, false) => seen += quorum::Greeting::read(&frame)?.quorum.len(),
-        (Kind::Greet, true) => seen += quorum::Greeting::read_response(&frame)?.quorum.len(),
+        (Kind::Identify, false) => seen += quorum::CoordinatorIdentity::read(&frame)?.quorum.len(),
+        (Kind::Identify, true) => {
+            seen += quorum::CoordinatorIdentity::read_response(&frame)?.quorum.len()
+        }
         (Kind::Quorum, false) => {
             seen += quorum::QuorumRequest::read(&frame)?.add.map_or(0, str::len)
         }

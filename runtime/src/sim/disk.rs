@@ -313,7 +313,7 @@ impl SimDisk {
         if fails {
             return Err(device_error(path));
         }
-        if !self.0.faults.borrow().sync_lies {
+        if !self.0.faults.borrow().sync_is_noop {
             image.sync_names(path);
         }
         Ok(())

@@ -162,10 +162,10 @@ fn unsynced_writes_survive_kill_but_not_later_power_loss() {
 
 #[test]
 fn synchronous_writes_survive_unless_device_ignores_syncs() {
-    for lies in [false, true] {
+    for sync_is_noop in [false, true] {
         let sim = Sim::new(5);
         let disk = sim.disk(NodeId(0));
-        disk.set_faults(DiskFaults { sync_lies: lies, ..DiskFaults::default() });
+        disk.set_faults(DiskFaults { sync_is_noop, ..DiskFaults::default() });
         disk.plant("/f", &vec![0; 8 * BLOCK_BYTES]).unwrap();
         sim.run(|world| async move {
             let file = world.disk().open("/f", SYNC).await.unwrap();
@@ -176,7 +176,7 @@ fn synchronous_writes_survive_unless_device_ignores_syncs() {
         .unwrap();
         let whole = vec![1; 8 * BLOCK_BYTES];
         let lost = (0..50).filter(|&seed| disk.crash(seed).peek("/f").unwrap() != whole).count();
-        assert_eq!(lost > 0, lies, "{lost} lost");
+        assert_eq!(lost > 0, sync_is_noop, "{lost} lost");
     }
 }
 

@@ -16,9 +16,9 @@ use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, version};
 use super::*;
 use crate::names;
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
+type TestCa = CertifiedIssuer<'static, KeyPair>;
 
-fn authority(name: &str) -> Authority {
+fn authority(name: &str) -> TestCa {
     let mut params = CertificateParams::new([]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -28,7 +28,7 @@ fn authority(name: &str) -> Authority {
 /// A certificate for `name` and its key, in PEM.
 type Pair = (Vec<u8>, Vec<u8>);
 
-fn issue(by: &Authority, name: &str) -> Pair {
+fn issue(by: &TestCa, name: &str) -> Pair {
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
     params.distinguished_name.push(DnType::OrganizationalUnitName, "tests");
     params.distinguished_name.push(DnType::CommonName, name);

@@ -83,7 +83,7 @@ pub struct ShareGroup {
     epoch: i32,
     members: BTreeMap<Rc<str>, Member>,
     joined: u64,
-    /// The version of the metadata for which all partitions were shared out.
+    /// The metadata version for which the assignment was computed.
     metadata_version: Option<i64>,
     /// The name and partition count of each topic that the group has consumed.
     initialized_topics: BTreeMap<TopicId, (Rc<str>, u32)>,

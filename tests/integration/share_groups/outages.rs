@@ -35,7 +35,7 @@ fn with_brokers(brokers: u8, name: &str, remote_topic: &str) -> Option<(Cluster,
     configured(brokers, name, remote_topic, "")
 }
 
-/// The same with more lines of configuration.
+/// Like `with_brokers`, with additional lines for the configuration file.
 fn configured(
     brokers: u8,
     name: &str,

@@ -15,7 +15,7 @@ const READ_BYTES: usize = 1 << 20;
 
 /// An entry read from the partition during replay.
 pub(super) enum ReplayEntry<'a> {
-    /// A record: the producer in whose transaction it was written, if it was.
+    /// A data record, with its producer ID if the record is transactional.
     Record(Option<i64>, StoredRecord<'a>),
     /// A transaction marker: the producer ID, and whether the transaction was committed.
     Marker(i64, bool),

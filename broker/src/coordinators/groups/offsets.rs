@@ -150,7 +150,8 @@ impl Offsets {
             .any(|(its_topic, index)| **its_topic == *topic && *index == partition)
     }
 
-    /// Every partition for which an open transaction has an offset, written or not.
+    /// Iterates over the partitions with an offset in an open transaction, including offsets whose
+    /// write is still pending.
     pub(crate) fn pending_partitions(&self) -> impl Iterator<Item = &NamedPartition> {
         self.pending.values().flat_map(BTreeMap::keys).chain(self.in_flight.keys())
     }

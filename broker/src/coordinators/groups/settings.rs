@@ -11,9 +11,10 @@ use super::consumer::{self, Assignor};
 use super::migration::MigrationPolicy;
 use crate::config::BrokerConfig;
 
-/// What a member may send for all its protocols together.
+/// Maximum total size of the protocol names and metadata in a JoinGroup request, in bytes.
 ///
-/// Subscriptions to thousands of topics, as in MirrorMaker, must fit, and so must their record.
+/// It must allow subscriptions to thousands of topics, as in MirrorMaker, and the record that
+/// stores them must still fit in a batch.
 pub(crate) const MEMBER_BYTES_MAX: usize = 512 * 1024;
 /// The minimum and maximum allowed session timeout, in milliseconds.
 type Range = std::ops::RangeInclusive<i64>;

@@ -9,11 +9,11 @@ use std::rc::Rc;
 use super::settings::Settings;
 use crate::shard::limits::Limit;
 
-/// A count, such as that of the open transactions of one user.
+/// A shared counter, for example of the open transactions of one user.
 #[derive(Debug, Clone, Default)]
 pub(super) struct OpenCounter(Rc<Cell<usize>>);
 
-/// An amount in a [`OpenCounter`], until this is dropped.
+/// Adds an amount to an [`OpenCounter`] until dropped.
 #[derive(Debug)]
 pub(super) struct Counted(OpenCounter, usize);
 

@@ -27,7 +27,7 @@ pub(crate) struct Settings {
     pub(crate) topic_replicas: i16,
     pub(crate) topic_in_sync_min: i16,
     pub(crate) topic_segment_bytes: i64,
-    /// How many transactions may be open on a shard, and how many of one user's.
+    /// Maximum number of open transactions on one shard, in total and per user.
     pub(crate) open_max: usize,
     pub(crate) open_per_user_max: usize,
 }

@@ -294,7 +294,8 @@ impl TransactionPartition {
         }
     }
 
-    /// The limit that keeps a producer from beginning a transaction, if nothing else does.
+    /// Returns the limit on open transactions that is reached, if the producer could otherwise
+    /// begin a transaction.
     pub(crate) fn exceeded_limit(
         &self,
         shard: &Shard,

@@ -38,7 +38,7 @@ pub(crate) struct Follower {
     pub(crate) leader: BrokerId,
     pub(crate) epoch: LeaderEpoch,
     high_watermark: Offset,
-    /// For seeded bug 4 only.
+    /// Used only by [`Bug::TruncateToHighWatermark`].
     begun: bool,
 }
 

@@ -1,4 +1,4 @@
-//! CreateTopics (key 19), versions 0 to 7: create topics, or say what would come of it.
+//! CreateTopics (key 19), versions 0 to 7: creates topics, or only validates the request.
 
 use metadata::acl::{CLUSTER, Operation, ResourceType};
 use metadata::config::DescribedConfig;

@@ -1,4 +1,4 @@
-//! DeleteTopics (key 20), versions 0 to 6: delete topics, by name or from version 6 on by id.
+//! DeleteTopics (key 20), versions 0 to 6: deletes topics by name or, from version 6, by id.
 
 use metadata::acl::{CLUSTER, Operation, ResourceType};
 use metadata::control::{DeleteTopic, Mode};

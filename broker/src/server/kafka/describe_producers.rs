@@ -1,5 +1,5 @@
-//! DescribeProducers (key 61), version 0: the producers that partitions remember (KIP-664).
-//! Followers respond too, so that an operator can find a transaction that hangs on one replica.
+//! DescribeProducers (key 61), version 0: the producer state of partitions (KIP-664). Followers
+//! respond too, so that an operator can find a transaction that hangs on one replica.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

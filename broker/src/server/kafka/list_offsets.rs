@@ -1,7 +1,9 @@
-//! ListOffsets (key 2), versions 0 to 11: which offset stands for a time, the beginning or the end?
-//! For readers of committed records (2) the end is the first open transaction.
+//! ListOffsets (key 2), versions 0 to 11: looks up the earliest offset, the latest offset, or the
+//! offset for a timestamp. For `read_committed` consumers (version 2), the latest offset is the
+//! last stable offset.
 //!
-//! In version 0 Kafka returns segment boundaries. Here it is the one offset to start reading from.
+//! In version 0 Kafka returns segment boundaries; Corelog returns only the offset to start reading
+//! from.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

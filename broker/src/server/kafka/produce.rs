@@ -1,8 +1,8 @@
-//! Produce (key 0), versions 0 to 13: append one record batch to each of some partitions.
+//! Produce (key 0), versions 0 to 13: appends one record batch per partition.
 //!
-//! 9 flexible; 12 has partitions join the producer's transaction by themselves (KIP-890); 13 names
-//! topics by id. Versions 0 to 2 may carry message sets of formats 0 and 1, which are converted to
-//! a batch.
+//! Version 9 is flexible; version 12 adds partitions to the producer's transaction implicitly
+//! (KIP-890); version 13 identifies topics by id. Versions 0 to 2 may carry message sets of formats
+//! 0 and 1, which are converted to a batch.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

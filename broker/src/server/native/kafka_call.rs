@@ -163,7 +163,10 @@ fn authenticate_broker(
 }
 
 fn unknown(call: KafkaCallRequest) -> NativeError {
-    let message = format!("version {} of API {} is not served here", call.version, call.api);
+    let message = format!(
+        "version {} of API {} is not supported on the native listener",
+        call.version, call.api
+    );
     NativeError::rejected(ErrorCode::UnsupportedVersion, message)
 }
 

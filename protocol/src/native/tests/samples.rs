@@ -5,7 +5,7 @@ use crate::BrokerState;
 
 mod quorums;
 
-use quorums::{GREETING, PIECE, PIECE_RESPONSE, QUORUM, QUORUM_RESPONSE, RAFT};
+use quorums::{IDENTITY, PIECE, PIECE_RESPONSE, QUORUM, QUORUM_RESPONSE, RAFT};
 
 /// A sample's name, a function that encodes it, and a function that checks the decoded frame.
 pub(super) type Sample = (&'static str, fn(&mut Encoder) -> Vec<u8>, fn(&Frame<'_>));
@@ -385,20 +385,20 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "greet_request",
-        |e| frame_bytes(GREETING.encode(7, e), &[]),
-        |frame| assert_eq!(quorum::Greeting::read(frame), Ok(GREETING)),
+        |e| frame_bytes(IDENTITY.encode(7, e), &[]),
+        |frame| assert_eq!(quorum::CoordinatorIdentity::read(frame), Ok(IDENTITY)),
     ),
     (
         "greet_response",
         |e| {
             frame_bytes(
-                quorum::Greeting { cluster_id: None, ..GREETING }.encode_response(7, e),
+                quorum::CoordinatorIdentity { cluster_id: None, ..IDENTITY }.encode_response(7, e),
                 &[],
             )
         },
         |frame| {
-            let blank = quorum::Greeting { cluster_id: None, ..GREETING };
-            assert_eq!(quorum::Greeting::read_response(frame), Ok(blank));
+            let blank = quorum::CoordinatorIdentity { cluster_id: None, ..IDENTITY };
+            assert_eq!(quorum::CoordinatorIdentity::read_response(frame), Ok(blank));
         },
     ),
     (

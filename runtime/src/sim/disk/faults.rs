@@ -56,7 +56,7 @@ pub struct DiskFaults {
     /// succeeds.
     pub sync_error: f64,
     /// If true, syncs and synchronous writes succeed without making anything durable.
-    pub sync_lies: bool,
+    pub sync_is_noop: bool,
     /// The device's size; unbounded if `None`.
     pub capacity_bytes: Option<u64>,
     /// Read latency.
@@ -91,7 +91,7 @@ impl Default for DiskFaults {
             write_short: 0.0,
             write_misdirected: 0.0,
             sync_error: 0.0,
-            sync_lies: false,
+            sync_is_noop: false,
             capacity_bytes: None,
             read: Latency::micros(60, 60),
             write: Latency::micros(20, 60),

@@ -118,7 +118,7 @@ impl File {
         };
         self.disk.throttle(&self.world, bytes.len()).await;
         self.disk.begin(&self.world, DiskOp::Write, &self.path).await?;
-        let sync_is_noop = self.disk.0.faults.borrow().sync_lies;
+        let sync_is_noop = self.disk.0.faults.borrow().sync_is_noop;
         let synchronous = synced && !sync_is_noop;
         if synced && self.disk.0.faults.borrow().sync != Latency::NONE {
             let time = self.disk.time_of(DiskOp::Sync);
@@ -169,7 +169,7 @@ impl File {
             self.with_mut(|inode| inode.lose(&covered))?;
             return Err(started.err().unwrap_or_else(|| device_error(&self.path)));
         }
-        if self.disk.0.faults.borrow().sync_lies {
+        if self.disk.0.faults.borrow().sync_is_noop {
             return Ok(());
         }
         self.with_mut(|inode| inode.make_durable(&covered))

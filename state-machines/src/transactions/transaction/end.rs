@@ -114,11 +114,12 @@ impl Transaction {
         }
     }
 
-    /// Without that, only what the state says can tell a repeated request from a wrong one.
+    /// Validates EndTxn before transaction version 2, where only the state distinguishes a retry
+    /// from an invalid request.
     ///
-    /// A request that was held up on the way could decide about a later transaction (KAFKA-17754).
-    /// A client gives up the connection of a request that it no longer waits for: what comes by an
-    /// older connection than the one over which the transaction has grown is not meant for it.
+    /// A delayed request could end a later transaction (KAFKA-17754). A client closes the
+    /// connection of a request that it abandons, so a request is rejected if its connection is
+    /// older than the one that last added partitions.
     ///
     /// Connection pools and proxies also send valid requests on older connections, so the producer
     /// is not fenced: see [`STALE_CONNECTION`].

@@ -27,7 +27,7 @@ pub(super) const PIECE: quorum::SnapshotPiece =
     quorum::SnapshotPiece { index: 9, position: 1 << 20, bytes_max: 5 };
 pub(super) const PIECE_RESPONSE: quorum::SnapshotPieceResponse =
     quorum::SnapshotPieceResponse { file_bytes: 3 << 20 };
-pub(super) const GREETING: quorum::Greeting<'_> = quorum::Greeting {
+pub(super) const IDENTITY: quorum::CoordinatorIdentity<'_> = quorum::CoordinatorIdentity {
     id: 3,
     disk: u64::MAX,
     address: "c:9500",
