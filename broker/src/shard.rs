@@ -420,7 +420,12 @@ impl Shard {
 
     /// Adds a partition that this shard now leads.
     pub(crate) fn insert_partition(&self, partition: Rc<Partition>) {
-        self.partitions.borrow_mut().insert(partition.id, partition);
+        let epoch = partition.epoch();
+        let previous = self.partitions.borrow_mut().insert(partition.id, partition);
+        debug_assert!(
+            previous.is_none_or(|previous| previous.epoch() <= epoch),
+            "the leader epoch must not decrease"
+        );
     }
 
     /// Stops leading a partition. New requests for it fail, and waiting requests complete

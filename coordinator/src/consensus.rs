@@ -136,9 +136,13 @@ impl Consensus {
             return false;
         }
         // The `raft` crate only rejects stale messages and messages from removed nodes.
+        let (term, commit) = (self.term(), self.commit());
         if let Err(error) = self.node.step(message.into_inner()) {
             tracing::debug!(%error, "ignored a Raft message");
         }
+        debug_assert!(self.term() >= term, "the term must not decrease");
+        debug_assert!(self.commit() >= commit, "the commit index must not decrease");
+        debug_assert!(self.commit() <= self.last_index(), "the commit index is beyond the log");
         self.randomize_timeout();
         true
     }
@@ -274,6 +278,7 @@ impl Consensus {
 
     /// Reports that all entries up to `index` have been applied.
     pub(crate) fn applied(&mut self, index: u64) {
+        debug_assert!(index <= self.commit(), "only committed entries may be applied");
         self.node.advance_apply_to(index);
     }
 
@@ -285,6 +290,8 @@ impl Consensus {
         (voters, learners): (&[u64], &[u64]),
         compact_to: u64,
     ) {
+        debug_assert!(index <= self.commit(), "a snapshot may contain only committed entries");
+        debug_assert!(compact_to <= index, "only entries in the snapshot may be compacted");
         self.storage.offer((index, term), voters, learners);
         self.storage.compact(compact_to);
     }

@@ -319,6 +319,10 @@ impl Node {
     }
 
     fn apply(&self, entry: &Entry) -> Result<(), String> {
+        debug_assert!(
+            entry.index > self.state.borrow().last_applied.0,
+            "entries must be applied in order, and only once"
+        );
         if let Some(mut awaited) = self.awaited.get()
             && awaited.index == entry.index
         {

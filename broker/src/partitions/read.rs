@@ -137,6 +137,7 @@ pub(crate) async fn read(
         }
         shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() + 1);
         wait(shard, fetches, &results, (deadline, client)).await;
+        debug_assert!(shard.reads.waiting_fetches.get() > 0, "a waiting fetch was not counted");
         shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() - 1);
     }
 }

@@ -558,6 +558,10 @@ impl Connection {
         let now = self.shard.world.now();
         for sent in ready.drain(..) {
             self.shard.metrics.time(sent.stage, now.since(sent.arrived));
+            debug_assert!(
+                self.queued_bytes.get() >= sent.bytes,
+                "more response bytes were sent than were queued"
+            );
             self.queued_bytes.set(self.queued_bytes.get() - sent.bytes);
             self.commits.set(self.commits.get() - usize::from(sent.is_commit));
         }

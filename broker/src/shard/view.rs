@@ -89,7 +89,15 @@ impl View {
     pub(crate) fn advance(&self, now: Nanos, next: &MetadataChange) -> Result<Changes, ApplyError> {
         let mut image = self.image.borrow_mut();
         let changes = match next {
-            MetadataChange::Records(records) => Rc::make_mut(&mut image).advance(records)?,
+            MetadataChange::Records(records) => {
+                let before = image.version();
+                let changes = Rc::make_mut(&mut image).advance(records)?;
+                debug_assert!(
+                    records.is_empty() || image.version() > before,
+                    "applying records must increase the metadata version"
+                );
+                changes
+            }
             MetadataChange::Image(version, records) => {
                 let next = Image::restore(*version, &**records)?;
                 let changes = Changes::between(&image, &next);

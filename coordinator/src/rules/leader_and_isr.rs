@@ -101,6 +101,22 @@ impl Draft<'_> {
         }
         let epoch = before.partition_epoch.checked_add(1);
         after.partition_epoch = epoch.expect("a partition changes less than 2^31 times");
+        debug_assert!(
+            after.leader.is_none_or(|leader| after.in_sync.contains(&leader)),
+            "the leader must be in the ISR: {after:?}"
+        );
+        debug_assert!(
+            after.leader.is_none_or(|leader| self.state(leader) != BrokerState::Fenced),
+            "a fenced broker must not lead: {after:?}"
+        );
+        debug_assert!(
+            after.in_sync.iter().all(|broker| after.replicas.contains(broker)),
+            "the ISR must be a subset of the replicas: {after:?}"
+        );
+        debug_assert!(
+            after.eligible.iter().all(|broker| !after.in_sync.contains(broker)),
+            "eligible leader replicas must be outside the ISR (KIP-966): {after:?}"
+        );
         self.add_record(Record::Partition(after));
     }
 }

@@ -532,7 +532,17 @@ impl Window {
 
     /// Advances `start` past finished records.
     fn advance(&mut self) {
-        self.start = self.spans.pop_finished().unwrap_or(self.start);
+        let start = self.spans.pop_finished().unwrap_or(self.start);
+        debug_assert!(
+            (self.start..=self.end).contains(&start),
+            "the start offset must advance within the window"
+        );
+        self.start = start;
+        debug_assert_eq!(
+            self.spans.iter().next_back().map_or(start, |span| span.last + 1),
+            self.end,
+            "the spans must end at the end offset"
+        );
     }
 
     /// Appends a span from `end` through `last`.

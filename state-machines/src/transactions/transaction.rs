@@ -275,6 +275,20 @@ impl Transaction {
         reply: Option<(WaiterId, TransactionResponse)>,
         out: &mut Vec<Action>,
     ) {
+        debug_assert!(
+            self.writing.is_none(),
+            "only one write may be pending for a transactional ID"
+        );
+        debug_assert!(
+            self.metadata.state.may_become(next.state),
+            "illegal transaction state transition from {:?} to {:?}",
+            self.metadata.state,
+            next.state
+        );
+        debug_assert!(
+            next.producer != self.metadata.producer || next.epoch >= self.metadata.epoch,
+            "the epoch of a producer ID must not decrease"
+        );
         out.push(Action::Write(next.value()));
         self.writing = Some(PendingWrite { next, reply });
     }
@@ -332,6 +346,10 @@ impl Transaction {
         if self.writing.is_some() {
             return;
         }
+        debug_assert!(
+            self.unmarked.is_empty(),
+            "a transaction completes only after all its markers"
+        );
         let next = self.metadata.completed(now.wall_ms);
         self.write(next, None, out);
     }

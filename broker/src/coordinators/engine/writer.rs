@@ -151,6 +151,10 @@ impl<T> Writer<T> {
                 break;
             }
         }
+        debug_assert!(
+            self.waiting_bytes.get() >= bytes,
+            "more bytes were written than were queued"
+        );
         self.waiting_bytes.set(self.waiting_bytes.get() - bytes);
         batch
     }

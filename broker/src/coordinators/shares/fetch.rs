@@ -199,6 +199,7 @@ pub(super) async fn fetch(
         let wakeups =
             wakeups(shard, &params.member.group, (partitions, &parts), deadline, pending_acks);
         wait_for_any(shard, wakeups, (deadline, client)).await;
+        debug_assert!(shard.reads.waiting_fetches.get() > 0, "a waiting fetch was not counted");
         shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() - 1);
         if client.is_cancelled() {
             return (parts, None);

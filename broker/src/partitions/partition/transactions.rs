@@ -187,6 +187,10 @@ impl Partition {
         };
         let appended =
             self.log.end_transaction(end, context).map_err(|error| append_error(&error))?;
+        debug_assert!(
+            self.log.open_transaction(end.producer).is_none(),
+            "a marker must end the producer's open transaction"
+        );
         // Any later verification for this producer belongs to a new transaction.
         self.verifications.producers.borrow_mut().remove(&end.producer.get());
         let info = LogAppendInfo {

@@ -88,6 +88,7 @@ impl Follower {
         // The logs match only up to the smaller of the two end offsets of the shared epoch.
         let own_end = log.epoch_end(epoch).map_or(log.start(), |(_, end)| end);
         let to = end.min(own_end);
+        debug_assert!(to <= log.end(), "a follower must not truncate beyond its log end offset");
         // Restart at offset 0; the leader's next response supplies its log start offset and
         // producer state.
         if to < log.start() {

@@ -33,6 +33,13 @@ pub(crate) struct CommittedIsr {
     pub(crate) in_sync_min: usize,
 }
 
+impl CommittedIsr {
+    /// Whether `members` is a valid ISR for these replicas while `leader` leads.
+    fn allows(&self, members: &[BrokerId], leader: BrokerId) -> bool {
+        members.contains(&leader) && members.iter().all(|member| self.replicas.contains(member))
+    }
+}
+
 /// An ISR change that a leader requests from the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct IsrRequest {
@@ -67,6 +74,10 @@ impl Leader {
         log: &impl LogBounds,
         high_watermark: Offset,
     ) -> Self {
+        debug_assert!(
+            committed_isr.allows(&committed_isr.in_sync, own_id),
+            "the ISR must contain the leader and only replicas: {committed_isr:?}"
+        );
         Self {
             own_id,
             epoch,
@@ -122,6 +133,10 @@ impl Leader {
             self.pending_isr = None;
         }
         if committed_isr.partition_epoch >= self.committed_isr.partition_epoch {
+            debug_assert!(
+                committed_isr.allows(&committed_isr.in_sync, self.own_id),
+                "the ISR must contain the leader and only replicas: {committed_isr:?}"
+            );
             self.followers.retain(|broker, _| committed_isr.replicas.contains(broker));
             self.committed_isr = committed_isr;
         }
@@ -247,6 +262,10 @@ impl Leader {
                 && progress.is_some_and(|it| it.durable.is_some_and(|durable| durable >= floor))
         };
         members.extend(self.committed_isr.replicas.iter().filter(joins));
+        debug_assert!(
+            self.committed_isr.allows(&members, own_id),
+            "a proposed ISR must contain the leader and only replicas: {members:?}"
+        );
         if members == self.committed_isr.in_sync {
             return None;
         }

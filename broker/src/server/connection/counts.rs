@@ -48,8 +48,9 @@ impl ConnectionCounts {
 
     /// Removes a connection that [`ConnectionCounts::enter`] counted.
     pub(crate) fn leave(&self, ip: IpAddr) {
-        self.bucket(ip).fetch_sub(1, Ordering::Relaxed);
-        self.total.fetch_sub(1, Ordering::Relaxed);
+        let from_address = self.bucket(ip).fetch_sub(1, Ordering::Relaxed);
+        let total = self.total.fetch_sub(1, Ordering::Relaxed);
+        debug_assert!(from_address > 0 && total > 0, "a connection was removed but never counted");
     }
 
     /// How many connections the broker has.

@@ -48,12 +48,22 @@ impl ConsumerGroup {
             .collect();
         let assignments = assign::assign(self.assignor(), &subscribers, &counts);
         drop(subscribers);
+        debug_assert_eq!(assignments.len(), self.members.len(), "each member needs an assignment");
+        debug_assert_eq!(
+            assignments.iter().flatten().copied().collect::<Partitions>().len(),
+            assignments.iter().map(Partitions::len).sum::<usize>(),
+            "the target assignment gives a partition to two members"
+        );
         for ((id, member), assignment) in self.members.iter_mut().zip(assignments) {
             if member.target != assignment {
                 member.target = assignment;
                 self.dirty.member(id).target = true;
             }
         }
+        debug_assert!(
+            self.target_epoch <= self.epoch,
+            "the assignment epoch is ahead of the group epoch"
+        );
         self.target_epoch = self.epoch;
         self.dirty.target = true;
     }
@@ -92,6 +102,7 @@ impl ConsumerGroup {
                 MemberState::Waiting
             };
             if member.epoch != target_epoch {
+                debug_assert!(member.epoch < target_epoch, "a member epoch must not decrease");
                 member.set_epoch(target_epoch);
             }
         }
@@ -102,7 +113,7 @@ impl ConsumerGroup {
         }
         for partition in held_now.difference(&held_before) {
             let other = self.owners.insert(*partition, Rc::clone(id));
-            debug_assert_eq!(other, None, "{partition} is read by two members");
+            debug_assert_eq!(other, None, "{partition} is assigned to two members");
         }
         let assignment_changed = assigned != member.assigned;
         if assignment_changed

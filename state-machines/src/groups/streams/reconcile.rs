@@ -23,12 +23,21 @@ impl StreamsGroup {
             true => assign(&candidates, &self.layout.subtopologies, self.standby_replicas),
             false => vec![Tasks::default(); candidates.len()],
         };
+        debug_assert_eq!(
+            assignments.iter().flat_map(|tasks| &tasks.active).collect::<BTreeSet<_>>().len(),
+            assignments.iter().map(|tasks| tasks.active.len()).sum::<usize>(),
+            "the target assignment makes a task active on two members"
+        );
         for ((id, member), assignment) in self.members.iter_mut().zip(assignments) {
             if member.target != assignment {
                 member.target = assignment;
                 self.dirty.insert(RecordKey::TargetMember(id.clone()));
             }
         }
+        debug_assert!(
+            self.target_epoch <= self.epoch,
+            "the assignment epoch is ahead of the group epoch"
+        );
         self.target_epoch = self.epoch;
         self.dirty.insert(RecordKey::Target);
     }
@@ -63,6 +72,7 @@ impl StreamsGroup {
             // If the member must revoke more tasks, it gets a full rebalance timeout again.
             member.revocation_deadline = None;
             if advances_epoch {
+                debug_assert!(member.epoch < target_epoch, "a member epoch must not decrease");
                 member.set_epoch(target_epoch);
             }
             member.update_assignment_epochs();

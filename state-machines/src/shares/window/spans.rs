@@ -71,6 +71,11 @@ impl Spans {
 
     /// Appends a span, merging it into the last one if they match.
     pub(super) fn push(&mut self, span: Span) {
+        debug_assert!(
+            span.first <= span.last
+                && self.all.last().is_none_or(|last| last.last + 1 == span.first),
+            "spans must be non-empty and contiguous"
+        );
         self.open += span.open();
         push(&mut self.all, span);
     }
@@ -113,6 +118,7 @@ impl Spans {
             }
         }
         self.all.splice(from..from, edited);
+        debug_assert!(self.open >= 0, "more records were finished than were open");
     }
 
     /// Removes the finished spans at the front. Returns the offset after them, if there were any.

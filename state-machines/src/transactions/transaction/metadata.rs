@@ -56,6 +56,21 @@ impl TxnState {
             _ => None,
         }
     }
+
+    /// Whether the transition to `next` is legal. With transaction version 2, a producer may abort
+    /// without an ongoing transaction (KIP-890).
+    pub(super) const fn may_become(self, next: Self) -> bool {
+        match self {
+            Self::Empty | Self::CompleteCommit | Self::CompleteAbort => {
+                matches!(next, Self::Empty | Self::Ongoing | Self::PrepareAbort)
+            }
+            Self::Ongoing => {
+                matches!(next, Self::Ongoing | Self::PrepareCommit | Self::PrepareAbort)
+            }
+            Self::PrepareCommit => matches!(next, Self::CompleteCommit),
+            Self::PrepareAbort => matches!(next, Self::CompleteAbort),
+        }
+    }
 }
 
 /// The metadata of a transactional ID.
