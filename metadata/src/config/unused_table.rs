@@ -50,7 +50,7 @@ unused! {
     default_only "ACLs are enabled with the `authorization` key" {
         "authorizer.class.name": String = "", Any, Static, WhenSet;
     }
-    default_only "inter-broker traffic uses the `native` listener, without TLS" {
+    default_only "inter-broker traffic uses the `native` listener, with TLS if `[members]` is configured" {
         "security.inter.broker.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Static, WhenSet;
     }
     default_only "there is no tiered storage" {
@@ -135,7 +135,7 @@ unused! {
         "delegation.token.max.lifetime.ms": Long = "604800000", AtLeast(1), Static, WhenSet;
         "delegation.token.secret.key": Password = null, Any, Static, WhenSet;
     }
-    ignored "there is a single plaintext port for Kafka clients" {
+    ignored "listeners and their protocols are set in `[[listeners]]`, and all start together" {
         "early.start.listeners": List = null, Any, Static, WhenSet;
         "listener.security.protocol.map": String = "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT", Any, PerBroker, Always;
     }
@@ -213,7 +213,7 @@ unused! {
     ignored "two-phase commit is not offered, nor is it by Kafka's releases" {
         "transaction.two.phase.commit.enable": Boolean = "false", Any, Static, WhenSet;
     }
-    ignored "there are no quotas for clients" {
+    ignored "client quotas use token buckets, without sample windows" {
         "quota.window.num": Int = "11", AtLeast(1), Static, WhenSet;
         "quota.window.size.seconds": Int = "1", AtLeast(1), Static, WhenSet;
     }
