@@ -105,7 +105,7 @@ ABSENT = [
         leader.imbalance.check.interval.seconds metadata.log.dir metadata.log.max.record.bytes.between.snapshots
         metadata.log.max.snapshot.interval.ms metadata.log.segment.bytes metadata.log.segment.ms
         metadata.max.idle.interval.ms metadata.max.retention.bytes metadata.max.retention.ms"""),
-    ("no replication between brokers yet", """
+    ("brokers replicate over the native protocol, which these settings do not affect", """
         inter.broker.listener.name replica.fetch.backoff.ms replica.fetch.response.max.bytes
         replica.high.watermark.checkpoint.interval.ms replica.socket.receive.buffer.bytes replica.socket.timeout.ms
         security.inter.broker.protocol socket.connection.setup.timeout.max.ms socket.connection.setup.timeout.ms"""),
@@ -159,7 +159,7 @@ ABSENT = [
         share.coordinator.state.topic.min.isr share.coordinator.state.topic.num.partitions
         share.coordinator.state.topic.replication.factor share.coordinator.state.topic.segment.bytes
         share.coordinator.threads share.coordinator.write.timeout.ms share.fetch.purgatory.purge.interval.requests"""),
-    ("no streams groups", """
+    ("static streams group settings are listed only if they are set", """
         group.streams.assignors group.streams.rack.aware.assignment.tags
         group.streams.topology.description.plugin.class group.streams.heartbeat.interval.ms
         group.streams.initial.rebalance.delay.ms
