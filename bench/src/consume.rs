@@ -1,6 +1,7 @@
 //! Consumer tasks. Each reads its assigned partitions with one fetch in flight.
 
 use std::cell::Cell;
+use std::io::IoSlice;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -82,7 +83,7 @@ async fn read_all(
         let wanted: Vec<(u32, i64)> = positions.iter().map(|it| (it.partition, it.next)).collect();
         let request = connection.writer.fetch(&shared.plan, &wanted)?;
         let sent_at = shared.world.now();
-        connection.sender.send_all(&request).await?;
+        connection.sender.send(&mut [IoSlice::new(&request)]).await?;
         let response = connection.frames.next().await?;
         handle_response(shared, &response.bytes, sent_at, &mut positions)?;
         // Rotate the partitions so that each gets a fair share of size-limited responses.

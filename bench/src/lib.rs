@@ -45,6 +45,9 @@ pub enum BenchError {
     /// A connection to a broker failed.
     #[error("connection to {addr}: {error}")]
     Connection { addr: std::net::SocketAddr, error: std::io::Error },
+    /// SASL authentication failed, or the session would expire during the run.
+    #[error("SASL authentication failed: {0}")]
+    Authentication(String),
     /// The broker's response is malformed or does not match the request.
     #[error("invalid response from the broker: {0}")]
     InvalidResponse(String),

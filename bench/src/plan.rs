@@ -1,8 +1,8 @@
-//! The parameters of a benchmark run. Every parameter is included in the report.
+//! The parameters of a benchmark run. All but the security settings are included in the report.
 
 use std::time::Duration;
 
-use client::WireProtocol;
+use client::{Credentials, Trust, WireProtocol};
 use protocol::batch::Compression;
 use serde::{Serialize, Serializer};
 
@@ -23,6 +23,12 @@ pub struct Plan {
     /// The wire protocol to use.
     #[serde(serialize_with = "protocol_name")]
     pub protocol: WireProtocol,
+    /// If set, connect with TLS using these CA certificates and optional client certificate.
+    #[serde(skip)]
+    pub trust: Option<Trust>,
+    /// If set, authenticate with SASL/SCRAM-SHA-512. The session must outlast the run.
+    #[serde(skip)]
+    pub credentials: Option<Credentials>,
     /// The topic name. A run that produces creates the topic if it does not exist.
     pub topic: String,
     /// Number of partitions to use, starting at partition 0.
@@ -270,6 +276,8 @@ mod tests {
         let mut plan = Plan {
             bootstrap: vec!["127.0.0.1:9092".to_owned()],
             protocol: WireProtocol::Kafka,
+            trust: None,
+            credentials: None,
             topic: "t".to_owned(),
             partitions: 6,
             produce: Some(ProducePlan::default()),

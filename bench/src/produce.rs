@@ -2,13 +2,14 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::net::{Shutdown, SocketAddr};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use client::WireProtocol;
 use runtime::sync::Notify;
-use runtime::{Nanos, Sender, TaskClass, World};
+use runtime::{Nanos, TaskClass, World};
+use security::stream::Sender;
 
 use crate::packer::Packer;
 use crate::payload::KEY_BYTES;
@@ -220,7 +221,7 @@ async fn send_all(shared: Rc<Shared>, lane: Rc<Lane>, (mut sender, mut writer): 
             shared.record_ack(&sent, shared.world.now());
         }
     }
-    sender.shutdown(Shutdown::Both);
+    sender.end().await;
     shared.round.producing.finish();
 }
 

@@ -420,6 +420,8 @@ mod tests {
         let plan = Plan {
             bootstrap: Vec::new(),
             protocol: client::WireProtocol::Kafka,
+            trust: None,
+            credentials: None,
             topic: "t".to_owned(),
             partitions: 1,
             produce: Some(ProducePlan { rate, ..ProducePlan::default() }),

@@ -13,7 +13,7 @@ use protocol::ErrorCode;
 use runtime::{Closer, World};
 
 use crate::consume::Position;
-use crate::wire::{self, Connection, Topic};
+use crate::wire::{self, BrokerAddress, Connection, Topic};
 use crate::{BenchError, Plan, transactions};
 
 /// Timeout for a new topic's partitions to get leaders, and for a broker to be able to allocate
@@ -58,6 +58,8 @@ impl Stage {
             bootstrap: plan.bootstrap.clone(),
             wire_protocol: plan.protocol,
             client_id: "corelog-bench".to_owned(),
+            trust: plan.trust.clone(),
+            credentials: plan.credentials.clone(),
             ..ClusterConfig::default()
         };
         let cluster = Cluster::connect(world, config.clone()).await?;
@@ -75,7 +77,7 @@ impl Stage {
             lane_of,
             closers: Vec::new(),
         };
-        let target = (plan.protocol, &topic);
+        let target = (plan, &topic);
         if let Some(produce) = &plan.produce {
             for _ in 0..produce.producers {
                 if produce.transaction_records > 0 {
@@ -119,14 +121,14 @@ impl Stage {
 
     async fn connect(
         &mut self,
-        addrs: &[SocketAddr],
-        target: (client::WireProtocol, &Topic),
+        addrs: &[BrokerAddress],
+        target: (&Plan, &Topic),
     ) -> Result<Vec<(SocketAddr, Connection)>, BenchError> {
         let mut connections = Vec::with_capacity(addrs.len());
-        for addr in addrs {
-            let (connection, closer) = wire::connect(&self.world, *addr, target).await?;
+        for broker in addrs {
+            let (connection, closer) = wire::connect(&self.world, broker, target).await?;
             self.closers.push(closer);
-            connections.push((*addr, connection));
+            connections.push((broker.addr, connection));
         }
         Ok(connections)
     }
@@ -175,7 +177,7 @@ async fn leaders(
     cluster: &Cluster,
     view: &TopicView,
     plan: &Plan,
-) -> Result<(Vec<usize>, Vec<SocketAddr>), BenchError> {
+) -> Result<(Vec<usize>, Vec<BrokerAddress>), BenchError> {
     let mut lanes: BTreeMap<i32, usize> = BTreeMap::new();
     let mut lane_of = Vec::with_capacity(plan.partitions as usize);
     for partition in view.partitions.iter().take(plan.partitions as usize) {
@@ -183,15 +185,16 @@ async fn leaders(
         lane_of.push(*lanes.entry(partition.leader.unwrap_or(-1)).or_insert(next));
     }
     let brokers = cluster.view().brokers;
-    let mut addrs = vec![SocketAddr::from(([0, 0, 0, 0], 0)); lanes.len()];
+    let mut addrs = BTreeMap::new();
     for (leader, lane) in lanes {
         let broker = brokers.iter().find(|broker| broker.id == leader);
         let missing =
             || BenchError::Plan(format!("leader {leader} is missing from the broker list"));
-        let address = broker.ok_or_else(missing)?.address();
-        addrs[lane] = resolve(world, &address, plan.protocol.default_port()).await?;
+        let broker = broker.ok_or_else(missing)?;
+        let addr = resolve(world, &broker.address(), plan.protocol.default_port()).await?;
+        addrs.insert(lane, BrokerAddress { addr, host: broker.host.clone() });
     }
-    Ok((lane_of, addrs))
+    Ok((lane_of, addrs.into_values().collect()))
 }
 
 /// Obtains a producer ID and epoch, retrying because a newly started broker may not be ready.

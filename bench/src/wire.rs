@@ -1,6 +1,8 @@
 //! A minimal connection for the Kafka and native protocols. Requests are sent without copying
 //! record bytes.
 
+mod sasl;
+
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 
@@ -14,10 +16,12 @@ use protocol::native::{self, Encoder, FRAME_BYTES_MAX, Frame, FrameError, error_
 use protocol::reader::Reader;
 use protocol::wire::{Version, Wire};
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
-use runtime::{Closer, Receiver, Sender, World};
+use runtime::{Closer, World};
+use security::stream::{Receiver, Sender};
+use security::tls;
 
 use crate::template::Batch;
-use crate::{BenchError, ConsumePlan};
+use crate::{BenchError, ConsumePlan, Plan};
 
 /// The API versions used, all supported by Kafka 2.4 and later.
 const PRODUCE: Version = Version { number: 8, flexible: false };
@@ -43,6 +47,12 @@ impl Topic {
         let index = i32::try_from(index).ok().and_then(PartitionIndex::new).unwrap_or_default();
         TopicPartition { topic: self.id, index }
     }
+}
+
+/// A broker's resolved address, and the host name that its certificate must match.
+pub(crate) struct BrokerAddress {
+    pub(crate) addr: SocketAddr,
+    pub(crate) host: String,
 }
 
 /// A connection that has completed its handshake.
@@ -116,16 +126,24 @@ impl Frames {
     }
 }
 
-/// Connects to a broker and, for the native protocol, performs the handshake.
+/// Connects to a broker and performs the TLS, native and SASL handshakes that `plan` requires.
 pub(crate) async fn connect(
     world: &World,
-    addr: SocketAddr,
-    (wire_protocol, topic): (WireProtocol, &Topic),
+    broker: &BrokerAddress,
+    (plan, topic): (&Plan, &Topic),
 ) -> Result<(Connection, Closer), BenchError> {
-    let stream =
-        world.connect(addr).await.map_err(|error| BenchError::Connection { addr, error })?;
+    let wire_protocol = plan.protocol;
+    let failed = |error| BenchError::Connection { addr: broker.addr, error };
+    let stream = world.connect(broker.addr).await.map_err(failed)?;
     let closer = stream.closer();
-    let (receiver, sender) = stream.split();
+    let (receiver, sender) = if let Some(trust) = &plan.trust {
+        let opened = Box::pin(tls::connect(world, stream, trust, &broker.host)).await;
+        let opened = opened.map_err(|error| failed(io::Error::other(error.to_string())))?;
+        (Receiver::Tls(Box::new(opened.receiver)), Sender::Tls(Box::new(opened.sender)))
+    } else {
+        let (receiver, sender) = stream.split();
+        (Receiver::Plain(receiver), Sender::Plain(sender))
+    };
     let frames = Frames { receiver, buffer: BytesMut::with_capacity(READ_BYTES), wire_protocol };
     let writer =
         Writer { wire_protocol, topic: topic.clone(), encoder: Encoder::new(), correlation: 0 };
@@ -145,6 +163,9 @@ pub(crate) async fn connect(
         native::handshake::HandshakeResponse::read(&native_frame(&response)?)
             .map_err(unreadable)?;
     }
+    if let Some(credentials) = &plan.credentials {
+        connection.authenticate(credentials, plan.warm_up + plan.duration).await?;
+    }
     Ok((connection, closer))
 }
 
@@ -154,7 +175,7 @@ impl Connection {
         encode: impl FnOnce(&mut Writer) -> Result<Vec<u8>, BenchError>,
     ) -> Result<Bytes, BenchError> {
         let request = encode(&mut self.writer)?;
-        self.sender.send_all(&request).await?;
+        self.sender.send(&mut [IoSlice::new(&request)]).await?;
         Ok(self.frames.next().await?.bytes)
     }
 

@@ -30,6 +30,8 @@ fn plan(produce: ProducePlan) -> Plan {
     Plan {
         bootstrap: Vec::new(),
         protocol: WireProtocol::Kafka,
+        trust: None,
+        credentials: None,
         topic: "load".to_owned(),
         partitions: 3,
         produce: Some(produce),

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use security::base64;
+use tests::certificates::CertificateAuthority;
 use tests::paths;
 use tests::seeded::SeededRng;
 
@@ -114,6 +115,43 @@ fn native_clients_are_authenticated_and_authorized() {
 #[test]
 fn client_reauthenticates_over_kafka_protocol() {
     check_users_and_acls("kafka");
+}
+
+#[test]
+fn bench_uses_tls_and_sasl_over_both_protocols() {
+    if is_apache_kafka() {
+        return;
+    }
+    for wire_protocol in ["kafka", "native"] {
+        let name = format!("bench-{wire_protocol}");
+        let mut seeded = SeededRng::new(u64::from(std::process::id()) << 8 | name.len() as u64);
+        let port = paths::free_port(&mut seeded).unwrap();
+        let config = format!(
+            "[defaults]\n\"connections.max.reauth.ms\" = 600000\n\
+             [users.alice]\npassword-file = \"password\"\n\
+             [[listeners]]\nname = \"USERS\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"SASL_SSL\"\n\
+             wire-protocol = \"{wire_protocol}\"\ncertificate = \"server.crt\"\nkey = \"server.key\"\n"
+        );
+        let mut fixture = Fixture::prepare(&name, &config);
+        fs::write(fixture.dir.join("password"), PASSWORD).unwrap();
+        let ca = CertificateAuthority::new(&fixture.dir, "ca").unwrap();
+        ca.certificate("server").unwrap();
+        fixture.launch();
+        let bench = |user, duration| {
+            let words = ["bench", "end-to-end", "--rate", "100", "--warm-up", "0s", "--json", "-"];
+            let mut command = corelog(&fixture, (wire_protocol, port, user), &words);
+            command.args(["--duration", duration, "--ca"]).arg(ca.file("ca"));
+            run(command, "")
+        };
+        let (succeeded, printed) = bench("alice", "1s");
+        assert!(succeeded && printed.contains(r#""unread_records":0"#), "{printed}");
+        assert!(!printed.contains(PASSWORD), "{printed}");
+        let (succeeded, printed) = bench("carol", "1s");
+        assert!(!succeeded && printed.contains("Authentication failed"), "{printed}");
+        let (succeeded, printed) = bench("alice", "3600s");
+        assert!(!succeeded && printed.contains("connections.max.reauth.ms"), "{printed}");
+        fixture.finish();
+    }
 }
 
 /// Sends an HTTP GET, optionally with basic authentication. Returns the status and the whole

@@ -261,6 +261,8 @@ pub(crate) fn run(command: BenchCommand, out: &mut impl Write) -> Result<(), Cli
     let plan = Plan {
         bootstrap: cluster.bootstrap,
         protocol: cluster.wire_protocol,
+        trust: cluster.trust,
+        credentials: cluster.credentials,
         topic: common.topic,
         partitions: common.partitions,
         produce,
