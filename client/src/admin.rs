@@ -38,15 +38,16 @@ use crate::wire::Peer;
 /// authorization failure. Only the topic, configuration and offset operations work over the native
 /// protocol; the others fail there with [`ClientError::Config`].
 ///
-/// ```no_run
-/// # async fn example(world: runtime::World) -> Result<(), Box<dyn std::error::Error>> {
+/// ```
+/// # client_doctests::run(&[], async |world| {
 /// use client::{Admin, Cluster, ClusterConfig, NewTopic};
 ///
 /// let cluster = Cluster::connect(&world, ClusterConfig::kafka("127.0.0.1:9092")).await?;
 /// let admin = Admin::new(&cluster);
 /// let topic = NewTopic::named("orders").partitions(8).config("retention.ms", "86400000");
 /// admin.create_topic(&topic).await?;
-/// # Ok(()) }
+/// assert_eq!(admin.describe_topic("orders").await?.partitions.len(), 8);
+/// # Ok(()) });
 /// ```
 #[derive(Clone)]
 pub struct Admin {

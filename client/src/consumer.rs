@@ -26,20 +26,20 @@ use crate::error::{ClientError, ConsumeError};
 /// A background task prefetches records within the limits of [`ConsumerConfig`], and
 /// [`Consumer::poll`] returns them. Dropping the consumer stops that task.
 ///
-/// ```no_run
-/// # async fn example(world: runtime::World) -> Result<(), Box<dyn std::error::Error>> {
+/// ```
+/// # client_doctests::run(&[("orders", &["2 items", "1 item"])], async |world| {
 /// use std::time::Duration;
 /// use client::{Cluster, ClusterConfig, Consumer, ConsumerConfig, Seek};
 ///
 /// let cluster = Cluster::connect(&world, ClusterConfig::kafka("127.0.0.1:9092")).await?;
 /// let consumer = Consumer::new(&cluster, ConsumerConfig::default());
 /// consumer.assign("orders", 0, Seek::Earliest).await?;
+/// let mut values = Vec::new();
 /// while let Some(fetched) = consumer.poll(Duration::from_secs(1)).await? {
-///     for record in fetched.records() {
-///         println!("{} {:?}", record.offset, record.value);
-///     }
+///     values.extend(fetched.records().filter_map(|record| record.value.map(<[u8]>::to_vec)));
 /// }
-/// # Ok(()) }
+/// assert_eq!(values, ["2 items".as_bytes(), "1 item".as_bytes()]);
+/// # Ok(()) });
 /// ```
 pub struct Consumer {
     shared: Rc<Shared>,

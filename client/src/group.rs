@@ -55,22 +55,26 @@ impl Default for GroupConfig {
 /// at-least-once processing. If the consumer is dropped without [`GroupConsumer::leave`], its
 /// partitions are reassigned only after its session times out.
 ///
-/// ```no_run
-/// # async fn example(world: runtime::World) -> Result<(), Box<dyn std::error::Error>> {
+/// ```
+/// # client_doctests::run(&[("orders", &["2 items", "1 item"])], async |world| {
 /// use std::time::Duration;
-/// use client::{Cluster, ClusterConfig, GroupConfig, GroupConsumer};
+/// use client::{Admin, Cluster, ClusterConfig, GroupConfig, GroupConsumer};
 ///
 /// let cluster = Cluster::connect(&world, ClusterConfig::kafka("127.0.0.1:9092")).await?;
 /// let config = GroupConfig::default();
 /// let consumer = GroupConsumer::join(&cluster, "billing", &["orders"], config).await?;
-/// while let Some(fetched) = consumer.poll(Duration::from_secs(60)).await? {
-///     for record in fetched.records() {
-///         println!("{} {:?}", record.offset, record.value);
-///     }
+/// let mut offsets = Vec::new();
+/// while let Some(fetched) = consumer.poll(Duration::from_secs(10)).await? {
+///     offsets.extend(fetched.records().map(|record| record.offset));
 ///     consumer.mark_processed(&fetched);
 /// }
 /// consumer.leave().await?;
-/// # Ok(()) }
+/// assert_eq!(offsets, [0, 1]);
+///
+/// // Leaving committed the offset of the next record to read.
+/// let committed = Admin::new(&cluster).group_offsets("billing").await?;
+/// assert_eq!(committed[0].offset, 2);
+/// # Ok(()) });
 /// ```
 pub struct GroupConsumer {
     shared: Rc<Shared>,

@@ -2,15 +2,16 @@
 //! client, over the Kafka or the native protocol. Corelog's nodes also use it to connect to each
 //! other.
 //!
-//! ```no_run
+//! ```
+//! # client_doctests::run(&[("orders", &[])], async |world| {
 //! use client::{Cluster, ClusterConfig, Producer, ProducerConfig, Record};
 //!
-//! let offset = client::block_on(|world| async move {
-//!     let cluster = Cluster::connect(&world, ClusterConfig::kafka("127.0.0.1:9092")).await?;
-//!     let producer = Producer::new(&cluster, ProducerConfig::default())?;
-//!     let receipt = producer.send(Record::to("greetings").value("hello")).await?;
-//!     Ok::<_, client::SendError>(receipt.await?.offset)
-//! });
+//! // A program gets its `world` from `client::block_on(async |world| ...)`.
+//! let cluster = Cluster::connect(&world, ClusterConfig::kafka("127.0.0.1:9092")).await?;
+//! let producer = Producer::new(&cluster, ProducerConfig::default())?;
+//! let receipt = producer.send(Record::to("orders").value("2 items")).await?;
+//! assert_eq!(receipt.await?.offset, Some(0));
+//! # Ok(()) });
 //! ```
 //!
 //! All clients are single-threaded and run on the [`runtime::World`] that they are given: the one

@@ -35,16 +35,18 @@ use crate::view::TopicView;
 /// After the last clone is dropped, accepted records are still delivered as long as the runtime
 /// keeps running. [`Producer::close`] waits for that.
 ///
-/// ```no_run
-/// # async fn example(world: runtime::World) -> Result<(), Box<dyn std::error::Error>> {
+/// ```
+/// # client_doctests::run(&[("orders", &[])], async |world| {
 /// use client::{Cluster, ClusterConfig, Producer, ProducerConfig, Record};
 ///
 /// let cluster = Cluster::connect(&world, ClusterConfig::kafka("127.0.0.1:9092")).await?;
 /// let producer = Producer::new(&cluster, ProducerConfig::default())?;
-/// let receipt = producer.send(Record::to("orders").key("customer-7").value("2 items")).await?;
-/// println!("written at offset {:?}", receipt.await?.offset);
+/// let first = producer.send(Record::to("orders").key("customer-7").value("2 items")).await?;
+/// let second = producer.send(Record::to("orders").key("customer-7").value("1 item")).await?;
+/// assert_eq!(first.await?.offset, Some(0));
+/// assert_eq!(second.await?.offset, Some(1));
 /// producer.close().await?;
-/// # Ok(()) }
+/// # Ok(()) });
 /// ```
 #[derive(Clone)]
 pub struct Producer(Rc<Handle>);

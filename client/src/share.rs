@@ -86,22 +86,27 @@ impl AcknowledgeType {
 /// A member of a share group (KIP-932), which consumes topics as queues. Acquired records are
 /// redelivered unless they are acknowledged before their lock expires.
 ///
-/// ```no_run
-/// # async fn example(world: runtime::World) -> Result<(), Box<dyn std::error::Error>> {
+/// ```
+/// # client_doctests::run(&[("jobs", &[])], async |world| {
 /// use std::time::Duration;
 /// use client::{AcknowledgeType, Cluster, ClusterConfig, ShareConfig, ShareConsumer};
 ///
 /// let cluster = Cluster::connect(&world, ClusterConfig::kafka("127.0.0.1:9092")).await?;
 /// let config = ShareConfig::default();
 /// let consumer = ShareConsumer::join(&cluster, "workers", &["jobs"], config).await?;
-/// while let Some(acquired) = consumer.poll(Duration::from_secs(60)).await? {
-///     for (record, deliveries) in acquired.records() {
-///         println!("{} {:?} ({deliveries})", record.offset, record.value);
-///     }
-///     consumer.acknowledge(&acquired, AcknowledgeType::Accept).await?;
+/// # assert!(consumer.poll(Duration::from_secs(10)).await?.is_none());
+/// # let producer = client::Producer::new(&cluster, Default::default())?;
+/// # producer.send(client::Record::to("jobs").value("resize")).await?.await?;
+/// // One job arrives. The first attempt fails, so the job is released and delivered again.
+/// let mut delivery_counts = Vec::new();
+/// for outcome in [AcknowledgeType::Release, AcknowledgeType::Accept] {
+///     let acquired = consumer.poll(Duration::from_secs(10)).await?.ok_or("no job")?;
+///     delivery_counts.extend(acquired.records().map(|(_record, count)| count));
+///     consumer.acknowledge(&acquired, outcome).await?;
 /// }
+/// assert_eq!(delivery_counts, [1, 2]);
 /// consumer.leave().await?;
-/// # Ok(()) }
+/// # Ok(()) });
 /// ```
 pub struct ShareConsumer {
     shared: Rc<Shared>,

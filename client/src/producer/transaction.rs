@@ -139,20 +139,32 @@ impl Producer {
     /// transactional id and aborts its open transaction. Call it before reading the offsets at
     /// which that producer stopped.
     ///
-    /// ```no_run
-    /// # async fn example(cluster: client::Cluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// use client::{Producer, ProducerConfig, Record};
+    /// ```
+    /// # client_doctests::run(&[("invoices", &[])], async |world| {
+    /// use std::time::Duration;
+    /// use client::{Consumer, ConsumerConfig, Isolation, Producer, ProducerConfig, Record, Seek};
     ///
+    /// # let cluster = client::Cluster::connect(&world, Default::default()).await?;
     /// let transactional_id = Some("billing-1".to_owned());
     /// let config = ProducerConfig { transactional_id, ..Default::default() };
     /// let producer = Producer::new(&cluster, config)?;
     /// producer.begin().await?;
+    /// producer.send(Record::to("invoices").value("99 EUR")).await?.await?;
+    /// producer.abort().await?;
+    /// producer.begin().await?;
     /// drop(producer.send(Record::to("invoices").value("12 EUR")).await?);
-    /// drop(producer.send(Record::to("ledger").value("-12 EUR")).await?);
-    /// if producer.commit().await.is_err() {
-    ///     producer.abort().await?;
+    /// producer.commit().await?;
+    ///
+    /// // A `read_committed` consumer skips the aborted record.
+    /// let config = ConsumerConfig { isolation: Isolation::Committed, ..Default::default() };
+    /// let consumer = Consumer::new(&cluster, config);
+    /// consumer.assign("invoices", 0, Seek::Earliest).await?;
+    /// let mut values = Vec::new();
+    /// while let Some(fetched) = consumer.poll(Duration::from_secs(1)).await? {
+    ///     values.extend(fetched.records().filter_map(|record| record.value.map(<[u8]>::to_vec)));
     /// }
-    /// # Ok(()) }
+    /// assert_eq!(values, [b"12 EUR"]);
+    /// # Ok(()) });
     /// ```
     ///
     /// # Errors
