@@ -1,10 +1,10 @@
 //! Cluster bootstrap, and cluster discovery for a coordinator without a log.
 //!
-//! A new disk belongs to no cluster. Its coordinator exchanges identities with the others until one of them reports a
-//! cluster, then joins that cluster and receives the log from it. If none reports a cluster, the
-//! coordinator with the lowest ID creates one, after all others have confirmed that their disks are
-//! new too. A lost disk is therefore never mistaken for a new cluster while any other disk
-//! survives.
+//! A new disk belongs to no cluster. Its coordinator exchanges identities with the others until one
+//! of them reports a cluster, then joins that cluster and receives the log from it. If none reports
+//! a cluster, the coordinator with the lowest ID creates one, after all others have confirmed that
+//! their disks are new too. A lost disk is therefore never mistaken for a new cluster while any
+//! other disk survives.
 
 use std::time::Duration;
 

@@ -65,7 +65,8 @@ pub(crate) enum Step {
 /// Pending requests for membership changes.
 #[derive(Debug, Default)]
 pub(crate) struct QuorumRequests {
-    /// Coordinators that have sent an Identify request with a disk ID or address unknown to the quorum.
+    /// Coordinators that have sent an Identify request with a disk ID or address unknown to the
+    /// quorum.
     pub(crate) applicants: BTreeMap<u64, Member>,
     /// New coordinator IDs that an operator has requested to add.
     pub(crate) invited: BTreeSet<u32>,
