@@ -122,7 +122,7 @@ pub(crate) enum RequestOutcome {
     Unacknowledged(Box<PendingProduce>),
     /// Like [`RequestOutcome::Respond`], then close the connection.
     RespondAndClose(PendingResponse, Stage),
-    /// The peer does not keep to the protocol, for this reason. An empty reason means that the
+    /// Close the connection because of this protocol violation. An empty reason means that the
     /// cause is already logged and counted.
     Close(&'static str),
 }
@@ -436,7 +436,7 @@ impl Connection {
     }
 
     /// [`Self::client_quotas`] for a native client.
-    pub(crate) fn native_account(&self) -> Option<Rc<ClientQuotas>> {
+    pub(crate) fn native_client_quotas(&self) -> Option<Rc<ClientQuotas>> {
         self.client_quotas(self.native_client_id.get().map_or("", |id| id))
     }
 
@@ -558,6 +558,10 @@ impl Connection {
         let now = self.shard.world.now();
         for sent in ready.drain(..) {
             self.shard.metrics.time(sent.stage, now.since(sent.arrived));
+            debug_assert!(
+                self.queued_bytes.get() >= sent.bytes,
+                "more response bytes were sent than were queued"
+            );
             self.queued_bytes.set(self.queued_bytes.get() - sent.bytes);
             self.commits.set(self.commits.get() - usize::from(sent.is_commit));
         }
