@@ -291,6 +291,7 @@ impl Cluster {
     /// attempt.
     async fn peer_at(&self, address: &str) -> Result<Peer, ChannelError> {
         let shared = &self.0;
+        let address = shared.config.address_overrides.get(address).map_or(address, String::as_str);
         loop {
             let state = shared.peers.borrow().get(address).cloned();
             match state {

@@ -1,5 +1,6 @@
 //! Configuration of the cluster connection, the producer and the consumer.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use protocol::batch::compress::Compression;
@@ -58,6 +59,11 @@ pub struct ClusterConfig {
     pub trust: Option<Trust>,
     /// If set, authenticate with SASL/SCRAM-SHA-512 using these credentials.
     pub credentials: Option<Credentials>,
+    /// If set instead of `credentials`, authenticate with SASL/OAUTHBEARER using this token. The
+    /// token is not renewed, so the broker closes the connections when it expires.
+    pub token: Option<Secret>,
+    /// The `host:port` to connect to in place of an advertised `host:port` that is unreachable.
+    pub address_overrides: BTreeMap<String, String>,
 }
 
 /// A user name and password for SASL/SCRAM authentication (RFC 5802).
@@ -84,6 +90,8 @@ impl Default for ClusterConfig {
             in_flight_max: 256,
             trust: None,
             credentials: None,
+            token: None,
+            address_overrides: BTreeMap::new(),
         }
     }
 }

@@ -221,6 +221,12 @@ impl Consumer {
         }
     }
 
+    /// Waits for the next fetch response or error. Unlike `poll`, it also returns for a response
+    /// that has only transaction markers, which advance the [`position`](Self::position).
+    pub async fn next_response(&self) {
+        self.shared.arrived.notified().await;
+    }
+
     /// Returns the offset of the next record that `poll` will return. `None` if the partition is
     /// not assigned or the offset is still being looked up.
     pub fn position(&self, topic: &str, partition: i32) -> Option<i64> {

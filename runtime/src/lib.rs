@@ -29,6 +29,7 @@ pub use mesh::{Mesh, MeshBuilder, MeshFull};
 pub use net::{Closer, ListenOptions, Listener, PortClaim, Receiver, Sender, Stream};
 pub use real::machine::raise_open_files;
 pub use real::resource_limits::ResourceLimits;
+pub use real::signal::block_stop_signals;
 pub use shard::{
     IoBackend, RunningShards, ShardContext, ShardsConfig, StopHandle, UnknownIoBackend, block_on,
     block_on_with, run_shards, start_shards,

@@ -32,7 +32,7 @@ use protocol::reader::{DecodeError, Reader};
 use protocol::wire::{Version, Wire};
 
 pub(super) use self::data::PendingProduce;
-use super::sasl::{KafkaTransport, authenticate};
+use super::sasl::{KafkaTransport, authenticate, authenticate_with_token};
 use super::{
     Bytes, Channel, ClientError, ClusterConfig, Expect, Framing, Metadata, Pending,
     ProducerIdAndEpoch, TopicSelection, TransactionVersion, World,
@@ -103,6 +103,8 @@ impl KafkaConnection {
         let connection = Self { shared: Rc::new(shared) };
         if let Some(credentials) = &config.credentials {
             authenticate(world, &connection, credentials).await?;
+        } else if let Some(token) = &config.token {
+            authenticate_with_token(&connection, token).await?;
         }
         Ok(connection)
     }

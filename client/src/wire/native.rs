@@ -20,7 +20,7 @@ use protocol::native::{Encoder, Frame, FrameError, VERSION, handshake, metadata,
 use protocol::wire::{Version, Wire};
 
 pub(super) use self::data::PendingProduce;
-use super::sasl::{KafkaTransport, authenticate};
+use super::sasl::{KafkaTransport, authenticate, authenticate_with_token};
 use super::{
     Bytes, Channel, ClientError, ClusterConfig, Expect, Framing, Metadata, Pending,
     ProducerIdAndEpoch, TopicSelection, TransactionVersion, World,
@@ -70,6 +70,8 @@ impl NativeConnection {
         })?;
         if let Some(credentials) = &config.credentials {
             authenticate(world, &connection, credentials).await?;
+        } else if let Some(token) = &config.token {
+            authenticate_with_token(&connection, token).await?;
         }
         Ok(connection)
     }

@@ -1,5 +1,5 @@
-//! SASL/SCRAM-SHA-512 authentication, and re-authentication before the session expires (KIP-368).
-//! Both wire protocols use Kafka's messages for this.
+//! SASL authentication with SCRAM-SHA-512 or OAUTHBEARER, and SCRAM re-authentication before the
+//! session expires (KIP-368). Both wire protocols use Kafka's messages for this.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use protocol::reader::{DecodeError, Reader};
 use protocol::wire::{Version, Wire};
 use runtime::{TaskClass, World};
 use security::scram::Client;
+use security::secret::Secret;
 
 use crate::channel::Channel;
 use crate::config::Credentials;
@@ -58,6 +59,22 @@ pub(super) async fn authenticate<C: KafkaTransport>(
     Ok(())
 }
 
+/// Authenticates a new connection with OAUTHBEARER (RFC 7628).
+pub(super) async fn authenticate_with_token<C: KafkaTransport>(
+    transport: &C,
+    token: &Secret,
+) -> Result<(), ChannelError> {
+    handshake(transport, "OAUTHBEARER").await?;
+    let message = format!("n,,\x01auth=Bearer {}\x01\x01", token.reveal());
+    // The broker rejects a token with a challenge, not with an error code.
+    let (challenge, _) = send_message(transport, &message).await?;
+    if challenge.is_empty() {
+        Ok(())
+    } else {
+        Err(authentication_error(transport, "the broker rejected the token"))
+    }
+}
+
 /// Re-authenticates before each expiry, because brokers close connections whose session has
 /// expired.
 async fn reauthenticate<C: KafkaTransport>(
@@ -83,7 +100,7 @@ async fn scram_exchange<C: KafkaTransport>(
     transport: &C,
     credentials: &Credentials,
 ) -> Result<Option<Duration>, ChannelError> {
-    handshake(transport).await?;
+    handshake(transport, MECHANISM.name()).await?;
     let (client, first) = Client::begin(MECHANISM, &credentials.user, &credentials.password);
     let (response, _) = send_message(transport, &first).await?;
     let proven = client.prove(&response);
@@ -96,8 +113,8 @@ async fn scram_exchange<C: KafkaTransport>(
     Ok(u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis))
 }
 
-async fn handshake<C: KafkaTransport>(transport: &C) -> Result<(), ChannelError> {
-    let request = SaslHandshakeRequest { mechanism: MECHANISM.name() };
+async fn handshake<C: KafkaTransport>(transport: &C, mechanism: &str) -> Result<(), ChannelError> {
+    let request = SaslHandshakeRequest { mechanism };
     let (reply, version) = send(transport, &request).await?;
     let body: SaslHandshakeResponse<'_> = read(transport, &reply, version)?;
     match body.error_code {

@@ -92,7 +92,10 @@ fn block(set: &libc::sigset_t) -> io::Result<libc::sigset_t> {
 
 /// Blocks SIGTERM and SIGINT in this thread. Otherwise they could be delivered here instead of to
 /// the thread that waits for them.
-pub(super) fn block_stop_signals() -> io::Result<()> {
+///
+/// # Errors
+/// Fails if the kernel rejects the signal mask.
+pub fn block_stop_signals() -> io::Result<()> {
     block(&stop_signals()).map(drop)
 }
 

@@ -144,6 +144,13 @@ pub enum FilesError {
 #[derive(Clone)]
 pub struct Identity(pub(super) Arc<ServerConfig>);
 
+impl Identity {
+    /// Returns the rustls configuration, for a server that does not run on a shard.
+    pub fn server_config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.0)
+    }
+}
+
 /// A digest of the contents of [`TlsFiles`], used to detect changes without retaining the keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FilesDigest(Vec<u8>);
