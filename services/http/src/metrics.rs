@@ -1,0 +1,48 @@
+//! The counters of a service, and the rate limit of its log lines.
+#![expect(clippy::disallowed_types, reason = "shared by service threads, never by a shard")]
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Log lines per second for one kind of event.
+const MAX_LINES_PER_SECOND: u32 = 20;
+
+/// Named counters, served at `/metrics` as `corelog_SERVICE_NAME_total`. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Metrics(Arc<Mutex<BTreeMap<&'static str, Counter>>>);
+
+#[derive(Debug)]
+struct Counter {
+    total: u64,
+    window_start: Instant,
+    in_window: u32,
+}
+
+impl Metrics {
+    /// Counts one event. Returns whether the rate limit allows a log line for it.
+    pub fn count(&self, name: &'static str) -> bool {
+        let now = Instant::now();
+        let mut counters = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let counter =
+            counters.entry(name).or_insert(Counter { total: 0, window_start: now, in_window: 0 });
+        if now - counter.window_start >= Duration::from_secs(1) {
+            (counter.window_start, counter.in_window) = (now, 0);
+        }
+        counter.total += 1;
+        counter.in_window = counter.in_window.saturating_add(1);
+        counter.in_window <= MAX_LINES_PER_SECOND
+    }
+
+    /// All counters in Prometheus text format.
+    pub(crate) fn render(&self, service: &str) -> String {
+        let counters = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = counters.iter().map(|(name, counter)| {
+            let name = format!("corelog_{service}_{name}_total");
+            format!("# TYPE {name} counter\n{name} {}\n", counter.total)
+        });
+        lines.collect()
+    }
+}

@@ -1,0 +1,248 @@
+//! The handlers of GET requests. Listings omit what the caller may not see.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use client::acl::Operation;
+use serde_json::{Value, json};
+use service_http::ApiError;
+use uuid::Uuid;
+
+use super::not_found;
+use super::request::{Request, parse_version};
+use crate::error::{Result, error, invalid_schema, schema_not_found};
+use crate::response::{ALL_FIELDS, Field, schema_json};
+use crate::state::{State, Stored, VersionSelector};
+use crate::store::Store;
+use crate::subject::{self, ANY_CONTEXT, DEFAULT_CONTEXT};
+use crate::submission::parse_stored;
+
+/// Schemas in one response of `GET /schemas`, as in Confluent.
+const MAX_LISTED_SCHEMAS: usize = 1000;
+/// Bytes of schema text in one response of `GET /schemas`.
+const MAX_LISTED_BYTES: usize = 16 << 20;
+
+/// Identifies a schema independently of its subjects.
+#[derive(Clone, Copy)]
+pub(super) enum SchemaKey {
+    Id(i32),
+    Guid(Uuid),
+}
+
+impl SchemaKey {
+    pub(super) fn id(text: &str) -> Result<Self> {
+        text.parse().ok().map(Self::Id).ok_or_else(not_found)
+    }
+
+    pub(super) fn guid(text: &str) -> Result<Self> {
+        text.parse().ok().map(Self::Guid).ok_or_else(schema_not_found)
+    }
+
+    /// The versions with this key. `subject` selects the context of an id.
+    fn versions<'a>(
+        self,
+        state: &'a State,
+        subject: &str,
+    ) -> Box<dyn Iterator<Item = &'a Stored> + 'a> {
+        let id = match self {
+            Self::Id(id) => id,
+            Self::Guid(guid) => return Box::new(state.with_guid(guid)),
+        };
+        let (mut context, name) = subject::split(subject);
+        if context == DEFAULT_CONTEXT && !name.is_empty() {
+            // As in Confluent, an unqualified subject also finds its namesake in another context.
+            let has_id = |context: &&str| {
+                state.versions(&subject::qualify(context, name), true).any(|it| it.id == id)
+            };
+            context = state.contexts().into_iter().find(has_id).unwrap_or(context);
+        }
+        Box::new(state.with_id(context, id))
+    }
+}
+
+impl Request {
+    /// The store, after it has caught up with all acknowledged writes.
+    pub(super) async fn synced(&self) -> Result<&Store> {
+        self.registry.store.sync().await?;
+        Ok(&self.registry.store)
+    }
+
+    pub(super) async fn cluster_id(&self) -> Result<Value> {
+        let bridge = &self.registry.store.bridge;
+        let id = bridge.run(async |session| session.cluster().await.map(|it| it.view().cluster_id));
+        let id = id.await?.map_err(ApiError::unavailable)?;
+        let clusters = json!({ "kafka-cluster": id, "schema-registry-cluster": "schema-registry" });
+        Ok(json!({ "scope": { "path": [], "clusters": clusters } }))
+    }
+
+    pub(super) async fn list_contexts(&self) -> Result<Value> {
+        let state = self.synced().await?.state();
+        if self.allows(Operation::Describe, "") {
+            return self.list(state.contexts().into_iter());
+        }
+        let subjects =
+            state.subjects(ANY_CONTEXT).filter(|it| self.allows(Operation::Describe, it));
+        let contexts = subjects.map(|it| subject::split(it).0).chain([DEFAULT_CONTEXT]);
+        self.list(contexts.collect::<BTreeSet<_>>().into_iter())
+    }
+
+    pub(super) async fn list_subjects(&self) -> Result<Value> {
+        let prefix = self.subject_prefix()?;
+        let state = self.synced().await?.state();
+        let subjects = state.subjects(&prefix).filter(|subject| {
+            let is_deleted = state.versions(subject, false).next().is_none();
+            self.is_listed(is_deleted) && self.allows(Operation::Describe, subject)
+        });
+        self.list(subjects)
+    }
+
+    pub(super) async fn list_versions(&self, subject: &str) -> Result<Value> {
+        let subject = self.authorize(Operation::Describe, subject)?;
+        let state = self.synced().await?.state();
+        state.version(&subject, VersionSelector::Latest, self.is_listed(true))?;
+        let versions = state.versions(&subject, true).filter(|it| self.is_listed(it.deleted));
+        self.list(versions.map(|it| it.version))
+    }
+
+    /// Applies the parameters `deleted` and `deletedOnly`.
+    fn is_listed(&self, is_deleted: bool) -> bool {
+        if self.flag("deletedOnly") { is_deleted } else { !is_deleted || self.flag("deleted") }
+    }
+
+    pub(super) async fn list_schemas(&self) -> Result<Value> {
+        let prefix = self.subject_prefix()?;
+        let (deleted, latest_only) = (self.flag("deleted"), self.flag("latestOnly"));
+        let state = self.synced().await?.state();
+        let subjects = state.subjects(&prefix).filter(|it| self.allows(Operation::Read, it));
+        let schemas = subjects.flat_map(|subject| {
+            let older = if latest_only { state.versions(subject, deleted).count() } else { 0 };
+            state.versions(subject, deleted).skip(older.saturating_sub(1))
+        });
+        let schemas: Vec<_> = self.page(schemas, MAX_LISTED_SCHEMAS)?.collect();
+        if schemas.iter().map(|it| it.definition.text.len()).sum::<usize>() > MAX_LISTED_BYTES {
+            return Err(error!(
+                TOO_LARGE,
+                "The schemas exceed {MAX_LISTED_BYTES} bytes; set a limit."
+            ));
+        }
+        Ok(schemas.into_iter().map(|it| schema_json(it, ALL_FIELDS)).collect())
+    }
+
+    pub(super) async fn get_version(&self, subject: &str, version: &str) -> Result<Value> {
+        let subject = self.authorize(Operation::Read, subject)?;
+        let selector = parse_version(version)?;
+        let store = self.synced().await?;
+        let schema = Arc::clone(store.state().version(&subject, selector, self.flag("deleted"))?);
+        self.format(schema, ALL_FIELDS).await
+    }
+
+    pub(super) async fn referenced_by(&self, subject: &str, version: &str) -> Result<Value> {
+        let subject = self.authorize(Operation::Read, subject)?;
+        let selector = parse_version(version)?;
+        let state = self.synced().await?.state();
+        let referrers = state.referrers(state.version(&subject, selector, true)?);
+        let visible = referrers.filter(|it| self.allows(Operation::Describe, &it.subject));
+        self.list(visible.map(|it| it.id).collect::<BTreeSet<_>>().into_iter())
+    }
+
+    /// Requires `read` on at least one subject that has the schema.
+    pub(super) async fn get_schema(&self, key: SchemaKey) -> Result<Value> {
+        let hint = self.subject(self.parameter("subject").unwrap_or_default())?;
+        let store = &self.registry.store;
+        let find = || {
+            let state = store.state();
+            let readable = |it: &&Stored| self.allows(Operation::Read, &it.subject);
+            let mut in_hint = state.versions(&hint, true).rev();
+            let preferred = in_hint.find(|it| matches!(key, SchemaKey::Id(id) if id == it.id));
+            preferred
+                .filter(readable)
+                .or_else(|| key.versions(&state, &hint).find(readable))
+                .cloned()
+        };
+        // An id never changes its schema, so a local hit needs no request to the leader. A hit in
+        // another subject is rechecked, because a newer write could select another context.
+        let is_final = |it: &Stored| subject::split(&hint).1.is_empty() || *it.subject == *hint;
+        let mut schema = if store.is_loaded() { find().filter(is_final) } else { None };
+        if schema.is_none() {
+            store.sync().await?;
+            schema = find();
+        }
+        let Some(schema) = schema else { return Err(self.inaccessible(key, &hint)) };
+        match key {
+            SchemaKey::Id(_) => {
+                self.format(schema, &[Field::Subject, Field::Version, Field::Status]).await
+            }
+            SchemaKey::Guid(_) => self.format(schema, &[Field::Status]).await,
+        }
+    }
+
+    /// The error for a schema without a readable version. It does not reveal the subjects.
+    fn inaccessible(&self, key: SchemaKey, hint: &str) -> ApiError {
+        if key.versions(&self.registry.store.state(), hint).next().is_none() {
+            return schema_not_found();
+        }
+        let resource = match key {
+            SchemaKey::Id(id) => format!("/schemas/ids/{id}"),
+            SchemaKey::Guid(guid) => format!("/schemas/guids/{guid}"),
+        };
+        self.permissions.deny(Operation::Read, &resource)
+    }
+
+    pub(super) async fn subjects_of(&self, key: SchemaKey) -> Result<Value> {
+        let versions = self.visible_versions(key).await?;
+        self.list(versions.iter().map(|it| &*it.subject).collect::<BTreeSet<_>>().into_iter())
+    }
+
+    pub(super) async fn versions_of(&self, key: SchemaKey) -> Result<Value> {
+        let versions = self.visible_versions(key).await?;
+        self.list(
+            versions.iter().map(|it| json!({ "subject": &*it.subject, "version": it.version })),
+        )
+    }
+
+    async fn visible_versions(&self, key: SchemaKey) -> Result<Vec<Stored>> {
+        let hint = self.subject(self.parameter("subject").unwrap_or_default())?;
+        let store = self.synced().await?;
+        let is_visible = |it: &&Stored| self.allows(Operation::Describe, &it.subject);
+        let mut versions: Vec<_> =
+            key.versions(&store.state(), &hint).filter(is_visible).cloned().collect();
+        if versions.is_empty() {
+            return Err(self.inaccessible(key, &hint));
+        }
+        versions.retain(|it| self.is_listed(it.deleted));
+        Ok(versions)
+    }
+
+    /// Builds the response for `schema` and applies `format=serialized`.
+    async fn format(&self, schema: Stored, fields: &[Field]) -> Result<Value> {
+        let mut response = schema_json(&schema, fields);
+        if self.parameter("format") == Some("serialized")
+            && schema.definition.schema_type == "PROTOBUF"
+        {
+            let serialize = move |store: &Store| {
+                parse_stored(store, &schema)?.serialized().map_err(invalid_schema)
+            };
+            response["schema"] = self.registry.compute(serialize).await?.into();
+        }
+        Ok(response)
+    }
+
+    pub(super) async fn get_config(&self, scope: &str) -> Result<Value> {
+        let scope = self.authorize(Operation::Describe, scope)?;
+        let state = self.synced().await?.state();
+        if !scope.is_empty() && !state.configs.contains_key(&scope) && !self.flag("defaultToGlobal")
+        {
+            return Err(error!(CONFIG_NOT_FOUND, "Subject '{scope}' has no config of its own."));
+        }
+        Ok(state.effective_config(&scope).into())
+    }
+
+    pub(super) async fn get_mode(&self, scope: &str) -> Result<Value> {
+        let scope = self.authorize(Operation::Describe, scope)?;
+        let state = self.synced().await?.state();
+        if !scope.is_empty() && !state.modes.contains_key(&scope) && !self.flag("defaultToGlobal") {
+            return Err(error!(MODE_NOT_FOUND, "Subject '{scope}' has no mode of its own."));
+        }
+        Ok(json!({ "mode": state.effective_mode(&scope) }))
+    }
+}

@@ -1,0 +1,128 @@
+//! The handlers of POST, PUT and DELETE requests.
+
+use client::acl::Operation;
+use schemas::limits::MAX_REFERENCES;
+use serde_json::{Value, json};
+use service_http::REQUEST_TIMEOUT;
+use tokio::time::Instant;
+
+use super::request::{Request, parse_version};
+use crate::Audit;
+use crate::changes::{self, Change};
+use crate::error::{Result, error};
+use crate::record::Config;
+use crate::state::State;
+use crate::subject::{self, REGISTRY_RESOURCE};
+use crate::submission::{SchemaRequest, Submission};
+
+impl Request {
+    pub(super) async fn register(&self, subject: &str) -> Result<Value> {
+        let submission = self.submission(Operation::Write, subject)?;
+        let audit = self.audit("register schema", &submission.subject);
+        self.registry.write(audit, move |store| submission.register(store)).await
+    }
+
+    pub(super) async fn lookup(&self, subject: &str) -> Result<Value> {
+        let (submission, deleted) =
+            (self.submission(Operation::Read, subject)?, self.flag("deleted"));
+        self.synced().await?;
+        self.registry.compute(move |store| submission.lookup(store, deleted)).await
+    }
+
+    pub(super) async fn check(&self, subject: &str, version: Option<&str>) -> Result<Value> {
+        let submission = self.submission(Operation::Read, subject)?;
+        let version = version.map(parse_version).transpose()?;
+        self.synced().await?;
+        let messages = self.registry.compute(move |store| submission.check(store, version)).await?;
+        let mut response = json!({ "is_compatible": messages.is_empty() });
+        if self.flag("verbose") {
+            response["messages"] = messages.into();
+        }
+        Ok(response)
+    }
+
+    /// Decodes the body, and requires `operation` on the subject and `read` on its references.
+    fn submission(&self, operation: Operation, subject: &str) -> Result<Submission> {
+        let subject = self.authorize(operation, subject)?;
+        let request: SchemaRequest = self.json()?;
+        let references = request.references.as_deref().unwrap_or_default();
+        if references.len() > MAX_REFERENCES {
+            return Err(error!(INVALID_SCHEMA, "More than {MAX_REFERENCES} references."));
+        }
+        for reference in references {
+            let target = subject::parse(subject::split(&subject).0, &reference.subject)?;
+            self.permissions.require(Operation::Read, &subject::resource(&target))?;
+        }
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        Ok(Submission { subject, request, normalize: self.flag("normalize"), deadline })
+    }
+
+    pub(super) async fn delete_subject(&self, subject: &str) -> Result<Value> {
+        let (subject, permanent) =
+            (self.authorize(Operation::Delete, subject)?, self.flag("permanent"));
+        let action = if permanent { "permanently delete subject" } else { "soft-delete subject" };
+        self.change(action, subject, move |state, it| changes::delete_subject(state, it, permanent))
+            .await
+    }
+
+    pub(super) async fn delete_version(&self, subject: &str, version: &str) -> Result<Value> {
+        let (subject, permanent) =
+            (self.authorize(Operation::Delete, subject)?, self.flag("permanent"));
+        let selector = parse_version(version)?;
+        let action = if permanent { "permanently delete version" } else { "soft-delete version" };
+        let plan = move |state: &State, subject: &str| {
+            changes::delete_version(state, subject, selector, permanent)
+        };
+        self.change(action, subject, plan).await
+    }
+
+    pub(super) async fn set_config(&self, scope: &str) -> Result<Value> {
+        let (scope, body) = (self.authorize(Operation::Alter, scope)?, self.json::<Config>()?);
+        self.change("set config", scope, move |state, it| changes::set_config(state, it, &body))
+            .await
+    }
+
+    pub(super) async fn delete_config(&self, scope: &str) -> Result<Value> {
+        self.change(
+            "delete config",
+            self.authorize(Operation::Alter, scope)?,
+            changes::delete_config,
+        )
+        .await
+    }
+
+    pub(super) async fn set_mode(&self, scope: &str) -> Result<Value> {
+        let (scope, body, force) =
+            (self.mode_scope(scope)?, self.json::<Config>()?, self.flag("force"));
+        self.change("set mode", scope, move |state, it| changes::set_mode(state, it, &body, force))
+            .await
+    }
+
+    pub(super) async fn delete_mode(&self, scope: &str) -> Result<Value> {
+        self.change("delete mode", self.mode_scope(scope)?, changes::delete_mode).await
+    }
+
+    /// Any mode requires `alter` on the registry: an import chooses ids that all subjects share.
+    fn mode_scope(&self, scope: &str) -> Result<String> {
+        self.permissions.require(Operation::Alter, REGISTRY_RESOURCE)?;
+        self.subject(scope)
+    }
+
+    async fn change(
+        &self,
+        action: &'static str,
+        subject: String,
+        plan: impl Fn(&State, &str) -> Result<Change> + Send + Sync + 'static,
+    ) -> Result<Value> {
+        let audit = self.audit(action, &subject);
+        self.registry.write(audit, move |store| plan(&store.state(), &subject)).await
+    }
+
+    fn audit(&self, action: &'static str, subject: &str) -> Audit {
+        Audit {
+            permissions: self.permissions.clone(),
+            action,
+            resource: subject::resource(subject),
+        }
+    }
+}

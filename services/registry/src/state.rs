@@ -1,0 +1,282 @@
+//! The contents of `_schemas` in memory. Schemas are kept as text and parsed only when needed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde_json::Value;
+use uuid::Uuid;
+
+use crate::error::{Result, error, subject_not_found};
+use crate::record::{Config, Mode, Record, SchemaVersion};
+use crate::subject::{self, DEFAULT_CONTEXT, GLOBAL_SCOPE};
+
+pub(crate) type Stored = Arc<SchemaVersion>;
+
+/// A version number in a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum VersionSelector {
+    Latest,
+    Number(i32),
+}
+
+/// Schema versions by a secondary key, and then by subject and version.
+struct Index<K>(BTreeMap<(K, Arc<str>, i32), Stored>);
+
+#[derive(Default)]
+pub(crate) struct State {
+    /// The offset of the last committed record; `None` before the first.
+    pub(crate) last_offset: Option<i64>,
+    subjects: BTreeMap<Arc<str>, BTreeMap<i32, Stored>>,
+    by_id: Index<(i32, String)>,
+    by_guid: Index<Uuid>,
+    by_reference: Index<(String, i32)>,
+    /// By context. Never decreases, so the id of a deleted schema is not assigned again.
+    max_ids: BTreeMap<String, i32>,
+    /// The contexts that have a CONTEXT record.
+    contexts: BTreeSet<String>,
+    pub(crate) configs: BTreeMap<String, Config>,
+    pub(crate) modes: BTreeMap<String, Mode>,
+}
+
+impl<K> Default for Index<K> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<K: Ord + Clone> Index<K> {
+    fn set(&mut self, key: K, schema: &Stored, is_present: bool) {
+        let key = (key, Arc::clone(&schema.subject), schema.version);
+        if is_present {
+            self.0.insert(key, Arc::clone(schema));
+        } else {
+            self.0.remove(&key);
+        }
+    }
+
+    fn get(&self, key: K) -> impl Iterator<Item = &Stored> + use<'_, K> {
+        let entries = self.0.range((key.clone(), Arc::default(), i32::MIN)..);
+        entries.take_while(move |(found, _)| found.0 == key).map(|(_, schema)| schema)
+    }
+}
+
+impl State {
+    pub(crate) fn apply(&mut self, record: Record) {
+        match record {
+            Record::Schema(schema) => self.insert(schema),
+            Record::RemoveSchema { subject, version } => self.remove(&subject, version),
+            Record::Config { scope, config } => set(&mut self.configs, scope, config),
+            Record::Mode { scope, mode } => set(&mut self.modes, scope, mode),
+            Record::DeleteSubject { subject, version } => {
+                let live = self.versions(&subject, false).filter(|it| it.version <= version);
+                for schema in live.cloned().collect::<Vec<_>>() {
+                    self.insert(SchemaVersion { deleted: true, ..SchemaVersion::clone(&schema) });
+                }
+            }
+            Record::ClearSubject { scope } => {
+                let deleted = self.in_scope(&scope).filter(|it| it.deleted);
+                for schema in deleted.cloned().collect::<Vec<_>>() {
+                    self.remove(&schema.subject, schema.version);
+                }
+            }
+            Record::Context { context, exists: true } => drop(self.contexts.insert(context)),
+            Record::Context { context, exists: false } => drop(self.contexts.remove(&context)),
+            Record::MaxIds(ids) => ids.iter().for_each(|(context, id)| self.note_id(context, *id)),
+        }
+    }
+
+    fn insert(&mut self, schema: SchemaVersion) {
+        self.remove(&schema.subject, schema.version);
+        let schema = Arc::new(schema);
+        self.note_id(subject::split(&schema.subject).0, schema.id);
+        self.index(&schema, true);
+        self.subjects
+            .entry(Arc::clone(&schema.subject))
+            .or_default()
+            .insert(schema.version, schema);
+    }
+
+    fn remove(&mut self, subject: &str, version: i32) {
+        let Some(versions) = self.subjects.get_mut(subject) else { return };
+        let Some(schema) = versions.remove(&version) else { return };
+        if versions.is_empty() {
+            self.subjects.remove(subject);
+        }
+        self.index(&schema, false);
+    }
+
+    fn index(&mut self, schema: &Stored, is_present: bool) {
+        let context = subject::split(&schema.subject).0;
+        self.by_id.set((schema.id, context.to_owned()), schema, is_present);
+        self.by_guid.set(schema.guid, schema, is_present);
+        for reference in &schema.definition.references {
+            let target = (subject::qualify(context, &reference.subject), reference.version);
+            self.by_reference.set(target, schema, is_present);
+        }
+    }
+
+    fn note_id(&mut self, context: &str, id: i32) {
+        let max = self.max_ids.entry(context.to_owned()).or_default();
+        *max = id.max(*max);
+    }
+
+    /// The versions of `subject`, oldest first.
+    pub(crate) fn versions(
+        &self,
+        subject: &str,
+        include_deleted: bool,
+    ) -> impl DoubleEndedIterator<Item = &Stored> + use<'_> {
+        let versions = self.subjects.get(subject).into_iter().flat_map(BTreeMap::values);
+        versions.filter(move |it| include_deleted || !it.deleted)
+    }
+
+    /// Finds one version. Fails with 40401 or 40402.
+    pub(crate) fn version(
+        &self,
+        subject: &str,
+        selector: VersionSelector,
+        include_deleted: bool,
+    ) -> Result<&Stored> {
+        let latest = self.versions(subject, include_deleted).next_back();
+        let latest = latest.ok_or_else(|| subject_not_found(subject))?;
+        let VersionSelector::Number(version) = selector else { return Ok(latest) };
+        let found = self.subjects.get(subject).and_then(|versions| versions.get(&version));
+        found
+            .filter(|it| include_deleted || !it.deleted)
+            .ok_or_else(|| error!(VERSION_NOT_FOUND, "Version {version} not found."))
+    }
+
+    /// The subjects that match `prefix`, sorted, including the soft-deleted ones.
+    pub(crate) fn subjects<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        self.subjects.keys().map(|it| &**it).filter(move |it| subject::has_prefix(it, prefix))
+    }
+
+    /// All versions of a subject, of a context, or of the whole registry.
+    pub(crate) fn in_scope<'a>(
+        &'a self,
+        scope: &'a str,
+    ) -> Box<dyn Iterator<Item = &'a Stored> + 'a> {
+        let prefix = match scope {
+            GLOBAL_SCOPE => subject::ANY_CONTEXT,
+            _ if subject::split(scope).1.is_empty() => scope,
+            _ => return Box::new(self.versions(scope, true)),
+        };
+        Box::new(self.subjects(prefix).flat_map(|subject| self.versions(subject, true)))
+    }
+
+    /// The versions that have `id`, including the soft-deleted ones.
+    pub(crate) fn with_id(
+        &self,
+        context: &str,
+        id: i32,
+    ) -> impl Iterator<Item = &Stored> + use<'_> {
+        self.by_id.get((id, context.to_owned()))
+    }
+
+    /// The versions that have `guid`, in all contexts and including the soft-deleted ones.
+    pub(crate) fn with_guid(&self, guid: Uuid) -> impl Iterator<Item = &Stored> {
+        self.by_guid.get(guid)
+    }
+
+    /// The versions that reference `schema` and are not deleted.
+    pub(crate) fn referrers(
+        &self,
+        schema: &SchemaVersion,
+    ) -> impl Iterator<Item = &Stored> + use<'_> {
+        self.by_reference.get((schema.subject.to_string(), schema.version)).filter(|it| !it.deleted)
+    }
+
+    /// Whether any version references `schema`, even a soft-deleted one.
+    pub(crate) fn is_referenced(&self, schema: &SchemaVersion) -> bool {
+        self.by_reference.get((schema.subject.to_string(), schema.version)).next().is_some()
+    }
+
+    /// All contexts, sorted, starting with the default context.
+    pub(crate) fn contexts(&self) -> BTreeSet<&str> {
+        self.contexts.iter().map(String::as_str).chain([DEFAULT_CONTEXT]).collect()
+    }
+
+    pub(crate) fn max_id(&self, context: &str) -> i32 {
+        self.max_ids.get(context).copied().unwrap_or(0)
+    }
+
+    /// The records that permanently delete `schemas`.
+    pub(crate) fn removal(&self, schemas: &[&Stored]) -> Vec<Record> {
+        let mut records: Vec<_> = schemas.iter().map(|it| it.tombstone()).collect();
+        let mut max_ids: BTreeMap<_, _> = schemas
+            .iter()
+            .map(|it| (subject::split(&it.subject).0, it.id))
+            .filter(|(context, id)| self.max_id(context) == *id)
+            .map(|(context, id)| (context.to_owned(), id))
+            .collect();
+        if !max_ids.is_empty() {
+            // The record replaces its predecessor, so it repeats the entries that are still needed.
+            let unused =
+                self.max_ids.iter().filter(|it| self.with_id(it.0, *it.1).next().is_none());
+            max_ids.extend(unused.map(|(context, id)| (context.clone(), *id)));
+            records.insert(0, Record::MaxIds(max_ids));
+        }
+        records
+    }
+
+    /// The config of `scope`, completed from its context and from the global scope.
+    pub(crate) fn effective_config(&self, scope: &str) -> Config {
+        let mut config = Config::new();
+        config.insert("compatibilityLevel".to_owned(), Value::from("BACKWARD"));
+        for scope in [GLOBAL_SCOPE, &subject::context_scope(scope), scope] {
+            config.extend(self.configs.get(scope).cloned().unwrap_or_default());
+        }
+        config
+    }
+
+    /// The mode of `scope`, or else of its context or of the global scope.
+    pub(crate) fn effective_mode(&self, scope: &str) -> Mode {
+        let scopes = [scope, &subject::context_scope(scope), GLOBAL_SCOPE];
+        let modes = scopes.map(|scope| self.modes.get(scope).copied());
+        if modes.contains(&Some(Mode::ReadonlyOverride)) {
+            return Mode::ReadonlyOverride;
+        }
+        modes.into_iter().flatten().next().unwrap_or_default()
+    }
+
+    /// The records that cancel `aborted` for a reader that also applies aborted records.
+    pub(crate) fn undo(&self, aborted: &Record) -> Vec<Record> {
+        let restore = |schema: &Stored| Record::Schema(SchemaVersion::clone(schema));
+        match aborted {
+            Record::Schema(SchemaVersion { subject, version, .. })
+            | Record::RemoveSchema { subject, version } => {
+                let current = self.subjects.get(subject).and_then(|it| it.get(version));
+                let absent =
+                    Record::RemoveSchema { subject: Arc::clone(subject), version: *version };
+                vec![current.map_or(absent, restore)]
+            }
+            Record::Config { scope, .. } => {
+                vec![Record::Config {
+                    scope: scope.clone(),
+                    config: self.configs.get(scope).cloned(),
+                }]
+            }
+            Record::Mode { scope, .. } => {
+                vec![Record::Mode { scope: scope.clone(), mode: self.modes.get(scope).copied() }]
+            }
+            Record::DeleteSubject { subject, .. } => {
+                self.versions(subject, false).map(restore).collect()
+            }
+            Record::ClearSubject { scope } => {
+                self.in_scope(scope).filter(|it| it.deleted).map(restore).collect()
+            }
+            Record::Context { context, .. } => {
+                let exists = self.contexts.contains(context);
+                vec![Record::Context { context: context.clone(), exists }]
+            }
+            Record::MaxIds(_) => Vec::new(),
+        }
+    }
+}
+
+fn set<T>(map: &mut BTreeMap<String, T>, scope: String, value: Option<T>) {
+    match value {
+        Some(value) => map.insert(scope, value),
+        None => map.remove(&scope),
+    };
+}

@@ -1,0 +1,199 @@
+//! Keeps the state current by reading the committed records of `_schemas`.
+#![expect(clippy::disallowed_types, reason = "shared by service threads, never by a shard")]
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
+
+use client::{
+    Admin, ClientError, Cluster, ConsumeError, Consumer, ConsumerConfig, Fetched, Isolation,
+    OffsetQuery, OutOfRange, Seek,
+};
+use service_http::{Bridge, Metrics, Session};
+use tokio::sync::{OnceCell, watch};
+
+use crate::error::{Result, error};
+use crate::record::Record;
+use crate::state::State;
+
+pub(crate) const TOPIC: &str = "_schemas";
+/// How long a read waits for the partition to have a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const RELOAD_BACKOFF: Duration = Duration::from_millis(500);
+/// How long the broker holds a fetch when there are no new records.
+const FETCH_WAIT: Duration = Duration::from_secs(2);
+
+pub(crate) struct Store {
+    pub(crate) bridge: Bridge,
+    pub(crate) metrics: Metrics,
+    state: RwLock<State>,
+    /// All committed records before this offset are applied.
+    position: watch::Sender<i64>,
+    reader: OnceCell<()>,
+    is_loaded: AtomicBool,
+    /// The offset of a record whose commit is in doubt. The reader sets it to -1 on applying it.
+    pub(crate) unconfirmed_offset: AtomicI64,
+}
+
+impl Store {
+    pub(crate) fn new(bridge: Bridge, metrics: Metrics) -> Self {
+        Self {
+            bridge,
+            metrics,
+            state: RwLock::default(),
+            position: watch::Sender::new(0),
+            reader: OnceCell::new(),
+            is_loaded: AtomicBool::new(false),
+            unconfirmed_offset: AtomicI64::new(-1),
+        }
+    }
+
+    /// Locks the state. A thread must not hold two guards, because a waiting writer blocks the second.
+    pub(crate) fn state(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn state_mut(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the topic has been read to its end at least once.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.is_loaded.load(Ordering::SeqCst)
+    }
+
+    /// Waits until the state includes every write that any registry acknowledged before this call.
+    pub(crate) async fn sync(self: &Arc<Self>) -> Result<()> {
+        let end = self.bridge.run(async |session| {
+            let deadline = session.world.now() + LEADER_TIMEOUT;
+            loop {
+                let end = async {
+                    end_offset(&session.cluster().await?, OffsetQuery::LatestCommitted).await
+                };
+                match end.await {
+                    Err(error) if is_retriable(&error) && session.world.now() < deadline => {
+                        session.world.sleep(RETRY_BACKOFF).await;
+                    }
+                    result => return result,
+                }
+            }
+        });
+        match end.await? {
+            Ok(end) => {
+                self.start_reader().await?;
+                self.reached(end).await;
+                self.is_loaded.store(true, Ordering::SeqCst);
+                Ok(())
+            }
+            Err(ClientError::NoSuchTopic(_)) => Ok(()),
+            Err(cause) => Err(error!(STORE_ERROR, "Cannot read {TOPIC}: {cause}")),
+        }
+    }
+
+    /// Starts the reader unless it is running. Call it only once the topic exists.
+    pub(crate) async fn start_reader(self: &Arc<Self>) -> Result<()> {
+        let store = Arc::clone(self);
+        let start = || self.bridge.spawn(async move |session| store.read_forever(&session).await);
+        self.reader.get_or_try_init(start).await.copied()
+    }
+
+    /// Waits until all committed records before `offset` are applied.
+    pub(crate) async fn reached(&self, offset: i64) {
+        drop(self.position.subscribe().wait_for(|position| *position >= offset).await);
+    }
+
+    async fn read_forever(&self, session: &Session) {
+        loop {
+            let Err(error) = self.read(session).await;
+            self.metrics.count("reloads");
+            if self.state().last_offset.is_some() {
+                tracing::warn!(%error, "failed to read {TOPIC}; loading it again from the start");
+            }
+            self.is_loaded.store(false, Ordering::SeqCst);
+            self.position.send_replace(0);
+            *self.state_mut() = State::default();
+            session.world.sleep(RELOAD_BACKOFF).await;
+        }
+    }
+
+    /// Applies records until the topic is deleted or unreadable. The consumer handles failovers.
+    async fn read(&self, session: &Session) -> std::result::Result<Infallible, ConsumeError> {
+        let cluster = session.connect().await?;
+        let topic_id = cluster.topic(TOPIC).await?.id();
+        let config = ConsumerConfig {
+            isolation: Isolation::Committed,
+            out_of_range: OutOfRange::Fail,
+            fetch_wait_max: FETCH_WAIT,
+            ..ConsumerConfig::default()
+        };
+        let consumer = Consumer::new(&cluster, config);
+        consumer.assign(TOPIC, 0, Seek::Earliest).await?;
+        loop {
+            if cluster.topic(TOPIC).await.is_ok_and(|topic| topic.id() != topic_id) {
+                return Err(ClientError::NoSuchTopic(TOPIC.to_owned()).into());
+            }
+            let fetched = consumer.poll(Duration::ZERO).await?;
+            fetched.iter().for_each(|fetched| self.apply(fetched));
+            if let Some(position) = consumer.position(TOPIC, 0) {
+                self.position.send_replace(position);
+            }
+            match fetched {
+                Some(_) => session.world.yield_now().await,
+                None => consumer.next_response().await,
+            }
+        }
+    }
+
+    fn apply(&self, fetched: &Fetched) {
+        let mut records = Vec::new();
+        let mut last_offset = None;
+        for record in fetched.records() {
+            let offset = record.offset;
+            last_offset = Some(offset);
+            if self.unconfirmed_offset.load(Ordering::SeqCst) == offset {
+                self.unconfirmed_offset.store(-1, Ordering::SeqCst);
+            }
+            match Record::decode(record.key.unwrap_or_default(), record.value, record.timestamp_ms)
+            {
+                Ok(record) => records.extend(record),
+                Err(error) if self.metrics.count("malformed_records") => {
+                    tracing::warn!(offset, %error, "skipping a malformed record in {TOPIC}");
+                }
+                Err(_) => {}
+            }
+        }
+        let mut state = self.state_mut();
+        records.into_iter().for_each(|record| state.apply(record));
+        state.last_offset = last_offset.or(state.last_offset);
+    }
+}
+
+/// The last stable offset or the high watermark of the partition, from its leader.
+pub(crate) async fn end_offset(
+    cluster: &Cluster,
+    query: OffsetQuery,
+) -> std::result::Result<i64, ClientError> {
+    let admin = Admin::new(cluster);
+    let listed = admin.list_offset(TOPIC, 0, query).await;
+    if matches!(listed, Err(ClientError::Channel(_))) {
+        // Refreshes the metadata, so that the next attempt finds the new leader.
+        admin.describe_topic(TOPIC).await?;
+    }
+    listed?.offset.ok_or_else(|| ClientError::NoLeader { topic: TOPIC.to_owned(), partition: 0 })
+}
+
+/// Whether the error can end without an operator's action.
+pub(crate) fn is_retriable(error: &ClientError) -> bool {
+    match error {
+        ClientError::Channel(error) => {
+            !matches!(error, client::ChannelError::Authentication { .. })
+        }
+        ClientError::Rejected { code, .. } => {
+            code.retriable() || *code == client::ErrorCode::BrokerNotAvailable
+        }
+        ClientError::NoLeader { .. } => true,
+        _ => false,
+    }
+}
