@@ -18,11 +18,13 @@ use serde::Deserialize;
 pub use storage::Tuning;
 
 mod listeners;
+mod registry;
 
 pub use listeners::{
     FileListener, JwksSource, ListenerConfig, ListenerError, Mechanism, OauthConfig,
     SecurityProtocol, WireProtocol,
 };
+pub use registry::{FileRegistry, HttpScheme};
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
@@ -331,6 +333,8 @@ pub struct FileConfig {
     pub rack: Option<String>,
     /// Additional client listeners and their security settings.
     pub listeners: Vec<FileListener>,
+    /// The schema registry that runs in this process.
+    pub registry: FileRegistry,
     /// Users whose SCRAM credentials are created at startup if they have none, keyed by user name.
     pub users: BTreeMap<String, FileUser>,
     /// Mutual TLS between the nodes of the cluster.

@@ -15,6 +15,7 @@ mod commands {
     pub(crate) mod health;
     pub(crate) mod log;
     pub(crate) mod produce;
+    pub(crate) mod registry;
     pub(crate) mod topic;
     pub(crate) mod transaction;
     pub(crate) mod user;
@@ -36,6 +37,7 @@ mod support {
     pub(crate) mod password;
     pub(crate) mod print;
     pub(crate) mod progress;
+    pub(crate) mod registry;
     pub(crate) mod serve;
     pub(crate) mod settings;
     pub(crate) mod size;
@@ -61,6 +63,7 @@ use crate::commands::group::{self, GroupCommand};
 use crate::commands::health::{self, HealthArgs};
 use crate::commands::log::{self, LogCommand};
 use crate::commands::produce::{self, ProduceArgs};
+use crate::commands::registry::{self, RegistryArgs};
 use crate::commands::topic::{self, TopicCommand};
 use crate::commands::transaction::{self, TransactionCommand};
 use crate::commands::user::{self, UserCommand};
@@ -94,6 +97,8 @@ enum Command {
     Coordinator(CoordinatorArgs),
     /// Run a broker that joins a cluster.
     Broker(BrokerArgs),
+    /// Run a schema registry for a Corelog or Apache Kafka cluster.
+    Registry(RegistryArgs),
     /// Check the health of a broker on this machine.
     Health(HealthArgs),
     /// Check this machine for problems that slow down a broker or prevent it from starting.
@@ -146,6 +151,7 @@ fn run(command: Command) -> Result<ExitCode, CliError> {
         Command::Dev(args) => dev::run(&args)?,
         Command::Coordinator(args) => coordinator::run(&args)?,
         Command::Broker(args) => broker::run(&args)?,
+        Command::Registry(args) => registry::run(&args)?,
         Command::Health(args) => health::run(&args, &mut std::io::stdout().lock())?,
         Command::Doctor(args) => return doctor::run(&args, &mut std::io::stdout().lock()),
         Command::Topic(command) => topic::run(command, &mut std::io::stdout().lock())?,

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use metadata::control::{
-    AlterConfigs, ConfigOperation, ConfigTarget, NewTopic, OperationKind, CommandError,
+    AlterConfigs, CommandError, ConfigOperation, ConfigTarget, NewTopic, OperationKind,
 };
 use metadata::topic_name::{self, AUDIT};
 use protocol::{ErrorCode, TopicId};

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use metadata::config::{ConfigKey, DescribedConfig, Effect, broker_key, group_key, topic_key};
 use metadata::control::{
-    AlterConfigs, Command, ConfigOperation, ConfigTarget, Mode, OperationKind, CommandError, Reply,
+    AlterConfigs, Command, CommandError, ConfigOperation, ConfigTarget, Mode, OperationKind, Reply,
 };
 use metadata::{Image, Resource, topic_name};
 use protocol::ErrorCode;

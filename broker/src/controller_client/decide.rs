@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use metadata::Image;
-use metadata::control::{Command, FEATURES, CommandError, Reply};
+use metadata::control::{Command, CommandError, FEATURES, Reply};
 use metadata::image::ApplyError;
 use metadata::record::{BrokerRecord, BrokerState, MemberKey};
 use protocol::ErrorCode;
@@ -139,7 +139,8 @@ pub(crate) async fn run_valid<Q, T>(
     let results = if valid.is_empty() { Vec::new() } else { run(valid).await };
     let mut results = results.into_iter();
     let missing = || Err(unexpected());
-    let one =
-        |check: Result<(), CommandError>| check.and_then(|()| results.next().unwrap_or_else(missing));
+    let one = |check: Result<(), CommandError>| {
+        check.and_then(|()| results.next().unwrap_or_else(missing))
+    };
     checks.into_iter().map(one).collect()
 }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use metadata::Image;
 use metadata::config::topic_key;
 use metadata::control::{
-    AddPartitions, Command, CreatedTopic, DeleteTopic, Mode, NewTopic, CommandError, Reply,
+    AddPartitions, Command, CommandError, CreatedTopic, DeleteTopic, Mode, NewTopic, Reply,
 };
 use metadata::topic_name;
 use protocol::{ErrorCode, TopicId};

@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use metadata::control::{Command, Mode, CommandError, Reply};
+use metadata::control::{Command, CommandError, Mode, Reply};
 use metadata::{Image, topic_name};
 use protocol::{ErrorCode, TopicId};
 use runtime::Nanos;

@@ -56,5 +56,8 @@ pub(crate) fn run(args: &BrokerArgs) -> Result<(), CliError> {
     let coordinators = std::mem::take(&mut file.coordinators);
     let membership =
         Membership { coordinators, has_embedded_coordinator: false, cluster_tls: None };
-    serve::run(serve::merge(&args.serve, file, id, membership)?)
+    let registry = file.registry.clone();
+    let config = serve::merge(&args.serve, file, id, membership)?;
+    let registry = args.serve.bind_registry(&registry, &config, false)?;
+    serve::run(config, registry)
 }

@@ -1,7 +1,5 @@
 //! `corelog dev`: runs a coordinator and a broker in one process. Other nodes can join later.
 
-use std::net::SocketAddr;
-
 use broker::config::{BrokerConfig, Membership};
 use clap::Args;
 use coordinator::{CoordinatorConfig, EmbeddedCoordinator, InitialState, Quorum};
@@ -10,7 +8,7 @@ use protocol::BrokerId;
 use security::nodes::Node;
 
 use crate::support::error::CliError;
-use crate::support::serve::{self, ServeArgs, socket_addr};
+use crate::support::serve::{self, ServeArgs, reachable, socket_addr};
 
 /// The id of both the broker and its embedded coordinator.
 const NODE_ID: u32 = 1;
@@ -49,12 +47,14 @@ pub(crate) fn run(args: &DevArgs) -> Result<(), CliError> {
     let id = i32::try_from(NODE_ID).ok().and_then(BrokerId::new).expect("1 is a valid broker id");
     let membership =
         Membership { coordinators: Vec::new(), has_embedded_coordinator: true, cluster_tls: None };
+    let registry = file.registry.clone();
     let mut config = serve::merge(&args.serve, file, id, membership)?;
+    let registry = args.serve.bind_registry(&registry, &config, true)?;
     let companion = coordinator_config(&config, named.as_deref())?;
     let companion = EmbeddedCoordinator::start(companion).map_err(CliError::Coordinator)?;
     config.membership.coordinators = vec![reachable(companion.address).to_string()];
     config.cluster_id.get_or_insert_with(|| companion.cluster_id.clone());
-    let served = serve::run(config);
+    let served = serve::run(config, registry);
     // Stop the coordinator last: the broker needs it during shutdown.
     let stopped = companion.stop().map_err(CliError::Coordinator);
     served.and(stopped)
@@ -105,15 +105,4 @@ fn coordinator_config(
             InitialState { cluster_id, version: own.version, records: own.records };
     }
     Ok(coordinator)
-}
-
-/// Replaces a wildcard listen address with the loopback address.
-fn reachable(mut address: SocketAddr) -> SocketAddr {
-    if address.ip().is_unspecified() {
-        address.set_ip(match address {
-            SocketAddr::V4(_) => std::net::Ipv4Addr::LOCALHOST.into(),
-            SocketAddr::V6(_) => std::net::Ipv6Addr::LOCALHOST.into(),
-        });
-    }
-    address
 }

@@ -14,6 +14,9 @@ pub(crate) enum CliError {
     /// The coordinator failed to start or stop.
     #[error(transparent)]
     Coordinator(coordinator::StartError),
+    /// The schema registry failed to start.
+    #[error("schema registry: {0}")]
+    Registry(service_http::StartError),
     /// The arguments are invalid.
     #[error("{0}")]
     Usage(String),

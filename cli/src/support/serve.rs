@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use broker::ServingInfo;
 use broker::config::{
-    BrokerConfig, ConfigError, FileConfig, Membership, Tuning, parse_advertised, parse_size,
+    BrokerConfig, ConfigError, FileConfig, FileRegistry, Membership, Tuning, parse_advertised,
+    parse_size,
 };
 use clap::Args;
 use protocol::BrokerId;
@@ -19,6 +20,7 @@ use security::nodes::Node;
 use crate::support::error::CliError;
 use crate::support::members;
 use crate::support::password::password;
+use crate::support::registry::Registry;
 use crate::support::settings::format_toml_error;
 use crate::support::size::Size;
 
@@ -42,6 +44,9 @@ pub(crate) struct ServeArgs {
     /// Listen address for metrics and health checks [default: 127.0.0.1:9644].
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
+    /// Listen address of the schema registry [default: 127.0.0.1:8081 for dev, off for broker].
+    #[arg(long, value_name = "HOST:PORT|off")]
+    registry: Option<String>,
     /// Address advertised to Kafka clients [default: same as --kafka].
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
@@ -79,11 +84,49 @@ impl ServeArgs {
     pub(crate) fn file(&self) -> Result<FileConfig, CliError> {
         self.config.as_deref().map_or_else(|| Ok(FileConfig::default()), read_file)
     }
+
+    /// Binds the schema registry of `broker`, unless it is off.
+    pub(crate) fn bind_registry(
+        &self,
+        file: &FileRegistry,
+        broker: &BrokerConfig,
+        is_on_by_default: bool,
+    ) -> Result<Option<Registry>, CliError> {
+        let address = match self.registry.as_deref().or(file.address.as_deref()) {
+            Some("off") => return Ok(None),
+            None if !is_on_by_default => return Ok(None),
+            address => address.map(socket_addr).transpose()?,
+        };
+        // With `bootstrap`, only the cluster there can report whether it has an authorizer.
+        let authorization = broker.authorization.clone();
+        let authorization = authorization.or(file.bootstrap.as_ref().map(|_| Default::default()));
+        Registry::bind(file, self.folder(), address, authorization, broker.io).map(Some)
+    }
+
+    /// The directory against which relative paths in the configuration file are resolved.
+    fn folder(&self) -> &Path {
+        self.config.as_deref().and_then(Path::parent).unwrap_or(Path::new(""))
+    }
 }
 
-/// Runs a broker until it receives a stop signal.
-pub(crate) fn run(config: BrokerConfig) -> Result<(), CliError> {
-    broker::run(config, announce)?;
+/// Runs a broker and its schema registry until the process receives a stop signal.
+pub(crate) fn run(config: BrokerConfig, registry: Option<Registry>) -> Result<(), CliError> {
+    let advertised = config.advertise.clone().map(|(host, port)| {
+        client::Broker { id: config.broker_id.get(), host, port, rack: None }.address()
+    });
+    broker::run(config, move |serving| {
+        if let Some(Registry { server, cluster }) = &registry {
+            let mut cluster = cluster.clone();
+            if cluster.bootstrap.is_empty() {
+                // The advertised address may be unreachable from here, as in a container.
+                let local = reachable(serving.kafka).to_string();
+                cluster.address_overrides.extend(advertised.clone().zip(Some(local.clone())));
+                cluster.bootstrap = vec![local];
+            }
+            server.serve(cluster);
+        }
+        announce(serving);
+    })?;
     Ok(())
 }
 
@@ -104,7 +147,7 @@ fn announce(serving: &ServingInfo) {
     }
 }
 
-fn read_file(path: &Path) -> Result<FileConfig, CliError> {
+pub(crate) fn read_file(path: &Path) -> Result<FileConfig, CliError> {
     let config_error = |what: String| CliError::Config { path: path.to_owned(), what };
     let text = std::fs::read_to_string(path).map_err(|error| config_error(error.to_string()))?;
     FileConfig::parse(&text).map_err(|error| match error {
@@ -138,8 +181,7 @@ pub(crate) fn merge(
     }
     let io = args.io.map_or_else(|| parse_io(file.io.as_deref()), |io| Ok(Some(io)))?;
     let advertise = args.advertise.as_ref().or(file.advertise.as_ref());
-    // Relative paths in the configuration file are resolved against its directory.
-    let folder = args.config.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
+    let folder = args.folder();
     let listeners = file.listeners.into_iter().map(|listener| {
         let address = socket_addr(&listener.address)?;
         listener.validate(address, folder).map_err(|error| CliError::Usage(error.to_string()))
@@ -205,6 +247,17 @@ pub(crate) fn socket_addr(text: &str) -> Result<SocketAddr, CliError> {
         |reason: &str| CliError::Usage(format!("{text:?} is not a HOST:PORT address: {reason}"));
     let mut found = text.to_socket_addrs().map_err(|error| invalid(&error.to_string()))?;
     found.next().ok_or_else(|| invalid("the host name did not resolve"))
+}
+
+/// Replaces a wildcard listen address with the loopback address.
+pub(crate) fn reachable(mut address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
+        address.set_ip(match address {
+            SocketAddr::V4(_) => std::net::Ipv4Addr::LOCALHOST.into(),
+            SocketAddr::V6(_) => std::net::Ipv6Addr::LOCALHOST.into(),
+        });
+    }
+    address
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_lite::future::or;
 use metadata::config::{broker_key, topic_key};
-use metadata::control::{Mode, NewTopic, CommandError};
+use metadata::control::{CommandError, Mode, NewTopic};
 use metadata::{Image, topic_name};
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;

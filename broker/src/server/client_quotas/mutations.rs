@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use metadata::control::{AddPartitions, DeleteTopic, Mode, NewTopic, CommandError};
+use metadata::control::{AddPartitions, CommandError, DeleteTopic, Mode, NewTopic};
 use protocol::ErrorCode;
 
 use super::ClientQuotas;

@@ -4,7 +4,7 @@
 //! [`super::incremental_alter_configs`].
 
 use metadata::acl::Operation;
-use metadata::control::{AlterConfigs, ConfigOperation, Mode, OperationKind, CommandError};
+use metadata::control::{AlterConfigs, CommandError, ConfigOperation, Mode, OperationKind};
 use protocol::ErrorCode;
 use protocol::kafka::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,

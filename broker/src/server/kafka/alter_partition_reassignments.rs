@@ -5,7 +5,7 @@
 
 use metadata::Image;
 use metadata::acl::{CLUSTER, Operation, ResourceType};
-use metadata::control::{Command, Reassignment, CommandError, Reply};
+use metadata::control::{Command, CommandError, Reassignment, Reply};
 use protocol::kafka::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopicResponse,

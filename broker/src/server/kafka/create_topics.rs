@@ -2,7 +2,7 @@
 
 use metadata::acl::{CLUSTER, Operation, ResourceType};
 use metadata::config::DescribedConfig;
-use metadata::control::{CreatedTopic, Mode, NewTopic, CommandError};
+use metadata::control::{CommandError, CreatedTopic, Mode, NewTopic};
 use protocol::ErrorCode;
 use protocol::kafka::create_topics::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,

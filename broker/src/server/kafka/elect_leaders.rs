@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use metadata::Image;
 use metadata::acl::{Operation, ResourceType};
-use metadata::control::{Command, Election, CommandError, Reply};
+use metadata::control::{Command, CommandError, Election, Reply};
 use protocol::ErrorCode;
 use protocol::kafka::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,

@@ -2,7 +2,7 @@
 //! others unchanged (KIP-339).
 
 use metadata::acl::Operation;
-use metadata::control::{AlterConfigs, ConfigOperation, Mode, OperationKind, CommandError};
+use metadata::control::{AlterConfigs, CommandError, ConfigOperation, Mode, OperationKind};
 use protocol::ErrorCode;
 use protocol::kafka::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,

@@ -2,7 +2,7 @@
 
 use metadata::acl::Operation;
 use metadata::config::DescribedConfig;
-use metadata::control::{AlterConfigs, ConfigOperation, ConfigTarget, OperationKind, CommandError};
+use metadata::control::{AlterConfigs, CommandError, ConfigOperation, ConfigTarget, OperationKind};
 use protocol::ErrorCode;
 use protocol::native::configs::{
     AlterConfigsView, Change, ChangesView, ConfigEntry, ConfigQueryView, DescribeConfigsResponse,

@@ -1,7 +1,7 @@
 //! Native CreateTopics, DeleteTopics and CreatePartitions, each with one result per request item.
 
 use metadata::acl::{CLUSTER, Operation, ResourceType};
-use metadata::control::{AddPartitions, DeleteTopic, Mode, NewTopic, CommandError};
+use metadata::control::{AddPartitions, CommandError, DeleteTopic, Mode, NewTopic};
 use protocol::TopicId;
 use protocol::native::Kind;
 use protocol::native::outcomes::{AdminResponse as Body, Outcome};

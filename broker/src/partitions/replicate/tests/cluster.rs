@@ -7,7 +7,7 @@ use std::time::Duration;
 use coordinator::rules::{Controller, Decision};
 use metadata::Image;
 use metadata::control::{
-    AlterInSync, Command, InSyncChange, InSyncState, Lost, CommandError, Registration, Reply,
+    AlterInSync, Command, CommandError, InSyncChange, InSyncState, Lost, Registration, Reply,
 };
 use metadata::image::Partition;
 use metadata::record::{BrokerRecord, BrokerState, PartitionRecord, Record, Resource};

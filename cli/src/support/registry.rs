@@ -1,0 +1,141 @@
+//! Starts the schema registry from the `[registry]` section, in a broker or in its own process.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::time::Duration;
+
+use broker::config::{Authorization, FileRegistry, HttpScheme};
+use client::{ClusterConfig, Credentials, Trust};
+use runtime::IoBackend;
+use security::tls::{ClientAuth, KeySource, TlsFiles};
+use service_http::{AuthenticationConfig, AuthorizationConfig, Server, ServerConfig, StartError};
+
+use crate::support::error::CliError;
+use crate::support::password::password;
+
+pub(crate) const DEFAULT_ADDRESS: SocketAddr =
+    SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8081);
+const DEFAULT_CONNECTIONS_MAX: usize = 1024;
+const DEFAULT_IDLE_MS: u32 = 30_000;
+/// Shorter than the client's defaults, so that a failover fits within an HTTP request.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A registry that is bound to its address and does not serve yet.
+pub(crate) struct Registry {
+    pub(crate) server: Server,
+    /// Its `bootstrap` is empty if the section has none.
+    pub(crate) cluster: ClusterConfig,
+}
+
+impl Registry {
+    /// Validates `file` and binds `address`. Without one, it binds the default address or, if that
+    /// is in use, a free port. Relative paths start at `folder`.
+    pub(crate) fn bind(
+        file: &FileRegistry,
+        folder: &Path,
+        address: Option<SocketAddr>,
+        authorization: Option<Authorization>,
+        io: Option<IoBackend>,
+    ) -> Result<Self, CliError> {
+        let cluster = cluster_config(file, folder)?;
+        let mut config = ServerConfig {
+            name: "registry",
+            address: address.unwrap_or(DEFAULT_ADDRESS),
+            tls: tls_files(file, folder)?,
+            authentication: authentication(file)?,
+            authorization: authorization.map(|it| AuthorizationConfig {
+                super_users: it.super_users,
+                allow_everyone_if_no_acl_found: it.allow_everyone_if_no_acl_found,
+            }),
+            max_connections: file.connections_max.unwrap_or(DEFAULT_CONNECTIONS_MAX),
+            idle_timeout: Duration::from_millis(file.idle_ms.unwrap_or(DEFAULT_IDLE_MS).into()),
+            io,
+        };
+        if config.max_connections == 0 || config.idle_timeout.is_zero() {
+            return Err(invalid("`connections-max` and `idle-ms` must be at least 1"));
+        }
+        if !config.address.ip().is_loopback() {
+            if !config.authentication.is_required() {
+                tracing::warn!("the schema registry accepts remote clients without authentication");
+            } else if config.tls.is_none() {
+                tracing::warn!("the schema registry accepts remote credentials without TLS");
+            }
+        }
+        let server = match Server::bind(config.clone(), registry::service) {
+            Err(StartError::Bind { error, .. }) if address.is_none() => {
+                tracing::info!(%error, "{DEFAULT_ADDRESS} is unavailable; the registry uses a free port");
+                config.address.set_port(0);
+                Server::bind(config, registry::service)
+            }
+            bound => bound,
+        };
+        let server = server.map_err(CliError::Registry)?;
+        tracing::info!("schema registry listening on {}", server.url());
+        Ok(Self { server, cluster })
+    }
+}
+
+fn cluster_config(file: &FileRegistry, folder: &Path) -> Result<ClusterConfig, CliError> {
+    let credentials = match (&file.user, &file.password_file) {
+        (Some(user), Some(path)) => {
+            Some(Credentials { user: user.clone(), password: password(&folder.join(path))? })
+        }
+        (None, None) => None,
+        _ => return Err(invalid("`user` and `password-file` require each other")),
+    };
+    let trust = file.ca.as_ref().map(|ca| {
+        let path = folder.join(ca);
+        let pem =
+            std::fs::read(&path).map_err(|error| CliError::File { path: path.clone(), error })?;
+        Trust::new(&pem, None).map_err(|what| CliError::Config { path, what })
+    });
+    let cluster = ClusterConfig {
+        client_id: "corelog-schema-registry".to_owned(),
+        connect_timeout: CONNECT_TIMEOUT,
+        request_timeout: REQUEST_TIMEOUT,
+        metadata_timeout: REQUEST_TIMEOUT,
+        trust: trust.transpose()?,
+        credentials,
+        ..ClusterConfig::kafka(file.bootstrap.as_deref().unwrap_or_default())
+    };
+    if cluster.bootstrap.is_empty() && (cluster.trust.is_some() || cluster.credentials.is_some()) {
+        return Err(invalid("`user` and `ca` require `bootstrap`, a listener with SASL or TLS"));
+    }
+    Ok(cluster)
+}
+
+fn tls_files(file: &FileRegistry, folder: &Path) -> Result<Option<TlsFiles>, CliError> {
+    match (&file.certificate, &file.key) {
+        (Some(certificate), Some(key)) => Ok(Some(TlsFiles {
+            source: KeySource::Pem { certificate: folder.join(certificate), key: folder.join(key) },
+            client_auth: ClientAuth::None,
+            client_ca: None,
+            client_crl: None,
+            cipher_suites: Vec::new(),
+        })),
+        (None, None) => Ok(None),
+        _ => Err(invalid("`certificate` and `key` require each other")),
+    }
+}
+
+fn authentication(file: &FileRegistry) -> Result<AuthenticationConfig, CliError> {
+    // A registry with credentials of its own must not pass them on to callers by default.
+    let default = file.user.iter().map(|_| HttpScheme::Basic).collect();
+    let schemes: Vec<_> = file.authentication.clone().unwrap_or(default);
+    if !schemes.is_empty() && file.user.is_none() {
+        return Err(invalid("`authentication` requires `bootstrap` with SASL, and `user`"));
+    }
+    let has_bearer = schemes.contains(&HttpScheme::Bearer);
+    if file.subject_claim.is_some() && !has_bearer {
+        return Err(invalid("`subject-claim` requires \"bearer\" in `authentication`"));
+    }
+    Ok(AuthenticationConfig {
+        basic: schemes.contains(&HttpScheme::Basic),
+        bearer_claim: has_bearer.then(|| file.subject_claim.as_deref().unwrap_or("sub").to_owned()),
+    })
+}
+
+fn invalid(reason: &str) -> CliError {
+    CliError::Usage(format!("[registry]: {reason}"))
+}
