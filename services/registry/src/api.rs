@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use service_http::{ApiError, Caller};
 
-use self::read::SchemaKey;
+use self::read::{Form, SchemaKey};
 use self::request::{Request, path_segments};
 use crate::Registry;
 use crate::error::Result;
@@ -52,10 +52,14 @@ async fn route(
         ("GET", ["v1", "metadata", "id"]) => request.cluster_id().await?,
         ("GET", ["contexts"]) => request.list_contexts().await?,
         ("GET", ["schemas"]) => request.list_schemas().await?,
-        ("GET", ["schemas", "ids", id]) => request.get_schema(SchemaKey::id(id)?).await?,
-        ("GET", ["schemas", "guids", guid]) => request.get_schema(SchemaKey::guid(guid)?).await?,
+        ("GET", ["schemas", "ids", id]) => {
+            return request.get_schema(SchemaKey::id(id)?, Form::Object).await;
+        }
+        ("GET", ["schemas", "guids", guid]) => {
+            return request.get_schema(SchemaKey::guid(guid)?, Form::Object).await;
+        }
         ("GET", ["schemas", "ids", id, "schema"]) => {
-            return Ok(schema_text(&request.get_schema(SchemaKey::id(id)?).await?));
+            return request.get_schema(SchemaKey::id(id)?, Form::Text).await;
         }
         ("GET", ["schemas", "ids", id, "subjects"]) => {
             request.subjects_of(SchemaKey::id(id)?).await?
@@ -69,13 +73,13 @@ async fn route(
         ("GET", ["subjects", subject, "versions"]) => request.list_versions(subject).await?,
         ("POST", ["subjects", subject, "versions"]) => request.register(subject).await?,
         ("GET", ["subjects", subject, "versions", version]) => {
-            request.get_version(subject, version).await?
+            return request.get_version(subject, version, Form::Object).await;
         }
         ("DELETE", ["subjects", subject, "versions", version]) => {
             request.delete_version(subject, version).await?
         }
         ("GET", ["subjects", subject, "versions", version, "schema"]) => {
-            return Ok(schema_text(&request.get_version(subject, version).await?));
+            return request.get_version(subject, version, Form::Text).await;
         }
         ("GET", ["subjects", subject, "versions", version, "referencedby"]) => {
             request.referenced_by(subject, version).await?
@@ -122,10 +126,6 @@ fn constant(method: &str, path: &[&str]) -> Option<Value> {
         ("GET", ["associations", "resources", ..]) => json!([]),
         _ => return None,
     })
-}
-
-fn schema_text(response: &Value) -> String {
-    response["schema"].as_str().unwrap_or_default().to_owned()
 }
 
 fn not_found() -> ApiError {

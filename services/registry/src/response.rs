@@ -1,8 +1,9 @@
 //! The JSON forms of a schema in responses.
 
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde_json::{Value, json};
 
-use crate::record::SchemaVersion;
+use crate::record::{SchemaReference, SchemaVersion};
 
 /// An optional part of a response about a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,33 +17,52 @@ pub(crate) enum Field {
 
 pub(crate) const ALL_FIELDS: &[Field] = &[Field::Subject, Field::Version, Field::Id, Field::Status];
 
-/// The GUID and the definition of `schema`, and the given `fields`.
-pub(crate) fn schema_json(schema: &SchemaVersion, fields: &[Field]) -> Value {
-    let mut object = Map::new();
-    let mut put = |name: &str, value: Value| drop(object.insert(name.to_owned(), value));
-    for field in fields {
-        match field {
-            Field::Subject => put("subject", json!(&*schema.subject)),
-            Field::Version => put("version", json!(schema.version)),
-            Field::Id => put("id", json!(schema.id)),
-            Field::Status => {
-                put("ts", json!(schema.timestamp_ms));
-                put("deleted", json!(schema.deleted));
-            }
+/// A schema in a response. It borrows the text, to keep lookups by id cheap.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SchemaResponse<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subject: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<i32>,
+    guid: String,
+    schema_type: &'a str,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    references: &'a [SchemaReference],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata: Option<&'a Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule_set: Option<&'a Value>,
+    pub(crate) schema: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ts: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<bool>,
+}
+
+impl<'a> SchemaResponse<'a> {
+    /// The GUID and the definition of `schema`, and the given `fields`.
+    pub(crate) fn new(schema: &'a SchemaVersion, fields: &[Field]) -> Self {
+        let (definition, has_status) = (&schema.definition, fields.contains(&Field::Status));
+        Self {
+            subject: fields.contains(&Field::Subject).then_some(&schema.subject),
+            version: fields.contains(&Field::Version).then_some(schema.version),
+            id: fields.contains(&Field::Id).then_some(schema.id),
+            guid: schema.guid.to_string(),
+            schema_type: &definition.schema_type,
+            references: &definition.references,
+            metadata: definition.metadata.as_deref(),
+            rule_set: definition.rule_set.as_deref(),
+            schema: &definition.text,
+            ts: has_status.then_some(schema.timestamp_ms),
+            deleted: has_status.then_some(schema.deleted),
         }
     }
-    let definition = &schema.definition;
-    put("guid", json!(schema.guid.to_string()));
-    put("schemaType", json!(definition.schema_type));
-    if !definition.references.is_empty() {
-        put("references", json!(definition.references));
-    }
-    if let Some(metadata) = &definition.metadata {
-        put("metadata", json!(metadata));
-    }
-    if let Some(rule_set) = &definition.rule_set {
-        put("ruleSet", json!(rule_set));
-    }
-    put("schema", json!(definition.text));
-    object.into()
+}
+
+/// A [`SchemaResponse`] as a JSON value.
+pub(crate) fn schema_json(schema: &SchemaVersion, fields: &[Field]) -> Value {
+    json!(SchemaResponse::new(schema, fields))
 }

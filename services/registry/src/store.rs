@@ -50,7 +50,7 @@ impl Store {
         }
     }
 
-    /// Locks the state. A thread must not hold two guards, because a waiting writer blocks the second.
+    /// Locks the state. Never hold two guards: a waiting writer would block the second.
     pub(crate) fn state(&self) -> RwLockReadGuard<'_, State> {
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -105,12 +105,14 @@ impl Store {
     }
 
     async fn read_forever(&self, session: &Session) {
+        let mut last_error = None;
         loop {
             let Err(error) = self.read(session).await;
             self.metrics.count("reloads");
-            if self.state().last_offset.is_some() {
+            if self.state().last_offset.is_some() || last_error.as_ref() != Some(&error) {
                 tracing::warn!(%error, "failed to read {TOPIC}; loading it again from the start");
             }
+            last_error = Some(error);
             self.is_loaded.store(false, Ordering::SeqCst);
             self.position.send_replace(0);
             *self.state_mut() = State::default();

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::not_found;
 use super::request::{Request, parse_version};
 use crate::error::{Result, error, invalid_schema, schema_not_found};
-use crate::response::{ALL_FIELDS, Field, schema_json};
+use crate::response::{ALL_FIELDS, Field, SchemaResponse, schema_json};
 use crate::state::{State, Stored, VersionSelector};
 use crate::store::Store;
 use crate::subject::{self, ANY_CONTEXT, DEFAULT_CONTEXT};
@@ -21,6 +21,13 @@ use crate::submission::parse_stored;
 const MAX_LISTED_SCHEMAS: usize = 1000;
 /// Bytes of schema text in one response of `GET /schemas`.
 const MAX_LISTED_BYTES: usize = 16 << 20;
+
+/// Whether a response is a JSON object, or only the text of the schema as for `.../schema`.
+#[derive(Clone, Copy)]
+pub(super) enum Form {
+    Object,
+    Text,
+}
 
 /// Identifies a schema independently of its subjects.
 #[derive(Clone, Copy)]
@@ -128,12 +135,17 @@ impl Request {
         Ok(schemas.into_iter().map(|it| schema_json(it, ALL_FIELDS)).collect())
     }
 
-    pub(super) async fn get_version(&self, subject: &str, version: &str) -> Result<Value> {
+    pub(super) async fn get_version(
+        &self,
+        subject: &str,
+        version: &str,
+        form: Form,
+    ) -> Result<String> {
         let subject = self.authorize(Operation::Read, subject)?;
         let selector = parse_version(version)?;
         let store = self.synced().await?;
         let schema = Arc::clone(store.state().version(&subject, selector, self.flag("deleted"))?);
-        self.format(schema, ALL_FIELDS).await
+        self.format(&schema, ALL_FIELDS, form).await
     }
 
     pub(super) async fn referenced_by(&self, subject: &str, version: &str) -> Result<Value> {
@@ -146,7 +158,7 @@ impl Request {
     }
 
     /// Requires `read` on at least one subject that has the schema.
-    pub(super) async fn get_schema(&self, key: SchemaKey) -> Result<Value> {
+    pub(super) async fn get_schema(&self, key: SchemaKey, form: Form) -> Result<String> {
         let hint = self.subject(self.parameter("subject").unwrap_or_default())?;
         let store = &self.registry.store;
         let find = || {
@@ -170,9 +182,9 @@ impl Request {
         let Some(schema) = schema else { return Err(self.inaccessible(key, &hint)) };
         match key {
             SchemaKey::Id(_) => {
-                self.format(schema, &[Field::Subject, Field::Version, Field::Status]).await
+                self.format(&schema, &[Field::Subject, Field::Version, Field::Status], form).await
             }
-            SchemaKey::Guid(_) => self.format(schema, &[Field::Status]).await,
+            SchemaKey::Guid(_) => self.format(&schema, &[Field::Status], form).await,
         }
     }
 
@@ -213,18 +225,24 @@ impl Request {
         Ok(versions)
     }
 
-    /// Builds the response for `schema` and applies `format=serialized`.
-    async fn format(&self, schema: Stored, fields: &[Field]) -> Result<Value> {
-        let mut response = schema_json(&schema, fields);
+    /// Builds the response body for `schema` and applies `format=serialized`.
+    async fn format(&self, schema: &Stored, fields: &[Field], form: Form) -> Result<String> {
+        let mut response = SchemaResponse::new(schema, fields);
+        let serialized;
         if self.parameter("format") == Some("serialized")
             && schema.definition.schema_type == "PROTOBUF"
         {
+            let schema = Arc::clone(schema);
             let serialize = move |store: &Store| {
                 parse_stored(store, &schema)?.serialized().map_err(invalid_schema)
             };
-            response["schema"] = self.registry.compute(serialize).await?.into();
+            serialized = self.registry.compute(serialize).await?;
+            response.schema = &serialized;
         }
-        Ok(response)
+        match form {
+            Form::Object => serde_json::to_string(&response).map_err(crate::internal),
+            Form::Text => Ok(response.schema.to_owned()),
+        }
     }
 
     pub(super) async fn get_config(&self, scope: &str) -> Result<Value> {
