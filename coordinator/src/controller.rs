@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use metadata::control::{Command, Election, CommandError, Registration, Reply};
+use metadata::control::{Command, CommandError, Election, Registration, Reply};
 use metadata::record::{BrokerRecord, BrokerState};
 use metadata::{Image, Record};
 use protocol::{BrokerId, ErrorCode, Offset};

@@ -2,7 +2,7 @@
 //! level.
 
 use metadata::Image;
-use metadata::control::{Command, FeatureUpdate, CommandError};
+use metadata::control::{Command, CommandError, FeatureUpdate};
 use protocol::{ErrorCode, formats};
 
 use crate::controller::Controller;

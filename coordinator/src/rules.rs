@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use metadata::config::Layers;
-use metadata::control::{Command, Mode, CommandError, Reply};
+use metadata::control::{Command, CommandError, Mode, Reply};
 use metadata::image::{ConfigMap, Image, Partition};
 use metadata::record::Record;
 use protocol::formats::FORMATS;

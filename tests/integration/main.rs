@@ -37,6 +37,7 @@ mod old_versions;
 mod outages;
 mod producers;
 mod quotas;
+mod registry;
 mod renewals;
 mod repeats;
 mod retention;

@@ -4,7 +4,7 @@ use metadata::acl::{ANY, Acl, AclFilter, AddressRange, CLUSTER, ResourceType};
 use metadata::record::Record;
 use protocol::ErrorCode;
 
-use super::{Draft, CommandError};
+use super::{CommandError, Draft};
 
 /// The maximum number of ACLs that one request may create or delete, as in Kafka.
 pub const ACLS_PER_REQUEST: usize = 10_000;
@@ -39,7 +39,10 @@ impl Draft<'_> {
 
     /// Returns the ACLs that each filter deleted. An ACL that matches several filters is reported
     /// for the first.
-    pub(super) fn delete_acls(&mut self, filters: &[AclFilter]) -> Vec<Result<Vec<Acl>, CommandError>> {
+    pub(super) fn delete_acls(
+        &mut self,
+        filters: &[AclFilter],
+    ) -> Vec<Result<Vec<Acl>, CommandError>> {
         let (mut count, mut bytes) = (0, 0);
         let one = |filter: &AclFilter| {
             let found: Vec<Acl> = self.image.acls().matching(filter).collect();

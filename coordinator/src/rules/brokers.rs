@@ -9,7 +9,7 @@ use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, TopicPartition, formats};
 
 use super::leader_and_isr::MIN_IN_SYNC;
-use super::{Draft, CommandError};
+use super::{CommandError, Draft};
 
 impl Draft<'_> {
     pub(super) fn register(&mut self, request: Registration) -> Result<i64, CommandError> {
@@ -54,7 +54,8 @@ impl Draft<'_> {
     /// Rejects a second broker with the same id while the registered one is alive, because the two
     /// would evict each other's replicas. Also rejects a directory id that another broker uses.
     fn check_directory(&self, record: &BrokerRecord) -> Result<(), CommandError> {
-        let reject = |message| Err(CommandError::new(ErrorCode::DuplicateBrokerRegistration, message));
+        let reject =
+            |message| Err(CommandError::new(ErrorCode::DuplicateBrokerRegistration, message));
         let known = self.image.broker(record.broker);
         if known
             .is_some_and(|it| it.state != BrokerState::Fenced && it.directory != record.directory)

@@ -12,7 +12,7 @@ use metadata::topic_name;
 use protocol::{BrokerId, ErrorCode};
 
 use super::leader_and_isr::{MIN_IN_SYNC, UNCLEAN};
-use super::{Draft, Mode, CommandError, count_occurrences};
+use super::{CommandError, Draft, Mode, count_occurrences};
 
 fn invalid_request(message: impl Into<String>) -> CommandError {
     CommandError::new(ErrorCode::InvalidRequest, message)

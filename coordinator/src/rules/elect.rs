@@ -5,7 +5,7 @@ use metadata::image::Partition;
 use protocol::{ErrorCode, TopicPartition};
 
 use super::leader_and_isr::PartitionPolicy;
-use super::{Draft, CommandError};
+use super::{CommandError, Draft};
 
 impl Draft<'_> {
     pub(super) fn elect(

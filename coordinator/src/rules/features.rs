@@ -6,7 +6,7 @@ use metadata::control::{FEATURES, FeatureUpdate, UpgradeType};
 use protocol::ErrorCode;
 use protocol::formats::FORMATS;
 
-use super::{Draft, Mode, CommandError};
+use super::{CommandError, Draft, Mode};
 
 impl Draft<'_> {
     /// Applies all updates or none. If a feature is listed twice, the last entry wins.

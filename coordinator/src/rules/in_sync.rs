@@ -10,7 +10,7 @@ use metadata::record::BrokerState;
 use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode};
 
-use super::{Draft, CommandError};
+use super::{CommandError, Draft};
 
 impl Draft<'_> {
     pub(super) fn alter_in_sync(

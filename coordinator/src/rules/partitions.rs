@@ -4,7 +4,7 @@ use metadata::control::AddPartitions;
 use metadata::topic_name;
 use protocol::{BrokerId, ErrorCode, TopicId};
 
-use super::{Draft, Mode, CommandError, count_occurrences};
+use super::{CommandError, Draft, Mode, count_occurrences};
 
 impl Draft<'_> {
     pub(super) fn add_partitions(

@@ -6,7 +6,7 @@ use metadata::image::Broker;
 use metadata::record::{BrokerState, PartitionRecord, Record, Resource};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
 
-use super::{Draft, CommandError};
+use super::{CommandError, Draft};
 
 impl Draft<'_> {
     /// Assigns `count` new partitions with `factor` replicas each. Leaders and replicas are

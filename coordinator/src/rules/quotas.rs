@@ -7,7 +7,7 @@ use metadata::quota::{Amount, EntityName, QuotaEntity, QuotaKey};
 use metadata::record::Record;
 use protocol::ErrorCode;
 
-use super::{Draft, Mode, CommandError};
+use super::{CommandError, Draft, Mode};
 
 /// The maximum number of quota entities in a cluster.
 pub const QUOTAS_MAX: usize = 100_000;

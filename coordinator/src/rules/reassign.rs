@@ -8,10 +8,13 @@ use metadata::control::Reassignment;
 use metadata::image::Partition;
 use protocol::{BrokerId, ErrorCode};
 
-use super::{Draft, CommandError};
+use super::{CommandError, Draft};
 
 impl Draft<'_> {
-    pub(super) fn reassign(&mut self, requests: Vec<Reassignment>) -> Vec<Result<(), CommandError>> {
+    pub(super) fn reassign(
+        &mut self,
+        requests: Vec<Reassignment>,
+    ) -> Vec<Result<(), CommandError>> {
         requests.into_iter().map(|request| self.reassign_one(request)).collect()
     }
 

@@ -7,7 +7,7 @@ use metadata::record::Record;
 use metadata::scram::{ScramCredential, ScramMechanism};
 use protocol::ErrorCode;
 
-use super::{Draft, CommandError};
+use super::{CommandError, Draft};
 
 /// The allowed range of a credential's iteration count.
 pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
@@ -19,7 +19,10 @@ fn reject<T>(code: ErrorCode, message: &str) -> Result<T, CommandError> {
 impl Draft<'_> {
     /// Returns one result per user, sorted by name. If any change for a user is rejected, none of
     /// that user's changes is applied.
-    pub(super) fn alter_scram(&mut self, alter: &AlterScram) -> Vec<(String, Result<(), CommandError>)> {
+    pub(super) fn alter_scram(
+        &mut self,
+        alter: &AlterScram,
+    ) -> Vec<(String, Result<(), CommandError>)> {
         let mut results: BTreeMap<String, Result<(), CommandError>> = BTreeMap::new();
         let mut named = BTreeSet::new();
         let deletions = alter.deletions.iter().map(|(user, code)| (user, *code, None));

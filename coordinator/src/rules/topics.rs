@@ -9,7 +9,7 @@ use metadata::record::{Record, Resource};
 use metadata::topic_name;
 use protocol::{BrokerId, ErrorCode, TopicId};
 
-use super::{Draft, Mode, CommandError, count_occurrences};
+use super::{CommandError, Draft, Mode, count_occurrences};
 
 /// A topic that passed every check.
 struct PlannedTopic {
@@ -64,7 +64,11 @@ impl Draft<'_> {
         }
     }
 
-    fn plan_topic(&mut self, topic: &NewTopic, in_request: usize) -> Result<PlannedTopic, CommandError> {
+    fn plan_topic(
+        &mut self,
+        topic: &NewTopic,
+        in_request: usize,
+    ) -> Result<PlannedTopic, CommandError> {
         self.check_name(&topic.name)?;
         let configs = self.check_configs(&topic.configs)?;
         let assignments = if topic.assignments.is_empty() {
@@ -75,13 +79,17 @@ impl Draft<'_> {
         };
         let replicas = assignments.first().map_or(0, Vec::len);
         let replication_factor = i16::try_from(replicas).map_err(|_too_many| {
-            CommandError::new(ErrorCode::InvalidReplicaAssignment, "Too many replicas for a partition.")
+            CommandError::new(
+                ErrorCode::InvalidReplicaAssignment,
+                "Too many replicas for a partition.",
+            )
         })?;
         Ok(PlannedTopic { assignments, configs, replication_factor })
     }
 
     fn check_name(&self, name: &str) -> Result<(), CommandError> {
-        let invalid = |message: String| CommandError::new(ErrorCode::InvalidTopicException, message);
+        let invalid =
+            |message: String| CommandError::new(ErrorCode::InvalidTopicException, message);
         topic_name::check(name).map_err(|why| invalid(why.to_string()))?;
         if name == topic_name::RESERVED {
             return Err(CommandError::new(
@@ -175,7 +183,8 @@ impl Draft<'_> {
                 ));
             }
         }
-        let reject = |message: String| CommandError::new(ErrorCode::InvalidReplicaAssignment, message);
+        let reject =
+            |message: String| CommandError::new(ErrorCode::InvalidReplicaAssignment, message);
         let mut by_index = BTreeMap::new();
         let mut factor = None;
         for (index, brokers) in &topic.assignments {
@@ -225,7 +234,10 @@ impl Draft<'_> {
                     ))
                 } else if twice(&topic) {
                     let what = if topic.name.is_some() { "name" } else { "id" };
-                    Err(CommandError::new(ErrorCode::InvalidRequest, format!("Duplicate topic {what}.")))
+                    Err(CommandError::new(
+                        ErrorCode::InvalidRequest,
+                        format!("Duplicate topic {what}."),
+                    ))
                 } else {
                     target.inspect(|(id, _)| {
                         self.add_record(Record::TopicDeleted { topic: *id });

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use client::{ClientError, Peer, PeerConfig};
-use metadata::control::{Command, Lost, CommandError, Registration, Reply};
+use metadata::control::{Command, CommandError, Lost, Registration, Reply};
 use metadata::record::{BrokerRecord, BrokerState};
 use metadata::snapshot::SnapshotReader;
 use metadata::{Image, Record, log};
@@ -225,7 +225,11 @@ impl ControllerClient {
     }
 
     /// Registers a broker and returns its epoch or the controller's error.
-    pub(crate) async fn try_register(&mut self, id: i32, directory: u8) -> Result<i64, CommandError> {
+    pub(crate) async fn try_register(
+        &mut self,
+        id: i32,
+        directory: u8,
+    ) -> Result<i64, CommandError> {
         let broker = BrokerRecord {
             broker: BrokerId::new(id).unwrap(),
             directory: [directory; 16],

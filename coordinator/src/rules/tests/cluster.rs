@@ -6,7 +6,11 @@ use protocol::{LeaderEpoch, PartitionIndex};
 use super::*;
 
 impl Cluster {
-    pub(super) fn register(&mut self, record: BrokerRecord, lost: Lost) -> Result<i64, CommandError> {
+    pub(super) fn register(
+        &mut self,
+        record: BrokerRecord,
+        lost: Lost,
+    ) -> Result<i64, CommandError> {
         match self.run(Command::RegisterBroker(Registration { broker: record, lost })) {
             Reply::Registered(result) => result,
             other => panic!("{other:?}"),

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::super::{CreatedTopic, InSyncState, CommandError, Reply};
+use super::super::{CommandError, CreatedTopic, InSyncState, Reply};
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 
 /// The highest reply kind.

@@ -1,0 +1,83 @@
+//! The schema registry, through HTTP: inside brokers, and as its own process.
+
+mod failover;
+mod http;
+mod limits;
+mod recorded;
+mod rules;
+mod security;
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use tests::broker::LaunchPlan;
+use tests::paths;
+
+use self::http::Registry;
+use crate::fixture::Fixture;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Starts `corelog dev` with its default registry and returns a client for it.
+fn start(name: &str, config: &str) -> (Fixture, Registry) {
+    let fixture = Fixture::start_with(name, config);
+    let registry = Registry::from_log(&fixture.plan.log);
+    (fixture, registry)
+}
+
+/// A request body with an Avro record that has these `int` fields, each with a default.
+fn avro(fields: &[&str]) -> Value {
+    let fields: Vec<_> =
+        fields.iter().map(|it| json!({ "name": it, "type": "int", "default": 0 })).collect();
+    json!({ "schema": json!({ "type": "record", "name": "Order", "fields": fields }).to_string() })
+}
+
+fn json_lines(text: &str) -> Vec<Value> {
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// Runs `corelog` against the broker with `input` on stdin, and returns its stdout.
+fn corelog(plan: &LaunchPlan, arguments: &[&str], input: &str) -> String {
+    let mut command = Command::new(paths::corelog().unwrap());
+    command.args(arguments).args(["--bootstrap", &plan.bootstrap()]);
+    let mut child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    let output = child.wait_with_output().unwrap();
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The keys and values of `_schemas` at an isolation level.
+fn read_topic(plan: &LaunchPlan, isolation: &str) -> Vec<Value> {
+    let arguments =
+        ["consume", "_schemas", "--exit", "--format", "json", "--isolation-level", isolation];
+    let records = json_lines(&corelog(plan, &arguments, ""));
+    records.iter().map(|it| json!({ "key": it["key"], "value": it["value"] })).collect()
+}
+
+/// Creates `_schemas` with these records, as another registry would.
+fn seed_topic(plan: &LaunchPlan, records: &[Value]) {
+    let created = tests::wire::Wire::connect(plan.kafka).unwrap().create_topic(
+        "_schemas",
+        1,
+        &[("cleanup.policy", "compact")],
+    );
+    assert_eq!(created.unwrap(), 0);
+    let lines: String = records.iter().map(|record| format!("{record}\n")).collect();
+    corelog(plan, &["produce", "_schemas", "--format", "json"], &lines);
+}
+
+fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
