@@ -259,7 +259,7 @@ async fn deliver(
                 // The new topic appears in the local metadata shortly, so retry.
                 Ok(()) => Err(ErrorCode::LeaderNotAvailable),
                 Err(error) => {
-                    tracing::error!(queue = ?name, refusal = error.to_string(), "failed to create dead-letter queue topic");
+                    tracing::error!(queue = ?name, error = error.to_string(), "failed to create dead-letter queue topic");
                     Err(error.code)
                 }
             },
