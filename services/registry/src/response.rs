@@ -1,0 +1,68 @@
+//! The JSON forms of a schema in responses.
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::record::{SchemaReference, SchemaVersion};
+
+/// An optional part of a response about a schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Field {
+    Subject,
+    Version,
+    Id,
+    /// `ts` and `deleted`.
+    Status,
+}
+
+pub(crate) const ALL_FIELDS: &[Field] = &[Field::Subject, Field::Version, Field::Id, Field::Status];
+
+/// A schema in a response. It borrows the text, to keep lookups by id cheap.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SchemaResponse<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subject: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<i32>,
+    guid: String,
+    schema_type: &'a str,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    references: &'a [SchemaReference],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata: Option<&'a Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule_set: Option<&'a Value>,
+    pub(crate) schema: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ts: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<bool>,
+}
+
+impl<'a> SchemaResponse<'a> {
+    /// The GUID and the definition of `schema`, and the given `fields`.
+    pub(crate) fn new(schema: &'a SchemaVersion, fields: &[Field]) -> Self {
+        let (definition, has_status) = (&schema.definition, fields.contains(&Field::Status));
+        Self {
+            subject: fields.contains(&Field::Subject).then_some(&schema.subject),
+            version: fields.contains(&Field::Version).then_some(schema.version),
+            id: fields.contains(&Field::Id).then_some(schema.id),
+            guid: schema.guid.to_string(),
+            schema_type: &definition.schema_type,
+            references: &definition.references,
+            metadata: definition.metadata.as_deref(),
+            rule_set: definition.rule_set.as_deref(),
+            schema: &definition.text,
+            ts: has_status.then_some(schema.timestamp_ms),
+            deleted: has_status.then_some(schema.deleted),
+        }
+    }
+}
+
+/// A [`SchemaResponse`] as a JSON value.
+pub(crate) fn schema_json(schema: &SchemaVersion, fields: &[Field]) -> Value {
+    json!(SchemaResponse::new(schema, fields))
+}
