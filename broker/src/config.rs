@@ -337,7 +337,7 @@ pub struct FileConfig {
     pub members: Option<FileClusterTls>,
     /// Number of shards, one per core.
     pub shards: Option<usize>,
-    /// The I/O backend: `uring` or `epoll`.
+    /// The I/O backend: `uring`, `epoll` or `glommio`.
     pub io: Option<String>,
     /// Memory for caches, e.g. `2GiB`.
     pub memory: Option<String>,

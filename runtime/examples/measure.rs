@@ -1,6 +1,6 @@
 //! Benchmarks the runtime: TCP echo, chunk allocation, cross-shard messages, disk I/O and simulated
 //! crash images. Run with `cargo run --release -p runtime --example measure [DIRECTORY
-//! [uring|epoll]]`.
+//! [uring|epoll|glommio]]`.
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a tool that prints")]
 
 use std::io::{Read, Write};

@@ -1,11 +1,14 @@
 //! The real (not simulated) runtime: io_uring or epoll, sockets, files and threads.
 //!
-//! Start with `engine`, the event loop that drives everything else.
+//! Start with `engine`, the event loop that drives everything else. `glommio` is an optional
+//! replacement for it.
 
 pub(crate) mod blocking;
 pub(crate) mod clock;
 pub(crate) mod disk;
 pub(crate) mod engine;
+#[cfg(feature = "glommio")]
+mod glommio;
 pub(crate) mod kernel;
 pub(crate) mod machine;
 #[cfg_attr(miri, path = "real/memory/interpreted.rs")]
@@ -71,8 +74,13 @@ impl Inner {
 
 impl World {
     /// Creates the runtime for the calling thread. It must not be used from any other thread.
-    pub(crate) fn new(shard: ShardId, config: &ShardsConfig) -> io::Result<Self> {
-        Self::with(kernel::Setup::default(), shard, config)
+    /// `cpu` is the CPU that the thread will be pinned to, if any.
+    pub(crate) fn new(
+        shard: ShardId,
+        cpu: Option<usize>,
+        config: &ShardsConfig,
+    ) -> io::Result<Self> {
+        Self::with(kernel::Setup { cpu, ..kernel::Setup::default() }, shard, config)
     }
 
     fn with(setup: kernel::Setup, shard: ShardId, config: &ShardsConfig) -> io::Result<Self> {
@@ -83,7 +91,7 @@ impl World {
             pool: Pool::new(Paging::Ahead, config.pool_bytes),
             stop: Stop::default(),
             tasks: task::Tasks::new(registration.engine),
-            kernel: kernel::Kernel::new(config.io, setup, &registration.remote, &blocking)?,
+            kernel: kernel::Kernel::new(config, setup, &registration.remote, &blocking)?,
             registration,
             timers: timer::Timers::default(),
             loop_state: engine::LoopState::default(),
@@ -94,7 +102,15 @@ impl World {
     }
 
     pub(crate) fn spawn(&self, class: TaskClass, task: impl Future<Output = ()> + 'static) {
-        self.0.tasks.spawn(class, Box::pin(task));
+        self.spawn_boxed(class, Box::pin(task));
+    }
+
+    fn spawn_boxed(&self, class: TaskClass, task: task::BoxedTask) {
+        #[cfg(feature = "glommio")]
+        if let Some(engine) = self.0.kernel.glommio() {
+            return engine.spawn(class, task);
+        }
+        self.0.tasks.spawn(class, task);
     }
 
     pub(crate) async fn sleep(&self, duration: Duration) {

@@ -8,18 +8,28 @@ use std::time::Duration;
 
 use crate::{ShardId, World, real, sim};
 
-/// The kernel interface that a shard uses for I/O.
+/// The engine and kernel interface that a shard uses for I/O.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum IoBackend {
     /// io_uring.
     Uring,
     /// epoll, Linux AIO and threads, for hosts where io_uring is unavailable.
     Epoll,
+    /// A glommio executor on io_uring, instead of this crate's event loop. Shards fail to start
+    /// unless the cargo feature `glommio` is enabled.
+    Glommio,
+}
+
+impl IoBackend {
+    /// Whether the backend uses io_uring.
+    pub fn uses_io_uring(self) -> bool {
+        self != Self::Epoll
+    }
 }
 
 /// Error returned when a string is not the name of an [`IoBackend`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown I/O backend {0:?}: use uring or epoll")]
+#[error("unknown I/O backend {0:?}: use uring, epoll or glommio")]
 pub struct UnknownIoBackend(String);
 
 impl fmt::Display for IoBackend {
@@ -27,6 +37,7 @@ impl fmt::Display for IoBackend {
         f.pad(match self {
             Self::Uring => "uring",
             Self::Epoll => "epoll",
+            Self::Glommio => "glommio",
         })
     }
 }
@@ -35,7 +46,8 @@ impl FromStr for IoBackend {
     type Err = UnknownIoBackend;
 
     fn from_str(word: &str) -> Result<Self, UnknownIoBackend> {
-        let known = [Self::Uring, Self::Epoll].into_iter().find(|io| io.to_string() == word);
+        let all = [Self::Uring, Self::Epoll, Self::Glommio];
+        let known = all.into_iter().find(|io| io.to_string() == word);
         known.ok_or_else(|| UnknownIoBackend(word.to_owned()))
     }
 }

@@ -21,7 +21,12 @@ const WRITE: OpenOptions = OpenOptions { create: true, write: true, synchronous:
 const SYNC: OpenOptions = OpenOptions { create: true, write: true, synchronous: true };
 
 /// The real I/O backends.
-const BOTH: [Option<IoBackend>; 2] = [Some(IoBackend::Uring), Some(IoBackend::Epoll)];
+const BACKENDS: &[IoBackend] = &[
+    IoBackend::Uring,
+    IoBackend::Epoll,
+    #[cfg(feature = "glommio")]
+    IoBackend::Glommio,
+];
 
 /// A directory on a real disk, removed when dropped.
 fn directory() -> tempfile::TempDir {
@@ -34,7 +39,7 @@ fn any_port() -> SocketAddr {
 
 /// Runs the scenario on each real I/O backend and in the simulator with several seeds.
 fn check<F: Future<Output = ()>>(scenario: impl Fn(World, PathBuf) -> F) {
-    for io in BOTH {
+    for io in BACKENDS.iter().copied().map(Some) {
         let directory = directory();
         let config = ShardsConfig { io, ..ShardsConfig::default() };
         block_on_with(&config, |world| scenario(world, directory.path().to_owned())).unwrap();
@@ -246,7 +251,7 @@ fn check_shards<F: Future<Output = ()> + 'static>(
     shards: usize,
     start: impl Fn() -> Arc<dyn Fn(ShardContext) -> F + Send + Sync>,
 ) {
-    for io in BOTH {
+    for io in BACKENDS.iter().copied().map(Some) {
         let real = start();
         let config = ShardsConfig { shards, signals: false, io, ..ShardsConfig::default() };
         run_shards(&config, move |context| real(context)).unwrap();

@@ -2,8 +2,8 @@
 //! still uses it, and missed end-of-stream events.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-#[path = "both/ways.rs"]
-mod both;
+#[path = "support/backends.rs"]
+mod backends;
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -16,16 +16,16 @@ use std::sync::{Arc, mpsc};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use both::{block_on, on_both, shards};
+use backends::{block_on, on_every_backend, shards};
 use runtime::sync::{Gate, Queue};
 use runtime::{
     BLOCK_BYTES, IoBackend, ListenOptions, MeshBuilder, OpenOptions, ShardId, TaskClass, World,
     run_shards,
 };
 
-on_both! {
+on_every_backend! {
     dropped_write_keeps_its_buffer_until_completion
-    write_from_middle_of_chunk_does_not_copy
+    write_from_middle_of_chunk_takes_no_other_chunk
     no_wake_up_from_another_thread_is_lost
     mesh_loses_no_message_when_shards_sleep
     timers_fire_in_order_never_early_and_not_after_drop
@@ -34,6 +34,11 @@ on_both! {
     background_tasks_are_limited_only_on_busy_shard
     idle_yielders_resume_one_per_round_without_starving
     read_into_appends_to_chunk
+    tasks_that_keep_waking_each_other_do_not_starve_io
+    files_are_opened_with_direct_and_synchronous_flags
+    exit_drops_tasks_and_completes_abandoned_writes
+    panic_in_spawned_task_reaches_the_caller
+    file_removed_during_open_is_opened_or_not_found
 }
 
 const WRITE: OpenOptions = OpenOptions { create: true, write: true, synchronous: false };
@@ -92,7 +97,7 @@ fn dropped_write_keeps_its_buffer_until_completion(io: IoBackend) {
     });
 }
 
-fn write_from_middle_of_chunk_does_not_copy(io: IoBackend) {
+fn write_from_middle_of_chunk_takes_no_other_chunk(io: IoBackend) {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     check(io, |world| async move {
         let file = world.disk().open(directory.path().join("f"), WRITE).await.unwrap();
@@ -106,7 +111,7 @@ fn write_from_middle_of_chunk_does_not_copy(io: IoBackend) {
         assert_eq!(
             (before.fresh_count, before.recycled_count),
             (after.fresh_count, after.recycled_count),
-            "nothing is copied"
+            "no chunk is allocated"
         );
         let read = file.read_at(0, 3 * BLOCK_BYTES).await.unwrap();
         assert_eq!((read.len(), read[0], read[BLOCK_BYTES]), (2 * BLOCK_BYTES, 3, 4));
@@ -382,5 +387,105 @@ fn read_into_appends_to_chunk(io: IoBackend) {
         }
         let chunk = file.read_into(chunk, 2 * BLOCK, 5 * BLOCK_BYTES).await.unwrap();
         assert!(chunk.as_bytes() == &bytes[BLOCK_BYTES..]);
+    });
+}
+
+fn tasks_that_keep_waking_each_other_do_not_starve_io(io: IoBackend) {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    check(io, |world| async move {
+        let (there, back) = (Rc::new(Queue::new(1)), Rc::new(Queue::new(1)));
+        there.push(()).await.unwrap();
+        for (from, to) in [(there.clone(), back.clone()), (back, there)] {
+            world.spawn(TaskClass::Serve, async move {
+                while from.pop().await.is_some() && to.push(()).await.is_ok() {}
+            });
+        }
+        let file = world.disk().open(directory.path().join("f"), WRITE).await.unwrap();
+        file.zero(0..BLOCK_BYTES as u64).await.unwrap();
+        world.sleep(Duration::from_millis(5)).await;
+        assert_eq!(file.read_at(0, 1).await.unwrap()[..], [0]);
+    });
+}
+
+/// The open flags of each of this process's descriptors for `path`.
+fn open_flags(path: &std::path::Path) -> Vec<i32> {
+    let path = path.canonicalize().unwrap();
+    let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().map(Result::unwrap);
+    descriptors
+        .filter(|entry| std::fs::read_link(entry.path()).is_ok_and(|target| target == path))
+        .map(|entry| {
+            let info = format!("/proc/self/fdinfo/{}", entry.file_name().display());
+            let info = std::fs::read_to_string(info).unwrap();
+            let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).unwrap();
+            i32::from_str_radix(flags.trim(), 8).unwrap()
+        })
+        .collect()
+}
+
+fn files_are_opened_with_direct_and_synchronous_flags(io: IoBackend) {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    check(io, |world| async move {
+        let path = directory.path().join("f");
+        for (synchronous, expected) in [(true, libc::O_DSYNC), (false, 0)] {
+            let options = OpenOptions { synchronous, ..WRITE };
+            let file = world.disk().open(&path, options).await.unwrap();
+            let [flags] = open_flags(&path)[..] else { panic!("a file takes one descriptor") };
+            assert_eq!(flags & libc::O_DSYNC, expected);
+            if world.disk().file_system(&path).await.unwrap() != runtime::FileSystem::Tmpfs {
+                assert_ne!(flags & libc::O_DIRECT, 0);
+            }
+            file.close().await.unwrap();
+            assert_eq!(open_flags(&path), []);
+        }
+    });
+}
+
+fn exit_drops_tasks_and_completes_abandoned_writes(io: IoBackend) {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (path, held) = (directory.path().join("f"), Rc::new(()));
+    block_on(io, async |world| {
+        let task_held = held.clone();
+        world.spawn(TaskClass::Serve, async move {
+            let _held = task_held;
+            std::future::pending::<()>().await;
+        });
+        let file = world.disk().open(&path, WRITE).await.unwrap();
+        assert_eq!(Rc::strong_count(&held), 2, "a task without a waker is kept");
+        let chunk = world.chunk(BLOCK_BYTES);
+        chunk.push(&[7; BLOCK_BYTES]).unwrap();
+        let write = pin!(file.write_durable(vec![(chunk, 0..BLOCK_BYTES)], 0));
+        assert!(write.poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    })
+    .unwrap();
+    assert_eq!(Rc::strong_count(&held), 1);
+    assert_eq!(open_flags(&path), []);
+    assert_eq!(std::fs::read(&path).unwrap(), [7; BLOCK_BYTES]);
+}
+
+fn panic_in_spawned_task_reaches_the_caller(io: IoBackend) {
+    let outcome = std::panic::catch_unwind(|| {
+        block_on(io, async |world| {
+            world.spawn(TaskClass::Background, async { panic!("planted") });
+            world.sleep(Duration::from_secs(60)).await;
+        })
+    });
+    assert_eq!(outcome.unwrap_err().downcast_ref(), Some(&"planted"));
+}
+
+/// Retention may delete a segment while a reader opens it.
+fn file_removed_during_open_is_opened_or_not_found(io: IoBackend) {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    check(io, |world| async move {
+        let (path, disk) = (directory.path().join("f"), world.disk());
+        for _ in 0..100 {
+            std::fs::write(&path, [7]).unwrap();
+            let open = disk.open(&path, OpenOptions::default());
+            let (opened, removed) = futures_lite::future::zip(open, disk.remove_file(&path)).await;
+            removed.unwrap();
+            match opened {
+                Ok(file) => assert_eq!(file.read_at(0, 1).await.unwrap()[..], [7]),
+                Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::NotFound),
+            }
+        }
     });
 }

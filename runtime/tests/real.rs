@@ -3,8 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "each run prints its measurements")]
 
-#[path = "both/ways.rs"]
-mod both;
+#[path = "support/backends.rs"]
+mod backends;
 
 use std::cell::{Cell, RefCell};
 use std::io::{ErrorKind, Read, Write};
@@ -16,14 +16,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use both::{block_on, on_both, shards};
+use backends::{block_on, on_every_backend, shards};
 use runtime::sync::Gate;
 use runtime::{
     BLOCK_BYTES, File, IoBackend, ListenOptions, Listener, LoopLag, MeshBuilder, OpenOptions,
     PortClaim, ShardContext, ShardsConfig, TaskClass, World, run_shards,
 };
 
-on_both! {
+on_every_backend! {
     yielding_busy_task_does_not_starve_disk_io
     yield_lets_every_ready_task_run_once
     shard_stays_responsive_under_cpu_contention
@@ -342,6 +342,9 @@ fn closed_connections_leak_no_memory_or_descriptors(io: IoBackend) {
             let mut byte = [1];
             sender.send_all(&byte).await.unwrap();
             assert_eq!(receiver.read(&mut byte).await.unwrap(), 1);
+            // Leave a poll pending, so that dropping the connection cancels it.
+            assert!(futures_lite::future::poll_once(receiver.read(&mut byte)).await.is_none());
+            world.yield_now().await;
         };
         for _ in 0..1_000 {
             connect().await;

@@ -181,6 +181,11 @@ fn failed_sync_fences_the_store_with_epoll() {
     check_failed_sync_fences("epoll");
 }
 
+#[test]
+fn failed_sync_fences_the_store_with_glommio() {
+    check_failed_sync_fences("glommio");
+}
+
 fn check_failed_sync_fences(io: &str) {
     let on_disk = on_disk(&format!("disk-sync-{io}"), 512);
     let Some(OnDisk { mut fixture, device, image }) = on_disk else { return };

@@ -185,6 +185,44 @@ fn start_fails_if_configured_io_uring_is_blocked() {
 }
 
 #[test]
+fn start_on_glommio_fails_with_one_line_if_io_uring_is_blocked() {
+    if is_apache_kafka() {
+        return;
+    }
+    for (call, error) in [("setup", "EPERM"), ("setup", "ENOSYS"), ("enter", "EPERM")] {
+        let name = format!("start-glommio-{call}-{error}");
+        let mut fixture = Fixture::prepare(&name, "io = \"glommio\"\n");
+        let Some(under) = io_uring_blocker(call, error) else { return };
+        let output = run_failing(&fixture, &under.iter().map(String::as_str).collect::<Vec<_>>());
+        assert_clear_error(&output, &["seccomp"]);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(stderr.lines().count(), 1, "{call} {error}:\n{stderr}");
+        fixture.clean_up();
+    }
+}
+
+#[test]
+fn glommio_reports_request_stages_and_loop_lag() {
+    if is_apache_kafka() {
+        return;
+    }
+    let mut fixture = Fixture::prepare("start-glommio", "");
+    fixture.plan.environment.push(("CORELOG_IO".into(), "glommio".into()));
+    fixture.launch();
+    let mut wire = fixture.topic("timed", &[]);
+    assert_eq!(wire.produce("timed", 0, &one(b"record")).unwrap(), (0, 0));
+    for name in [
+        "corelog_io_uring",
+        "corelog_loop_lag_max_seconds",
+        "corelog_request_stage_seconds_count",
+        "corelog_request_stage_seconds_sum",
+    ] {
+        assert!(fixture.plan.metric(name).unwrap() > 0.0, "{name}");
+    }
+    fixture.finish();
+}
+
+#[test]
 fn start_fails_if_memlock_limit_is_too_low_for_io_uring() {
     if is_apache_kafka() {
         return;

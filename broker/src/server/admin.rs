@@ -263,8 +263,8 @@ fn gauges(shard: &Shard) -> Gauges {
         ),
         (
             "corelog_io_uring",
-            "1 if the shard uses io_uring, 0 if it uses epoll, which costs more CPU.",
-            count(u64::from(shard.world.io() == Some(IoBackend::Uring))),
+            "1 if the shard uses io_uring, directly or through glommio; 0 if it uses epoll, which costs more CPU.",
+            count(u64::from(shard.world.io().is_some_and(IoBackend::uses_io_uring))),
         ),
         (
             "corelog_waiting_cross_shard_fetches",

@@ -47,7 +47,7 @@ pub(crate) struct CoordinatorArgs {
     #[arg(long, value_name = "N@HOST:PORT,...")]
     quorum: String,
     /// The I/O backend [default: uring, or epoll where io_uring is forbidden].
-    #[arg(long, value_name = "uring|epoll", env = "CORELOG_IO")]
+    #[arg(long, value_name = "uring|epoll|glommio", env = "CORELOG_IO")]
     io: Option<IoBackend>,
     /// Read settings from this TOML file; unknown keys are errors.
     #[arg(long, value_name = "FILE", env = "CORELOG_COORDINATOR_CONFIG")]

@@ -49,7 +49,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "COUNT")]
     shards: Option<usize>,
     /// The I/O backend [default: uring, or epoll where io_uring is forbidden].
-    #[arg(long, value_name = "uring|epoll", env = "CORELOG_IO")]
+    #[arg(long, value_name = "uring|epoll|glommio", env = "CORELOG_IO")]
     io: Option<IoBackend>,
     /// Total cache memory across all shards [default: a quarter of the available memory, at most
     /// 1GiB].

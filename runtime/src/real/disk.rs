@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use self::file::Handle;
 use super::World;
 use crate::{FileSystem, OpenOptions};
 
@@ -30,7 +31,12 @@ impl Disk {
 
     pub(crate) async fn open(&self, path: &Path, options: OpenOptions) -> io::Result<File> {
         let file = self.blocking(path.to_owned(), move |path| open(path, options)).await?;
-        Ok(File::new(file, &self.world))
+        #[cfg(feature = "glommio")]
+        if let Some(engine) = self.world.0.kernel.glommio() {
+            let file = engine.reopen(file, options).await.map_err(|it| with_path(path, &it))?;
+            return Ok(File::new(Handle::Glommio(Box::new(file)), &self.world));
+        }
+        Ok(File::new(Handle::Plain(file), &self.world))
     }
 
     pub(crate) async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -145,9 +151,12 @@ impl Disk {
     ) -> io::Result<T> {
         let shown = path.clone();
         let outcome = self.world.run_blocking(move || work(&path)).await?;
-        outcome
-            .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", shown.display())))
+        outcome.map_err(|error| with_path(&shown, &error))
     }
+}
+
+fn with_path(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 /// Opens a file with O_DIRECT if the file system supports it (tmpfs did not before Linux 6.6).

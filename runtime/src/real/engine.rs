@@ -22,7 +22,7 @@ use crate::lag::LagHistogram;
 use crate::{Nanos, TaskClass};
 
 /// Maximum duration of a round. Bounds the I/O latency when many tasks are ready.
-const ROUND_MAX: Duration = Duration::from_micros(500);
+pub(super) const ROUND_MAX: Duration = Duration::from_micros(500);
 /// Minimum interval between system calls while tasks are ready. Tasks often wake other tasks, so
 /// this batches their submissions.
 const SYSCALL_INTERVAL_MIN: Duration = Duration::from_micros(50);
@@ -33,26 +33,26 @@ const YIELD_AFTER: Duration = Duration::from_micros(200);
 /// Even on a busy shard, one task waiting in `yield_until_idle` resumes after this long.
 const IDLE_YIELD_MAX: Duration = Duration::from_micros(300);
 /// On a busy shard, background tasks get 1/`BACKGROUND_SHARE` of the time that serving tasks use.
-const BACKGROUND_SHARE: i64 = 9;
+pub(super) const BACKGROUND_SHARE: i64 = 9;
 /// Bounds on the time credit and debt of background tasks, in nanoseconds.
-const CREDIT_MAX: i64 = 5_000_000;
-const DEBT_MAX: i64 = 50_000_000;
+pub(super) const CREDIT_MAX: i64 = 5_000_000;
+pub(super) const DEBT_MAX: i64 = 50_000_000;
 
 /// Event loop state that persists between rounds.
 #[derive(Default)]
 pub(crate) struct LoopState {
     /// Tasks to wake after the next I/O poll.
-    yielded: RefCell<Vec<Waker>>,
+    pub(super) yielded: RefCell<Vec<Waker>>,
     /// Queue of tasks that yielded until the shard is idle, and when one was last resumed.
     idle_waiters: RefCell<VecDeque<Waker>>,
     idle_waiter_resumed_at: Cell<Nanos>,
     /// Time of the last I/O poll. Events may have been waiting since then.
-    polled_at: Cell<Nanos>,
+    pub(super) polled_at: Cell<Nanos>,
     /// Start time of the current round.
     started_at: Cell<Nanos>,
     /// Nanoseconds that background tasks may run while the shard is busy; negative after an
     /// overrun.
-    credit: Cell<i64>,
+    pub(super) credit: Cell<i64>,
     /// Tasks woken by other threads.
     remote_wakeups: RefCell<Vec<TaskId>>,
     pub(super) lag: Lag,
@@ -62,10 +62,19 @@ impl LoopState {
     pub(super) fn should_yield(&self) -> bool {
         clock::now().since(self.polled_at.get()) > YIELD_AFTER
     }
+
+    /// Whether any task is waiting to resume after a yield.
+    pub(super) fn has_yielded(&self) -> bool {
+        !self.yielded.borrow().is_empty() || !self.idle_waiters.borrow().is_empty()
+    }
 }
 
 /// Runs the event loop until `main` completes, then drops all other tasks.
 pub(super) fn run<F: Future>(world: &World, main: F) -> F::Output {
+    #[cfg(feature = "glommio")]
+    if let Some(engine) = world.0.kernel.glommio() {
+        return engine.run(world, main);
+    }
     let _entered = Entered::new(world);
     let mut main = pin!(main);
     let now = clock::now();
@@ -179,17 +188,16 @@ impl World {
             rounds.lag.record(now, late);
         }
         yielded.into_iter().for_each(Waker::wake);
-        self.resume_idle_waiter(now);
+        self.resume_idle_waiter(now, || inner.tasks.ready(TaskClass::Serve) == 0);
         rounds.started_at.set(now);
     }
 
     /// Resumes the first task that yielded until idle, if the shard is idle or `IDLE_YIELD_MAX` has
     /// passed.
-    fn resume_idle_waiter(&self, now: Nanos) {
+    pub(super) fn resume_idle_waiter(&self, now: Nanos, is_idle: impl Fn() -> bool) {
         let rounds = &self.0.loop_state;
         let may_resume = |_: &mut Waker| {
-            self.0.tasks.ready(TaskClass::Serve) == 0
-                || now.since(rounds.idle_waiter_resumed_at.get()) >= IDLE_YIELD_MAX
+            is_idle() || now.since(rounds.idle_waiter_resumed_at.get()) >= IDLE_YIELD_MAX
         };
         let first = rounds.idle_waiters.borrow_mut().pop_front_if(may_resume);
         if let Some(waker) = first {
@@ -202,9 +210,7 @@ impl World {
     fn wait(&self, now: Nanos) -> Wait {
         let inner = &*self.0;
         let ready = inner.tasks.ready(TaskClass::Serve) + inner.tasks.ready(TaskClass::Background);
-        let yielded_count =
-            inner.loop_state.yielded.borrow().len() + inner.loop_state.idle_waiters.borrow().len();
-        if ready + yielded_count > 0 || inner.kernel.has_reaped() {
+        if ready > 0 || inner.loop_state.has_yielded() || inner.kernel.has_reaped() {
             return Wait::No;
         }
         match inner.timers.next() {
@@ -264,7 +270,7 @@ pub(crate) struct Lag {
 const WINDOW: Duration = Duration::from_millis(5);
 
 impl Lag {
-    fn record(&self, now: Nanos, waited: Duration) {
+    pub(super) fn record(&self, now: Nanos, waited: Duration) {
         self.longest.set(self.longest.get().max(waited));
         if now.since(self.since.get()) >= WINDOW {
             self.all.record(self.longest.take());

@@ -9,6 +9,9 @@
 //!   one poll   one system call                 one, plus one if there is something to submit
 //! ```
 //!
+//! On the glommio engine, a third backend passes polls and operations to glommio's reactor, which
+//! submits and reaps them itself.
+//!
 //! Everything the kernel uses for an operation (buffers, the file descriptor) is owned by the
 //! operation's *slot* from before submission until its last completion, even if the future that
 //! awaits it is dropped.
@@ -24,6 +27,7 @@ mod uring;
 #[cfg(test)]
 pub(crate) use setup::Mode;
 pub(crate) use setup::Setup;
+pub(super) use transfer::{Operation, OperationKind};
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -38,11 +42,11 @@ use super::disk::Descriptor;
 use super::machine::UringUnavailable;
 use super::remote::Remote;
 use super::source::{Direction, Source};
-use crate::{Chunk, IoBackend};
+use crate::{Chunk, IoBackend, ShardsConfig};
 use epoll::Epoll;
 use files::Files;
 use slots::{Memory, Slot, Slots, Waiter};
-use transfer::{Operation, OperationKind, Transfer};
+use transfer::Transfer;
 use uring::Uring;
 
 pub(crate) struct Kernel {
@@ -59,6 +63,8 @@ pub(crate) struct Kernel {
 enum Backend {
     Uring(Uring),
     Epoll(Epoll),
+    #[cfg(feature = "glommio")]
+    Glommio(Box<super::glommio::Engine>),
 }
 
 #[derive(Clone, Copy)]
@@ -86,15 +92,28 @@ pub(super) enum Wait {
 impl Kernel {
     /// Creates the requested backend. By default, uses io_uring and falls back to epoll.
     pub(super) fn new(
-        requested: Option<IoBackend>,
+        config: &ShardsConfig,
         setup: Setup,
         remote: &Arc<Remote>,
         blocking: &Rc<BlockingPool>,
     ) -> io::Result<Rc<Self>> {
         let epoll = || Epoll::new(Files::new(setup.aio, remote, blocking)).map(Backend::Epoll);
-        let (backend, unavailable) = match requested {
+        let (backend, unavailable) = match config.io {
             Some(IoBackend::Epoll) => (epoll()?, None),
             Some(IoBackend::Uring) => (Backend::Uring(Uring::new(setup)?), None),
+            #[cfg(feature = "glommio")]
+            Some(IoBackend::Glommio) => {
+                // glommio checks only that a ring can be created, not that it can be used.
+                drop(Uring::new(setup)?);
+                let engine = super::glommio::Engine::new(setup.cpu, config.spin)?;
+                (Backend::Glommio(Box::new(engine)), None)
+            }
+            #[cfg(not(feature = "glommio"))]
+            Some(IoBackend::Glommio) => {
+                let message =
+                    "this binary was built without the glommio feature: use uring or epoll";
+                return Err(io::Error::new(io::ErrorKind::Unsupported, message));
+            }
             None => match Uring::new(setup) {
                 Ok(ring) => (Backend::Uring(ring), None),
                 Err(unavailable) => (epoll()?, Some(unavailable)),
@@ -113,7 +132,24 @@ impl Kernel {
         match self.backend {
             Backend::Uring(_) => IoBackend::Uring,
             Backend::Epoll(_) => IoBackend::Epoll,
+            #[cfg(feature = "glommio")]
+            Backend::Glommio(_) => IoBackend::Glommio,
         }
+    }
+
+    /// The glommio engine, if this shard runs on it.
+    #[cfg(feature = "glommio")]
+    pub(super) fn glommio(&self) -> Option<&super::glommio::Engine> {
+        match &self.backend {
+            Backend::Glommio(engine) => Some(engine),
+            Backend::Uring(_) | Backend::Epoll(_) => None,
+        }
+    }
+
+    /// Delivers the only completion of a slot: a byte count, or a negated errno.
+    #[cfg(feature = "glommio")]
+    pub(super) fn finish(&self, slot: u32, result: i32) {
+        self.complete(Completion { slot: slot.into(), result, more: false });
     }
 
     /// Submits queued operations and reaps completions.
@@ -121,6 +157,8 @@ impl Kernel {
         match &self.backend {
             Backend::Uring(ring) => ring.enter(wait),
             Backend::Epoll(epoll) => epoll.enter(wait, &mut self.reaped.borrow_mut()),
+            #[cfg(feature = "glommio")]
+            Backend::Glommio(_) => {}
         }
         self.reap();
     }
@@ -131,6 +169,8 @@ impl Kernel {
         match &self.backend {
             Backend::Uring(ring) => ring.reap(&mut reaped),
             Backend::Epoll(epoll) => epoll.files.reap(&mut reaped),
+            #[cfg(feature = "glommio")]
+            Backend::Glommio(_) => {}
         }
     }
 
@@ -144,6 +184,8 @@ impl Kernel {
                 epoll.files.reap(&mut reaped);
                 !reaped.is_empty()
             }
+            #[cfg(feature = "glommio")]
+            Backend::Glommio(_) => false,
         }
     }
 
@@ -153,6 +195,8 @@ impl Kernel {
         let from_threads = match &self.backend {
             Backend::Uring(_) => false,
             Backend::Epoll(epoll) => epoll.files.has_finished(),
+            #[cfg(feature = "glommio")]
+            Backend::Glommio(_) => false,
         };
         from_threads || !self.reaped.borrow().is_empty()
     }
@@ -278,6 +322,11 @@ impl Kernel {
         match &self.backend {
             Backend::Uring(ring) => self.push(ring, &uring::transfer(&operation, slot)),
             Backend::Epoll(epoll) => epoll.files.start(slot, operation),
+            #[cfg(feature = "glommio")]
+            #[expect(unsafe_code, reason = "the operation refers to its memory by pointer")]
+            // SAFETY: the slot owns the memory until it completes. Published bytes do not change,
+            // and only the reader accesses unpublished ones.
+            Backend::Glommio(engine) => unsafe { engine.transfer(slot, operation, file.clone()) },
         }
         Transfer::new(self, slot)
     }
@@ -298,6 +347,13 @@ impl Kernel {
                 source.set_poll(Direction::Out, slot);
                 self.watch(epoll, source.raw(), epoll::SOCKET, slot);
             }
+            // One-shot for both directions.
+            #[cfg(feature = "glommio")]
+            Backend::Glommio(engine) => {
+                let slot = self.insert(Slot::Poll(source.clone(), direction));
+                source.set_poll(direction, slot);
+                engine.poll(slot, source.clone(), direction);
+            }
         }
     }
 
@@ -311,6 +367,8 @@ impl Kernel {
         match &self.backend {
             Backend::Uring(ring) => self.push(ring, &uring::poll(event, Direction::In, slot)),
             Backend::Epoll(epoll) => self.watch(epoll, event, epoll::EVENT, slot),
+            #[cfg(feature = "glommio")]
+            Backend::Glommio(_) => unreachable!("glommio handles cross-thread wake-ups itself"),
         }
     }
 
@@ -334,6 +392,11 @@ impl Kernel {
                 let last = Completion { slot: slot.into(), result: -libc::ECANCELED, more: false };
                 self.reaped.borrow_mut().push(last);
             }
+            #[cfg(feature = "glommio")]
+            Backend::Glommio(engine) => {
+                engine.cancel(slot);
+                self.finish(slot, -libc::ECANCELED);
+            }
         }
     }
 
@@ -352,10 +415,14 @@ impl Kernel {
         self.dispatch();
     }
 
-    /// Cancels all polls and waits until no operation is in flight.
-    pub(super) fn drain(&self) {
+    pub(super) fn cancel_polls(&self) {
         let polls = self.slots.borrow().polls();
         polls.into_iter().for_each(|slot| self.cancel(slot));
+    }
+
+    /// Cancels all polls and waits until no operation is in flight.
+    pub(super) fn drain(&self) {
+        self.cancel_polls();
         while self.slots.borrow().has_in_flight() {
             self.enter(Wait::Event);
             self.dispatch();

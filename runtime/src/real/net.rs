@@ -18,6 +18,7 @@ use bytes::BytesMut;
 
 use super::World;
 use super::source::{Direction, PolledFd};
+use crate::IoBackend;
 use crate::net::ListenOptions;
 
 /// Maximum number of slices in one `sendmsg` (IOV_MAX).
@@ -78,7 +79,12 @@ impl Listener {
 
     pub(crate) fn close(&self) {
         // Dropping the socket wakes pending `accept` calls, which then fail.
-        if self.socket.take().is_some() {
+        if let Some(listener) = self.socket.take() {
+            // glommio cancels the poll only in its next round, so stop listening explicitly.
+            if self.world.io() == IoBackend::Glommio {
+                socket::shutdown(listener.raw(), Shutdown::Both);
+            }
+            drop(listener);
             // The poll keeps the port bound, so process its cancellation now.
             self.world.0.kernel.enter_for_cancelled();
         }

@@ -62,7 +62,7 @@ where
         let run = move || {
             block_stop_signals()?;
             // Create the world before pinning, so that its blocking pool may use every CPU.
-            let world = World::new(shard, &shard_config)?;
+            let world = World::new(shard, cpu, &shard_config)?;
             world.0.kernel.uring_unavailable.iter().for_each(UringUnavailable::warn);
             if let Some(cpu) = cpu {
                 set_affinity(&[cpu].into());
@@ -122,7 +122,7 @@ pub(crate) fn block_on<R: Future>(
     start: impl FnOnce(crate::World) -> R,
 ) -> io::Result<R::Output> {
     super::machine::raise_locked_memory();
-    let world = World::new(ShardId(0), config)?;
+    let world = World::new(ShardId(0), None, config)?;
     let handle = crate::World(WorldKind::Real(world.clone()));
     Ok(engine::run(&world, start(handle)))
 }

@@ -5,11 +5,13 @@
 use std::io;
 use std::mem::MaybeUninit;
 use std::ops::Range;
-use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, IntoRawFd, OwnedFd, RawFd};
 use std::rc::Rc;
 
 use crate::chunk::{BLOCK_BYTES, Chunk, ReadBlock, round_up_to_block};
 use crate::real::World;
+#[cfg(feature = "glommio")]
+use crate::real::glommio::DmaFile;
 
 /// Maximum size of a single read operation.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -25,29 +27,56 @@ pub(crate) struct File {
 /// A file descriptor shared by a `File` and its operations in flight. It is closed on the blocking
 /// pool, because the last close of a deleted file frees all its blocks.
 pub(crate) struct Descriptor {
-    file: Option<OwnedFd>,
+    file: Option<Handle>,
     world: World,
+}
+
+/// The owner of a file's descriptor.
+pub(super) enum Handle {
+    Plain(OwnedFd),
+    #[cfg(feature = "glommio")]
+    Glommio(Box<DmaFile>),
 }
 
 impl Descriptor {
     pub(in crate::real) fn raw(&self) -> RawFd {
         self.as_fd().as_raw_fd()
     }
-    fn as_fd(&self) -> &OwnedFd {
-        self.file.as_ref().expect("the descriptor is only taken on close")
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match self.file.as_ref().expect("the descriptor is only taken on close") {
+            Handle::Plain(file) => file.as_fd(),
+            #[cfg(feature = "glommio")]
+            Handle::Glommio(file) => file.as_fd(),
+        }
+    }
+
+    #[cfg(feature = "glommio")]
+    pub(in crate::real) fn dma_file(&self) -> &DmaFile {
+        let Some(Handle::Glommio(file)) = &self.file else {
+            unreachable!("the glommio engine opens every file as a `DmaFile`")
+        };
+        file
+    }
+
+    #[cfg(feature = "glommio")]
+    fn close_dma_file(&self, file: DmaFile) -> impl Future<Output = io::Result<()>> + use<> {
+        self.world.0.kernel.glommio().expect("only the glommio engine opens one").close(file)
     }
 }
 
 impl Drop for Descriptor {
     fn drop(&mut self) {
-        if let Some(file) = self.file.take() {
-            self.world.0.blocking.start(Box::new(move || drop(file)));
+        match self.file.take() {
+            Some(Handle::Plain(file)) => self.world.0.blocking.start(Box::new(move || drop(file))),
+            #[cfg(feature = "glommio")]
+            Some(Handle::Glommio(file)) => drop(self.close_dma_file(*file)),
+            None => {}
         }
     }
 }
 
 impl File {
-    pub(super) fn new(file: OwnedFd, world: &World) -> Self {
+    pub(super) fn new(file: Handle, world: &World) -> Self {
         let descriptor = Descriptor { file: Some(file), world: world.clone() };
         Self { descriptor: Rc::new(descriptor), world: world.clone() }
     }
@@ -209,7 +238,11 @@ impl File {
     /// instead.
     pub(crate) async fn close(self) -> io::Result<()> {
         let Some(mut descriptor) = Rc::into_inner(self.descriptor) else { return Ok(()) };
-        let file = descriptor.file.take().expect("only taken here and in drop").into_raw_fd();
+        let file = match descriptor.file.take().expect("only taken here and in drop") {
+            Handle::Plain(file) => file.into_raw_fd(),
+            #[cfg(feature = "glommio")]
+            Handle::Glommio(file) => return descriptor.close_dma_file(*file).await,
+        };
         let closed = self.world.run_blocking(move || {
             // SAFETY: `into_raw_fd` transferred ownership of the descriptor, so this is its only
             // close and last use.
@@ -222,7 +255,7 @@ impl File {
     }
 
     pub(super) fn duplicate(&self) -> io::Result<OwnedFd> {
-        self.descriptor.as_fd().try_clone()
+        self.descriptor.as_fd().try_clone_to_owned()
     }
 }
 

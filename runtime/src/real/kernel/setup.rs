@@ -17,11 +17,14 @@ pub(crate) struct Setup {
     pub(crate) completions: u32,
     /// With epoll, whether to use Linux AIO for files. If false, only threads are used.
     pub(crate) aio: bool,
+    /// The CPU that the shard is pinned to, if any.
+    #[cfg_attr(not(feature = "glommio"), expect(dead_code, reason = "only glommio uses it"))]
+    pub(crate) cpu: Option<usize>,
 }
 
 impl Default for Setup {
     fn default() -> Self {
-        Self { mode: None, completions: 8192, aio: true }
+        Self { mode: None, completions: 8192, aio: true, cpu: None }
     }
 }
 

@@ -13,17 +13,17 @@ use crate::real::disk::Descriptor;
 
 /// A read or write to submit. Its slot owns the file and memory that it refers to.
 #[derive(Clone, Copy)]
-pub(super) struct Operation {
-    pub(super) kind: OperationKind,
-    pub(super) file: RawFd,
-    pub(super) memory: *mut u8,
+pub(in crate::real) struct Operation {
+    pub(in crate::real) kind: OperationKind,
+    pub(in crate::real) file: RawFd,
+    pub(in crate::real) memory: *mut u8,
     /// Buffer length in bytes, or the number of iovecs for a vectored write.
-    pub(super) count: u32,
-    pub(super) position: u64,
+    pub(in crate::real) count: u32,
+    pub(in crate::real) position: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum OperationKind {
+pub(in crate::real) enum OperationKind {
     Read,
     Write,
     /// A vectored write that completes when the data is durable.

@@ -1,4 +1,4 @@
-//! Helpers for running each test with both I/O backends, io_uring and epoll.
+//! Helpers for running each test with every I/O backend.
 
 use std::future::Future;
 use std::io;
@@ -6,7 +6,7 @@ use std::io;
 use runtime::{IoBackend, ShardsConfig, World};
 
 /// Generates one test per I/O backend for each function.
-macro_rules! on_both {
+macro_rules! on_every_backend {
     ($($test:ident)*) => {
         mod uring {
             $(#[test] fn $test() { super::$test(runtime::IoBackend::Uring); })*
@@ -14,9 +14,13 @@ macro_rules! on_both {
         mod epoll {
             $(#[test] fn $test() { super::$test(runtime::IoBackend::Epoll); })*
         }
+        #[cfg(feature = "glommio")]
+        mod glommio {
+            $(#[test] fn $test() { super::$test(runtime::IoBackend::Glommio); })*
+        }
     };
 }
-pub(crate) use on_both;
+pub(crate) use on_every_backend;
 
 /// A configuration for `shards` shards with the given backend.
 pub(crate) fn shards(io: IoBackend, shards: usize) -> ShardsConfig {
