@@ -11,6 +11,7 @@ use futures_lite::future::poll_once;
 use runtime::World;
 
 use super::session::{Progress, Session, Write};
+use super::{HANDSHAKE_BYTES_MAX, HandshakeError};
 
 /// The most plaintext in one TLS record (RFC 8446, 5.1).
 const RECORD_BYTES: usize = 16 * 1024;
@@ -104,6 +105,10 @@ impl Receiver {
         let mut spare = {
             let session = &mut *self.session.borrow_mut();
             let buffered = session.incoming.len();
+            // Records stay in the buffer until the handshake message that they carry is complete.
+            if buffered > HANDSHAKE_BYTES_MAX {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, HandshakeError::TooLong));
+            }
             if buffered == 0 && self.read_bytes == READ_BYTES_MIN {
                 session.incoming = BytesMut::new();
                 session.buffers.plaintext = BytesMut::new();
