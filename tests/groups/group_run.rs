@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use tests::broker::LaunchPlan;
-use tests::inter_node_tls::Members;
+use tests::members::Members;
 use tests::programs::Program;
 use tests::wire::{Bytes, Wire};
 
