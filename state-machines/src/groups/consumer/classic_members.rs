@@ -102,14 +102,14 @@ impl ConsumerGroup {
     /// Whether the request has the protocol type `consumer` and a protocol that all other classic
     /// members support.
     fn supports_protocols(&self, join: &JoinParams) -> bool {
-        let mut others = self
+        let others = self
             .members
             .iter()
             .filter(|(id, _)| ***id != *join.member_id)
             .filter_map(|(_, member)| member.classic.as_ref());
         *join.protocol_type == *CONSUMER
             && join.protocols.iter().any(|(name, _)| {
-                others.all(|other| other.protocols.iter().any(|(known, _)| known == name))
+                others.clone().all(|other| other.protocols.iter().any(|(known, _)| known == name))
             })
     }
 

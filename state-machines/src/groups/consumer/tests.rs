@@ -459,5 +459,6 @@ scenarios! {
     mixed_protocol_members
     classic_member_timeouts
     classic_member_errors
+    classic_members_need_a_common_protocol
     static_members_change_protocol
 }
