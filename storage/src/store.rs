@@ -88,6 +88,8 @@ pub(crate) struct StoreInner {
     pub(crate) topic_dirs: RefCell<BTreeSet<[u8; 16]>>,
     /// Number of producer states over all logs.
     pub(crate) producers: Cell<usize>,
+    /// How often `producers` exceeded its limit.
+    pub(crate) producer_evictions: Cell<u64>,
     /// Producer state expires after this long without an append.
     pub(crate) producer_expiration_ms: Cell<i64>,
     pub(crate) compaction: crate::compact::CompactionState,

@@ -140,6 +140,7 @@ fn s17_least_recently_active_producer_is_evicted_and_can_continue() {
     }
     let left = known(&mut client);
     assert!(left.len() <= 10 && left.contains(&10) && !left.contains(&0), "{left:?}");
+    assert_eq!(server.limit("reached_total", "producers-max"), 1);
     assert_eq!(send(&mut client, (0, 0), 1, 1), (ErrorCode::None, 11));
     assert_eq!(
         send(&mut client, (10, 0), 0, 1),

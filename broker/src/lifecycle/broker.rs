@@ -523,15 +523,16 @@ async fn accept_all(
             }
         };
         // Limit the accept rate; excess connections wait in the kernel's backlog.
+        if shard.world.now().since(second) >= Duration::from_secs(1) {
+            (second, accepted) = (shard.world.now(), 0);
+        }
         accepted += 1;
-        if accepted >= settings::accepted_per_second(&shard) {
+        let per_second = settings::accepted_per_second(&shard);
+        limits::observe(&shard, Limit::ConnectionRate, accepted, per_second);
+        if accepted >= per_second {
+            limits::reached(&shard, Limit::ConnectionRate);
             let spent = shard.world.now().since(second);
-            if let Some(left) = Duration::from_secs(1).checked_sub(spent) {
-                limits::reached(&shard, Limit::ConnectionRate);
-                shard.world.sleep(left).await;
-            }
-            second = shard.world.now();
-            accepted = 0;
+            shard.world.sleep(Duration::from_secs(1).saturating_sub(spent)).await;
         }
         let (here, listener_state) = (Rc::clone(&shard), Rc::clone(&listener_state));
         if listener_state.wire_protocol == WireProtocol::Admin {

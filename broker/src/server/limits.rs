@@ -11,7 +11,8 @@ pub(crate) fn sample(shard: &Shard) {
     let groups = limits::publish(shard, Limit::Groups, shard.groups.len());
     let ids = limits::publish(shard, Limit::TransactionalIds, shard.transactions.slots());
     let (connections_max, _) = settings::connections_max(shard, Ipv4Addr::UNSPECIFIED.into());
-    let producers = usize::try_from(shard.store.stats().producers).unwrap_or(usize::MAX);
+    let stats = shard.store.stats();
+    let producers = usize::try_from(stats.producers).unwrap_or(usize::MAX);
     let [_, _, sessions] = shard.shares.counts();
     for (limit, used, max) in [
         (Limit::Connections, shard.network.connections.broker_connections(), connections_max),
@@ -29,9 +30,7 @@ pub(crate) fn sample(shard: &Shard) {
         limits::record(shard, Limit::ProducerIdRate, used, max);
     }
     // These take effect on the produce and fetch paths, which must not pay for reporting.
-    if producers >= config.producers_max {
-        limits::reached(shard, Limit::Producers);
-    }
+    limits::sync_reached(shard, Limit::Producers, stats.producer_evictions);
     if shard.reads.waiting_fetches.get() >= config.waiting_fetches_max {
         limits::reached(shard, Limit::WaitingFetches);
     }

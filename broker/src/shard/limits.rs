@@ -46,6 +46,7 @@ limits! {
     Groups "groups-max" "new groups are rejected";
     ClassicGroupSize "group.max.size" "new members of that group are rejected";
     ConsumerGroupSize "group.consumer.max.size" "new members of that group are rejected";
+    StreamsGroupSize "group.streams.max.size" "new members of that group are rejected";
     CommitRate "group-commits-per-second" "offset commits of that group are delayed";
     ShareSessions "group.share.max.share.sessions" "new share sessions are rejected";
     TransactionalIds "transactional-ids-max" "new transactional ids are rejected";
@@ -146,6 +147,15 @@ pub(crate) fn reached(shard: &Shard, limit: Limit) {
             setting,
             "a limit is reached: {consequence}; raise the setting to allow more"
         );
+    }
+}
+
+/// Like [`reached`] for a limit whose owner counts the `total` times that it took effect.
+pub(crate) fn sync_reached(shard: &Shard, limit: Limit, total: u64) {
+    let (usage, _) = state(shard, limit);
+    if total > usage.reached.get() {
+        usage.reached.set(total - 1);
+        reached(shard, limit);
     }
 }
 

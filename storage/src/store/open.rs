@@ -418,6 +418,7 @@ fn make_inner(
         files: OpenFiles::new(config.open_files_max),
         topic_dirs: RefCell::default(),
         producers: Cell::new(0),
+        producer_evictions: Cell::new(0),
         producer_expiration_ms: Cell::new(config.producer_expiration_ms),
         compaction: crate::compact::CompactionState::new(config.compaction_bytes),
         retention: RetentionSchedule::new(started),

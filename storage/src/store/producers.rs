@@ -19,6 +19,7 @@ impl StoreInner {
         if self.producers.get() <= self.config.producers_max {
             return;
         }
+        self.producer_evictions.update(|count| count + 1);
         let logs = self.by_id.borrow();
         let mut seen: Vec<(i64, u32, i64)> = Vec::with_capacity(self.producers.get());
         for log in logs.values().filter(|log| !log.is_being_deleted()) {

@@ -54,6 +54,8 @@ pub struct StoreStats {
     pub ring_stalls: u64,
     /// Current number of idempotent producer states.
     pub producers: u64,
+    /// How often producers were evicted because the shard had more than `producers_max`.
+    pub producer_evictions: u64,
     /// Number of batches accepted from an unknown producer with a non-zero sequence number. Such a
     /// batch may be an undetected duplicate.
     pub unknown_producer_batches: u64,
@@ -114,6 +116,7 @@ impl StoreInner {
             group_nanos: it.group_nanos.get(),
             ring_stalls: it.ring_stalls.get(),
             producers: self.producers.get() as u64,
+            producer_evictions: self.producer_evictions.get(),
             unknown_producer_batches: it.unknown_producer_batches.get(),
         }
     }

@@ -15,6 +15,7 @@ use super::streams::{
     StreamsGroupConfig, StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatResult,
 };
 use crate::coordinators::engine::with_coordinator;
+use crate::shard::limits::{self, Limit};
 use crate::shard::{Shard, settings};
 
 /// Hard limit on the number of members, because `group.streams.max.size` is unlimited by default.
@@ -32,7 +33,13 @@ pub(crate) async fn heartbeat(
         let submitted = submit_heartbeat(&owner_shard, &context, &id, heartbeat);
         async move {
             match submitted {
-                Ok(response) => response.await.map_err(|_closed| ErrorCode::NotCoordinator),
+                Ok(response) => {
+                    let response = response.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
+                    if response.code == ErrorCode::GroupMaxSizeReached {
+                        limits::reached(&owner_shard, Limit::StreamsGroupSize);
+                    }
+                    Ok(response)
+                }
                 Err(error) => Ok(StreamsHeartbeatResult::error(error)),
             }
         }
