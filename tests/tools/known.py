@@ -5,7 +5,7 @@ A row that no longer matches any difference fails the run, so obsolete rows get 
 
 import re
 
-MEMBERS = "Corelog limits groups to 1,000 members by default"
+MEMBERS = "Corelog limits groups to 10,000 members by default"
 LIMITS = "Corelog limits client resources by default ([limits]); Kafka does not"
 ADDRESSES = "Corelog has no separate controller listener"
 
@@ -76,8 +76,8 @@ KNOWN += [
 # Broker configs with different values: name, Kafka's value, Corelog's value, reason.
 DIFFERENT_VALUES = [
     ("fetch.max.bytes", "57671680 ", "16777216 ", LIMITS),
-    ("group.consumer.max.size", "2147483647 ", "1000 ", MEMBERS),
-    ("group.max.size", "2147483647 ", "1000 ", MEMBERS),
+    ("group.consumer.max.size", "2147483647 ", "10000 ", MEMBERS),
+    ("group.max.size", "2147483647 ", "10000 ", MEMBERS),
     ("max.connection.creation.rate", "2147483647 ", "400 ", LIMITS),
     # These two follow the memory of the machine.
     ("max.connections", "2147483647 ", "", LIMITS),

@@ -55,7 +55,7 @@ keys! {
         => "The longest heartbeat interval that a KIP-848 group may be given, in milliseconds.";
     "group.consumer.max.session.timeout.ms": Int = "60000", AtLeast(1), Static, Always
         => "The longest session timeout that a KIP-848 group may be given, in milliseconds.";
-    "group.consumer.max.size": Int = "1000", AtLeast(1), Static, Always
+    "group.consumer.max.size": Int = "10000", AtLeast(1), Static, Always
         => "How many members a KIP-848 group may have.";
     "group.consumer.migration.policy": String = "bidirectional",
         OneOfAnyCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"]), Static, Always
@@ -70,7 +70,7 @@ keys! {
         => "How long a new group waits for more members, in milliseconds.";
     "group.max.session.timeout.ms": Int = "1800000", Any, Static, Always
         => "The longest session timeout a group's member may request, in milliseconds.";
-    "group.max.size": Int = "1000", AtLeast(1), Static, Always
+    "group.max.size": Int = "10000", AtLeast(1), Static, Always
         => "How many members a group may have.";
     "group.min.session.timeout.ms": Int = "6000", Any, Static, Always
         => "The shortest session timeout a group's member may request, in milliseconds.";

@@ -69,12 +69,17 @@ pub(super) fn limits(
     }
     let eighth = usize::try_from(allowance.memory_bytes / 8).unwrap_or(usize::MAX);
     let connections = (eighth / 2 / CONNECTION_BYTES).min(open_files / 2);
+    let ids = eighth / TRANSACTIONAL_ID_BYTES;
+    // A tenth of the ids may be open or be created in a minute, as with the fixed defaults.
+    let open = ids / 10 / shards;
+    if !explicit.contains("producer-ids-per-minute") {
+        let derived = u32::try_from(ids / 10).unwrap_or(u32::MAX);
+        limits.producer_ids_per_minute = derived.max(limits.producer_ids_per_minute);
+    }
     for (key, limit, derived) in [
-        (
-            "transactional-ids-max",
-            &mut limits.transactional_ids_max,
-            eighth / TRANSACTIONAL_ID_BYTES,
-        ),
+        ("transactional-ids-max", &mut limits.transactional_ids_max, ids),
+        ("open-transactions-max", &mut limits.open_transactions_max, open),
+        ("open-transactions-per-user-max", &mut limits.open_transactions_per_user_max, open / 2),
         ("groups-max", &mut limits.groups_max, eighth / 2 / GROUP_BYTES),
         ("connections-max", &mut limits.connections_max, connections),
         ("connections-per-ip-max", &mut limits.connections_per_ip_max, connections / 2),
@@ -120,6 +125,19 @@ mod tests {
         assert_eq!(counts("", 1 << 30), [174_762, 16_384, 10_000, 5_000]);
         assert_eq!(counts("", 64 << 30), [11_184_810, 1_048_576, 32_768, 16_384]);
         assert_eq!(counts("transactional-ids-max = 100000", 64 << 30)[0], 100_000);
+    }
+
+    #[test]
+    fn open_transactions_and_the_producer_id_rate_follow_the_memory() {
+        let counts = |lines, memory_bytes| {
+            let it = derived(lines, &allowance(None, memory_bytes), 2);
+            let rate = it.producer_ids_per_minute as usize;
+            [it.open_transactions_max, it.open_transactions_per_user_max, rate]
+        };
+        assert_eq!(counts("", 256 << 20), [10_000, 5_000, 10_000]);
+        // A Flink sink with 2,000 subtasks and a checkpoint every 10 s takes 12,000 ids a minute.
+        assert_eq!(counts("", 16 << 30), [139_810, 69_905, 279_620]);
+        assert_eq!(counts("producer-ids-per-minute = 0", 16 << 30)[2], 0, "unlimited");
     }
 
     #[test]
