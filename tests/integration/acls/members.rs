@@ -79,8 +79,10 @@ impl<S: Read + Write> Peer<S> {
     }
 
     /// Returns whether the broker has closed the connection.
-    fn is_closed(&mut self) -> bool {
-        matches!(self.0.read(&mut [0]), Ok(0) | Err(_))
+    pub(crate) fn is_closed(&mut self) -> bool {
+        // A read timeout means that the connection is still open.
+        let read = self.0.read(&mut [0]);
+        read.map_or_else(|error| error.kind() != std::io::ErrorKind::WouldBlock, |count| count == 0)
     }
 }
 

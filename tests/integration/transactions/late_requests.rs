@@ -56,3 +56,32 @@ fn end_txn_on_old_connection_does_not_end_the_next_transaction() {
     assert_eq!(producer.end(true), ErrorCode::None);
     assert_eq!(settled(&mut server.connect()).values, ["1", "2"]);
 }
+
+#[test]
+fn native_end_txn_on_old_connection_closes_it_and_succeeds_on_a_new_one() {
+    use protocol::wire::Wire as _;
+
+    use crate::acls::members::{Peer, error_code_of};
+
+    let server = server();
+    if server.is_kafka() {
+        return;
+    }
+    let mut old = Peer::connect(server.plan.native);
+    let mut producer = Producer::begin(&server, "a", TxnVersion::V1, 60_000);
+    assert_eq!(producer.send("1"), ErrorCode::None);
+    let request = EndTxnRequest {
+        transactional_id: "a",
+        producer_id: producer.producer,
+        producer_epoch: producer.epoch,
+        committed: true,
+    };
+    let mut body = Vec::new();
+    request.encode(&mut body, Api::EndTxn.version(1).unwrap()).unwrap();
+    let response = old.call(Api::EndTxn.key(), 1, &body);
+    assert_eq!(error_code_of(&response), ErrorCode::NetworkException);
+    assert!(old.is_closed());
+    assert!(settled_values(&server).is_empty(), "the transaction is still open");
+    Peer::connect(server.plan.native).call(Api::EndTxn.key(), 1, &body);
+    assert_eq!(settled(&mut server.connect()).values, ["1"]);
+}
