@@ -63,6 +63,7 @@ mod controller_client {
 mod partitions {
     pub(crate) mod append;
     pub(crate) mod closest_replica;
+    pub(crate) mod decompression;
     pub(crate) mod list_offsets;
     pub(crate) mod partition;
     pub(crate) mod read;

@@ -31,6 +31,7 @@ use crate::partitions::read::remote::RemoteWaits;
 use crate::partitions::replicate::{Followers, Replication};
 use crate::server::audit::Audit;
 use crate::server::connection::registry::ConnectionRegistry;
+use crate::shard::append_queue::AppendQueue;
 use crate::shard::auth_throttle::AuthThrottle;
 use crate::shard::budgets::QuotaBudgets;
 use crate::shard::metrics::ShardMetrics;
@@ -38,6 +39,7 @@ use crate::shard::peers::Peers;
 use crate::shard::view::{NodeInfo, View};
 
 pub(crate) mod acl_subject;
+mod append_queue;
 pub(crate) mod auth_throttle;
 pub(crate) mod budgets;
 pub(crate) mod limits;
@@ -167,6 +169,7 @@ struct Mailbox {
     mesh: Mesh<ShardMessage>,
     calls: RefCell<Map<u64, OneshotSender<Box<dyn Any + Send>>>>,
     next_call: Cell<u64>,
+    appends: AppendQueue,
 }
 
 /// The progress of a graceful shutdown, or the fatal error that stops the broker.
@@ -250,6 +253,7 @@ impl Shard {
                 mesh: parts.mesh,
                 calls: RefCell::new(Map::default()),
                 next_call: Cell::new(0),
+                appends: AppendQueue::default(),
             },
             shutdown: Shutdown {
                 stopping: Cell::new(false),

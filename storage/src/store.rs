@@ -350,6 +350,11 @@ impl Store {
         }
     }
 
+    /// Whether an append can proceed without [`Self::wait_for_capacity`].
+    pub fn has_capacity(&self) -> bool {
+        self.0.has_capacity()
+    }
+
     /// Whether appends are rejected because the file system is full, as opposed to the disk being
     /// too slow.
     pub fn is_disk_full(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Produce with acks=0: failures close the connection, and a slow disk causes backpressure.
+//! Produce with acks=0: failures close the connection. A slow disk causes backpressure at any acks.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use protocol::kafka::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 use tests::batch::{batch, record};
-use tests::wire::{Bytes, PRODUCE, Wire, request};
+use tests::wire::{Bytes, PRODUCE, Wire, produce_body, request};
 
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 use crate::wire::Client;
@@ -94,5 +94,44 @@ fn producers_that_outrun_the_disk_of_another_shard_lose_nothing() {
         thread::sleep(Duration::from_millis(50));
     }
     assert_eq!(end_offset(&mut client, 0), i64::from(CONNECTIONS * BATCHES));
+    fixture.finish();
+}
+
+#[test]
+fn pipelined_producers_wait_for_the_disk_of_another_shard_and_keep_their_order() {
+    const CONNECTIONS: usize = 8;
+    const BATCHES: usize = 60;
+    if is_apache_kafka() {
+        return;
+    }
+    let config = "journal-interval-ms = 100\n[limits]\nrequest-max-bytes = 1048576\n";
+    let fixture = Fixture::start_with("cross-shard-backpressure", config);
+    assert_eq!(Client::connect(fixture.plan.kafka).create("t", 2, &[]), ErrorCode::None);
+    let records = batch(&[record(0, b"k", &vec![7; 500_000])], now_ms());
+    let frame = request(PRODUCE, 3, 1, &produce_body("t", 0, &records).0);
+    thread::scope(|scope| {
+        for _ in 0..CONNECTIONS {
+            scope.spawn(|| {
+                let mut wire = Wire::connect(fixture.plan.kafka).unwrap();
+                wire.stream.set_write_timeout(Some(TIMEOUT)).unwrap();
+                wire.stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+                (0..BATCHES).for_each(|_| wire.send(&frame).unwrap());
+                let mut previous = -1;
+                for _ in 0..BATCHES {
+                    let mut response = wire.read_response().unwrap();
+                    // The correlation id, one topic, and the index of one partition.
+                    let _head = (
+                        response.i64().unwrap(),
+                        response.text().unwrap(),
+                        response.i64().unwrap(),
+                    );
+                    assert_eq!(response.i16().unwrap(), 0);
+                    let offset = response.i64().unwrap();
+                    assert!(offset > previous, "{offset} after {previous}");
+                    previous = offset;
+                }
+            });
+        }
+    });
     fixture.finish();
 }

@@ -136,6 +136,30 @@ fn compressed_batches_that_understate_their_max_timestamp_are_found_by_time() {
 }
 
 #[test]
+fn decompression_is_bounded_per_request_and_the_rest_can_be_retried() {
+    const BATCHES: i32 = 1_000;
+    let server = Server::start(&[]);
+    if server.is_kafka() {
+        return;
+    }
+    let mut wire = tests::wire::Wire::connect(server.plan.kafka).unwrap();
+    let batch = misstated(Compression::Zstd, -1, &[NOW], &vec![0; 1_000_000]);
+    for (topic, config) in [("plain", "producer"), ("recompressed", "lz4")] {
+        assert_eq!(wire.create_topic(topic, 1, &[("compression.type", config)]).unwrap(), 0);
+        let head = tests::wire::Bytes::default().no_text().i16(1).i32(10_000).i32(1).text(topic);
+        let body = (0..BATCHES).fold(head.i32(BATCHES), |body, _| body.i32(0).block(&batch));
+        let response = wire.call(tests::wire::PRODUCE, 3, &body).unwrap();
+        // After the topic: index, error code, base offset and append time of each partition.
+        let partitions = response.remaining()[10 + topic.len()..].chunks_exact(22);
+        let codes: Vec<_> = partitions.map(|it| i16::from_be_bytes([it[4], it[5]])).collect();
+        let appended = codes.iter().take_while(|code| **code == 0).count();
+        assert!((50..150).contains(&appended), "{topic}: {appended}");
+        assert!(codes[appended..].iter().all(|code| *code == ErrorCode::RequestTimedOut.code()));
+        assert_eq!(wire.produce(topic, 0, &batch).unwrap(), (0, appended as i64));
+    }
+}
+
+#[test]
 fn recompression_corrects_the_max_timestamp() {
     let server = Server::start(&[]);
     let mut client = server.connect();

@@ -11,6 +11,7 @@ use runtime::sync::OneshotReceiver;
 use runtime::{Nanos, ShardId};
 use storage::Ticket;
 
+use crate::partitions::decompression::DecompressionBudget;
 use crate::partitions::partition::{
     Acks, AppendedBatch, BatchOrigin, LogAppendInfo, Partition, ProduceError, is_bulk,
 };
@@ -108,6 +109,7 @@ pub(crate) struct PendingProduce {
     timeout: Duration,
     ordered_at: Nanos,
     settled: bool,
+    decompression: DecompressionBudget,
 }
 
 impl PendingProduce {
@@ -124,6 +126,7 @@ impl PendingProduce {
             timeout: COMMIT_TIMEOUT_MAX,
             ordered_at: Nanos::ZERO,
             settled: false,
+            decompression: DecompressionBudget::default(),
         }
     }
 
@@ -175,7 +178,13 @@ impl PendingProduce {
         let Some(partition) = shard.partition(id) else {
             return Err(shard.view.not_served_error(id).into());
         };
-        let appended = partition.append(shard, (records, memory), self.acks, self.author)?;
+        let appended = partition.append(
+            shard,
+            (records, memory),
+            self.acks,
+            self.author,
+            &mut self.decompression,
+        )?;
         self.ticket = self.ticket.max(Some(appended.ticket));
         if let Some(at) = appended.commits_at {
             // The caller stores this result in the next slot.
@@ -198,34 +207,29 @@ impl PendingProduce {
         for (owner, remote_batches) in std::mem::take(&mut self.remote_batches) {
             let slots = remote_batches.iter().map(|remote_batch| remote_batch.slot).collect();
             let (acks, author, timeout) = (self.acks, self.author, self.timeout);
-            if acks == Acks::None {
-                // The client cannot retry a batch that finds the store full, so wait for capacity
-                // first. The order holds because its connection waits for these outcomes.
-                let outcomes = shard.send(owner, move |shard: Rc<Shard>| async move {
-                    shard.wait_for_capacity().await;
-                    let mut remote_produce = Self::new(acks, author);
-                    remote_produce.append_parcels(&shard, remote_batches);
-                    remote_produce.outcomes
-                });
-                self.remote.push((outcomes, slots));
-                continue;
-            }
             let response = shard.send(owner, move |shard: Rc<Shard>| {
-                let mut remote_produce = Self { timeout, ..Self::new(acks, author) };
-                remote_produce.append_parcels(&shard, remote_batches);
+                let appended = shard.append_in_order(move |shard| {
+                    let mut produce = Self { timeout, ..Self::new(acks, author) };
+                    produce.append_remote_batches(shard, remote_batches);
+                    produce
+                });
                 async move {
-                    remote_produce.settle(&shard).await;
-                    // Backpressure could not be applied before these appends, so delay the response
-                    // instead.
-                    shard.wait_for_capacity().await;
-                    remote_produce.outcomes
+                    let mut produce = appended.await;
+                    if acks != Acks::None {
+                        produce.settle(&shard).await;
+                    }
+                    if shard.store.is_disk_full() {
+                        // Slow down the client's retries.
+                        shard.wait_for_capacity().await;
+                    }
+                    produce.outcomes
                 }
             });
             self.remote.push((response, slots));
         }
     }
 
-    fn append_parcels(&mut self, shard: &Shard, remote_batches: Vec<RemoteBatch>) {
+    fn append_remote_batches(&mut self, shard: &Shard, remote_batches: Vec<RemoteBatch>) {
         for RemoteBatch { partition, records, is_bulk, .. } in remote_batches {
             let outcome =
                 self.append_local(shard, partition, &records, is_bulk.then_some(&records));
@@ -233,11 +237,21 @@ impl PendingProduce {
         }
     }
 
-    /// For acks=0: waits until other shards have appended their batches, but not for the disk.
-    pub(crate) async fn settle_unacknowledged(&mut self, shard: &Rc<Shard>) {
-        debug_assert_eq!(self.acks, Acks::None);
-        self.ticket = None;
-        self.settle(shard).await;
+    /// Whether results from other shards are outstanding.
+    pub(crate) fn awaits_other_shards(&self) -> bool {
+        !self.remote.is_empty()
+    }
+
+    /// Waits for the results from other shards. With acks=0 these do not wait for the disk.
+    pub(crate) async fn settle_other_shards(&mut self) {
+        for (response, slots) in std::mem::take(&mut self.remote) {
+            // If the owning shard has stopped, the placeholder errors remain.
+            let Ok(value) = response.await else { continue };
+            let Ok(outcomes) = value.downcast::<Vec<PartitionProduceResult>>() else { continue };
+            for (slot, outcome) in slots.into_iter().zip(*outcomes) {
+                self.outcomes[slot] = outcome;
+            }
+        }
     }
 
     /// Returns true if every result is final.
@@ -268,18 +282,18 @@ impl PendingProduce {
                 self.outcomes[batch.slot] = Err(code.into());
             }
         }
-        for (response, slots) in std::mem::take(&mut self.remote) {
-            // If the owning shard has stopped, the placeholder errors remain.
-            let Ok(value) = response.await else { continue };
-            let Ok(outcomes) = value.downcast::<Vec<PartitionProduceResult>>() else { continue };
-            for (slot, outcome) in slots.into_iter().zip(*outcomes) {
-                self.outcomes[slot] = outcome;
-            }
+        if self.awaits_other_shards() {
+            self.settle_other_shards().await;
         }
         self.settled = true;
-        if self.ordered_at > Nanos::ZERO && self.acks != Acks::None {
+        if self.ordered_at > Nanos::ZERO {
             shard.metrics.time(Stage::ProduceDurable, shard.world.now().since(self.ordered_at));
         }
+        self.count_errors(shard);
+    }
+
+    /// Adds the failed partitions to the metrics. Called once, when the results are final.
+    pub(crate) fn count_errors(&self, shard: &Shard) {
         let rejected = self.outcomes.iter().filter(|outcome| outcome.is_err()).count();
         if rejected > 0 {
             shard.metrics.add(Count::ProduceErrors, rejected as u64);

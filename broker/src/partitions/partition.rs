@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use metadata::config::TopicConfig;
-use protocol::batch::compress::{DecompressError, check_framing, decompress, output_limit};
+use protocol::batch::compress::{DecompressError, check_framing};
 use protocol::batch::records::{Records, largest_record};
 use protocol::batch::{
     BatchError, BatchHeader, CheckedBatch, Compression, RawBatch, RecordError, RecordFault,
@@ -20,6 +20,7 @@ use protocol::{ErrorCode, LeaderEpoch, TopicPartition};
 use runtime::Nanos;
 use storage::{AppendContext, AppendError, AppendOrigin, Log, Ticket};
 
+use crate::partitions::decompression::DecompressionBudget;
 use crate::partitions::read::check_epoch;
 use crate::partitions::read::visible::VisibleLog;
 use crate::partitions::recompress::recompress;
@@ -239,6 +240,7 @@ impl Partition {
         (records, mut memory): (&[u8], Option<&Bytes>),
         acks: Acks,
         author: BatchOrigin,
+        budget: &mut DecompressionBudget,
     ) -> Result<AppendedBatch, ProduceError> {
         if self.is_internal && author != BatchOrigin::Broker {
             let text = "only the broker itself appends to an internal topic";
@@ -259,6 +261,12 @@ impl Partition {
                 records,
             ));
         }
+        if budget.is_exhausted() {
+            let error =
+                self.reject_retriable(shard.world.now(), ErrorCode::RequestTimedOut, records);
+            let text = "the request's earlier batches took too long to decompress; retry this one";
+            return Err(ProduceError::new(error.code, text));
+        }
         if self.is_replicated() && records.len() > PAYLOAD_BYTES_MAX {
             // The batch would not fit into a replication frame.
             return Err(ErrorCode::MessageTooLarge.into());
@@ -266,7 +274,8 @@ impl Partition {
         if mutation::on(Bug::ExtraRecordCopy) {
             std::hint::black_box(records.to_vec());
         }
-        let (batch, mut max_timestamp) = validate_batch(records, RecordChecks::of(&config))?;
+        let (batch, mut max_timestamp) =
+            validate_batch(records, RecordChecks::of(&config), budget)?;
         if batch.is_transactional() {
             self.check_transaction(shard.world.now(), &batch, author)?;
         }
@@ -274,9 +283,9 @@ impl Partition {
         let batch = match settings::codec(&config) {
             Some((codec, level)) if codec != batch.compression() => {
                 let actual_max;
-                (recompressed, actual_max) = recompress(&batch, codec, level)?;
+                (recompressed, actual_max) = recompress(&batch, codec, level, budget)?;
                 (memory, max_timestamp) = (None, Some(actual_max));
-                validate_batch(&recompressed, RecordChecks::default())?.0
+                RawBatch(&recompressed).check_produced().map_err(|error| batch_error(&error))?
             }
             _ => batch,
         };
@@ -321,7 +330,7 @@ impl Partition {
 }
 
 /// Per-record checks that a topic requires, for which a compressed batch must be decompressed.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 struct RecordChecks {
     /// Every record must have a key.
     keys: bool,
@@ -338,10 +347,11 @@ impl RecordChecks {
 /// Validates produced records: exactly one complete batch that Kafka would also accept, whose
 /// records pass `checks`. Also returns the actual maximum timestamp if the records were inspected
 /// and the header's value is wrong.
-fn validate_batch(
-    records: &[u8],
+fn validate_batch<'a>(
+    records: &'a [u8],
     checks: RecordChecks,
-) -> Result<(CheckedBatch<'_>, Option<i64>), ProduceError> {
+    budget: &mut DecompressionBudget,
+) -> Result<(CheckedBatch<'a>, Option<i64>), ProduceError> {
     if records.is_empty() {
         return Err(ProduceError::new(ErrorCode::InvalidRecord, "there is no record batch"));
     }
@@ -366,16 +376,15 @@ fn validate_batch(
         if !topic_needs_records && batch.max_timestamp() >= first_timestamp.max(0) {
             return Ok((batch, None));
         }
-        decompressed =
-            match decompress(batch.compression(), compressed, output_limit(compressed.len())) {
-                // The batch may be valid, so store it with the best lower bound.
-                Err(DecompressError::TooLarge { .. } | DecompressError::Unsupported(_))
-                    if !topic_needs_records =>
-                {
-                    return Ok((batch, Some(first_timestamp)));
-                }
-                decompressed => decompressed.map_err(corrupt)?,
-            };
+        decompressed = match budget.decompress(&batch) {
+            // The batch may be valid, so store it with the best lower bound.
+            Err(DecompressError::TooLarge { .. } | DecompressError::Unsupported(_))
+                if !topic_needs_records =>
+            {
+                return Ok((batch, Some(first_timestamp)));
+            }
+            decompressed => decompressed.map_err(corrupt)?,
+        };
         let walk = batch.walk_decompressed(&decompressed);
         if walk.is_ok()
             && let Some(max_bytes) = checks.bytes_max

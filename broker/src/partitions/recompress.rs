@@ -4,27 +4,29 @@
 //! rewritten.
 
 use protocol::ErrorCode;
-use protocol::batch::compress::{compress, decompress, output_limit};
+use protocol::batch::compress::compress;
 use protocol::batch::{
     Attributes, CRC_AT, CRC_COVERS_FROM, CheckedBatch, Compression, HEADER_BYTES, LENGTH_AT,
     LENGTH_COVERS_FROM,
 };
 use protocol::crc::crc32c;
 
+use crate::partitions::decompression::DecompressionBudget;
 use crate::partitions::partition::ProduceError;
 
 /// Byte position of the attributes field in a batch.
 const ATTRIBUTES_AT: usize = CRC_COVERS_FROM;
 
-/// The same records under `codec`. Whatever is inside is looked at, since it must be unpacked
-/// anyway. Also returns the records' largest timestamp, which the header may misstate.
+/// Returns the batch compressed with `codec`, after validating its records. Also returns the
+/// records' largest timestamp, which the header may misstate.
 pub(crate) fn recompress(
     batch: &CheckedBatch<'_>,
     codec: Compression,
     level: Option<i32>,
+    budget: &mut DecompressionBudget,
 ) -> Result<(Vec<u8>, i64), ProduceError> {
-    let packed = batch.record_bytes();
-    let records = decompress(batch.compression(), packed, output_limit(packed.len()))
+    let records = budget
+        .decompress(batch)
         .map_err(|error| ProduceError::new(error.code(), error.to_string()))?;
     let walk = batch
         .walk_decompressed(&records)
@@ -50,6 +52,7 @@ pub(crate) fn recompress(
 mod tests {
     use protocol::batch::RawBatch;
     use protocol::batch::builder::BatchBuilder;
+    use protocol::batch::compress::decompress;
 
     use super::*;
 
@@ -71,7 +74,8 @@ mod tests {
             builder.build(&mut bytes).unwrap();
             let batch = RawBatch(&bytes).check_produced().unwrap();
             for to in codecs {
-                let (changed, _) = recompress(&batch, to, None).unwrap();
+                let (changed, _) =
+                    recompress(&batch, to, None, &mut DecompressionBudget::default()).unwrap();
                 let changed = RawBatch(&changed).check_produced().unwrap();
                 assert_eq!(changed.compression(), to, "{from:?}");
                 let records = |batch: &CheckedBatch<'_>| {

@@ -47,12 +47,11 @@ pub(crate) mod handshake;
 mod log_limiter;
 mod receive_buffer;
 pub(crate) mod registry;
+mod unacknowledged;
 
 /// Maximum number of responses, and of their bytes, sent with one system call.
 const GATHER_RESPONSES: usize = 64;
 const GATHER_BYTES: usize = 1 << 20;
-/// How often a failed produce with acks=0 is logged for one address and error.
-const ACKS_ZERO_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// State shared by a connection's reader and writer tasks.
 pub(crate) struct Connection {
@@ -70,6 +69,8 @@ pub(crate) struct Connection {
     queued_bytes: Cell<usize>,
     /// Number of pending responses that are offset commits.
     commits: Cell<usize>,
+    /// Number of produce requests with acks=0 that other shards have not appended yet.
+    unacknowledged: Cell<usize>,
     /// Notified when a response is queued or sent, or the connection closes.
     changed: Notify,
     reading: Cell<bool>,
@@ -167,6 +168,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
         queued: RefCell::new(VecDeque::new()),
         queued_bytes: Cell::new(0),
         commits: Cell::new(0),
+        unacknowledged: Cell::new(0),
         changed: Notify::new(),
         reading: Cell::new(true),
         sending: Cell::new(true),
@@ -352,7 +354,7 @@ impl Connection {
             RequestOutcome::Respond(pending, stage) => self.queue_response(pending, stage, arrived),
             RequestOutcome::NoResponse => {}
             RequestOutcome::Unacknowledged(produce) => {
-                return Box::pin(self.finish_unacknowledged(produce, arrived)).await;
+                return self.track_unacknowledged(produce, arrived);
             }
             RequestOutcome::RespondAndClose(pending, stage) => {
                 self.queue_response(pending, stage, arrived);
@@ -361,32 +363,6 @@ impl Connection {
             RequestOutcome::Close(reason) => return Err(reason.to_owned()),
         }
         Ok(())
-    }
-
-    /// Waits until the batches of a produce with acks=0 are appended on every shard. The client
-    /// does not wait for responses, so not reading its next request is the only backpressure. As
-    /// in Kafka, a failure closes the connection, which makes the client refresh its metadata.
-    async fn finish_unacknowledged(
-        &self,
-        mut produce: Box<PendingProduce>,
-        arrived: Nanos,
-    ) -> Result<(), String> {
-        let shard = &self.shard;
-        produce.settle_unacknowledged(shard).await;
-        shard.metrics.time(Stage::ProduceTotal, shard.world.now().since(arrived));
-        let Some(error) = produce.outcomes().iter().find_map(|it| it.as_ref().err()) else {
-            return Ok(());
-        };
-        shard.metrics.add(Count::AcksZeroFailed, 1);
-        if self.may_log((self.peer.ip(), error.code.code()), ACKS_ZERO_LOG_INTERVAL) {
-            tracing::warn!(
-                peer = %self.peer,
-                error = %error.code,
-                detail = error.message.as_deref(),
-                "produce with acks=0 failed; its records are lost and the connection is closed"
-            );
-        }
-        Err(String::new())
     }
 
     /// Whether to log a line about `key`: true once per `interval` in the whole broker.
@@ -412,7 +388,8 @@ impl Connection {
     async fn wait_for_capacity(&self) {
         let limits = &self.shard.config.limits;
         while self.sending.get()
-            && (self.queued.borrow().len() >= limits.connection_in_flight_max
+            && (self.queued.borrow().len() + self.unacknowledged.get()
+                >= limits.connection_in_flight_max
                 || self.queued_bytes.get() >= limits.connection_pending_bytes)
         {
             self.changed.notified().await;

@@ -224,6 +224,11 @@ impl ConnectionHandle {
         self.entry.last_activity.set(now);
     }
 
+    /// Stops reading from the connection; pending responses are still sent.
+    pub(crate) fn stop_reading(&self) {
+        self.entry.closer.shutdown(Shutdown::Read);
+    }
+
     /// Attaches the SASL session, so that the connection is closed if its credential is revoked.
     pub(crate) fn set_sasl_session(&self, sasl_session: Rc<SaslSession>) {
         // Set only once, before the first request.

@@ -1,0 +1,38 @@
+//! Bounds the decompression that one produce request causes on one shard.
+//!
+//! A request is appended without yielding, and a batch of 100 bytes may decompress to 1 MiB. A limit
+//! per batch alone would let a request with many partitions block the shard for minutes.
+
+use protocol::batch::CheckedBatch;
+use protocol::batch::compress::{DecompressError, decompress_into, output_limit};
+
+/// The request's remaining batches are rejected with a retriable error beyond this many bytes.
+const REQUEST_BYTES_MAX: usize = 128 << 20;
+
+/// Counts the bytes that were decompressed for one request.
+#[derive(Debug, Default)]
+pub(crate) struct DecompressionBudget {
+    used_bytes: usize,
+}
+
+impl DecompressionBudget {
+    /// Whether the request may not append any more batches.
+    pub(crate) const fn is_exhausted(&self) -> bool {
+        self.used_bytes >= REQUEST_BYTES_MAX
+    }
+
+    /// Returns the uncompressed records of `batch`. The output is counted even on failure.
+    ///
+    /// # Errors
+    /// The records are corrupt, or exceed the limit for one batch.
+    pub(crate) fn decompress(
+        &mut self,
+        batch: &CheckedBatch<'_>,
+    ) -> Result<Vec<u8>, DecompressError> {
+        let (input, mut output) = (batch.record_bytes(), Vec::new());
+        let result =
+            decompress_into(batch.compression(), input, output_limit(input.len()), &mut output);
+        self.used_bytes += output.len();
+        result.map(|()| output)
+    }
+}

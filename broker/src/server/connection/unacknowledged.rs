@@ -1,0 +1,69 @@
+//! Produce with acks=0, which has no response.
+//!
+//! As in Kafka, a failure closes the connection, which makes the client refresh its metadata. A
+//! request that other shards have not appended yet counts as a pending response, so the connection
+//! is no longer read when those shards fall behind.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use runtime::{Nanos, TaskClass};
+
+use super::Connection;
+use crate::partitions::append::PendingProduce;
+use crate::shard::metrics::{Count, Stage};
+
+/// How often a failure is logged for one address and error.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Connection {
+    /// Closes the connection if `produce` has failed, or when it fails on another shard.
+    ///
+    /// # Errors
+    /// It has already failed. The reason is empty, because the failure is logged here.
+    pub(super) fn track_unacknowledged(
+        self: &Rc<Self>,
+        mut produce: Box<PendingProduce>,
+        arrived: Nanos,
+    ) -> Result<(), String> {
+        if !produce.awaits_other_shards() {
+            return self.finish_unacknowledged(&produce, arrived);
+        }
+        // Waiting here would cost two thread wake-ups per request.
+        self.unacknowledged.update(|count| count + 1);
+        let this = Rc::clone(self);
+        self.shard.world.spawn(TaskClass::Serve, async move {
+            produce.settle_other_shards().await;
+            if this.finish_unacknowledged(&produce, arrived).is_err() {
+                this.client.cancel();
+                this.registration.stop_reading();
+            }
+            this.unacknowledged.update(|count| count - 1);
+            this.changed.notify_all();
+        });
+        Ok(())
+    }
+
+    fn finish_unacknowledged(
+        &self,
+        produce: &PendingProduce,
+        arrived: Nanos,
+    ) -> Result<(), String> {
+        let shard = &self.shard;
+        shard.metrics.time(Stage::ProduceTotal, shard.world.now().since(arrived));
+        produce.count_errors(shard);
+        let Some(error) = produce.outcomes().iter().find_map(|it| it.as_ref().err()) else {
+            return Ok(());
+        };
+        shard.metrics.add(Count::AcksZeroFailed, 1);
+        if self.may_log((self.peer.ip(), error.code.code()), LOG_INTERVAL) {
+            tracing::warn!(
+                peer = %self.peer,
+                error = %error.code,
+                detail = error.message.as_deref(),
+                "produce with acks=0 failed; its records are lost and the connection is closed"
+            );
+        }
+        Err(String::new())
+    }
+}
