@@ -18,11 +18,13 @@ use serde::Deserialize;
 pub use storage::Tuning;
 
 mod listeners;
+mod registry;
 
 pub use listeners::{
     FileListener, JwksSource, ListenerConfig, ListenerError, Mechanism, OauthConfig,
     SecurityProtocol, WireProtocol,
 };
+pub use registry::{FileRegistry, HttpScheme};
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
@@ -331,13 +333,15 @@ pub struct FileConfig {
     pub rack: Option<String>,
     /// Additional client listeners and their security settings.
     pub listeners: Vec<FileListener>,
+    /// The schema registry that runs in this process.
+    pub registry: FileRegistry,
     /// Users whose SCRAM credentials are created at startup if they have none, keyed by user name.
     pub users: BTreeMap<String, FileUser>,
     /// Mutual TLS between the nodes of the cluster.
     pub members: Option<FileClusterTls>,
     /// Number of shards, one per core.
     pub shards: Option<usize>,
-    /// The I/O backend: `uring` or `epoll`.
+    /// The I/O backend: `uring`, `epoll` or `glommio`.
     pub io: Option<String>,
     /// Memory for caches, e.g. `2GiB`.
     pub memory: Option<String>,
@@ -471,7 +475,8 @@ pub fn parse_size(text: &str) -> Result<u64, ConfigError> {
 pub fn parse_advertised(value: &str) -> Result<(String, u16), ConfigError> {
     let invalid =
         |reason: &str| ConfigError::Address { value: value.to_owned(), reason: reason.into() };
-    let (host, port) = value.rsplit_once(':').ok_or_else(|| invalid("there is no ':'"))?;
+    let (host, port) =
+        value.rsplit_once(':').ok_or_else(|| invalid("the ':' before the port is missing"))?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     if host.is_empty() {
         return Err(invalid("the host is empty"));

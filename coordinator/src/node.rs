@@ -81,7 +81,7 @@ pub(crate) struct Node {
 pub(crate) enum Failure {
     /// The disk lost its last entries in a way that recovery cannot distinguish from a power cut
     /// before they were written.
-    #[error("this disk has lost entries that it had acknowledged")]
+    #[error("the disk has lost Raft entries that this coordinator had acknowledged")]
     LostEntries,
     /// Any error that starting over with a new disk ID would not fix.
     #[error("{0}")]
@@ -319,6 +319,10 @@ impl Node {
     }
 
     fn apply(&self, entry: &Entry) -> Result<(), String> {
+        debug_assert!(
+            entry.index > self.state.borrow().last_applied.0,
+            "entries must be applied in order, and only once"
+        );
         if let Some(mut awaited) = self.awaited.get()
             && awaited.index == entry.index
         {
@@ -398,7 +402,7 @@ impl Node {
             let (progress, state) = (consensus.progress(), self.state.borrow());
             let mut requests = self.requests.borrow_mut();
             requests.applicants.retain(|disk, _| self.is_alive(*disk));
-            // The leader does not greet itself, so report its own address here in case it has
+            // The leader sends itself no Identify, so report its own address here in case it has
             // changed.
             let (own, address) = (consensus.disk(), self.links.me.address.clone());
             requests.applicants.insert(own, Member { id: self.links.me.id, address });
@@ -441,7 +445,7 @@ impl Node {
         }
     }
 
-    /// Allows a new coordinator to join as soon as it sends a greeting.
+    /// Allows a new coordinator to join as soon as it sends an Identify request.
     pub(crate) fn invite(&self, id: u32, address: &str) {
         let mut requests = self.requests.borrow_mut();
         requests.leaving.remove(&id);

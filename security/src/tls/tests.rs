@@ -16,9 +16,9 @@ use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, version};
 use super::*;
 use crate::names;
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
+type TestCa = CertifiedIssuer<'static, KeyPair>;
 
-fn authority(name: &str) -> Authority {
+fn authority(name: &str) -> TestCa {
     let mut params = CertificateParams::new([]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -28,7 +28,7 @@ fn authority(name: &str) -> Authority {
 /// A certificate for `name` and its key, in PEM.
 type Pair = (Vec<u8>, Vec<u8>);
 
-fn issue(by: &Authority, name: &str) -> Pair {
+fn issue(by: &TestCa, name: &str) -> Pair {
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
     params.distinguished_name.push(DnType::OrganizationalUnitName, "tests");
     params.distinguished_name.push(DnType::CommonName, name);
@@ -258,9 +258,9 @@ fn load_errors_name_the_invalid_file() {
         let missing = with("/tls/server.pem", "/nowhere");
         assert!(load_error(&missing).await.starts_with("/nowhere: "));
         let swapped = with("/tls/server.pem", "/tls/alice.key");
-        assert!(load_error(&swapped).await.contains("does not fit the certificate"));
+        assert!(load_error(&swapped).await.contains("does not match the certificate"));
         let empty = with("/tls/server.key", "/tls/server.key");
-        assert!(load_error(&empty).await.contains("no certificate"));
+        assert!(load_error(&empty).await.contains("no PEM certificate"));
         let version = files.read(&disk).await.unwrap().digest();
         assert!(files.read(&disk).await.unwrap().digest() == version, "nothing has changed");
         assert!(swapped.read(&disk).await.unwrap().digest() != version);

@@ -1,6 +1,6 @@
 //! Counts the open transactions of a shard, in total and per user. Each one blocks `read_committed`
-//! consumers, so both counts are limited (S23); the per-user limit keeps one user from using up the
-//! total.
+//! consumers, so both counts are limited (limit S23 in `docs/user/operations.md`); the per-user
+//! limit keeps one user from using up the total.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -9,11 +9,11 @@ use std::rc::Rc;
 use super::settings::Settings;
 use crate::shard::limits::Limit;
 
-/// A count, such as that of the open transactions of one user.
+/// A shared counter, for example of the open transactions of one user.
 #[derive(Debug, Clone, Default)]
 pub(super) struct OpenCounter(Rc<Cell<usize>>);
 
-/// An amount in a [`OpenCounter`], until this is dropped.
+/// Adds an amount to an [`OpenCounter`] until dropped.
 #[derive(Debug)]
 pub(super) struct Counted(OpenCounter, usize);
 
