@@ -1,7 +1,7 @@
 //! Bounds the decompression that one produce request causes on one shard.
 //!
-//! A request is appended without yielding, and a batch of 100 bytes may decompress to 1 MiB. A limit
-//! per batch alone would let a request with many partitions block the shard for minutes.
+//! A request is appended without yielding, and a batch of 100 bytes may decompress to 1 MiB. A
+//! limit per batch alone would let a request with many partitions block the shard for minutes.
 
 use protocol::batch::CheckedBatch;
 use protocol::batch::compress::{DecompressError, decompress_into, output_limit};
