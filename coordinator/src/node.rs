@@ -492,7 +492,7 @@ impl Node {
             }
             // No data is lost, because the log is not truncated.
             Err(error) => {
-                tracing::error!(%error, "failed to encode a snapshot; the log is retained")
+                tracing::error!(%error, "failed to encode a snapshot; the log is retained");
             }
         }
     }

@@ -168,7 +168,7 @@ impl StoreInner {
             }
             Err(CompactionError::Changed) => {}
             Err(CompactionError::Full) => {
-                tracing::warn!(%partition, "not enough disk space for compaction; will retry")
+                tracing::warn!(%partition, "not enough disk space for compaction; will retry");
             }
             Err(CompactionError::Unreadable(error)) => {
                 tracing::error!(%partition, %error, "cannot read a segment; the log is not compacted until restart");

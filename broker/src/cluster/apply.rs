@@ -214,7 +214,7 @@ impl Shard {
             let Some(topic) = image.topic(id.topic) else { continue };
             match topic.partition(id.index) {
                 Some(assignment) if !assignment.replicas.contains(&own_id) => {
-                    self.remove_replica(topic, id)
+                    self.remove_replica(topic, id);
                 }
                 Some(_) if self.view.owner(id) == Some(self.id) => {
                     self.apply_replica_role(&image, id, &mut configs);

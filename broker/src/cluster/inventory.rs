@@ -130,7 +130,7 @@ async fn discard(
         tracing::error!(%partition, %end, "log is not listed in the metadata; moving it to .stray");
         shard
             .on(owner, move |target_shard: Rc<Shard>| async move {
-                target_shard.set_aside(partition).await
+                target_shard.set_aside(partition).await;
             })
             .await
     }

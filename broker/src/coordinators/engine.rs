@@ -165,7 +165,7 @@ impl<M: StateMachine> CoordinatorPartition<M> {
         });
         let (this, task_shard) = (Rc::clone(&self), Rc::clone(&shard));
         shard.world.spawn(TaskClass::Background, async move {
-            M::run_maintenance(&this, &task_shard).await
+            M::run_maintenance(&this, &task_shard).await;
         });
         let complete = |completion, outcome| M::complete_write(&self, &shard, completion, outcome);
         self.writer.run(&shard, self.partition.id, complete).await;

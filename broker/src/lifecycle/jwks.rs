@@ -99,7 +99,7 @@ impl JwksWatcher {
                 for id in ShardId::all(shard.count()) {
                     let (name, keys) = (listener.clone(), Arc::clone(&keys));
                     let update = move |reachable: Rc<Shard>| async move {
-                        reachable.set_token_keys(&name, keys)
+                        reachable.set_token_keys(&name, keys);
                     };
                     // A stopped shard does not need the keys.
                     let _gone = shard.on(id, update).await;

@@ -139,7 +139,7 @@ async fn reload_loop(shard: Rc<Shard>, listener: PreparedListener) {
                     // A stopped shard does not need the certificate.
                     let _gone = shard
                         .on(id, move |target_shard: Rc<Shard>| async move {
-                            target_shard.set_listener_identity(&name, identity)
+                            target_shard.set_listener_identity(&name, identity);
                         })
                         .await;
                 }

@@ -174,7 +174,7 @@ impl Draft<'_> {
         }
         for policy in self.policies_where(|partition| partition.eligible.contains(&broker)) {
             self.update_partition(policy, |partition| {
-                partition.eligible.retain(|it| *it != broker)
+                partition.eligible.retain(|it| *it != broker);
             });
         }
         let resource = Resource::Broker(broker);

@@ -361,13 +361,13 @@ impl GroupPartition {
                 {
                     // Sending fails only if the request was cancelled.
                     (Reply::Heartbeat(result), Some(Responder::Heartbeat(sender))) => {
-                        drop(sender.send(result))
+                        drop(sender.send(result));
                     }
                     (Reply::Joined(result), Some(Responder::Join(sender))) => {
-                        drop(sender.send(result))
+                        drop(sender.send(result));
                     }
                     (Reply::Synced(result), Some(Responder::Sync(sender))) => {
-                        drop(sender.send(result))
+                        drop(sender.send(result));
                     }
                     (Reply::Streams(result), Some(Responder::Streams(sender))) => {
                         drop(sender.send(*result));
@@ -466,7 +466,7 @@ impl GroupPartition {
         match added {
             Ok(()) => self.write(shard, records, completion),
             Err(_too_long) => {
-                self.complete_write(shard, completion, Err(ErrorCode::UnknownServerError))
+                self.complete_write(shard, completion, Err(ErrorCode::UnknownServerError));
             }
         }
     }

@@ -175,10 +175,10 @@ impl StateMachine for TransactionStateManager {
                 self.ids.borrow_mut().insert(Rc::from(id), entry);
             }
             Ok(None) => {
-                tracing::error!(id, "transaction record has an unknown state; record skipped")
+                tracing::error!(id, "transaction record has an unknown state; record skipped");
             }
             Err(error) => {
-                tracing::error!(id, %error, "failed to decode transaction record; record skipped")
+                tracing::error!(id, %error, "failed to decode transaction record; record skipped");
             }
         }
     }

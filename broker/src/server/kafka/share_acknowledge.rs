@@ -112,7 +112,7 @@ fn requested_partitions(
                     requested.acks.push(PartitionAcks { partition: id, batches });
                 }
                 Err(code) => {
-                    requested.unknown.push((topic.topic_id, partition.partition_index, code))
+                    requested.unknown.push((topic.topic_id, partition.partition_index, code));
                 }
             }
         }

@@ -198,7 +198,7 @@ fn requested_partitions(
                     }
                 }
                 Err(code) => {
-                    requested.unknown.push((topic.topic_id, partition.partition_index, code))
+                    requested.unknown.push((topic.topic_id, partition.partition_index, code));
                 }
             }
         }

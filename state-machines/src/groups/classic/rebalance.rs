@@ -157,7 +157,7 @@ impl ClassicGroup {
             ClassicGroupState::Empty => {}
             ClassicGroupState::PreparingRebalance => self.maybe_complete_join(now, out),
             ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
-                self.rebalance(now, out)
+                self.rebalance(now, out);
             }
         }
     }

@@ -118,7 +118,7 @@ impl Replay {
             }
             Entry::Swap { log, from, to, segment } => self.swap(log, at, from..to, segment),
             Entry::Cleaned { log, to } => {
-                self.update_state(log, at, |state| state.mark_cleaned(to))
+                self.update_state(log, at, |state| state.mark_cleaned(to));
             }
             Entry::Disown { log, .. } => self.update_log(log, at, |log, inner| {
                 let logs = &mut *inner.logs.borrow_mut();

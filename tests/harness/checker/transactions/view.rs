@@ -234,7 +234,7 @@ pub(super) fn isolated(view: &View<'_>, report: &mut Report) {
     for reading in view.readings.iter().filter(|reading| reading.is_committed) {
         for (read, records) in &reading.polls {
             records.iter().for_each(|record| {
-                check_read(report, reading.reader, reading.p, *record, Some(*read))
+                check_read(report, reading.reader, reading.p, *record, Some(*read));
             });
         }
     }
