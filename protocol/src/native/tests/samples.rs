@@ -182,9 +182,9 @@ pub(super) const SAMPLES: &[Sample] = &[
     ),
     (
         "init_producer_response",
-        |e| frame_bytes(IDENTITY.encode(7, e), &[]),
+        |e| frame_bytes(PRODUCER.encode(7, e), &[]),
         |frame| {
-            assert_eq!(producer::InitProducerResponse::read(frame), Ok(IDENTITY));
+            assert_eq!(producer::InitProducerResponse::read(frame), Ok(PRODUCER));
         },
     ),
     (
@@ -657,7 +657,7 @@ const INIT_PRODUCER: producer::InitProducerRequest<'_> = producer::InitProducerR
     producer_id: 77,
     producer_epoch: 2,
 };
-const IDENTITY: producer::InitProducerResponse =
+const PRODUCER: producer::InitProducerResponse =
     producer::InitProducerResponse { producer_id: 77, producer_epoch: 3 };
 const DELETE_RECORDS: offsets::DeleteRecords<'_> = offsets::DeleteRecords {
     entries: &[
