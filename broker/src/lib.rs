@@ -30,6 +30,7 @@ mod server {
     pub(crate) mod native;
     pub(crate) mod pending;
     pub(crate) mod sasl_session;
+    pub(crate) mod schema_validation;
 }
 
 /// Cluster membership: fetches metadata from the controller and applies it on this broker.

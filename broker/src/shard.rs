@@ -46,6 +46,7 @@ pub(crate) mod membership;
 pub(crate) mod metrics;
 pub(crate) mod peers;
 pub(crate) mod quota;
+pub(crate) mod schema_ids;
 pub(crate) mod settings;
 pub(crate) mod view;
 

@@ -71,6 +71,11 @@ pub use value::{
 };
 pub use value::{canonical, list_items};
 
+/// The topic config that enables schema validation of record keys. Stored as `true` or `false`.
+pub const KEY_SCHEMA_VALIDATION: &str = "confluent.key.schema.validation";
+/// The topic config that enables schema validation of record values. Stored as `true` or `false`.
+pub const VALUE_SCHEMA_VALIDATION: &str = "confluent.value.schema.validation";
+
 /// The maximum length of a config value, in UTF-16 code units as in Kafka.
 pub const VALUE_UNITS_MAX: usize = 32_767;
 

@@ -11,6 +11,8 @@
 
 use protocol::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, formats};
 
+use crate::config::{KEY_SCHEMA_VALIDATION, VALUE_SCHEMA_VALIDATION};
+
 use super::acl::Acl;
 use super::quota::{Amount, QuotaEntity, QuotaKey};
 
@@ -126,6 +128,12 @@ impl Record {
     pub fn formats(&self) -> i16 {
         match self {
             Self::BrokerRegistered(broker) if broker.served > 0 => formats::REGISTRATIONS,
+            Self::ConfigSet { resource: Resource::Topic(_), key, value }
+                if [KEY_SCHEMA_VALIDATION, VALUE_SCHEMA_VALIDATION].contains(&key.as_str())
+                    && value == "true" =>
+            {
+                formats::SCHEMA_VALIDATION
+            }
             Self::TopicCreated { .. }
             | Self::Partition(_)
             | Self::TopicDeleted { .. }

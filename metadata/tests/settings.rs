@@ -42,6 +42,8 @@ const CORELOG_ONLY: &[(&str, &str)] = &[
     ("group", "share.ordering"),
     ("group", "share.redelivery.delay.max.ms"),
     ("group", "share.redelivery.delay.ms"),
+    ("topic", "confluent.key.schema.validation"),
+    ("topic", "confluent.value.schema.validation"),
 ];
 
 /// Returns Corelog's settings, keyed by scope and name.

@@ -14,8 +14,11 @@ pub const FIRST: i16 = 1;
 /// From this level on, both the broker and the controller persist broker registrations.
 pub const REGISTRATIONS: i16 = 2;
 
+/// From this level on, topics may enable schema validation. Older brokers would not enforce it.
+pub const SCHEMA_VALIDATION: i16 = 3;
+
 /// The highest level that this release supports.
-pub const NEWEST: i16 = REGISTRATIONS;
+pub const NEWEST: i16 = SCHEMA_VALIDATION;
 
 /// A description of each level, for operators.
 pub const LEVELS: &[(i16, &str)] = &[
@@ -25,6 +28,7 @@ pub const LEVELS: &[(i16, &str)] = &[
         "a broker whose directory was restored from a copy older than its last start is detected; if other replicas have its \
          records, they are replicated again",
     ),
+    (SCHEMA_VALIDATION, "topics can enable schema validation"),
 ];
 
 const _: () = assert!(LEVELS.len() == NEWEST as usize);

@@ -18,6 +18,7 @@ pub mod offset;
 pub mod reader;
 #[cfg(any(test, fuzzing))]
 pub mod sample;
+pub mod schema_id;
 #[cfg(test)]
 pub mod shape;
 pub mod varint;

@@ -41,6 +41,11 @@ pub(crate) fn upgrade_rollback_and_finalize(
     change_brokers(injector, None)?;
 
     expect(&describe(injector)?, "possible after 'corelog cluster finalize'")?;
+    // An older broker would not enforce schema validation.
+    let validated =
+        ["topic", "create", "checked", "--set", "confluent.value.schema.validation=true"];
+    let outcome = injector.cluster.corelog(&validated).unwrap_or_else(|error| error.to_string());
+    expect(&outcome, "requires format level 3")?;
     expect(&injector.cluster.command(&["finalize", "--dry-run"])?, "nothing was changed")?;
     let output = injector.cluster.command(&["finalize"])?;
     expect(&output, "from now on")?;

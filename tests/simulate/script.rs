@@ -10,6 +10,7 @@ use client::{
     Record, Seek,
 };
 use metadata::acl::{Acl, AclEntry, Operation, Pattern, Permission, ResourceType};
+use metadata::config::VALUE_SCHEMA_VALIDATION;
 use runtime::sim::{NodeId, Sim};
 use runtime::{TaskClass, World};
 
@@ -33,6 +34,10 @@ pub(crate) enum Script {
     ProduceMedium,
     /// Produces a record of 64 KiB.
     ProduceLarge,
+    /// Produces an uncompressed batch of 16 records of 1 KiB, each with a schema id.
+    ProduceBatch,
+    /// Like `produce-batch`, to a topic with schema validation.
+    ProduceValidated,
     /// Fetches a record of 64 KiB.
     Fetch,
 }
@@ -72,7 +77,10 @@ async fn send_requests(
     (script, requests, rules): (Script, u64, usize),
 ) {
     let cluster = connect_to(&world, ClusterConfig::kafka(&address)).await;
-    let topic = NewTopic::named(TOPIC).partitions(1);
+    let mut topic = NewTopic::named(TOPIC).partitions(1);
+    if script == Script::ProduceValidated {
+        topic = topic.config(VALUE_SCHEMA_VALIDATION, "true");
+    }
     Admin::new(&cluster).create_topic(&topic).await.expect("a single broker can create topics");
     if rules > 0 {
         Admin::new(&cluster)
@@ -84,6 +92,9 @@ async fn send_requests(
         Script::ProduceMedium => produce(&sim, &cluster, requests, MEDIUM_BYTES).await,
         Script::Produce => produce(&sim, &cluster, requests, 100).await,
         Script::ProduceLarge => produce(&sim, &cluster, requests, LARGE_BYTES).await,
+        Script::ProduceBatch | Script::ProduceValidated => {
+            produce_batches(&sim, &cluster, requests).await;
+        }
         Script::Fetch => {
             produce(&sim, &cluster, FETCHED_MAX, LARGE_BYTES).await;
             fetch(&sim, &cluster, requests).await;
@@ -126,6 +137,37 @@ async fn produce(sim: &Sim, cluster: &Cluster, requests: u64, bytes: usize) {
     sim.measure(Some(ClusterNode::Broker(BROKER).machine()));
     for _ in 0..requests {
         one().await;
+    }
+    sim.measure(None);
+}
+
+async fn produce_batches(sim: &Sim, cluster: &Cluster, requests: u64) {
+    let schemas = NewTopic::named("_schemas").partitions(1);
+    Admin::new(cluster).create_topic(&schemas).await.expect("a single broker can create topics");
+    // Only `flush` sends a batch.
+    let linger = Duration::from_secs(1);
+    let config = ProducerConfig { linger, batch_bytes: LARGE_BYTES, ..ProducerConfig::default() };
+    let producer = Producer::new(cluster, config).expect("the configuration is valid");
+    let send = async |record: Record<'_>, count: usize| {
+        let mut receipts = Vec::new();
+        for _ in 0..count {
+            receipts.push(producer.send(record).await.expect("the buffer has capacity"));
+        }
+        producer.flush().await;
+        for receipt in receipts {
+            receipt.await.expect("a healthy broker acknowledges");
+        }
+    };
+    let key = br#"{"keytype":"SCHEMA","subject":"script-value","version":1,"magic":1}"#;
+    let schema = br#"{"subject":"script-value","version":1,"id":1,"schema":"\"bytes\""}"#;
+    send(Record::to("_schemas").key(key).value(schema), 1).await;
+    let mut value = vec![0, 0, 0, 0, 1];
+    value.resize(1 << 10, b'.');
+    let record = Record::to(TOPIC).partition(0).value(&value);
+    send(record, 16).await;
+    sim.measure(Some(ClusterNode::Broker(BROKER).machine()));
+    for _ in 0..requests {
+        send(record, 16).await;
     }
     sim.measure(None);
 }

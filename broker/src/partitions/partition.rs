@@ -174,8 +174,14 @@ impl Partition {
     fn reject_retriable(&self, now: Nanos, code: ErrorCode, records: &[u8]) -> ProduceError {
         let header = BatchHeader::peek(records);
         let stamp = header.map(|it| (it.producer_id(), it.base_sequence()));
-        self.rejections.record(now, code, stamp.filter(|(_, sequence)| *sequence >= 0));
+        self.record_rejection(now, code, stamp);
         code.into()
+    }
+
+    /// Records that a batch got the retriable error `code`. `stamp` is its producer id and base
+    /// sequence.
+    pub(crate) fn record_rejection(&self, now: Nanos, code: ErrorCode, stamp: Option<(i64, i32)>) {
+        self.rejections.record(now, code, stamp.filter(|(_, sequence)| *sequence >= 0));
     }
 
     /// Returns the error for a sequence gap: retriable if the missing batch may have been rejected

@@ -341,6 +341,10 @@ pub(crate) async fn handle(
                 let authorizer = request.authorizer();
                 return Box::pin(produce::handle_transactional(request, authorizer)).await;
             }
+            if api == Api::Produce && produce::needs_validation(&request) {
+                let authorizer = request.authorizer();
+                return Box::pin(produce::handle_validated(request, authorizer)).await;
+            }
             serve(request).await
         }
         Err(HeaderError::UnsupportedVersion { api: Api::ApiVersions, head }) => {

@@ -107,6 +107,12 @@ counters! {
         "Bytes of record batches appended.";
     ProduceErrors "corelog_produce_errors_total"
         "Partitions in produce requests that failed with an error.";
+    SchemaRejections "corelog_schema_validation_rejected_total"
+        "Record batches rejected by schema validation.";
+    SchemaUnavailable "corelog_schema_validation_unavailable_total"
+        "Record batches that got a retriable error because their schema ids could not be checked.";
+    SchemaReadErrors "corelog_schema_validation_read_errors_total"
+        "Failed reads of the topic _schemas, and malformed records in it.";
     ProduceConversions "corelog_produce_conversions_total"
         "Message sets of formats 0 and 1 that were converted to record batches.";
     AcksZeroFailed "corelog_produce_acks_zero_failed_total"

@@ -1,4 +1,4 @@
-//! A shard's connections to the other brokers, for tunneled Kafka requests and internal produces.
+//! A shard's connections to the other brokers, for tunneled Kafka requests, produces and fetches.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,7 +9,7 @@ use client::{ClientError, Peer, PeerConfig};
 use metadata::record::MemberKey;
 use protocol::kafka::{Api, Request};
 use protocol::native::kafka_call::{KafkaCallRequest, KafkaCallResponse};
-use protocol::native::{Encoder, Frame, FrameError, produce};
+use protocol::native::{Encoder, Frame, FrameError, fetch, produce};
 use protocol::reader::Reader;
 use protocol::wire::{Version, Wire};
 use protocol::{BrokerId, ErrorCode, TopicPartition};
@@ -124,6 +124,14 @@ struct Pool {
     calls: Semaphore,
 }
 
+/// The result of a `read_committed` fetch from one partition.
+pub(crate) struct CommittedRecords {
+    pub(crate) batches: Bytes,
+    /// The producer id and first offset of each aborted transaction among the batches.
+    pub(crate) aborted: Vec<(i64, i64)>,
+    pub(crate) last_stable_offset: i64,
+}
+
 impl Peers {
     /// Sends a Kafka request to another broker and returns the result of `read` on the response.
     ///
@@ -189,6 +197,45 @@ impl Peers {
             Some(code) => Err(code),
             None => Err(ErrorCode::UnknownServerError),
         }
+    }
+
+    /// Fetches with `read_committed`, without waiting, from a partition that another broker leads.
+    ///
+    /// # Errors
+    /// Fails if the broker is unreachable or rejects the fetch.
+    pub(crate) async fn fetch_committed(
+        &self,
+        shard: &Shard,
+        broker: BrokerId,
+        partition: TopicPartition,
+        offset: i64,
+        bytes_max: u32,
+    ) -> Result<CommittedRecords, ErrorCode> {
+        let request = fetch::FetchRequest {
+            wait_ms_max: 0,
+            bytes_min: 0,
+            bytes_max,
+            read_committed: true,
+            rack: "",
+            entries: &[fetch::FetchEntry { partition, leader_epoch: -1, offset, bytes_max }],
+        };
+        let response =
+            self.call(shard, (broker, Lane::Others), Bytes::new(), |correlation, encoder| {
+                request.encode(correlation, encoder)
+            });
+        let response = response.await?;
+        let to_error = |_error| ErrorCode::UnknownServerError;
+        let frame = Frame::parse(&response).map_err(to_error)?;
+        let view = fetch::FetchResponseView::read(&frame).map_err(to_error)?;
+        let (outcome, batches) = view.outcomes().next().ok_or(ErrorCode::UnknownServerError)?;
+        if outcome.error.is_error() {
+            return Err(outcome.error);
+        }
+        Ok(CommittedRecords {
+            batches: response.slice_ref(batches),
+            aborted: view.aborted().map(|it| (it.producer_id, it.first_offset)).collect(),
+            last_stable_offset: outcome.last_stable_offset,
+        })
     }
 
     async fn call(

@@ -13,6 +13,8 @@ use protocol::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::sync::Notify;
 use runtime::{Map, Nanos, ShardId};
 
+use crate::shard::schema_ids::SchemaIds;
+
 /// This broker's identity as advertised to clients.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeInfo {
@@ -62,6 +64,8 @@ pub(crate) struct View {
     /// Brokers that were last fenced for missing heartbeats, and when this broker applied that
     /// change.
     silent: RefCell<BTreeMap<BrokerId, Nanos>>,
+    /// The topics with schema validation, and the schema ids that they accept.
+    pub(crate) schema_ids: SchemaIds,
 }
 
 impl View {
@@ -98,6 +102,7 @@ impl View {
             }
         };
         self.has_quotas.set(!image.quotas().is_empty());
+        self.schema_ids.update_topics(&image, &changes);
         let mut silent = self.silent.borrow_mut();
         for (id, before) in &changes.fenced {
             match before {

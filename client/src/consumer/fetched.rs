@@ -56,6 +56,27 @@ pub struct RecordView<'a> {
 }
 
 impl Fetched {
+    /// Parses the batches that a fetch from offset `from` returned for a topic and partition.
+    /// `aborted` has the producer id and first offset of each aborted transaction to skip.
+    ///
+    /// Returns the visible records, if any, and the offset after the last complete batch, if any.
+    ///
+    /// # Errors
+    /// Fails if a batch is invalid.
+    pub fn from_batches(
+        (topic, partition): (&str, i32),
+        batches: &Bytes,
+        aborted: &[(i64, i64)],
+        from: i64,
+    ) -> Result<(Option<Self>, Option<i64>), String> {
+        let aborted: Vec<_> = aborted
+            .iter()
+            .map(|&(producer_id, first_offset)| AbortedTransaction { producer_id, first_offset })
+            .collect();
+        let parsed = parse((&topic.into(), partition), (batches, &aborted), from)?;
+        Ok((parsed.fetched, parsed.next))
+    }
+
     /// The topic's name.
     pub fn topic(&self) -> &str {
         &self.topic

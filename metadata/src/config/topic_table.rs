@@ -13,6 +13,10 @@ keys! {
         => "The codec with which batches are stored; `producer` keeps the producer's codec.";
     "compression.zstd.level": Int = "3", Between(-131_072, 22), Dynamic, Always below ["compression.zstd.level" * 1]
         => "The compression level for `compression.type=zstd`.";
+    "confluent.key.schema.validation": Boolean = "false", Any, Dynamic, WhenSet
+        => "Whether the broker rejects a record whose key has no schema id of the subject `TOPIC-key`.";
+    "confluent.value.schema.validation": Boolean = "false", Any, Dynamic, WhenSet
+        => "Whether the broker rejects a record whose value has no schema id of the subject `TOPIC-value`.";
     "delete.retention.ms": Long = "86400000", AtLeast(0), Dynamic, Always below ["log.cleaner.delete.retention.ms" * 1]
         => "How long a tombstone of a compacted topic stays readable, in milliseconds.";
     "errors.deadletterqueue.group.enable": Boolean = "false", Any, Dynamic, Always

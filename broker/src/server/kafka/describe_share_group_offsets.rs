@@ -13,7 +13,6 @@ use protocol::kafka::describe_share_group_offsets::{
     ShareOffsetsGroupResponse, ShareOffsetsPartition as Partition, ShareOffsetsTopic,
     ShareOffsetsTopicResponse,
 };
-use protocol::kafka::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicId, TopicPartition};
 
 use super::{Request, RequestError, list_offsets};
@@ -147,43 +146,9 @@ async fn progress(
         // The group has never consumed this partition.
         return Ok(Progress { start: -1, lag: -1, leader_epoch });
     };
-    let end = latest_offset(shard, image, id).await?;
+    let end = list_offsets::offset_from_leader(shard, id, list_offsets::LATEST, false).await?;
     let lag = (end - state.start - state.finished()).max(0);
     Ok(Progress { start: state.start, lag, leader_epoch })
-}
-
-/// Returns a partition's latest offset, querying its leader if that is another broker.
-async fn latest_offset(
-    shard: &Rc<Shard>,
-    image: &Image,
-    id: TopicPartition,
-) -> Result<i64, ErrorCode> {
-    const LATEST: i64 = -1;
-    let topic = image.topic(id.topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let leader = image.partition(id.topic, id.index).and_then(|assignment| assignment.leader);
-    let leader = leader.ok_or(ErrorCode::LeaderNotAvailable)?;
-    let requested = ListOffsetsPartition {
-        partition_index: id.index.get(),
-        timestamp: LATEST,
-        ..ListOffsetsPartition::default()
-    };
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![ListOffsetsTopic { name: &topic.name, partitions: vec![requested] }],
-        ..ListOffsetsRequest::default()
-    };
-    let read = |response: protocol::kafka::list_offsets::ListOffsetsResponse<'_>| {
-        let all = response.topics.into_iter().flat_map(|topic| topic.partitions);
-        all.last().map_or(Err(ErrorCode::UnknownServerError), |it| match it.error_code {
-            ErrorCode::None => Ok(it.offset),
-            code => Err(code),
-        })
-    };
-    if leader == shard.node.broker_id {
-        let version = protocol::kafka::Api::ListOffsets.newest().number;
-        return read(list_offsets::respond(shard, &request, version, &BTreeSet::new()).await);
-    }
-    shard.network.peers.send_request(shard, leader, &request, read).await?
 }
 
 /// Adds the in-flight record counts from the partition leaders. Counts that are unavailable are

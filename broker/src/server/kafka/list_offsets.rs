@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use metadata::acl::Operation;
-use protocol::ErrorCode;
 use protocol::kafka::list_offsets::{
-    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
+    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopic, ListOffsetsTopicResponse,
 };
+use protocol::{ErrorCode, TopicPartition};
 
 use super::{Request, RequestError};
 use crate::partitions::list_offsets::{OffsetAndTimestamp, OffsetQuery, OffsetSpec, look_up};
@@ -20,9 +21,9 @@ use crate::server::authorizer::Authorizer;
 use crate::shard::Shard;
 
 /// The next offset that a consumer would read.
-const LATEST: i64 = -1;
+pub(in crate::server) const LATEST: i64 = -1;
 /// The log start offset.
-const EARLIEST: i64 = -2;
+pub(in crate::server) const EARLIEST: i64 = -2;
 /// The record with the largest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
 /// The first offset on the broker's local disks (KIP-405).
@@ -44,6 +45,43 @@ pub(super) async fn handle(
     request.encode_response(
         &respond(&request.shard, &body, request.version.number, &unauthorized).await,
     )
+}
+
+/// Returns a partition's offset for `timestamp`, querying its leader if that is another broker.
+/// `committed` selects `read_committed`.
+pub(in crate::server) async fn offset_from_leader(
+    shard: &Rc<Shard>,
+    id: TopicPartition,
+    timestamp: i64,
+    committed: bool,
+) -> Result<i64, ErrorCode> {
+    let image = shard.view.image();
+    let topic = image.topic(id.topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let leader = image.partition(id.topic, id.index).and_then(|assignment| assignment.leader);
+    let leader = leader.ok_or(ErrorCode::LeaderNotAvailable)?;
+    let requested = ListOffsetsPartition {
+        partition_index: id.index.get(),
+        timestamp,
+        ..ListOffsetsPartition::default()
+    };
+    let request = ListOffsetsRequest {
+        replica_id: -1,
+        isolation_level: committed.into(),
+        topics: vec![ListOffsetsTopic { name: &topic.name, partitions: vec![requested] }],
+        ..ListOffsetsRequest::default()
+    };
+    let read = |response: ListOffsetsResponse<'_>| {
+        let all = response.topics.into_iter().flat_map(|topic| topic.partitions);
+        all.last().map_or(Err(ErrorCode::UnknownServerError), |it| match it.error_code {
+            ErrorCode::None => Ok(it.offset),
+            code => Err(code),
+        })
+    };
+    if leader == shard.node.broker_id {
+        let version = protocol::kafka::Api::ListOffsets.newest().number;
+        return read(respond(shard, &request, version, &BTreeSet::new()).await);
+    }
+    shard.network.peers.send_request(shard, leader, &request, read).await?
 }
 
 /// Builds the response for a client or another broker. `unauthorized` lists the topics that the

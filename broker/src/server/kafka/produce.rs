@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use metadata::Topic;
 use metadata::acl::{Operation, ResourceType};
+use metadata::{Image, Topic};
 use protocol::batch::compress::output_limit;
 use protocol::batch::{Attributes, BatchHeader, legacy};
 use protocol::kafka::produce::walk::{ProduceWalk, TopicWalk};
@@ -30,6 +30,7 @@ use crate::server::authorizer::Authorizer;
 use crate::server::connection::RequestOutcome;
 use crate::server::endpoints::{BrokerEndpoint, LeaderHints};
 use crate::server::pending::{AppendReply, PendingResponse};
+use crate::server::schema_validation::{self, ProducedBatch};
 use crate::shard::Shard;
 use crate::shard::metrics::{Count, Stage};
 
@@ -59,7 +60,66 @@ pub(super) async fn handle_transactional(
     authorizer: Authorizer,
 ) -> RequestOutcome {
     let txn_errors = verify_transaction(&request, &authorizer).await;
-    append(request, &authorizer, BatchOrigin::Transaction, &txn_errors)
+    let mut errors = txn_errors.into_iter().map(|code| code.map(with_message)).collect();
+    if request.shard.view.schema_ids.is_used() {
+        validate_schemas(&request, &authorizer, &mut errors).await;
+    }
+    append(request, &authorizer, BatchOrigin::Transaction, &errors)
+}
+
+/// Returns true if the request writes to a topic with schema validation.
+pub(super) fn needs_validation(request: &Request) -> bool {
+    let view = &request.shard.view;
+    view.schema_ids.is_used()
+        && ProduceWalk::new(&mut request.body(), request.version).is_ok_and(|body| {
+            let image = view.image();
+            let mut topics = body.topics().filter_map(|it| find_topic(request, &image, &it));
+            topics.any(|topic| view.schema_ids.validates(topic.id))
+        })
+}
+
+/// Like [`handle`], for a request that [`needs_validation`].
+pub(super) async fn handle_validated(request: Request, authorizer: Authorizer) -> RequestOutcome {
+    let mut errors = Vec::new();
+    validate_schemas(&request, &authorizer, &mut errors).await;
+    append(request, &authorizer, BatchOrigin::Client, &errors)
+}
+
+async fn validate_schemas(
+    request: &Request,
+    authorizer: &Authorizer,
+    errors: &mut Vec<Option<ProduceError>>,
+) {
+    let Ok(body) = ProduceWalk::new(&mut request.body(), request.version) else { return };
+    let shard = &request.shard;
+    let batches = || {
+        let image = shard.view.image();
+        let (mut batches, mut first_slot) = (Vec::new(), 0);
+        for topic in body.topics() {
+            if let Some(known) = find_topic(request, &image, &topic)
+                && shard.view.schema_ids.validates(known.id)
+                && authorizer.authorize_topic(Operation::Write, known)
+            {
+                batches.extend((first_slot..).zip(topic.partitions()).filter_map(|(slot, it)| {
+                    let index = PartitionIndex::new(it.index)?;
+                    let partition = TopicPartition { topic: known.id, index };
+                    Some(ProducedBatch { slot, partition, records: it.records? })
+                }));
+            }
+            first_slot += topic.partition_count;
+        }
+        batches
+    };
+    schema_validation::validate(shard, &request.caller, request.frame.len(), batches, errors).await;
+}
+
+fn find_topic<'i>(
+    request: &Request,
+    image: &'i Image,
+    topic: &TopicWalk<'_>,
+) -> Option<&'i Rc<Topic>> {
+    let by_id = request.version.number >= 13;
+    if by_id { image.topic(topic.topic_id) } else { image.topic_by_name(topic.name) }
 }
 
 /// Verifies the request's partitions against the producer's transaction and returns each
@@ -79,9 +139,7 @@ async fn verify_transaction(request: &Request, authorizer: &Authorizer) -> Vec<O
     }
     let image = request.shard.view.image();
     let partitions = body.topics().flat_map(|topic| {
-        let by_id = version >= 13;
-        let known =
-            if by_id { image.topic(topic.topic_id) } else { image.topic_by_name(topic.name) };
+        let known = find_topic(request, &image, &topic);
         // Unauthorized partitions must not be added to the transaction.
         let known = known.filter(|known| authorizer.authorize_topic(Operation::Write, known));
         topic.partitions().map(move |partition| {
@@ -162,12 +220,13 @@ pub(in crate::server) fn with_message(code: ErrorCode) -> ProduceError {
     ProduceError::new(code, why)
 }
 
-/// Appends the request's batches. `txn_errors` holds each partition's verification error, if any.
+/// Appends the request's batches. `errors` holds each partition's error from transaction
+/// verification or schema validation, if any.
 fn append(
     request: Request,
     authorizer: &Authorizer,
     author: BatchOrigin,
-    txn_errors: &[Option<ErrorCode>],
+    errors: &[Option<ProduceError>],
 ) -> RequestOutcome {
     let shard = Rc::clone(&request.shard);
     shard.metrics.add(Count::ProduceRequests, 1);
@@ -186,7 +245,7 @@ fn append(
             &request,
             authorizer,
             &topic,
-            (request_error, txn_errors),
+            (request_error, errors),
             &mut produce,
             budget,
         ));
@@ -211,14 +270,14 @@ fn append_topic(
     request: &Request,
     authorizer: &Authorizer,
     topic: &TopicWalk<'_>,
-    (request_error, txn_errors): (Option<ErrorCode>, &[Option<ErrorCode>]),
+    (request_error, errors): (Option<ErrorCode>, &[Option<ProduceError>]),
     produce: &mut PendingProduce,
     decompress_budget: &mut Option<usize>,
 ) -> TopicReply {
     let shard = &request.shard;
     let image = shard.view.image();
     let by_id = request.version.number >= 13;
-    let known = if by_id { image.topic(topic.topic_id) } else { image.topic_by_name(topic.name) };
+    let known = find_topic(request, &image, topic);
     let unknown =
         if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
 
@@ -231,8 +290,12 @@ fn append_topic(
     for partition in topic.partitions() {
         indexes.push(partition.index);
         let slot = produce.outcomes().len();
-        if let Some(code) = request_error.or_else(|| txn_errors.get(slot).copied().flatten()) {
+        if let Some(code) = request_error {
             produce.reject(with_message(code));
+            continue;
+        }
+        if let Some(Some(error)) = errors.get(slot) {
+            produce.reject(error.clone());
             continue;
         }
         let id = known.zip(PartitionIndex::new(partition.index));

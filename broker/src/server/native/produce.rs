@@ -13,11 +13,12 @@ use protocol::{ErrorCode, TopicPartition};
 
 use super::{NativeError, Request, encode_head, error_response, not_found, truncate_message};
 use crate::partitions::append::PendingProduce;
-use crate::partitions::partition::{Acks, BatchOrigin};
+use crate::partitions::partition::{Acks, BatchOrigin, ProduceError};
 use crate::partitions::response::EncodedResponse;
 use crate::server::connection::RequestOutcome;
 use crate::server::kafka::produce::{verify_partitions, with_message};
 use crate::server::pending::{AppendReply, PendingResponse};
+use crate::server::schema_validation::{self, ProducedBatch};
 use crate::shard::Shard;
 use crate::shard::metrics::{Count, Stage};
 
@@ -32,8 +33,11 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
     let shard = request.shard;
     shard.metrics.add(Count::ProduceRequests, 1);
     let body = ProduceRequestView::read(&request.frame)?;
-    let txn_errors = match body.transactional_id() {
-        Some(id) => Box::pin(verify_transaction(request, &body, id)).await,
+    let mut errors = match body.transactional_id() {
+        Some(id) => {
+            let codes = Box::pin(verify_transaction(request, &body, id)).await;
+            codes.into_iter().map(|code| code.map(with_message)).collect()
+        }
         None => Vec::new(),
     };
     let acks = Acks::from_wire(body.acks());
@@ -43,6 +47,13 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
         None if request.connection.is_broker.get() => BatchOrigin::Broker,
         None => BatchOrigin::Client,
     };
+    let schema_ids = &shard.view.schema_ids;
+    if schema_ids.is_used()
+        && author != BatchOrigin::Broker
+        && body.batches().any(|(partition, _)| schema_ids.validates(partition.topic))
+    {
+        Box::pin(validate_schemas(request, &body, &mut errors)).await;
+    }
     let mut produce = PendingProduce::new(acks.unwrap_or(Acks::Leader), author);
     produce.set_timeout(body.timeout_ms());
     let mut partitions = Vec::with_capacity(body.len());
@@ -52,9 +63,10 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
         let allowed =
             request.authorizer.authorize_topic_id(Operation::Write, &image, partition.topic);
         let rejected = rejected.or((!allowed).then_some(ErrorCode::TopicAuthorizationFailed));
-        match rejected.or(txn_errors.get(partitions.len() - 1).copied().flatten()) {
-            Some(code) => produce.reject(with_message(code)),
-            None => produce.append(shard, partition, request.bytes, batch),
+        match (rejected, errors.get(partitions.len() - 1)) {
+            (Some(code), _) => produce.reject(with_message(code)),
+            (None, Some(Some(error))) => produce.reject(error.clone()),
+            (None, _) => produce.append(shard, partition, request.bytes, batch),
         }
     }
     produce.dispatch(shard);
@@ -72,6 +84,28 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
         PendingResponse::Append { produce: Box::new(produce), reply: Box::new(reply) },
         Stage::ProduceTotal,
     ))
+}
+
+async fn validate_schemas(
+    request: &Request<'_>,
+    body: &ProduceRequestView<'_>,
+    errors: &mut Vec<Option<ProduceError>>,
+) {
+    let shard = request.shard;
+    let batches = || {
+        let image = shard.view.image();
+        let is_validated = |batch: &ProducedBatch<'_>| {
+            let topic = batch.partition.topic;
+            shard.view.schema_ids.validates(topic)
+                && request.authorizer.authorize_topic_id(Operation::Write, &image, topic)
+        };
+        let all = body.batches().enumerate();
+        all.map(|(slot, (partition, records))| ProducedBatch { slot, partition, records })
+            .filter(is_validated)
+            .collect()
+    };
+    let caller = request.connection.caller();
+    schema_validation::validate(shard, &caller, request.bytes.len(), batches, errors).await;
 }
 
 /// Verifies each entry against the transaction of `id` and returns its error, if any.

@@ -1,0 +1,255 @@
+//! Broker-side schema validation: rejects records whose schema id is not registered for the
+//! topic's subject.
+//!
+//! Validation runs on the connection's shard before the append, where a request can wait without
+//! being overtaken. An unknown id is rejected only after a refresh that started after the request
+//! arrived, so the rejection is never based on an outdated copy of `_schemas`.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use protocol::batch::compress::{decompress, output_limit};
+use protocol::batch::records::Records;
+use protocol::batch::{Attributes, BatchHeader, Compression, HEADER_BYTES, RawBatch, legacy};
+use protocol::schema_id::{RecordPart, SchemaId};
+use protocol::{ErrorCode, TopicPartition};
+use runtime::Nanos;
+
+use crate::partitions::partition::ProduceError;
+use crate::server::caller::Caller;
+use crate::shard::Shard;
+use crate::shard::metrics::Count;
+use crate::shard::schema_ids::{Subjects, TopicRules, Versions};
+
+mod reader;
+mod refresh;
+mod subjects;
+
+/// Maximum number of record errors for one batch.
+const RECORD_ERRORS_MAX: usize = 100;
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A batch to validate, with its position among the partitions of the request.
+pub(crate) struct ProducedBatch<'a> {
+    pub(crate) slot: usize,
+    pub(crate) partition: TopicPartition,
+    pub(crate) records: &'a [u8],
+}
+
+/// A batch that failed validation.
+struct Failure {
+    error: ProduceError,
+    /// Whether a refresh could make the batch valid.
+    is_unknown_id: bool,
+}
+
+impl From<ProduceError> for Failure {
+    fn from(error: ProduceError) -> Self {
+        Self { error, is_unknown_id: false }
+    }
+}
+
+/// Validates a request of `request_bytes`, and sets the slot of each rejected batch in `errors`
+/// unless it already has an error.
+///
+/// `batches` lists the authorized batches for topics with validation. It is called again after a
+/// wait, because topics may have changed; the caller must append without waiting in between.
+pub(crate) async fn validate<'a>(
+    shard: &Rc<Shard>,
+    caller: &Caller,
+    request_bytes: usize,
+    batches: impl Fn() -> Vec<ProducedBatch<'a>>,
+    errors: &mut Vec<Option<ProduceError>>,
+) {
+    let mut refreshed = None;
+    let failures = loop {
+        let mut batches = batches();
+        // The append rejects the batches of other brokers' partitions.
+        batches.retain(|batch| {
+            errors.get(batch.slot).is_none_or(Option::is_none)
+                && shard.view.owner(batch.partition).is_some()
+        });
+        if batches.is_empty() {
+            return;
+        }
+        if refreshed.is_some() || refresh::keep_recent(shard) {
+            let failures = check_all(shard, batches, request_bytes);
+            if refreshed.is_some() || !failures.iter().any(|(_, it)| it.is_unknown_id) {
+                break failures;
+            }
+        }
+        refreshed = Some(refresh::catch_up(shard).await);
+    };
+    for (batch, failure) in failures {
+        let error = match refreshed {
+            Some(Err(cause)) if failure.is_unknown_id => unavailable(shard, &batch, cause),
+            _ => rejected(shard, caller, &batch, failure.error),
+        };
+        errors.resize(errors.len().max(batch.slot + 1), None);
+        errors[batch.slot] = Some(error);
+    }
+}
+
+fn check_all<'a>(
+    shard: &Shard,
+    batches: Vec<ProducedBatch<'a>>,
+    request_bytes: usize,
+) -> Vec<(ProducedBatch<'a>, Failure)> {
+    let state = &shard.view.schema_ids;
+    let (topics, subjects) = (state.topics.borrow(), state.subjects.borrow());
+    let mut conversion_budget = output_limit(request_bytes);
+    let failure = |batch: ProducedBatch<'a>| {
+        let rules = topics.get(&batch.partition.topic)?;
+        let checked = if legacy::is_message_set(batch.records) {
+            legacy::convert(batch.records, &mut conversion_budget)
+                .map_err(|error| ProduceError::new(error.code(), error.to_string()).into())
+                .and_then(|converted| check_batch(&converted, rules, &subjects))
+        } else {
+            check_batch(batch.records, rules, &subjects)
+        };
+        checked.err().map(|failure| (batch, failure))
+    };
+    batches.into_iter().filter_map(failure).collect()
+}
+
+fn check_batch(batch: &[u8], rules: &TopicRules, subjects: &Subjects) -> Result<(), Failure> {
+    // The append verifies the checksum of a valid batch. Verify it here only after a failure, so
+    // that corruption is reported as such.
+    check_records(batch, rules, subjects).map_err(|failure| {
+        match RawBatch::split_first(batch).and_then(|(first, _)| first.check_produced()) {
+            Ok(_) => failure,
+            Err(error) => ProduceError::new(error.code(), error.to_string()).into(),
+        }
+    })
+}
+
+fn check_records(batch: &[u8], rules: &TopicRules, subjects: &Subjects) -> Result<(), Failure> {
+    let malformed = || ProduceError::from(ErrorCode::CorruptMessage);
+    let header = BatchHeader::peek(batch).ok_or_else(malformed)?;
+    let codec = Compression::from_id(header.attributes().0 & Attributes::COMPRESSION);
+    let mut section = &batch[HEADER_BYTES..];
+    let decompressed;
+    let codec = codec.ok_or_else(malformed)?;
+    if codec != Compression::None {
+        decompressed = decompress(codec, section, output_limit(section.len()))
+            .map_err(|error| ProduceError::new(error.code(), error.to_string()))?;
+        section = &decompressed;
+    }
+    let mut checks = [None, None];
+    for (check, (part, subject)) in checks.iter_mut().zip(rules) {
+        let versions = subjects.get(subject.as_str()).map(|versions| &**versions);
+        *check = Some(PartCheck { part: *part, subject, versions, last_valid: None });
+    }
+    let mut errors = Vec::new();
+    let mut is_unknown_id = true;
+    for (index, record) in (0..).zip(Records::new(header, section)) {
+        let record = record.map_err(|error| ProduceError::of_records(&[error]))?;
+        for check in checks.iter_mut().flatten() {
+            let data = if check.part == RecordPart::Key { record.key } else { record.value };
+            let Some(data) = data else { continue };
+            let id = SchemaId::split(check.part.id_header(&record.headers).unwrap_or(data));
+            let id = id.map(|(id, _)| id);
+            if !id.is_some_and(|id| check.is_registered(id)) {
+                is_unknown_id &= id.is_some();
+                errors.push((index, id, check.part, check.subject));
+                break;
+            }
+        }
+        if errors.len() == RECORD_ERRORS_MAX {
+            break;
+        }
+    }
+    // A record without an id decides the batch. Report only such records then, because the ids of
+    // the others have not been checked against a refreshed copy.
+    let errors = errors.into_iter().filter(|(_, id, ..)| is_unknown_id || id.is_none());
+    let records: Vec<_> =
+        errors.map(|(index, id, part, subject)| (index, describe(id, part, subject))).collect();
+    let Some((index, reason)) = records.first() else { return Ok(()) };
+    let message = Some(format!("record {index} of the batch failed schema validation: {reason}"));
+    let error = ProduceError { code: ErrorCode::InvalidRecord, message, records };
+    Err(Failure { error, is_unknown_id })
+}
+
+/// Checks the keys or the values of one batch.
+struct PartCheck<'a> {
+    part: RecordPart,
+    subject: &'a str,
+    versions: Option<&'a Versions>,
+    last_valid: Option<SchemaId>,
+}
+
+impl PartCheck<'_> {
+    #[inline]
+    fn is_registered(&mut self, id: SchemaId) -> bool {
+        if self.last_valid == Some(id) {
+            return true;
+        }
+        let is_found = self.versions.is_some_and(|it| it.values().rev().any(|it| it.contains(&id)));
+        if is_found {
+            self.last_valid = Some(id);
+        }
+        is_found
+    }
+}
+
+fn describe(id: Option<SchemaId>, part: RecordPart, subject: &str) -> String {
+    match id {
+        Some(id) => format!("the {part} has {id}, which is not registered for subject {subject}"),
+        None => {
+            format!("the {part} has no schema id; serialize it with a schema of subject {subject}")
+        }
+    }
+}
+
+fn rejected(
+    shard: &Shard,
+    caller: &Caller,
+    batch: &ProducedBatch<'_>,
+    error: ProduceError,
+) -> ProduceError {
+    shard.metrics.add(Count::SchemaRejections, 1);
+    if may_log(&shard.view.schema_ids.next_rejection_log, shard.world.now()) {
+        let image = shard.view.image();
+        tracing::warn!(
+            topic = image.topic(batch.partition.topic).map(|topic| &*topic.name),
+            peer = %caller.peer,
+            user = caller.principal.to_string(),
+            reason = error.message.as_deref(),
+            "schema validation rejected a batch"
+        );
+    }
+    error
+}
+
+/// The retriable error for a batch whose ids cannot be checked now.
+fn unavailable(shard: &Rc<Shard>, batch: &ProducedBatch<'_>, cause: ErrorCode) -> ProduceError {
+    // Every producer retries this code on the same broker.
+    const CODE: ErrorCode = ErrorCode::NotEnoughReplicas;
+    shard.metrics.add(Count::SchemaUnavailable, 1);
+    // The partition must not accept the producer's later batches before the retry of this one.
+    let id = batch.partition;
+    let header =
+        BatchHeader::peek(batch.records).filter(|_| !legacy::is_message_set(batch.records));
+    let stamp = header.map(|it| (it.producer_id(), it.base_sequence()));
+    let record = move |shard: Rc<Shard>| {
+        if let Some(partition) = shard.partition(id) {
+            partition.record_rejection(shard.world.now(), CODE, stamp);
+        }
+        std::future::ready(())
+    };
+    match shard.view.owner(id) {
+        Some(owner) if owner != shard.id => drop(shard.send(owner, record)),
+        _ => record(Rc::clone(shard)).into_inner(),
+    }
+    let message = format!("schema ids cannot be validated now: _schemas is unavailable ({cause})");
+    ProduceError::new(CODE, message)
+}
+
+fn may_log(next: &Cell<Nanos>, now: Nanos) -> bool {
+    let is_due = now >= next.get();
+    if is_due {
+        next.set(now + LOG_INTERVAL);
+    }
+    is_due
+}
