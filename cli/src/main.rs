@@ -16,6 +16,7 @@ mod commands {
     pub(crate) mod log;
     pub(crate) mod produce;
     pub(crate) mod registry;
+    pub(crate) mod schema;
     pub(crate) mod topic;
     pub(crate) mod transaction;
     pub(crate) mod user;
@@ -38,6 +39,7 @@ mod support {
     pub(crate) mod print;
     pub(crate) mod progress;
     pub(crate) mod registry;
+    pub(crate) mod registry_client;
     pub(crate) mod serve;
     pub(crate) mod settings;
     pub(crate) mod size;
@@ -64,6 +66,7 @@ use crate::commands::health::{self, HealthArgs};
 use crate::commands::log::{self, LogCommand};
 use crate::commands::produce::{self, ProduceArgs};
 use crate::commands::registry::{self, RegistryArgs};
+use crate::commands::schema::{self, SchemaArgs};
 use crate::commands::topic::{self, TopicCommand};
 use crate::commands::transaction::{self, TransactionCommand};
 use crate::commands::user::{self, UserCommand};
@@ -121,6 +124,9 @@ enum Command {
     /// Set SCRAM passwords, and list and remove users.
     #[command(subcommand, arg_required_else_help = true)]
     User(UserCommand),
+    /// List, register, check, compare and delete schemas in the schema registry.
+    #[command(arg_required_else_help = true)]
+    Schema(SchemaArgs),
     /// Write records from standard input to a topic.
     Produce(ProduceArgs),
     /// Write the records of a topic to standard output.
@@ -162,6 +168,7 @@ fn run(command: Command) -> Result<ExitCode, CliError> {
             transaction::run(command, &mut std::io::stdout().lock())?;
         }
         Command::User(command) => user::run(command, &mut std::io::stdout().lock())?,
+        Command::Schema(args) => return schema::run(args, &mut std::io::stdout().lock()),
         Command::Produce(args) => produce::run(&args)?,
         Command::Consume(args) => consume::run(&args)?,
         Command::Log(command) => return log::run(&command),

@@ -1,5 +1,6 @@
 //! `corelog consume`: writes the records of a topic to standard output.
 
+mod decode;
 mod group;
 mod output;
 mod share;
@@ -13,11 +14,12 @@ use client::{
     Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, OffsetQuery, OutOfRange, Seek,
 };
 
+use self::decode::{DecodeArgs, Decoder};
 use crate::support::args::ClusterArgs;
 use crate::support::connect::{cluster_config, with_cluster, with_cluster_until_stopped};
 use crate::support::error::CliError;
 use crate::support::instant::Moment;
-use crate::support::output::{Format, separator, write};
+use crate::support::output::{Format, separator, write, write_decoded};
 use crate::support::progress::Progress;
 use crate::support::size::{Size, duration};
 use crate::support::start::Start;
@@ -44,6 +46,14 @@ Examples:
   corelog consume orders --partition 3 --offset 1200 --count 5
   corelog consume orders --format '%p/%o %k: %v\\n'
   corelog consume files --partition 0 --format raw --exit > video.mp4
+
+Schemas:
+  Keys and values with a schema id are printed as JSON if you pass --decode, if you name a registry,
+  or if the output is a terminal and the cluster is on this machine. Only --decode affects the raw
+  format. The json format keeps the original bytes and adds decoded_key and decoded_value. Data that
+  cannot be decoded is printed unchanged, with a warning.
+
+  corelog consume orders --decode --exit | jq .price
 
 Groups:
   The members of a consumer group divide a topic's partitions, whichever client they use, and resume from
@@ -124,6 +134,8 @@ pub(crate) struct ConsumeArgs {
     quiet: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
+    #[command(flatten)]
+    decoding: DecodeArgs,
 }
 
 /// Values of `--isolation-level`, named as in Kafka's `isolation.level`.
@@ -188,6 +200,7 @@ fn shows_progress(args: &ConsumeArgs) -> bool {
 struct Run<'a> {
     args: &'a ConsumeArgs,
     consumer: Consumer,
+    decoder: Option<Decoder>,
     /// With `--exit`: the end offset of each partition when the command started.
     ends: BTreeMap<i32, i64>,
     out: BufWriter<std::io::StdoutLock<'static>>,
@@ -242,6 +255,7 @@ impl<'a> Run<'a> {
         Ok(Self {
             args,
             consumer,
+            decoder: Decoder::new(args, cluster)?,
             ends,
             out: BufWriter::with_capacity(256 << 10, std::io::stdout().lock()),
             records: 0,
@@ -257,7 +271,7 @@ impl<'a> Run<'a> {
             match self.consumer.poll(POLL_INTERVAL).await? {
                 Some(fetched) => {
                     idle = Duration::ZERO;
-                    self.write(&fetched)?;
+                    self.write(&fetched).await?;
                 }
                 None => {
                     self.out.flush().map_err(CliError::Stdout)?;
@@ -275,7 +289,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn write(&mut self, fetched: &Fetched) -> Result<(), CliError> {
+    async fn write(&mut self, fetched: &Fetched) -> Result<(), CliError> {
         let end = self.ends.get(&fetched.partition()).copied();
         for record in fetched.records() {
             let is_beyond = end.is_some_and(|end| record.offset >= end);
@@ -283,7 +297,13 @@ impl<'a> Run<'a> {
                 break;
             }
             let separator = self.args.key_separator.as_deref();
-            let written = write(&mut self.out, &record, &self.args.format, separator);
+            let (out, format) = (&mut self.out, &self.args.format);
+            let written = match &mut self.decoder {
+                Some(it) => {
+                    write_decoded(out, &record, &it.decode(&record).await?, format, separator)
+                }
+                None => write(out, &record, format, separator),
+            };
             written.map_err(CliError::Stdout)?;
             self.records += 1;
             let field = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len) as u64;

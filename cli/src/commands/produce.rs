@@ -1,8 +1,11 @@
 //! `corelog produce`: writes records from standard input to a topic.
 
+mod encode;
+
 use std::collections::VecDeque;
 use std::io::{IsTerminal, Read};
 use std::num::NonZeroU64;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
@@ -10,7 +13,9 @@ use client::{
     Acks, Cluster, Compression, Header, Producer, ProducerConfig, Receipt, Record, TransactionError,
 };
 use futures_lite::future::or;
+use protocol::schema_id::RecordPart;
 
+use self::encode::{EncodeArgs, Encoder};
 use crate::support::args::ClusterArgs;
 use crate::support::configs::key_value;
 use crate::support::connect::{cluster_config, with_cluster, with_cluster_until_stopped};
@@ -35,6 +40,13 @@ Examples:
   corelog produce orders --format json < records.jsonl
   corelog produce files --chunk 1MiB --compression zstd < video.mp4
   corelog produce orders --header source=cli --partition 3 --protocol native
+
+Schemas:
+  With --schema each line is JSON, and is validated and encoded with a schema from the registry. The
+  command stops at the first invalid line; without a transaction, the lines before it are written.
+
+  echo '{\"id\": 1}' | corelog produce orders --schema
+  corelog produce orders --schema orders-value:2 --key-schema --key-separator '\\t' < orders.tsv
 
 Transactions:
   With --transactional-id the records are written atomically: consumers with --isolation-level read_committed
@@ -100,6 +112,8 @@ pub(crate) struct ProduceArgs {
     quiet: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
+    #[command(flatten)]
+    encoding: EncodeArgs,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -150,19 +164,22 @@ pub(crate) fn run(args: &ProduceArgs) -> Result<(), CliError> {
         return Err(CliError::Usage("--chunk must be more than 0".to_owned()));
     }
     let config = cluster_config(&args.cluster)?;
+    let encoder = Arc::new(Encoder::new(&args.encoding, &args.topic, &args.cluster)?);
     if args.transactional_id.is_some() {
         // On a stop signal, abort the open transaction first. Otherwise it would block
         // `read_committed` consumers until it times out.
         let args = args.clone();
-        return with_cluster_until_stopped(config, move |cluster| write(args.clone(), cluster));
+        return with_cluster_until_stopped(config, move |cluster| {
+            write(args.clone(), Arc::clone(&encoder), cluster)
+        });
     }
-    with_cluster(config, async |cluster: Cluster| write(args.clone(), cluster).await)
+    with_cluster(config, async |cluster: Cluster| write(args.clone(), encoder, cluster).await)
 }
 
 #[expect(clippy::print_stderr, reason = "the process ends here")]
-async fn write(args: ProduceArgs, cluster: Cluster) -> Result<(), CliError> {
+async fn write(args: ProduceArgs, encoder: Arc<Encoder>, cluster: Cluster) -> Result<(), CliError> {
     let producer = Producer::new(&cluster, args.producer_config())?;
-    let mut run = Run::new(&args, &cluster, &producer);
+    let mut run = Run::new(&args, &encoder, &cluster, &producer);
     if args.transactional_id.is_some() {
         let written = run.write_in_transactions().await;
         if let Err(CliError::Aborted { error, .. }) = &written
@@ -174,8 +191,12 @@ async fn write(args: ProduceArgs, cluster: Cluster) -> Result<(), CliError> {
         }
         written?;
     } else {
-        run.read_all().await?;
-        run.wait_for_all().await?;
+        let read = run.read_all().await;
+        // Deliver the records before an invalid one, so that the user can resume from there.
+        if matches!(read, Ok(()) | Err(CliError::Input { .. } | CliError::Encode { .. })) {
+            run.wait_for_all().await?;
+        }
+        read?;
     }
     run.report();
     drop(run);
@@ -186,6 +207,7 @@ async fn write(args: ProduceArgs, cluster: Cluster) -> Result<(), CliError> {
 /// State of a `corelog produce` run.
 struct Run<'a> {
     args: &'a ProduceArgs,
+    encoder: &'a Encoder,
     cluster: &'a Cluster,
     producer: &'a Producer,
     receipts: VecDeque<Receipt>,
@@ -204,11 +226,17 @@ struct Run<'a> {
 
 impl<'a> Run<'a> {
     #[expect(clippy::disallowed_methods, reason = "reported throughput uses real time")]
-    fn new(args: &'a ProduceArgs, cluster: &'a Cluster, producer: &'a Producer) -> Self {
+    fn new(
+        args: &'a ProduceArgs,
+        encoder: &'a Encoder,
+        cluster: &'a Cluster,
+        producer: &'a Producer,
+    ) -> Self {
         // Hide progress when the input is typed at a terminal.
         let shown = !args.quiet && !std::io::stdin().is_terminal();
         Self {
             args,
+            encoder,
             cluster,
             producer,
             receipts: VecDeque::new(),
@@ -330,9 +358,15 @@ impl<'a> Run<'a> {
             }
         };
         let is_null = self.args.empty_is_null && value.is_empty();
+        let encode = |part, input| {
+            let encoded = self.encoder.encode(part, input);
+            encoded.map_err(|what| CliError::Encode { number: self.sent + 1, what })
+        };
+        let key = encode(RecordPart::Key, key.or(self.args.key.as_deref().map(str::as_bytes)))?;
+        let value = encode(RecordPart::Value, Some(value).filter(|_| !is_null))?;
         self.send(Record {
-            key: key.or(self.args.key.as_deref().map(str::as_bytes)),
-            value: Some(value).filter(|_| !is_null),
+            key: key.as_deref(),
+            value: value.as_deref(),
             partition: self.args.partition,
             ..Record::to(&self.args.topic)
         })

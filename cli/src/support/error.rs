@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use crate::support::registry_client::RegistryError;
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
@@ -17,6 +19,12 @@ pub(crate) enum CliError {
     /// The schema registry failed to start.
     #[error("schema registry: {0}")]
     Registry(service_http::StartError),
+    /// A request to a schema registry failed.
+    #[error(transparent)]
+    Schema(#[from] RegistryError),
+    /// A line on standard input does not match the schema.
+    #[error("line {number}: {what}")]
+    Encode { number: u64, what: String },
     /// The arguments are invalid.
     #[error("{0}")]
     Usage(String),

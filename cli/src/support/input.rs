@@ -108,8 +108,8 @@ pub(crate) fn split_key<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8
 }
 
 /// Parses a JSON object with the fields `key` and `value` (a string, null or `{"base64": ".."}`),
-/// `headers` (a list of `key` and `value` objects), `timestamp` and `partition`. `topic` and
-/// `offset` are ignored, so that consumed records can be produced again.
+/// `headers` (a list of `key` and `value` objects), `timestamp` and `partition`. The other fields
+/// that `corelog consume` writes are ignored, so that consumed records can be produced again.
 pub(crate) fn parse_json(line: &[u8]) -> Result<ParsedRecord, String> {
     let object: serde_json::Map<String, Value> =
         serde_json::from_slice(line).map_err(|error| format!("not a JSON object: {error}"))?;
@@ -124,7 +124,7 @@ pub(crate) fn parse_json(line: &[u8]) -> Result<ParsedRecord, String> {
                 let number = i32::try_from(number_of(name, value)?);
                 parsed.partition = Some(number.map_err(|_large| "partition is too large")?);
             }
-            "topic" | "offset" => {}
+            "topic" | "offset" | "decoded_key" | "decoded_value" => {}
             unknown => {
                 return Err(format!(
                     "unknown field {unknown:?}; expected key, value, headers, timestamp or partition (omit --format json to send each line as the value)"

@@ -117,6 +117,38 @@ pub(crate) fn separator(text: &str) -> Result<String, String> {
     if plain.is_empty() { Err("a separator cannot be empty".to_owned()) } else { Ok(plain) }
 }
 
+/// The key and the value of a record as JSON text, where a schema could decode them.
+#[derive(Debug, Default)]
+pub(crate) struct Decoded {
+    pub(crate) key: Option<String>,
+    pub(crate) value: Option<String>,
+}
+
+/// Like [`write()`], with the decoded key and value. The `json` format has them in addition to the
+/// original bytes, so that it stays lossless.
+pub(crate) fn write_decoded(
+    out: &mut impl Write,
+    record: &RecordView<'_>,
+    decoded: &Decoded,
+    format: &Format,
+    key_separator: Option<&str>,
+) -> io::Result<()> {
+    if *format != Format::Json {
+        let key = decoded.key.as_deref().map(str::as_bytes).or(record.key);
+        let value = decoded.value.as_deref().map(str::as_bytes).or(record.value);
+        return write(out, &RecordView { key, value, ..*record }, format, key_separator);
+    }
+    // Splice the text in: parsing it again would reorder fields and round large numbers.
+    let object = json_of(record).to_string();
+    out.write_all(object.strip_suffix('}').unwrap_or_default().as_bytes())?;
+    for (name, json) in [("decoded_key", &decoded.key), ("decoded_value", &decoded.value)] {
+        if let Some(json) = json {
+            write!(out, ",\"{name}\":{json}")?;
+        }
+    }
+    out.write_all(b"}\n")
+}
+
 /// Writes one record.
 pub(crate) fn write(
     out: &mut impl Write,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use client::{Admin, Cluster, Fetched, GroupConfig, GroupConsumer, OffsetQuery, Seek};
 use runtime::{Nanos, World};
 
+use super::decode::Decoder;
 use super::output::Output;
 use super::{ConsumeArgs, POLL_INTERVAL, Start};
 use crate::support::error::CliError;
@@ -72,8 +73,9 @@ impl Run {
             consumer: args.consumer_config(),
             ..GroupConfig::default()
         };
+        let decoder = Decoder::new(&args, cluster)?;
         let consumer = GroupConsumer::join(cluster, &group, &[&args.topic], config).await?;
-        let output = Output::new(args, &world);
+        let output = Output::new(args, decoder, &world);
         Ok(Self { output, group, world, admin, consumer, ends, next_offset_check: Nanos::ZERO })
     }
 

@@ -8,9 +8,10 @@ use client::{ClientError, ConsumeError, RecordView};
 use futures_lite::future::or;
 use runtime::World;
 
+use super::decode::Decoder;
 use super::{ConsumeArgs, POLL_INTERVAL};
 use crate::support::error::CliError;
-use crate::support::output::write;
+use crate::support::output::{write, write_decoded};
 use crate::support::progress::Progress;
 
 /// How long a pending write to standard output may take after a stop signal.
@@ -22,6 +23,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Output {
     pub(super) args: ConsumeArgs,
     world: World,
+    decoder: Option<Decoder>,
     /// Whether the last write to standard output timed out during shutdown.
     is_blocked: bool,
     idle: Duration,
@@ -39,8 +41,9 @@ pub(super) struct Printed {
 
 impl Output {
     #[expect(clippy::disallowed_methods, reason = "reported throughput uses real time")]
-    pub(super) fn new(args: ConsumeArgs, world: &World) -> Self {
+    pub(super) fn new(args: ConsumeArgs, decoder: Option<Decoder>, world: &World) -> Self {
         Self {
+            decoder,
             progress: Progress::records("consuming", super::shows_progress(&args)),
             args,
             world: world.clone(),
@@ -95,7 +98,14 @@ impl Output {
                 first_unprinted = Some(record.offset);
                 break;
             }
-            write(&mut text, &record, &self.args.format, separator).map_err(CliError::Stdout)?;
+            let (out, format) = (&mut text, &self.args.format);
+            let written = match &mut self.decoder {
+                Some(it) => {
+                    write_decoded(out, &record, &it.decode(&record).await?, format, separator)
+                }
+                None => write(out, &record, format, separator),
+            };
+            written.map_err(CliError::Stdout)?;
             records += 1;
             let field = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len) as u64;
             bytes += field(record.key) + field(record.value);

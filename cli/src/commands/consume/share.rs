@@ -8,6 +8,7 @@ use client::{
 };
 use futures_lite::future::or;
 
+use super::decode::Decoder;
 use super::output::Output;
 use super::{ConsumeArgs, POLL_INTERVAL, Start};
 use crate::support::error::CliError;
@@ -29,8 +30,9 @@ pub(super) async fn run(
         records_max: args.count.map(|count| u32::try_from(count).unwrap_or(u32::MAX)),
         ..ShareConfig::default()
     };
+    let decoder = Decoder::new(&args, &cluster)?;
     let consumer = ShareConsumer::join(&cluster, &group, &[&args.topic], config).await?;
-    let mut output = Output::new(args, cluster.world());
+    let mut output = Output::new(args, decoder, cluster.world());
     let outcome = read(&consumer, &mut output).await;
     output.finish(outcome, consumer.leave()).await
 }

@@ -1,0 +1,335 @@
+//! A blocking client for the REST API of Confluent-compatible schema registries.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::Args;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use protocol::schema_id::SchemaId;
+use schemas::limits::MAX_REFERENCES;
+use schemas::{Schema, SchemaType};
+use security::base64;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use ureq::http::{Method, Request, Uri};
+use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
+
+use crate::support::args::ClusterArgs;
+use crate::support::error::CliError;
+use crate::support::password::password;
+
+/// The address of the registry of `corelog dev`.
+const DEFAULT_URL: &str = "http://127.0.0.1:8081";
+const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_BYTES_MAX: u64 = 64 << 20;
+/// The characters to escape in a path segment or query value (RFC 3986).
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+/// The flags that select a schema registry.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Schema registry")]
+pub(crate) struct RegistryClientArgs {
+    /// Address of the schema registry [default: port 8081 of 127.0.0.1].
+    #[arg(long, value_name = "URL", env = "CORELOG_REGISTRY")]
+    pub(crate) registry: Option<String>,
+    /// CA certificates for an https registry, a PEM file [default: --ca, or the system's].
+    #[arg(long, value_name = "FILE", env = "CORELOG_REGISTRY_CA")]
+    registry_ca: Option<PathBuf>,
+    /// User for basic authentication [default: --user, if the registry is https or local].
+    #[arg(long, value_name = "NAME", env = "CORELOG_REGISTRY_USER")]
+    #[arg(requires = "registry_password_file")]
+    registry_user: Option<String>,
+    /// File that contains the password of --registry-user.
+    #[arg(long, value_name = "FILE", env = "CORELOG_REGISTRY_PASSWORD_FILE")]
+    registry_password_file: Option<PathBuf>,
+    /// File that contains a bearer token.
+    #[arg(long, value_name = "FILE", env = "CORELOG_REGISTRY_TOKEN_FILE")]
+    #[arg(conflicts_with = "registry_user")]
+    registry_token_file: Option<PathBuf>,
+}
+
+/// Why a request to the registry failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RegistryError {
+    #[error("cannot reach the schema registry at {url}: {error}; check --registry")]
+    Unreachable { url: String, error: Box<ureq::Error> },
+    /// `code` is the `error_code` of the response, or else its HTTP status.
+    #[error("{message} (schema registry error {code})")]
+    Rejected { code: u64, message: String },
+    #[error("unexpected response from the schema registry: {0}")]
+    Response(String),
+    #[error("cannot use the registered schema: {0}")]
+    Schema(#[from] schemas::Error),
+}
+
+impl RegistryError {
+    /// The registry's error code, such as 40401, if it rejected the request.
+    pub(crate) fn code(&self) -> Option<u64> {
+        if let Self::Rejected { code, .. } = self { Some(*code) } else { None }
+    }
+}
+
+/// A version of a subject: a number or `latest`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Version {
+    Latest,
+    Number(i32),
+}
+
+impl FromStr for Version {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.parse() {
+            Ok(number @ 1..) => Ok(Self::Number(number)),
+            _ if text == "latest" => Ok(Self::Latest),
+            _ => Err("a version is a number from 1, or latest"),
+        }
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Latest => f.write_str("latest"),
+            Self::Number(number) => number.fmt(f),
+        }
+    }
+}
+
+/// Splits `SUBJECT[:VERSION]`. Subjects in a context contain colons too.
+pub(crate) fn split_version(text: &str) -> (&str, Version) {
+    let split = text.rsplit_once(':').and_then(|(subject, it)| Some((subject, it.parse().ok()?)));
+    split.unwrap_or((text, Version::Latest))
+}
+
+/// A schema's reference to a version of another subject.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Reference {
+    pub(crate) name: String,
+    pub(crate) subject: String,
+    pub(crate) version: i32,
+}
+
+/// A schema as requests and responses carry it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Definition {
+    /// Absent means Avro.
+    pub(crate) schema_type: Option<String>,
+    pub(crate) references: Option<Vec<Reference>>,
+    pub(crate) schema: String,
+}
+
+impl Definition {
+    pub(crate) fn schema_type(&self) -> Result<SchemaType, RegistryError> {
+        Ok(self.schema_type.as_deref().map_or(Ok(SchemaType::Avro), str::parse)?)
+    }
+}
+
+/// A version of a subject.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Registered {
+    pub(crate) version: i32,
+    pub(crate) id: i32,
+    #[serde(flatten)]
+    pub(crate) definition: Definition,
+}
+
+/// A connection pool to one registry. Clones share it.
+#[derive(Clone)]
+pub(crate) struct RegistryClient {
+    agent: ureq::Agent,
+    url: String,
+    authorization: Option<client::Secret>,
+}
+
+impl RegistryClient {
+    /// Reads the credentials but does not connect. `cluster` supplies the default CA and user.
+    pub(crate) fn new(args: &RegistryClientArgs, cluster: &ClusterArgs) -> Result<Self, CliError> {
+        let url = args.registry.as_deref().unwrap_or(DEFAULT_URL).trim_end_matches('/');
+        let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
+        let uri = url.parse::<Uri>().ok().filter(|uri| {
+            matches!(uri.scheme_str(), Some("http" | "https")) && !url.contains(['@', '?', '#'])
+        });
+        let uri = uri.ok_or_else(|| {
+            let usage = "--registry must be http://HOST:PORT or https://HOST:PORT; pass \
+                         credentials with --registry-user";
+            CliError::Usage(usage.to_owned())
+        })?;
+        let is_https = uri.scheme_str() == Some("https");
+        let ca = args.registry_ca.as_deref().or(cluster.ca.as_deref());
+        let roots = if is_https { root_certificates(ca)? } else { Vec::new() };
+        let tls = TlsConfig::builder()
+            .unversioned_rustls_crypto_provider(security::provider())
+            .root_certs(RootCerts::new_with_certs(&roots));
+        let is_local = uri.host().is_some_and(is_loopback);
+        let config = ureq::Agent::config_builder()
+            .tls_config(tls.build())
+            .proxy(ureq::Proxy::try_from_env().filter(|_| !is_local))
+            .http_status_as_error(false)
+            .max_redirects(0)
+            .timeout_connect(Some(CONNECT_TIMEOUT))
+            .timeout_global(Some(REQUEST_TIMEOUT));
+
+        // The cluster's password must not cross a network unencrypted.
+        let cluster_user = cluster.user.as_ref().zip(cluster.user_password_file.as_ref());
+        let cluster_user = cluster_user.filter(|_| is_https || is_local);
+        let user = args.registry_user.as_ref().zip(args.registry_password_file.as_ref());
+        let authorization = match (&args.registry_token_file, user.or(cluster_user)) {
+            (Some(file), _) => {
+                let token = std::fs::read_to_string(file).map_err(file_error(file))?;
+                Some(format!("Bearer {}", token.trim()))
+            }
+            (None, Some((user, file))) => {
+                let pair = format!("{user}:{}", password(file)?.reveal());
+                Some(format!("Basic {}", base64::encode(pair.as_bytes())))
+            }
+            (None, None) => None,
+        };
+        let authorization = authorization.map(client::Secret::new);
+        Ok(Self { agent: config.build().into(), url, authorization })
+    }
+
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, RegistryError> {
+        self.call(Method::GET, path, None)
+    }
+
+    pub(crate) fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, RegistryError> {
+        self.call(Method::DELETE, path, None)
+    }
+
+    pub(crate) fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        schema: &Definition,
+    ) -> Result<T, RegistryError> {
+        self.call(Method::POST, path, Some(serde_json::json!(schema).to_string()))
+    }
+
+    fn call<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<String>,
+    ) -> Result<T, RegistryError> {
+        let failed =
+            |error| RegistryError::Unreachable { url: self.url.clone(), error: Box::new(error) };
+        let mut request = Request::builder().method(method).uri(format!("{}{path}", self.url));
+        request = request.header("Accept", MEDIA_TYPE);
+        if let Some(authorization) = &self.authorization {
+            request = request.header("Authorization", authorization.reveal());
+        }
+        let exchange = || {
+            let mut response = match body {
+                Some(body) => {
+                    self.agent.run(request.header("Content-Type", MEDIA_TYPE).body(body)?)
+                }
+                None => self.agent.run(request.body(())?),
+            }?;
+            let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
+            Ok::<_, ureq::Error>((response.status(), body))
+        };
+        let (status, body) = exchange().map_err(failed)?;
+        if status.is_success() {
+            let parsed = serde_json::from_slice(&body);
+            return parsed.map_err(|error| RegistryError::Response(error.to_string()));
+        }
+        let error: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let mut message = error["message"].as_str().map_or(status.to_string(), str::to_owned);
+        if status == 401 && self.authorization.is_none() {
+            message += " Pass --registry-user or --registry-token-file.";
+        }
+        let code = error["error_code"].as_u64().unwrap_or(status.as_u16().into());
+        Err(RegistryError::Rejected { code, message })
+    }
+
+    /// A version of `subject` that is not deleted.
+    pub(crate) fn version(
+        &self,
+        subject: &str,
+        version: Version,
+    ) -> Result<Registered, RegistryError> {
+        self.get(&format!("/subjects/{}/versions/{version}", escape(subject)))
+    }
+
+    /// Fetches and parses the schema of a record. `subject` selects the context of a numeric id.
+    pub(crate) fn schema(&self, id: SchemaId, subject: &str) -> Result<Schema, RegistryError> {
+        self.parse(&self.get(&match id {
+            SchemaId::Number(id) => format!("/schemas/ids/{id}?subject={}", escape(subject)),
+            SchemaId::Guid(guid) => format!("/schemas/guids/{}", uuid::Uuid::from_bytes(guid)),
+        })?)
+    }
+
+    /// Fetches the direct and indirect references of `definition`, and parses it.
+    pub(crate) fn parse(&self, definition: &Definition) -> Result<Schema, RegistryError> {
+        let mut texts = Vec::new();
+        self.fetch_references(definition, &mut BTreeSet::new(), &mut texts)?;
+        let references: Vec<_> =
+            texts.iter().map(|(name, text)| schemas::Reference { name, text }).collect();
+        Ok(Schema::parse_stored(definition.schema_type()?, &definition.schema, &references)?)
+    }
+
+    /// Appends the name and text of each reference, after those that it depends on.
+    fn fetch_references(
+        &self,
+        definition: &Definition,
+        seen: &mut BTreeSet<String>,
+        texts: &mut Vec<(String, String)>,
+    ) -> Result<(), RegistryError> {
+        for Reference { name, subject, version } in definition.references.iter().flatten() {
+            if !seen.insert(name.clone()) {
+                continue;
+            }
+            if seen.len() > MAX_REFERENCES {
+                let (what, limit) = ("references", MAX_REFERENCES);
+                return Err(schemas::Error::LimitExceeded { what, limit }.into());
+            }
+            let path = format!("/subjects/{}/versions/{version}?deleted=true", escape(subject));
+            let referenced: Definition = self.get(&path)?;
+            self.fetch_references(&referenced, seen, texts)?;
+            texts.push((name.clone(), referenced.schema));
+        }
+        Ok(())
+    }
+}
+
+/// Escapes a subject for a path or a query.
+pub(crate) fn escape(subject: &str) -> impl fmt::Display {
+    utf8_percent_encode(subject, RESERVED)
+}
+
+/// Whether `host`, a name or an IP address without a port, is this machine.
+pub(crate) fn is_loopback(host: &str) -> bool {
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host == "localhost" || address.is_ok_and(|address| address.is_loopback())
+}
+
+fn root_certificates(ca: Option<&Path>) -> Result<Vec<Certificate<'static>>, CliError> {
+    let Some(ca) = ca else {
+        let system = rustls_native_certs::load_native_certs().certs;
+        return Ok(system.iter().map(|der| Certificate::from_der(der).to_owned()).collect());
+    };
+    let pem = std::fs::read(ca).map_err(file_error(ca))?;
+    let certificates = parse_pem(&pem).filter_map(|item| match item {
+        Ok(PemItem::Certificate(certificate)) => Some(certificate),
+        _ => None,
+    });
+    let certificates: Vec<_> = certificates.collect();
+    if certificates.is_empty() {
+        let what = "the file has no PEM certificate".to_owned();
+        return Err(CliError::Config { path: ca.to_owned(), what });
+    }
+    Ok(certificates)
+}
+
+fn file_error(path: &Path) -> impl FnOnce(std::io::Error) -> CliError {
+    move |error| CliError::File { path: path.to_owned(), error }
+}
