@@ -28,7 +28,7 @@ fn call(wire: &mut Wire, api: i16, version: i16, body: &Bytes) -> Vec<u8> {
     wire.call(api, version, body).unwrap().remaining().to_vec()
 }
 
-fn message(magic: i8, codec: Compression, timestamp: i64, value: &[u8]) -> Vec<u8> {
+pub(crate) fn message(magic: i8, codec: Compression, timestamp: i64, value: &[u8]) -> Vec<u8> {
     let mut body = bytes().i8(magic).i8(codec.id().try_into().unwrap());
     if magic == 1 {
         body = body.i64(timestamp);
@@ -39,7 +39,7 @@ fn message(magic: i8, codec: Compression, timestamp: i64, value: &[u8]) -> Vec<u
     bytes().i64(0).block(&[&crc.to_be_bytes()[..], &body].concat()).0
 }
 
-fn wrapped(magic: i8, codec: Compression, messages: Vec<u8>) -> Vec<u8> {
+pub(crate) fn wrapped(magic: i8, codec: Compression, messages: Vec<u8>) -> Vec<u8> {
     if codec == Compression::None {
         return messages;
     }
@@ -48,7 +48,7 @@ fn wrapped(magic: i8, codec: Compression, messages: Vec<u8>) -> Vec<u8> {
     message(magic, codec, 0, &value)
 }
 
-fn produce(wire: &mut Wire, version: i16, index: i32, messages: &[u8]) -> Vec<u8> {
+pub(crate) fn produce(wire: &mut Wire, version: i16, index: i32, messages: &[u8]) -> Vec<u8> {
     let body = bytes().i16(1).i32(10_000).raw(&partition(index).0).block(messages);
     call(wire, PRODUCE, version, &body)
 }

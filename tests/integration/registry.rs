@@ -1,11 +1,13 @@
 //! The schema registry, through HTTP: inside brokers, and as its own process.
 
+mod commands;
 mod failover;
 mod http;
 mod limits;
 mod recorded;
 mod rules;
 mod security;
+mod validation;
 
 use std::io::Write;
 use std::process::{Command, Stdio};

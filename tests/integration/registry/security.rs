@@ -13,7 +13,7 @@ use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 
 const NONE: &Value = &Value::Null;
 
-fn config(port: u16) -> String {
+pub(super) fn config(port: u16) -> String {
     format!(
         r#"
 authorization = "acl"
