@@ -39,8 +39,11 @@ pub const MAX_BODY_BYTES: usize = 2 << 20;
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes in the request line and the headers. More get status 431.
 const MAX_HEADER_BYTES: usize = 32 << 10;
-/// Bytes in the bodies of all requests in progress. Further requests wait.
+/// Bytes in the large bodies of all requests in progress. Further requests with one wait.
 const BODY_MEMORY_BYTES: usize = 64 << 20;
+/// A body up to this size never waits for memory, so stalled uploads cannot block it. The
+/// connection limit bounds the total.
+const SMALL_BODY_BYTES: u32 = 64 << 10;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The settings of a listener.
@@ -279,7 +282,7 @@ impl Shared {
         let length = body.size_hint().upper().unwrap_or(MAX_BODY_BYTES as u64);
         let length = u32::try_from(length).ok().filter(|it| *it as usize <= MAX_BODY_BYTES);
         let _memory = match length.ok_or_else(too_large)? {
-            0 => None,
+            0..=SMALL_BODY_BYTES => None,
             length => self.body_memory.acquire_many(length).await.ok(),
         };
         let body = to_bytes(Body::new(body), MAX_BODY_BYTES).await.map_err(|error| {
