@@ -132,6 +132,11 @@ impl Authorizer {
 }
 
 impl Permissions {
+    /// Whether no ACLs apply: the cluster has no authorizer, or the caller is a super user.
+    pub fn is_unrestricted(&self) -> bool {
+        self.acls.is_none()
+    }
+
     /// Whether `operation` is allowed on `resource`, a name that starts with `/`. Use it to filter
     /// listings; it writes no audit entry.
     pub fn allows(&self, operation: Operation, resource: &str) -> bool {

@@ -67,6 +67,12 @@ async fn route(
         ("GET", ["schemas", "ids", id, "versions"]) => {
             request.versions_of(SchemaKey::id(id)?).await?
         }
+        ("GET", ["schemas", "guids", guid, "ids"]) => {
+            request.ids_of(SchemaKey::guid(guid)?).await?
+        }
+        ("GET", ["subjects", subject, "metadata"]) => {
+            return request.get_by_metadata(subject).await;
+        }
         ("GET", ["subjects"]) => request.list_subjects().await?,
         ("POST", ["subjects", subject]) => request.lookup(subject).await?,
         ("DELETE", ["subjects", subject]) => request.delete_subject(subject).await?,

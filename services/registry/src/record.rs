@@ -2,6 +2,7 @@
 //!
 //! Keys are written byte for byte as Confluent writes them, because compaction compares bytes.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -94,8 +95,9 @@ pub(crate) enum Record {
 }
 
 #[derive(Deserialize)]
-struct Key {
-    keytype: String,
+struct Key<'a> {
+    #[serde(borrow)]
+    keytype: Cow<'a, str>,
     subject: Option<String>,
     version: Option<i32>,
     context: Option<String>,
@@ -157,7 +159,7 @@ impl Record {
             let mut fields: Config = serde_json::from_slice(value)?;
             serde_json::Result::Ok(fields.remove(name).unwrap_or_default())
         };
-        Ok(Some(match (keytype.as_str(), value) {
+        Ok(Some(match (&*keytype, value) {
             ("SCHEMA", Some(value)) => {
                 let value: SchemaValue = serde_json::from_slice(value)?;
                 let definition = Definition {

@@ -13,6 +13,8 @@ pub(crate) enum Field {
     Id,
     /// `ts` and `deleted`.
     Status,
+    /// `maxId`, which the caller of [`SchemaResponse::new`] fills in.
+    MaxId,
 }
 
 pub(crate) const ALL_FIELDS: &[Field] = &[Field::Subject, Field::Version, Field::Id, Field::Status];
@@ -40,6 +42,8 @@ pub(crate) struct SchemaResponse<'a> {
     ts: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     deleted: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) max_id: Option<i32>,
 }
 
 impl<'a> SchemaResponse<'a> {
@@ -58,6 +62,7 @@ impl<'a> SchemaResponse<'a> {
             schema: &definition.text,
             ts: has_status.then_some(schema.timestamp_ms),
             deleted: has_status.then_some(schema.deleted),
+            max_id: None,
         }
     }
 }

@@ -116,8 +116,10 @@ impl State {
     }
 
     fn note_id(&mut self, context: &str, id: i32) {
-        let max = self.max_ids.entry(context.to_owned()).or_default();
-        *max = id.max(*max);
+        match self.max_ids.get_mut(context) {
+            Some(max) => *max = id.max(*max),
+            None => _ = self.max_ids.insert(context.to_owned(), id.max(0)),
+        }
     }
 
     /// The versions of `subject`, oldest first.
@@ -171,6 +173,14 @@ impl State {
         id: i32,
     ) -> impl Iterator<Item = &Stored> + use<'_> {
         self.by_id.get((id, context.to_owned()))
+    }
+
+    /// The latest version of `subject` that has `id`, even if it is soft-deleted.
+    pub(crate) fn latest_with_id(&self, subject: &str, id: i32) -> Option<&Stored> {
+        let (subject, _) = self.subjects.get_key_value(subject)?;
+        let last = ((id, subject::split(subject).0.to_owned()), Arc::clone(subject), i32::MAX);
+        let (_, schema) = self.by_id.0.range(..=last).next_back()?;
+        (schema.id == id && schema.subject == *subject).then_some(schema)
     }
 
     /// The versions that have `guid`, in all contexts and including the soft-deleted ones.

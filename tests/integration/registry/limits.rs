@@ -39,7 +39,7 @@ fn hostile_schemas_are_rejected() {
             .send("POST", "/subjects/a/versions", "application/json", &metadata)
             .unwrap()
             .status,
-        400
+        422
     );
 
     registry.ok("PUT /config", &json!({ "compatibility": "FULL" }));

@@ -1,6 +1,7 @@
 //! Start-up, and behavior that the recordings do not cover.
 
-use std::net::TcpListener;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 
 use serde_json::{Value, json};
 
@@ -82,6 +83,60 @@ fn transitive_levels_contexts_and_metadata() {
     assert_ne!(id, registry.register("plain", &avro(&[])));
     let next = registry.register("described", &avro(&["b"]));
     assert_eq!(registry.get(&format!("/schemas/ids/{next}"))["metadata"], described["metadata"]);
+    fixture.finish();
+}
+
+#[test]
+fn lookups_by_metadata_guid_and_id() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (fixture, registry) = start("registry-lookups", "");
+    for (field, major) in [("a", "1"), ("b", "1"), ("c", "2")] {
+        let mut body = avro(&[field]);
+        body["metadata"] = json!({ "properties": { "major": major, "team": "x" } });
+        registry.register("s", &body);
+    }
+    let by_metadata = "/subjects/s/metadata?key=team&value=x&key=major&value=";
+    assert_eq!(registry.get(&format!("{by_metadata}1"))["version"], 2);
+    assert_eq!(registry.code(&format!("GET {by_metadata}3"), &Value::Null), 40403);
+
+    let schema = registry.get("/schemas/ids/2?fetchMaxId=true&subject=s");
+    assert_eq!((&schema["version"], &schema["maxId"]), (&json!(2), &json!(3)));
+    let ids = registry.get(&format!("/schemas/guids/{}/ids", schema["guid"].as_str().unwrap()));
+    assert_eq!(ids, json!([{ "context": ".", "id": 2 }]));
+    assert_eq!(registry.register("t", &avro(&[])), 4);
+    assert_eq!(registry.register("u", &avro(&[])), 4);
+    assert_eq!(registry.get("/schemas/ids/4?subject=u")["subject"], "u");
+    assert_eq!(registry.get("/schemas/ids/3?subject=u")["subject"], "s");
+    assert_eq!(registry.code("POST /contexts/.:a/subjects/b/versions", &avro(&[])), 42208);
+    fixture.finish();
+}
+
+#[test]
+fn stalled_uploads_and_large_metadata_cannot_exhaust_memory() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (fixture, registry) = start("registry-memory", "");
+    let mut body = avro(&[]);
+    body["metadata"] = json!({ "tags": vec![json!({ "": 0 }); 5000] });
+    assert_eq!(registry.code("POST /subjects/a/versions", &body), 42209);
+    body["metadata"] = json!({ "properties": { "text": "\\\",[{".repeat(5000) } });
+    assert_eq!(registry.register("a", &body), 1);
+
+    // The interim response shows that the server has reserved memory for the body.
+    let stall = |_| {
+        let mut stream = TcpStream::connect(("127.0.0.1", registry.port)).unwrap();
+        let head = "POST / HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 2097152\r\n\r\n";
+        stream.write_all(head.as_bytes()).unwrap();
+        stream.read_exact(&mut [0; b"HTTP/1.1 100 Continue\r\n\r\n".len()]).unwrap();
+        stream
+    };
+    let mut stalled: Vec<_> = (0..32).map(stall).collect();
+    assert_eq!(registry.register("b", &avro(&[])), 2);
+    stalled[0].set_nonblocking(true).unwrap();
+    assert!(stalled[0].read(&mut [0]).is_err(), "the registration waited for a stalled upload");
     fixture.finish();
 }
 

@@ -59,7 +59,7 @@ impl SchemaKey {
         if context == DEFAULT_CONTEXT && !name.is_empty() {
             // As in Confluent, an unqualified subject also finds its namesake in another context.
             let has_id = |context: &&str| {
-                state.versions(&subject::qualify(context, name), true).any(|it| it.id == id)
+                state.latest_with_id(&subject::qualify(context, name), id).is_some()
             };
             context = state.contexts().into_iter().find(has_id).unwrap_or(context);
         }
@@ -148,6 +148,23 @@ impl Request {
         self.format(&schema, ALL_FIELDS, form).await
     }
 
+    /// The latest version whose metadata properties include every `key` with its `value`.
+    pub(super) async fn get_by_metadata(&self, subject: &str) -> Result<String> {
+        let subject = self.authorize(Operation::Read, subject)?;
+        let wanted: Vec<_> = self.parameters("key").zip(self.parameters("value")).collect();
+        let matches = |schema: &&Stored| {
+            let properties = schema.definition.metadata.as_ref().map(|it| &it["properties"]);
+            properties.is_some_and(|it| wanted.iter().all(|&(key, value)| it[key] == value))
+        };
+        let store = self.synced().await?;
+        let schema = {
+            let (state, deleted) = (store.state(), self.flag("deleted"));
+            state.version(&subject, VersionSelector::Latest, deleted)?;
+            state.versions(&subject, deleted).rfind(matches).cloned()
+        };
+        self.format(&schema.ok_or_else(schema_not_found)?, ALL_FIELDS, Form::Object).await
+    }
+
     pub(super) async fn referenced_by(&self, subject: &str, version: &str) -> Result<Value> {
         let subject = self.authorize(Operation::Read, subject)?;
         let selector = parse_version(version)?;
@@ -164,8 +181,10 @@ impl Request {
         let find = || {
             let state = store.state();
             let readable = |it: &&Stored| self.allows(Operation::Read, &it.subject);
-            let mut in_hint = state.versions(&hint, true).rev();
-            let preferred = in_hint.find(|it| matches!(key, SchemaKey::Id(id) if id == it.id));
+            let preferred = match key {
+                SchemaKey::Id(id) if !hint.is_empty() => state.latest_with_id(&hint, id),
+                _ => None,
+            };
             preferred
                 .filter(readable)
                 .or_else(|| key.versions(&state, &hint).find(readable))
@@ -174,16 +193,18 @@ impl Request {
         // An id never changes its schema, so a local hit needs no request to the leader. A hit in
         // another subject is rechecked, because a newer write could select another context.
         let is_final = |it: &Stored| subject::split(&hint).1.is_empty() || *it.subject == *hint;
-        let mut schema = if store.is_loaded() { find().filter(is_final) } else { None };
+        let with_max_id = self.flag("fetchMaxId");
+        let is_cached = store.is_loaded() && !with_max_id;
+        let mut schema = if is_cached { find().filter(is_final) } else { None };
         if schema.is_none() {
             store.sync().await?;
             schema = find();
         }
         let Some(schema) = schema else { return Err(self.inaccessible(key, &hint)) };
+        let fields = [Field::Subject, Field::Version, Field::Status, Field::MaxId];
         match key {
-            SchemaKey::Id(_) => {
-                self.format(&schema, &[Field::Subject, Field::Version, Field::Status], form).await
-            }
+            SchemaKey::Id(_) if with_max_id => self.format(&schema, &fields, form).await,
+            SchemaKey::Id(_) => self.format(&schema, &fields[..3], form).await,
             SchemaKey::Guid(_) => self.format(&schema, &[Field::Status], form).await,
         }
     }
@@ -212,6 +233,13 @@ impl Request {
         )
     }
 
+    pub(super) async fn ids_of(&self, key: SchemaKey) -> Result<Value> {
+        let versions = self.visible_versions(key).await?;
+        let ids: BTreeSet<_> =
+            versions.iter().map(|it| (subject::split(&it.subject).0, it.id)).collect();
+        self.list(ids.into_iter().map(|(context, id)| json!({ "context": context, "id": id })))
+    }
+
     async fn visible_versions(&self, key: SchemaKey) -> Result<Vec<Stored>> {
         let hint = self.subject(self.parameter("subject").unwrap_or_default())?;
         let store = self.synced().await?;
@@ -228,6 +256,10 @@ impl Request {
     /// Builds the response body for `schema` and applies `format=serialized`.
     async fn format(&self, schema: &Stored, fields: &[Field], form: Form) -> Result<String> {
         let mut response = SchemaResponse::new(schema, fields);
+        if fields.contains(&Field::MaxId) {
+            let context = subject::split(&schema.subject).0;
+            response.max_id = Some(self.registry.store.state().max_id(context));
+        }
         let serialized;
         if self.parameter("format") == Some("serialized")
             && schema.definition.schema_type == "PROTOBUF"

@@ -1,6 +1,5 @@
 //! The path, the query parameters and the body of a request.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::body::{Bytes, to_bytes};
@@ -23,13 +22,15 @@ const ACCEPTED_MEDIA_TYPES: [&str; 4] = [
     "application/json",
     "application/octet-stream",
 ];
+/// JSON values in a body. A parsed value can take a hundred times the memory of its text.
+const MAX_BODY_VALUES: usize = 4096;
 
 pub(super) struct Request {
     pub(super) registry: Arc<Registry>,
     pub(super) permissions: Permissions,
     /// The context from a `/contexts/{context}` prefix, with its leading dot.
     context: Option<String>,
-    query: BTreeMap<String, String>,
+    query: Vec<(String, String)>,
     headers: HeaderMap,
     body: Bytes,
 }
@@ -54,6 +55,20 @@ pub(super) fn parse_version(text: &str) -> Result<VersionSelector> {
     }
 }
 
+/// About the number of values in `json`: its commas and opening brackets outside of strings.
+fn count_values(json: &[u8]) -> usize {
+    let (mut bytes, mut in_string, mut count) = (json.iter(), false, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => in_string = !in_string,
+            b'\\' => _ = bytes.next(),
+            b',' | b'[' | b'{' if !in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
+}
+
 impl Request {
     pub(super) async fn new(
         registry: Arc<Registry>,
@@ -65,6 +80,9 @@ impl Request {
         let query = form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
         let query = query.into_owned().collect();
         let context = context.map(|it| it.trim_matches(':'));
+        if context.is_some_and(|it| it.contains(':')) {
+            return Err(error!(INVALID_SUBJECT, "The name of a context cannot contain a colon."));
+        }
         Ok(Self {
             permissions: registry.authorizer.permissions(caller).await?,
             registry,
@@ -76,7 +94,12 @@ impl Request {
     }
 
     pub(super) fn parameter(&self, name: &str) -> Option<&str> {
-        self.query.get(name).map(String::as_str)
+        self.query.iter().find(|it| it.0 == name).map(|it| &*it.1)
+    }
+
+    /// All values of a parameter that can be repeated.
+    pub(super) fn parameters<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.query.iter().filter(move |it| it.0 == name).map(|it| &*it.1)
     }
 
     /// A boolean parameter. Python clients send `True` and `False`.
@@ -97,7 +120,8 @@ impl Request {
     }
 
     pub(super) fn allows(&self, operation: Operation, subject: &str) -> bool {
-        self.permissions.allows(operation, &subject::resource(subject))
+        self.permissions.is_unrestricted()
+            || self.permissions.allows(operation, &subject::resource(subject))
     }
 
     /// The `subjectPrefix` of a listing. Without one, a listing covers all contexts.
@@ -129,7 +153,7 @@ impl Request {
         Ok(self.page(items, usize::MAX)?.collect())
     }
 
-    /// Decodes the body. Fails with 415 or 400.
+    /// Decodes the body. Fails with 415, 42209 or 400.
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T> {
         let is_accepted = match self.headers.get(CONTENT_TYPE) {
             Some(value) => {
@@ -145,6 +169,9 @@ impl Request {
                 415,
                 format_args!("Set Content-Type: {}", super::MEDIA_TYPE),
             ));
+        }
+        if count_values(&self.body) > MAX_BODY_VALUES {
+            return Err(error!(TOO_LARGE, "The body has more than {MAX_BODY_VALUES} JSON values."));
         }
         serde_json::from_slice(&self.body)
             .map_err(|cause| ApiError::new(400, format_args!("Invalid request body: {cause}")))
