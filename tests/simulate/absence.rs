@@ -261,7 +261,7 @@ fn assert_no_stale_end_offset(set_absent: impl Fn(&Sim, bool)) {
         // Delay the metadata update until after the broker's other pending input.
         let block_metadata = || {
             coordinators().for_each(|it| {
-                fixture.sim.net().set_cut(it.machine(), ABSENT_BROKER.machine(), true)
+                fixture.sim.net().set_cut(it.machine(), ABSENT_BROKER.machine(), true);
             });
         };
         set_absent(&fixture.sim, true);

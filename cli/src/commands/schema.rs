@@ -382,8 +382,8 @@ impl<'a> Run<'a> {
             }
         };
         let versions = match delete(false) {
-            Ok(_) if permanent => delete(true)?,
-            Err(RegistryError::Rejected {
+            Ok(_)
+            | Err(RegistryError::Rejected {
                 code: SUBJECT_NOT_FOUND | SUBJECT_SOFT_DELETED | VERSION_SOFT_DELETED,
                 ..
             }) if permanent => delete(true)?,

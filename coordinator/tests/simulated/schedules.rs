@@ -316,7 +316,7 @@ fn committed_records_survive_any_schedule() {
     for (seed, count) in seeds.iter().zip(1..) {
         let seen = Rc::new(RefCell::new(Observations::default()));
         let schedule = AssertUnwindSafe(|| {
-            run_scenario(*seed, |sim, world| run(sim, world, Rc::clone(&seen)))
+            run_scenario(*seed, |sim, world| run(sim, world, Rc::clone(&seen)));
         });
         if let Err(panic) = catch_unwind(schedule) {
             eprintln!(

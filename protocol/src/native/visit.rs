@@ -19,7 +19,7 @@ pub fn visit(bytes: &[u8]) -> Result<usize, FrameError> {
         (Kind::Hello, false) => seen += handshake::HandshakeRequest::read(&frame)?.client_id.len(),
         (Kind::Hello, true) => seen += handshake::HandshakeResponse::read(&frame)?.cluster_id.len(),
         (Kind::Metadata, false) => {
-            seen += metadata::MetadataRequestView::read(&frame)?.topics().count()
+            seen += metadata::MetadataRequestView::read(&frame)?.topics().count();
         }
         (Kind::Metadata, true) => {
             let response = metadata::MetadataResponseView::read(&frame)?;
@@ -52,7 +52,7 @@ pub fn visit(bytes: &[u8]) -> Result<usize, FrameError> {
             seen += offsets::ListOffsetsRequestView::read(&frame)?.entries().count();
         }
         (Kind::ListOffsets, true) => {
-            seen += offsets::ListOffsetsResponseView::read(&frame)?.outcomes().count()
+            seen += offsets::ListOffsetsResponseView::read(&frame)?.outcomes().count();
         }
         (Kind::InitProducer, false) => {
             seen +=
@@ -128,10 +128,10 @@ pub fn visit(bytes: &[u8]) -> Result<usize, FrameError> {
         }
         (Kind::Identify, false) => seen += quorum::CoordinatorIdentity::read(&frame)?.quorum.len(),
         (Kind::Identify, true) => {
-            seen += quorum::CoordinatorIdentity::read_response(&frame)?.quorum.len()
+            seen += quorum::CoordinatorIdentity::read_response(&frame)?.quorum.len();
         }
         (Kind::Quorum, false) => {
-            seen += quorum::QuorumRequest::read(&frame)?.add.map_or(0, str::len)
+            seen += quorum::QuorumRequest::read(&frame)?.add.map_or(0, str::len);
         }
         (Kind::Quorum, true) => {
             let response = quorum::QuorumResponseView::read(&frame)?;

@@ -190,7 +190,7 @@ fn every_broker_accepts_a_new_id_at_once_and_never_rejects_during_an_outage() {
     };
     create("_schemas --partitions 1 --set cleanup.policy=compact");
     create("t --partitions 3 --set confluent.value.schema.validation=true");
-    cluster.await_layout(TIMEOUT, |it| it.is_healthy()).unwrap();
+    cluster.await_layout(TIMEOUT, tests::layout::Partition::is_healthy).unwrap();
     let layout = cluster.layout().unwrap();
     let leader = |topic: &str, index: usize| {
         let leader = layout.iter().filter(|it| it.topic == topic).nth(index).unwrap().leader;

@@ -175,7 +175,7 @@ fn normal_step(cluster: &mut Cluster, checker: &mut Checker) {
             cluster.apply(at, most);
         }
         92..96 => {
-            (0..cluster.nodes.len()).for_each(|at| checker.query_latest_offset(cluster, at, part))
+            (0..cluster.nodes.len()).for_each(|at| checker.query_latest_offset(cluster, at, part));
         }
         96 => cluster.trim(at, part),
         _ => cluster.serve(at),

@@ -130,7 +130,7 @@ impl ScenarioRunner {
                 self.transaction.on_write_complete(self.now(), outcome, out);
             }
             "marked" => {
-                self.transaction.on_markers_written(self.now(), &[parse_partition(name)], out)
+                self.transaction.on_markers_written(self.now(), &[parse_partition(name)], out);
             }
             "wait" => {
                 let seconds: i64 = name.parse().expect("a number of seconds");

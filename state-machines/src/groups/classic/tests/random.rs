@@ -294,10 +294,10 @@ impl Simulation {
         let group = &self.group;
         match group.state {
             ClassicGroupState::Empty => {
-                assert!(group.members.is_empty(), "an empty group has members")
+                assert!(group.members.is_empty(), "an empty group has members");
             }
             ClassicGroupState::PreparingRebalance => {
-                assert!(group.join_deadline.is_some(), "no join deadline")
+                assert!(group.join_deadline.is_some(), "no join deadline");
             }
             ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
                 assert!(!group.members.is_empty(), "{:?} without members", group.state);
