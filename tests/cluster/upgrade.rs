@@ -24,24 +24,19 @@ pub(crate) fn upgrade_rollback_and_finalize(
     older: &Path,
 ) -> io::Result<()> {
     injector.load.await_everywhere(WITHIN)?;
-    let newest = format!("formats: level {}", protocol::formats::NEWEST);
-    if describe(injector)?.lines().any(|line| line == newest) {
-        // Both releases have the same format level, so there is nothing to finalize.
-        for program in [None, Some(older), None] {
-            change_coordinators(injector, program)?;
-            change_brokers(injector, program)?;
-        }
-        return Ok(());
-    }
+    // The cluster starts at the highest format level that the older release supports.
+    let level = if describe(injector)?.contains("formats: level 1") { 1 } else { 2 };
+    let is_behind = format!("broker 3 supports only level {level}");
     change_brokers(injector, None)?;
-    // The older controller does not support format levels.
-    expect_finalize_to_fail(injector, "does not support this feature")?;
+    // A controller of level 1 does not support format levels at all.
+    let reason = if level == 1 { "does not support this feature" } else { "level" };
+    expect_finalize_to_fail(injector, reason)?;
     change_coordinators(injector, None)?;
     expect(&describe(injector)?, "possible after 'corelog cluster finalize'")?;
     let last = injector.cluster.brokers.len() - 1;
     change(&mut injector.cluster.brokers[last], Some(older))?;
-    expect(&describe(injector)?, "broker 3 supports only level 1")?;
-    expect_finalize_to_fail(injector, "broker 3 supports only level 1")?;
+    expect(&describe(injector)?, &is_behind)?;
+    expect_finalize_to_fail(injector, &is_behind)?;
 
     change_coordinators(injector, Some(older))?;
     change_brokers(injector, Some(older))?;
@@ -138,7 +133,7 @@ fn expect_older_binary_to_fail(injector: &mut FaultInjector, older: &Path) -> io
         let error = member.startup_error(WITHIN)?;
         print_line(&format!("  the older binary: {error}"));
         // The rest of the message differs between releases.
-        expect(&error, "format version 4 is ")?;
+        expect(&error, "format version ")?;
         member.plan.program = None;
         member.start()?;
     }
