@@ -53,7 +53,7 @@ pub(super) async fn read(shard: &Rc<Shard>) -> Result<Subjects, ErrorCode> {
         let CommittedRecords { batches, aborted, last_stable_offset } = fetched?;
         let (fetched, next) = Fetched::from_batches((TOPIC, 0), &batches, &aborted, offset)
             .map_err(|_malformed| ErrorCode::CorruptMessage)?;
-        for record in fetched.iter().flat_map(client::Fetched::records) {
+        for record in fetched.iter().flat_map(Fetched::records) {
             let key = record.key.unwrap_or_default();
             if let Err(error) = subjects::apply(&mut subjects, key, record.value) {
                 report_malformed(shard, record.offset, &error);
