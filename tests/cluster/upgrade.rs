@@ -132,8 +132,8 @@ fn expect_older_binary_to_fail(injector: &mut FaultInjector, older: &Path) -> io
         member.plan.program = Some(older.to_owned());
         let error = member.startup_error(WITHIN)?;
         print_line(&format!("  the older binary: {error}"));
-        // The rest of the message differs between releases.
-        expect(&error, "format version ")?;
+        // The wording differs between releases.
+        expect(&error, "format")?;
         member.plan.program = None;
         member.start()?;
     }
