@@ -3,8 +3,8 @@
 //! A request is appended without yielding, and a batch of 100 bytes may decompress to 1 MiB. A
 //! limit per batch alone would let a request with many partitions block the shard for minutes.
 
-use protocol::batch::CheckedBatch;
 use protocol::batch::compress::{DecompressError, decompress_into, output_limit};
+use protocol::batch::{CheckedBatch, Compression};
 
 /// The request's remaining batches are rejected with a retriable error beyond this many bytes.
 const REQUEST_BYTES_MAX: usize = 128 << 20;
@@ -29,9 +29,20 @@ impl DecompressionBudget {
         &mut self,
         batch: &CheckedBatch<'_>,
     ) -> Result<Vec<u8>, DecompressError> {
-        let (input, mut output) = (batch.record_bytes(), Vec::new());
-        let result =
-            decompress_into(batch.compression(), input, output_limit(input.len()), &mut output);
+        self.decompress_section(batch.compression(), batch.record_bytes())
+    }
+
+    /// Like [`Self::decompress`], for the bytes after a batch header.
+    ///
+    /// # Errors
+    /// The records are corrupt, or exceed the limit for one batch.
+    pub(crate) fn decompress_section(
+        &mut self,
+        codec: Compression,
+        input: &[u8],
+    ) -> Result<Vec<u8>, DecompressError> {
+        let mut output = Vec::new();
+        let result = decompress_into(codec, input, output_limit(input.len()), &mut output);
         self.used_bytes += output.len();
         result.map(|()| output)
     }

@@ -9,13 +9,14 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::batch::compress::{decompress, output_limit};
+use protocol::batch::compress::output_limit;
 use protocol::batch::records::Records;
 use protocol::batch::{Attributes, BatchHeader, Compression, HEADER_BYTES, RawBatch, legacy};
 use protocol::schema_id::{RecordPart, SchemaId};
 use protocol::{ErrorCode, TopicPartition};
 use runtime::Nanos;
 
+use crate::partitions::decompression::DecompressionBudget;
 use crate::partitions::partition::ProduceError;
 use crate::server::caller::Caller;
 use crate::shard::Shard;
@@ -28,6 +29,9 @@ mod subjects;
 
 /// Maximum number of record errors for one batch.
 const RECORD_ERRORS_MAX: usize = 100;
+/// The error of a batch that was not checked because its request had used up its decompression
+/// budget.
+const BUDGET_EXHAUSTED: ErrorCode = ErrorCode::RequestTimedOut;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A batch to validate, with its position among the partitions of the request.
@@ -84,6 +88,9 @@ pub(crate) async fn validate<'a>(
     for (batch, failure) in failures {
         let error = match refreshed {
             Some(Err(cause)) if failure.is_unknown_id => unavailable(shard, &batch, cause),
+            _ if failure.error.code == BUDGET_EXHAUSTED => {
+                unavailable(shard, &batch, BUDGET_EXHAUSTED)
+            }
             _ => rejected(shard, caller, &batch, failure.error),
         };
         errors.resize(errors.len().max(batch.slot + 1), None);
@@ -99,24 +106,30 @@ fn check_all<'a>(
     let state = &shard.view.schema_ids;
     let (topics, subjects) = (state.topics.borrow(), state.subjects.borrow());
     let mut conversion_budget = output_limit(request_bytes);
+    let mut budget = DecompressionBudget::default();
     let failure = |batch: ProducedBatch<'a>| {
         let rules = topics.get(&batch.partition.topic)?;
         let checked = if legacy::is_message_set(batch.records) {
             legacy::convert(batch.records, &mut conversion_budget)
                 .map_err(|error| ProduceError::new(error.code(), error.to_string()).into())
-                .and_then(|converted| check_batch(&converted, rules, &subjects))
+                .and_then(|converted| check_batch(&converted, rules, &subjects, &mut budget))
         } else {
-            check_batch(batch.records, rules, &subjects)
+            check_batch(batch.records, rules, &subjects, &mut budget)
         };
         checked.err().map(|failure| (batch, failure))
     };
     batches.into_iter().filter_map(failure).collect()
 }
 
-fn check_batch(batch: &[u8], rules: &TopicRules, subjects: &Subjects) -> Result<(), Failure> {
+fn check_batch(
+    batch: &[u8],
+    rules: &TopicRules,
+    subjects: &Subjects,
+    budget: &mut DecompressionBudget,
+) -> Result<(), Failure> {
     // The append verifies the checksum of a valid batch. Verify it here only after a failure, so
     // that corruption is reported as such.
-    check_records(batch, rules, subjects).map_err(|failure| {
+    check_records(batch, rules, subjects, budget).map_err(|failure| {
         match RawBatch::split_first(batch).and_then(|(first, _)| first.check_produced()) {
             Ok(_) => failure,
             Err(error) => ProduceError::new(error.code(), error.to_string()).into(),
@@ -124,7 +137,12 @@ fn check_batch(batch: &[u8], rules: &TopicRules, subjects: &Subjects) -> Result<
     })
 }
 
-fn check_records(batch: &[u8], rules: &TopicRules, subjects: &Subjects) -> Result<(), Failure> {
+fn check_records(
+    batch: &[u8],
+    rules: &TopicRules,
+    subjects: &Subjects,
+    budget: &mut DecompressionBudget,
+) -> Result<(), Failure> {
     let malformed = || ProduceError::from(ErrorCode::CorruptMessage);
     let header = BatchHeader::peek(batch).ok_or_else(malformed)?;
     let codec = Compression::from_id(header.attributes().0 & Attributes::COMPRESSION);
@@ -132,7 +150,11 @@ fn check_records(batch: &[u8], rules: &TopicRules, subjects: &Subjects) -> Resul
     let decompressed;
     let codec = codec.ok_or_else(malformed)?;
     if codec != Compression::None {
-        decompressed = decompress(codec, section, output_limit(section.len()))
+        if budget.is_exhausted() {
+            return Err(ProduceError::from(BUDGET_EXHAUSTED).into());
+        }
+        decompressed = budget
+            .decompress_section(codec, section)
             .map_err(|error| ProduceError::new(error.code(), error.to_string()))?;
         section = &decompressed;
     }
@@ -232,17 +254,18 @@ fn unavailable(shard: &Rc<Shard>, batch: &ProducedBatch<'_>, cause: ErrorCode) -
     let header =
         BatchHeader::peek(batch.records).filter(|_| !legacy::is_message_set(batch.records));
     let stamp = header.map(|it| (it.producer_id(), it.base_sequence()));
-    let record = move |shard: Rc<Shard>| {
+    let record = move |shard: &Shard| {
         if let Some(partition) = shard.partition(id) {
             partition.record_rejection(shard.world.now(), CODE, stamp);
         }
-        std::future::ready(())
     };
     match shard.view.owner(id) {
-        Some(owner) if owner != shard.id => drop(shard.send(owner, record)),
-        _ => record(Rc::clone(shard)).into_inner(),
+        Some(owner) if owner != shard.id => {
+            drop(shard.send(owner, move |it: Rc<Shard>| it.append_in_order(record)))
+        }
+        _ => record(shard),
     }
-    let message = format!("schema ids cannot be validated now: _schemas is unavailable ({cause})");
+    let message = format!("schema ids cannot be validated now ({cause}); retry the batch");
     ProduceError::new(CODE, message)
 }
 

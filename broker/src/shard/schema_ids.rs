@@ -34,6 +34,8 @@ pub(crate) struct SchemaIds {
     /// When the last refresh finished, and its error if it failed.
     pub(crate) last_refresh: Cell<Option<(Nanos, Option<ErrorCode>)>>,
     pub(crate) refreshed: Notify,
+    /// When a request last failed to get a refresh, and its error.
+    pub(crate) last_failed_wait: Cell<Option<(Nanos, ErrorCode)>>,
     /// When the next log line about a rejected batch, and about a failed refresh, is allowed.
     pub(crate) next_rejection_log: Cell<Nanos>,
     pub(crate) next_failure_log: Cell<Nanos>,

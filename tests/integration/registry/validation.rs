@@ -236,3 +236,30 @@ fn every_broker_accepts_a_new_id_at_once_and_never_rejects_during_an_outage() {
     assert_eq!(produce(&mut wire, partition, 6), INVALID_RECORD);
     end_cluster(cluster);
 }
+
+#[test]
+fn validation_bounds_the_decompression_of_one_request() {
+    const BATCHES: i32 = 300;
+    if is_apache_kafka() {
+        return;
+    }
+    let (fixture, registry) = start("validation-budget", "");
+    let mut wire = fixture.connect();
+    assert_eq!(wire.create_topic("t", 1, &[VALUES]).unwrap(), 0);
+    let mut value = framed(registry.register("t-value", &avro(&["a"])));
+    value.resize(1_000_000, 0);
+    let batch = batch(Compression::Zstd, &[(None, Some(&value), None)]);
+    assert_eq!(wire.produce("t", 0, &batch).unwrap().0, 0);
+
+    let head = tests::wire::Bytes::default().no_text().i16(1).i32(10_000).i32(1).text("t");
+    let body = (0..BATCHES).fold(head.i32(BATCHES), |body, _| body.i32(0).block(&batch));
+    let response = wire.call(PRODUCE, 3, &body).unwrap();
+    // After the topic: index, error code, base offset and append time of each partition.
+    let partitions = response.remaining()[11..].chunks_exact(22);
+    let codes: Vec<_> =
+        partitions.map(|it| i64::from(i16::from_be_bytes([it[4], it[5]]))).collect();
+    let appended = codes.iter().take_while(|code| **code == 0).count();
+    assert!((100..150).contains(&appended), "{appended}");
+    assert!(codes[appended..].iter().all(|code| *code == NOT_ENOUGH_REPLICAS), "{codes:?}");
+    assert_eq!(wire.produce("t", 0, &batch).unwrap().0, 0, "the retry is accepted");
+}

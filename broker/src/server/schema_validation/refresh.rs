@@ -35,8 +35,17 @@ pub(super) fn keep_recent(shard: &Rc<Shard>) -> bool {
 /// # Errors
 /// Fails if `_schemas` cannot be read, or not within [`WAIT_MAX`].
 pub(super) async fn catch_up(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
+    let last_failure = &shard.view.schema_ids.last_failed_wait;
+    // Pipelined requests must fail at once. The partition holds a producer's later batches behind a
+    // rejected one only for a time that is shorter than `WAIT_MAX`.
+    if let Some((at, code)) = last_failure.get()
+        && shard.world.now().since(at) < REFRESH_INTERVAL
+    {
+        return Err(code);
+    }
     let refreshed = shard.world.timeout(WAIT_MAX, next_refresh(shard)).await;
-    refreshed.unwrap_or(Err(ErrorCode::RequestTimedOut)).map(drop)
+    let refreshed = refreshed.unwrap_or(Err(ErrorCode::RequestTimedOut)).map(drop);
+    refreshed.inspect_err(|code| last_failure.set(Some((shard.world.now(), *code))))
 }
 
 async fn next_refresh(shard: &Rc<Shard>) -> Result<Subjects, ErrorCode> {
