@@ -237,8 +237,8 @@ impl<'a> History<'a> {
         let is_finished = before.is_some_and(|last| match last.outcome {
             Outcome::Done(_) => true,
             Outcome::Released => false,
-            // The acknowledgement may have reached the broker. Records that members release instead
-            // of accepting reveal whether a killed member's records get lost.
+            // A killed member's acknowledgement may have reached the broker, so an accepted record
+            // need not be redelivered. A released record must be.
             Outcome::Unconfirmed => self.was_cut_short(last) && !is_released(position, last.count),
         });
         (!is_finished).then_some(Anomaly::Unfinished(position))

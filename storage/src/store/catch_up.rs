@@ -165,8 +165,8 @@ impl StoreInner {
         round_down((2 * written).min(WINDOW_MAX as usize) as u32)
     }
 
-    /// Waits for the oldest journal group in flight. On most devices a durable write is two
-    /// requests, and each would otherwise queue behind a read.
+    /// Delays a catch-up read until the oldest journal write in flight completes. A durable write
+    /// is usually two device requests, a write and a flush, and each could queue behind the read.
     async fn wait_for_oldest_group(&self) {
         let oldest =
             self.journal.in_flight.borrow().front().map(|it| (it.sequence, it.since + WAIT_MAX));

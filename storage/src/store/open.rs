@@ -455,7 +455,12 @@ fn report_ending(chain: &Chain, scan: &RingScan, report: &mut RecoveryReport) {
         report.count_rule(rule);
         let groups = gap.groups.unwrap_or(1);
         report.lost_groups = Some(report.lost_groups.unwrap_or(0) + groups);
-        tracing::error!(from = gap.from, to = gap.to, ?rule, "durable journal groups are lost");
+        tracing::error!(
+            from = gap.from,
+            to = gap.to,
+            ?rule,
+            "journal writes are missing; acknowledged records may be lost"
+        );
     }
 }
 

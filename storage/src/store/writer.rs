@@ -72,8 +72,8 @@ impl EncodedGroup {
     }
 }
 
-/// A journal group is small below 1/`SMALL_PART` of the maximum size. By default that is 256 KiB,
-/// which cloud volumes count as one operation.
+/// A journal group counts as small if it is under 1/`SMALL_PART` of the maximum size. The default
+/// threshold is 256 KiB, which cloud volumes count as one I/O operation.
 const SMALL_PART: usize = 8;
 
 /// The writer task. Runs until the store stops.

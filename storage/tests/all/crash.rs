@@ -137,7 +137,7 @@ fn run_seed(seed: u64, campaign: &mut Campaign) {
         let next = if random.chance(70) { disk.crash(random.next()) } else { disk.kill() };
         sim.set_disk(NodeId(0), next);
         trace(|| "crash".to_owned());
-        // Count the image even if its session was interrupted.
+        // Count this disk image as tested even if another crash interrupted the run on it.
         campaign.images += 1;
     }
     let disk = sim.disk(NodeId(0));

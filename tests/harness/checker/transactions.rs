@@ -51,7 +51,7 @@ pub enum Class {
     CopiedTwice,
     /// A copy is visible, but the group's committed offset has not passed the original.
     RecordsWithoutOffsets,
-    /// A group's committed offset has passed a record that has no visible copy.
+    /// A group committed an offset past an input record whose output is not visible.
     OffsetsWithoutRecords,
     /// `read_committed` consumers cannot reach the end of a partition although no transaction is
     /// open.

@@ -358,9 +358,9 @@ impl SharePartition {
         Ok(())
     }
 
-    /// Registers a fetching member. For a new member the state is written again; that write fails
-    /// if an operator reset or deleted the state while a stalled member's session kept this window
-    /// open. Returns whether there is such a write to wait for.
+    /// Registers a fetching member. For a new member, rewrites the share state to check that it is
+    /// still current: the write fails if an operator has reset or deleted the state meanwhile.
+    /// Returns whether the caller must wait for that write.
     pub(crate) fn register(self: &Rc<Self>, shard: &Rc<Shard>, member: &Arc<str>) -> bool {
         let is_new = !self.readers.borrow().has(member);
         self.readers.borrow_mut().enter(shard.world.now(), member);
