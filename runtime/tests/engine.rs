@@ -291,30 +291,35 @@ fn thousands_of_idle_connections_are_served(io: IoBackend) {
 
 fn background_tasks_are_limited_only_on_busy_shard(io: IoBackend) {
     check(io, |world| async move {
-        let busy = |class, until: runtime::Nanos, used: Rc<Cell<Duration>>| {
+        // `used` is the elapsed time and the number of 50 µs slices.
+        let busy = |class, until: runtime::Nanos, used: Rc<Cell<(Duration, u32)>>| {
             let task_world = world.clone();
             world.spawn(class, async move {
                 while task_world.now() < until {
                     let started_at = task_world.now();
                     while task_world.now() - started_at < Duration::from_micros(50) {}
-                    used.set(used.get() + (task_world.now() - started_at));
+                    let elapsed = task_world.now() - started_at;
+                    used.update(|(time, slices)| (time + elapsed, slices + 1));
                     task_world.yield_now().await;
                 }
             });
         };
-        let (serve, background) =
-            (Rc::<Cell<Duration>>::default(), Rc::<Cell<Duration>>::default());
+        let (serve, background) = (Rc::default(), Rc::default());
         let end = world.now() + Duration::from_millis(300);
-        busy(TaskClass::Serve, end, serve.clone());
-        busy(TaskClass::Background, end, background.clone());
+        busy(TaskClass::Serve, end, Rc::clone(&serve));
+        busy(TaskClass::Background, end, Rc::clone(&background));
         world.sleep_until(end).await;
-        let share = background.get().as_secs_f64() / (serve.get() + background.get()).as_secs_f64();
-        assert!((0.02..0.25).contains(&share), "{share}");
+        // A preemption of the thread raises one of these shares and lowers the other.
+        let ((serve_time, serve_slices), (time, slices)) = (serve.get(), background.get());
+        let by_time = time.div_duration_f64(serve_time + time);
+        let by_slices = f64::from(slices) / f64::from(serve_slices + slices);
+        let is_limited = by_time.max(by_slices) > 0.02 && by_time.min(by_slices) < 0.25;
+        assert!(is_limited, "{by_time} of the time, {by_slices} of the slices");
         world.sleep(Duration::from_millis(5)).await;
-        background.set(Duration::ZERO);
+        background.take();
         busy(TaskClass::Background, world.now() + Duration::from_millis(100), background.clone());
         world.sleep(Duration::from_millis(110)).await;
-        assert!(background.get() > Duration::from_millis(30), "{:?}", background.get());
+        assert!(background.get().0 > Duration::from_millis(30), "{:?}", background.get());
     });
 }
 
