@@ -261,7 +261,7 @@ fn unavailable(shard: &Rc<Shard>, batch: &ProducedBatch<'_>, cause: ErrorCode) -
     };
     match shard.view.owner(id) {
         Some(owner) if owner != shard.id => {
-            drop(shard.send(owner, move |it: Rc<Shard>| it.append_in_order(record)))
+            drop(shard.send(owner, move |it: Rc<Shard>| it.append_in_order(record)));
         }
         _ => record(shard),
     }

@@ -60,11 +60,11 @@ fn manifest_with_format_level_uses_version_4() {
         // The level follows the cluster id and the journal set. Overwrite it with unsupported
         // values.
         let at = 42 + raised.identity.cluster.len() + 4;
-        assert_eq!(page[at], 2);
+        assert_eq!(page[at], 3);
         for (level, expected) in [
             (
                 9,
-                "the directory's formats are at level 9, and this release supports levels up to 2: run a newer release",
+                "the directory's formats are at level 9, and this release supports levels up to 3: run a newer release",
             ),
             (1, "the manifest is damaged: the directory cannot be opened safely"),
             (0, "the manifest is damaged: the directory cannot be opened safely"),

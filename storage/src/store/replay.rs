@@ -102,8 +102,8 @@ impl Replay {
         self.inner.by_id.borrow().get(&id).cloned()
     }
 
-    /// Replays the chain of journal groups. Returns the chain, truncated at the first non-durable
-    /// group whose extents (direct segment writes) are invalid.
+    /// Replays the journal groups in order. Stops at the first one that is not known to be synced
+    /// and whose direct segment writes fail validation. Returns the chain up to that journal group.
     pub(crate) async fn run(
         mut self,
         report: &mut RecoveryReport,
