@@ -29,7 +29,7 @@ fn two_brokers(name: &str) -> Option<Cluster> {
     }
     let dir = paths::scratch(name).unwrap();
     // Tests run concurrently, so seed each one's port search differently.
-    let name_hash = name.bytes().fold(0_u64, |sum, byte| sum * 31 + u64::from(byte));
+    let name_hash = name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) ^ u64::from(byte));
     let mut seeded = SeededRng::new(u64::from(std::process::id()) << 32 ^ name_hash);
     let arguments = ["--shards", "1", "--memory", "64MiB"].map(str::to_owned).to_vec();
     let shape = ClusterSpec { coordinators: 1, arguments, ..ClusterSpec::default() };
