@@ -52,14 +52,13 @@ pub(crate) fn run(args: &RegistryArgs) -> Result<(), CliError> {
     settings.bootstrap = bootstrap.or_else(|| Some("127.0.0.1:9092".to_owned()));
     let address = args.listen.as_ref().or(settings.address.as_ref());
     let address = address.map_or(Ok(DEFAULT_ADDRESS), |text| socket_addr(text))?;
-    let Registry { server, cluster } =
-        Registry::bind(&settings, folder, Some(address), Some(authorization), io)?;
+    let registry = Registry::bind(&settings, folder, Some(address), Some(authorization), io)?;
 
     let config = ShardsConfig { name: "signals".to_owned(), io, ..ShardsConfig::default() };
     let stopped = run_shards(&config, move |context| {
-        server.serve(cluster.clone());
+        registry.serve(registry.cluster.clone());
         crate::support::notify::ready();
-        if writeln!(std::io::stdout(), "ready: registry {}", server.url()).is_err() {
+        if writeln!(std::io::stdout(), "ready: registry {}", registry.server.url()).is_err() {
             tracing::warn!("cannot write to standard output; continuing to serve");
         }
         async move { context.world.stopping().await }

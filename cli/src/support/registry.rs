@@ -26,6 +26,8 @@ pub(crate) struct Registry {
     pub(crate) server: Server,
     /// Its `bootstrap` is empty if the section has none.
     pub(crate) cluster: ClusterConfig,
+    /// Why the default address could not be bound, if a free port was used instead.
+    default_address_error: Option<std::io::Error>,
 }
 
 impl Registry {
@@ -62,17 +64,27 @@ impl Registry {
                 tracing::warn!("the schema registry accepts remote credentials without TLS");
             }
         }
+        let mut default_address_error = None;
         let server = match Server::bind(config.clone(), registry::service) {
             Err(StartError::Bind { error, .. }) if address.is_none() => {
-                tracing::info!(%error, "{DEFAULT_ADDRESS} is unavailable; the registry uses a free port");
+                default_address_error = Some(error);
                 config.address.set_port(0);
                 Server::bind(config, registry::service)
             }
             bound => bound,
         };
         let server = server.map_err(CliError::Registry)?;
-        tracing::info!("schema registry listening on {}", server.url());
-        Ok(Self { server, cluster })
+        Ok(Self { server, cluster, default_address_error })
+    }
+
+    /// Starts to serve requests from `cluster`. The address is logged only now, so that a process
+    /// that fails to start prints nothing but its error.
+    pub(crate) fn serve(&self, cluster: ClusterConfig) {
+        if let Some(error) = &self.default_address_error {
+            tracing::info!(%error, "{DEFAULT_ADDRESS} is unavailable; the registry uses a free port");
+        }
+        tracing::info!("schema registry listening on {}", self.server.url());
+        self.server.serve(cluster);
     }
 }
 

@@ -115,15 +115,15 @@ pub(crate) fn run(config: BrokerConfig, registry: Option<Registry>) -> Result<()
         client::Broker { id: config.broker_id.get(), host, port, rack: None }.address()
     });
     broker::run(config, move |serving| {
-        if let Some(Registry { server, cluster }) = &registry {
-            let mut cluster = cluster.clone();
+        if let Some(registry) = &registry {
+            let mut cluster = registry.cluster.clone();
             if cluster.bootstrap.is_empty() {
                 // The advertised address may be unreachable from here, as in a container.
                 let local = reachable(serving.kafka).to_string();
                 cluster.address_overrides.extend(advertised.clone().zip(Some(local.clone())));
                 cluster.bootstrap = vec![local];
             }
-            server.serve(cluster);
+            registry.serve(cluster);
         }
         announce(serving);
     })?;
