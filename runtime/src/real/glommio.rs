@@ -19,6 +19,7 @@ pub(super) use glommio::io::DmaFile;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::panic::resume_unwind;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -68,6 +69,14 @@ impl Engine {
     /// Runs the executor until `main` completes, then drops all other tasks and waits for the file
     /// operations in flight. A panic in a task resumes after that.
     pub(super) fn run<F: Future>(&self, world: &World, main: F) -> F::Output {
+        let mut output = None;
+        self.run_boxed(world, Box::pin(async { output = Some(main.await) }));
+        output.expect("the main task has completed")
+    }
+
+    /// Not generic, so that the binary has one copy of glommio's executor instead of one for each
+    /// caller.
+    fn run_boxed(&self, world: &World, main: Pin<Box<dyn Future<Output = ()> + '_>>) {
         let executor = self.executor.take().expect("an engine runs once");
         let outcome = executor.run(async {
             let scheduler = Scheduler::start(world).await;
@@ -81,7 +90,7 @@ impl Engine {
             outcome
         });
         world.0.blocking.close();
-        outcome.unwrap_or_else(|panic| resume_unwind(panic))
+        outcome.unwrap_or_else(|panic| resume_unwind(panic));
     }
 
     pub(super) fn spawn(&self, class: TaskClass, task: BoxedTask) {
