@@ -4,6 +4,7 @@
 mod acls;
 pub(crate) mod formats;
 pub(crate) mod groups;
+mod inspect;
 pub(crate) mod model;
 pub(crate) mod placement;
 pub(crate) mod shares;

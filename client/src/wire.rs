@@ -402,6 +402,15 @@ impl Peer {
         self.kafka()?.raise_formats(level, dry_run).await
     }
 
+    /// Runs the Inspect query named `query`. The parameters and the result are JSON.
+    pub(crate) async fn inspect(
+        &self,
+        query: &str,
+        parameters: &[u8],
+    ) -> Result<Vec<u8>, ClientError> {
+        self.kafka()?.inspect(query, parameters).await
+    }
+
     /// Returns the size in bytes of every replica on this broker.
     pub(crate) async fn log_bytes(&self) -> Result<Vec<(NamedPartition, u64)>, ClientError> {
         self.kafka()?.log_bytes().await

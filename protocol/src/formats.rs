@@ -18,8 +18,15 @@ pub const REGISTRATIONS: i16 = 2;
 /// From this level on, topics may enable schema validation. Older brokers would not enforce it.
 pub const SCHEMA_VALIDATION: i16 = 3;
 
+/// From this level on, topics may enable tiered storage, and the metadata log may hold its records.
+pub const TIERED_STORAGE: i16 = 4;
+
+/// From this level on, brokers report the state of their disks to the controller, and a deleted
+/// topic can be restored.
+pub const DISK_STATES: i16 = 4;
+
 /// The highest level that this release supports.
-pub const NEWEST: i16 = SCHEMA_VALIDATION;
+pub const NEWEST: i16 = TIERED_STORAGE;
 
 /// A description of each level, for operators.
 pub const LEVELS: &[(i16, &str)] = &[
@@ -30,6 +37,10 @@ pub const LEVELS: &[(i16, &str)] = &[
          records, they are replicated again",
     ),
     (SCHEMA_VALIDATION, "topics can enable schema validation"),
+    (
+        TIERED_STORAGE,
+        "topics can enable tiered storage, brokers report disk failures, and deleted topics can be restored",
+    ),
 ];
 
 const _: () = assert!(LEVELS.len() == NEWEST as usize);

@@ -45,6 +45,7 @@ pub mod header;
 pub mod heartbeat;
 pub mod incremental_alter_configs;
 pub mod init_producer_id;
+pub mod inspect;
 pub mod join_group;
 pub mod leave_group;
 pub mod list_config_resources;

@@ -177,6 +177,7 @@ fn expected(api: Api) -> ([i16; 4], Option<i16>) {
         | ElectLeaders
         | AlterPartitionReassignments
         | ListPartitionReassignments
+        | Inspect
         | DescribeQuorum
         | ListConfigResources
         | WriteTxnMarkers
@@ -266,6 +267,7 @@ fn s24_each_cluster_operation_authorizes_only_its_apis() {
         ListPartitionReassignments,
         DescribeQuorum,
         DescribeUserScramCredentials,
+        Inspect,
     ];
     let alters = [
         CreateAcls,

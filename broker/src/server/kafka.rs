@@ -72,6 +72,7 @@ mod find_coordinator;
 mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;
+mod inspect;
 mod join_group;
 mod leave_group;
 mod list_config_resources;
@@ -535,6 +536,7 @@ serve! {
     AlterShareGroupOffsets => alter_share_group_offsets;
     DeleteShareGroupOffsets => delete_share_group_offsets;
     UnregisterController => unregister_controller;
+    Inspect => inspect;
 }
 
 fn respond(api: Api, response: Result<EncodedResponse, RequestError>) -> RequestOutcome {

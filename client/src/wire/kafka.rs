@@ -6,6 +6,7 @@ mod admin;
 mod data;
 mod formats;
 mod groups;
+mod inspect;
 mod member;
 mod placement;
 mod shares;

@@ -277,6 +277,9 @@ macro_rules! for_each_api {
             /// Unregister a coordinator that does not vote.
             94 UnregisterController serves 0..=0, flexible from 0,
                 in unregister_controller: UnregisterControllerRequest => UnregisterControllerResponse<'r>;
+            /// Returns broker state that Kafka has no API for. Only Corelog serves it.
+            10100 Inspect serves 0..=0, flexible from 0,
+                in inspect: InspectRequest<'a> => InspectResponse<'r>;
         }
     };
 }

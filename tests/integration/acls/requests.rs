@@ -64,6 +64,7 @@ use protocol::kafka::incremental_alter_configs::{
     self, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 use protocol::kafka::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use protocol::kafka::inspect::{InspectRequest, InspectResponse};
 use protocol::kafka::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
 use protocol::kafka::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdentity};
 use protocol::kafka::list_config_resources::{
@@ -540,6 +541,10 @@ pub(crate) fn code(client: &mut Client, api: Api) -> i16 {
         Api::UnregisterBroker => {
             let request = UnregisterBrokerRequest { broker_id: 999 };
             call(client, 0, &request).read::<UnregisterBrokerResponse<'_>>().error_code
+        }
+        Api::Inspect => {
+            let request = InspectRequest { query: "build", parameters: b"{}" };
+            call(client, 0, &request).read::<InspectResponse<'_>>().error_code
         }
         Api::UnregisterController => {
             let request = UnregisterControllerRequest { controller_id: 999 };

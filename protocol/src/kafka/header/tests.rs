@@ -10,8 +10,12 @@ use crate::kafka::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::kafka::metadata::MetadataRequest;
 
 /// APIs that the oracle lacks. The `definitions` test checks their versions against Kafka.
-const NEWER: [Api; 3] =
-    [Api::StreamsGroupHeartbeat, Api::StreamsGroupDescribe, Api::UnregisterController];
+const NEWER: [Api; 4] = [
+    Api::StreamsGroupHeartbeat,
+    Api::StreamsGroupDescribe,
+    Api::UnregisterController,
+    Api::Inspect,
+];
 
 /// Iterates over the APIs that the oracle supports, with the oracle's key for each.
 fn known() -> impl Iterator<Item = (Api, theirs::ApiKey)> {

@@ -1,0 +1,78 @@
+//! Inspect (key 10100), version 0: returns broker state that Kafka has no API for.
+//!
+//! The `inspect` crate defines the queries, and one module here serves each of them. A query runs
+//! on a shard, so its report must be bounded in size and in the time that it takes to compute.
+
+mod build;
+
+use inspect::Query;
+use metadata::acl::{CLUSTER, Operation, ResourceType};
+use metadata::control::CommandError;
+use protocol::ErrorCode;
+use protocol::kafka::inspect::{InspectRequest, InspectResponse};
+
+use super::{Request, RequestError};
+use crate::partitions::response::EncodedResponse;
+use crate::server::authorizer::Authorizer;
+
+const PARAMETER_BYTES_MAX: usize = 256 * 1024;
+
+/// Needs `DESCRIBE` on the cluster. A report must omit the names of topics and groups that the
+/// caller may not describe.
+pub(super) async fn handle(
+    request: &Request,
+    authorizer: &Authorizer,
+) -> Result<EncodedResponse, RequestError> {
+    let body = request.decode::<InspectRequest<'_>>()?;
+    let result = dispatch(request, authorizer, &body).await;
+    let error = result.as_ref().err();
+    request.encode_response(&InspectResponse {
+        throttle_time_ms: 0,
+        error_code: error.map_or(ErrorCode::None, |it| it.code),
+        error_message: error.map(|it| &*it.message),
+        report: result.as_deref().unwrap_or_default(),
+    })
+}
+
+/// Defines `dispatch`, which maps each query type to the function that computes its report.
+macro_rules! queries {
+    ($($query:ty => $report:path;)*) => {
+        async fn dispatch(
+            request: &Request,
+            authorizer: &Authorizer,
+            body: &InspectRequest<'_>,
+        ) -> Result<Vec<u8>, CommandError> {
+            authorizer.check(Operation::Describe, ResourceType::Cluster, CLUSTER)?;
+            $(if body.query == <$query>::NAME {
+                // Boxed, so that the queries do not enlarge the future of every connection.
+                let report = Box::pin($report(request, authorizer, parse::<$query>(body)?));
+                return encode::<$query>(&report.await?);
+            })*
+            let message = "This broker does not support the query; it may run an older release.";
+            Err(CommandError { code: ErrorCode::UnsupportedVersion, message: message.into() })
+        }
+    };
+}
+
+queries! {
+    inspect::build::BuildQuery => build::report;
+}
+
+fn parse<Q: Query>(body: &InspectRequest<'_>) -> Result<Q, CommandError> {
+    let invalid = |message| CommandError { code: ErrorCode::InvalidRequest, message };
+    if body.parameters.len() > PARAMETER_BYTES_MAX {
+        return Err(invalid(format!("The parameters exceed {PARAMETER_BYTES_MAX} bytes.")));
+    }
+    serde_json::from_slice(body.parameters).map_err(|error| {
+        // The parser's message can quote the input, which may not fit into a response string.
+        let column = error.column();
+        invalid(format!("The parameters of the query {} are invalid at column {column}.", Q::NAME))
+    })
+}
+
+fn encode<Q: Query>(report: &Q::Report) -> Result<Vec<u8>, CommandError> {
+    serde_json::to_vec(report).map_err(|error| CommandError {
+        code: ErrorCode::UnknownServerError,
+        message: format!("The report of the query {} cannot be encoded: {error}.", Q::NAME),
+    })
+}

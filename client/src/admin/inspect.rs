@@ -1,0 +1,54 @@
+//! Queries for broker state that only Corelog reports. The `inspect` crate defines the queries.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use inspect::Query;
+use protocol::error_code::ErrorCode;
+
+use super::Admin;
+use crate::error::ClientError;
+
+impl Admin {
+    /// Sends `query` to the broker with the id `broker` and returns its report (Inspect).
+    ///
+    /// # Errors
+    /// [`ClientError::Channel`] if the broker is unreachable or is not a Corelog broker;
+    /// [`ClientError::Rejected`] if the principal may not describe the cluster, or the broker's
+    /// release does not support the query.
+    pub async fn inspect<Q: Query>(
+        &self,
+        broker: i32,
+        query: &Q,
+    ) -> Result<Q::Report, ClientError> {
+        let invalid = |error: serde_json::Error| ClientError::Rejected {
+            code: ErrorCode::InvalidRequest,
+            message: Some(format!("query {} to broker {broker}: {error}", Q::NAME)),
+        };
+        let parameters = serde_json::to_vec(query).map_err(invalid)?;
+        let report = self.cluster.peer(broker).await?.inspect(Q::NAME, &parameters).await?;
+        serde_json::from_slice(&report).map_err(invalid)
+    }
+
+    /// Sends `query` to every live broker concurrently, and returns each broker's id and result. A
+    /// broker that does not respond within `timeout` has the error [`ErrorCode::RequestTimedOut`].
+    ///
+    /// # Errors
+    /// [`ClientError::Channel`] if no broker responds with the list of brokers.
+    pub async fn inspect_all<Q: Query>(
+        &self,
+        query: &Q,
+        timeout: Duration,
+    ) -> Result<Vec<(i32, Result<Q::Report, ClientError>)>, ClientError> {
+        let brokers = self.cluster.refresh_view().await?.brokers;
+        let one = async |id| {
+            let result = self.cluster.world().timeout(timeout, self.inspect(id, query)).await;
+            let timed_out = |_elapsed| {
+                let message = Some(format!("broker {id} did not respond within {timeout:?}"));
+                Err(ClientError::Rejected { code: ErrorCode::RequestTimedOut, message })
+            };
+            (id, result.unwrap_or_else(timed_out))
+        };
+        Ok(join_all(brokers.iter().map(|broker| one(broker.id))).await)
+    }
+}

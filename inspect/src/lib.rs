@@ -1,0 +1,19 @@
+//! The queries of Corelog's Inspect API and their reports. No I/O.
+//!
+//! Inspect returns broker state that the Kafka protocol has no API for. A query and its report
+//! travel as JSON in `protocol::kafka::inspect`. Each broker reports only its own state, and the
+//! client combines the reports. Releases differ during a rolling upgrade, so a field that is added
+//! later needs `#[serde(default)]`.
+
+pub mod build;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// The parameters of one kind of query.
+pub trait Query: Serialize + DeserializeOwned {
+    /// The name that selects this query in an Inspect request.
+    const NAME: &'static str;
+    /// What a broker returns.
+    type Report: Serialize + DeserializeOwned;
+}

@@ -1,0 +1,1 @@
+//! OpenTelemetry: the export of spans and the decoding of client metrics.
