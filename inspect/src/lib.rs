@@ -1,7 +1,7 @@
 //! The queries of Corelog's Inspect API and their reports. No I/O.
 //!
 //! Inspect returns broker state that the Kafka protocol has no API for. A query and its report
-//! travel as JSON in `protocol::kafka::inspect`. Each broker reports only its own state, and the
+//! travel as JSON in a request on the Kafka port. Each broker reports only its own state, and the
 //! client combines the reports. Releases differ during a rolling upgrade, so a field that is added
 //! later needs `#[serde(default)]`.
 
