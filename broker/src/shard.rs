@@ -281,7 +281,7 @@ impl Shard {
                 config: parts.config,
                 node: parts.node,
                 view: View::new(),
-                metrics: ShardMetrics::new(parts.id),
+                metrics: ShardMetrics::new(),
             },
         })
     }

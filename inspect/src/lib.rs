@@ -6,6 +6,10 @@
 //! later needs `#[serde(default)]`.
 
 pub mod build;
+pub mod groups;
+pub mod history;
+pub mod shards;
+pub mod topics;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,4 +20,9 @@ pub trait Query: Serialize + DeserializeOwned {
     const NAME: &'static str;
     /// What a broker returns.
     type Report: Serialize + DeserializeOwned;
+}
+
+/// For `skip_serializing_if`, to keep long reports small.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }

@@ -131,8 +131,8 @@ impl LaunchPlan {
     /// See [`LaunchPlan::metric`].
     pub fn metric_by_shard(&self, name: &str) -> io::Result<Vec<f64>> {
         let page = self.get("/metrics")?;
-        let start = format!("{name}{{");
-        let lines = page.lines().filter(|line| line.starts_with(&start));
+        let is_sample = |rest: &str| rest.starts_with(['{', ' ']);
+        let lines = page.lines().filter(|line| line.strip_prefix(name).is_some_and(is_sample));
         let values = lines.map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
         let values: Option<Vec<f64>> = values.collect();
         let values = values.filter(|values| !values.is_empty());

@@ -12,9 +12,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use exposition::Format;
 use metadata::acl::Operation;
 use runtime::sync::Semaphore;
-use runtime::{IoBackend, Listener, ShardId, Stream, TaskClass};
+use runtime::{Listener, Stream, TaskClass};
 use security::base64;
 use security::preauth::PreAuthLimiter;
 
@@ -25,10 +26,12 @@ use crate::server::connection::handshake::{self, OpenConnection};
 use crate::server::sasl_session;
 use crate::shard::Shard;
 use crate::shard::listener::ListenerState as ListenerSettings;
-use crate::shard::metrics::{self, Count, Gauges, Snapshot};
+use crate::shard::metrics::Count;
 use health::Probe;
 
+mod gauges;
 mod health;
+mod scrape;
 
 /// Maximum size of a request.
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
@@ -113,15 +116,24 @@ async fn handle_request(
             Ok(_) => {}
         }
         match route(&buffer) {
-            Some(Route::Metrics(credentials)) => {
+            Some(Route::Metrics(credentials, format)) => {
                 let rejection = match via {
                     Some(via) => check_metrics_access(shard, via, principal, credentials).await,
                     None => None,
                 };
-                break match rejection {
-                    Some((status, text)) => response(status, "text/plain", text),
-                    None => metrics_page(shard).await,
-                };
+                if let Some((status, text)) = rejection {
+                    break response(status, "text/plain", text);
+                }
+                let body = scrape::run(shard, format).await;
+                let head =
+                    head("200 OK", format.content_type(), body.iter().map(String::len).sum());
+                for part in std::iter::once(head).chain(body) {
+                    if sender.send(&mut [IoSlice::new(part.as_bytes())]).await.is_err() {
+                        return;
+                    }
+                    shard.world.yield_if_needed().await;
+                }
+                return sender.end().await;
             }
             Some(Route::Health(probe)) => break health::respond(shard, probe).await,
             Some(Route::Error(status, text)) => break response(status, "text/plain", text),
@@ -164,7 +176,7 @@ async fn check_metrics_access(
 
 enum Route {
     /// `/metrics`, with the Basic credentials if the request has any.
-    Metrics(Option<Vec<u8>>),
+    Metrics(Option<Vec<u8>>, Format),
     Health(Probe),
     Error(&'static str, &'static str),
 }
@@ -180,7 +192,12 @@ fn route(bytes: &[u8]) -> Option<Route> {
             let path = request.path.unwrap_or_default();
             let path = path.split_once('?').map_or(path, |(path, _query)| path);
             Some(match (request.method.unwrap_or_default(), path) {
-                ("GET", "/metrics") => Route::Metrics(basic(request.headers)),
+                ("GET", "/metrics") => {
+                    let mut headers = request.headers.iter();
+                    let accept = headers.find(|it| it.name.eq_ignore_ascii_case("accept"));
+                    let format = Format::accepted(accept.map(|it| it.value));
+                    Route::Metrics(basic(request.headers), format)
+                }
                 ("GET", path) => match Probe::of(path) {
                     Some(probe) => Route::Health(probe),
                     None => Route::Error("404 Not Found", "try /metrics or /health\n"),
@@ -200,174 +217,14 @@ fn basic(headers: &[httparse::Header<'_>]) -> Option<Vec<u8>> {
     Some([b"\0", &pair[..colon], b"\0", &pair[colon + 1..]].concat())
 }
 
-async fn metrics_page(shard: &Rc<Shard>) -> Vec<u8> {
-    let page = metrics::exposition(&snapshots(shard).await);
-    response("200 OK", "text/plain; version=0.0.4; charset=utf-8", &page)
-}
-
-/// Collects the metrics of every shard that is still running.
-async fn snapshots(shard: &Rc<Shard>) -> Vec<Snapshot> {
-    let mut all = Vec::with_capacity(shard.count());
-    for id in ShardId::all(shard.count()) {
-        let snapshot = shard.on(id, |target_shard| async move {
-            super::limits::sample(&target_shard);
-            target_shard.metrics.snapshot(gauges(&target_shard))
-        });
-        if let Ok(snapshot) = snapshot.await {
-            all.push(snapshot);
-        }
-    }
-    all
-}
-
-/// Samples the shard's current values. Names ending in `_total` are exposed as counters.
-fn gauges(shard: &Shard) -> Gauges {
-    let store = shard.store.stats();
-    let lag = shard.world.loop_lag();
-    let pool = shard.world.pool_stats();
-    let count = |value: u64| value as f64;
-    let shares = shard.shares.counts().map(|count| count as f64);
-    Gauges(vec![
-        ("corelog_connections", "Open connections.", shard.network.connections.len() as f64),
-        ("corelog_partitions", "Partitions owned by the shard.", shard.partition_count() as f64),
-        ("corelog_groups", "Consumer groups loaded.", shard.groups.len() as f64),
-        ("corelog_share_states", "Share-partition states loaded.", shares[0]),
-        ("corelog_share_partitions", "Active share partitions.", shares[1]),
-        ("corelog_share_sessions", "Open share sessions.", shares[2]),
-        (
-            "corelog_share_acquired",
-            "Records currently acquired by share consumers.",
-            shard.shares.acquired() as f64,
-        ),
-        (
-            "corelog_share_lag",
-            "Records not yet completed in the active share partitions.",
-            shard.shares.lag() as f64,
-        ),
-        ("corelog_transactional_ids", "Transactional ids loaded.", shard.transactions.len() as f64),
-        ("corelog_transactions_open", "Open transactions.", shard.transactions.open() as f64),
-        (
-            "corelog_known_producers",
-            "Idempotent producers tracked by partitions.",
-            count(store.producers),
-        ),
-        (
-            "corelog_waiting_fetches",
-            "Fetches waiting for records.",
-            shard.reads.waiting_fetches.get() as f64,
-        ),
-        (
-            "corelog_listeners_stale",
-            "Certificates and JWKS key sets that failed to reload; the previous version stays in use.",
-            shard.stale_count() as f64,
-        ),
-        (
-            "corelog_io_uring",
-            "1 if the shard uses io_uring, directly or through glommio; 0 if it uses epoll, which costs more CPU.",
-            count(u64::from(shard.world.io().is_some_and(IoBackend::uses_io_uring))),
-        ),
-        (
-            "corelog_waiting_cross_shard_fetches",
-            "Fetches from other shards waiting for this shard's records.",
-            shard.reads.remote_waits.len() as f64,
-        ),
-        (
-            "corelog_store_fenced",
-            "1 if the store is fenced.",
-            count(u64::from(shard.store.fenced().is_some())),
-        ),
-        (
-            "corelog_journal_groups_total",
-            "Group commits written to the journal.",
-            count(store.groups),
-        ),
-        (
-            "corelog_journal_bytes_total",
-            "Bytes written to the journal.",
-            count(store.journal_bytes),
-        ),
-        (
-            "corelog_journal_stalls_total",
-            "Group commits that waited for a free journal file.",
-            count(store.ring_stalls),
-        ),
-        (
-            "corelog_journal_group_seconds_total",
-            "Total time for group commits to become durable.",
-            count(store.group_nanos) / 1e9,
-        ),
-        ("corelog_segment_bytes_total", "Bytes written to segments.", count(store.segment_bytes)),
-        (
-            "corelog_segment_direct_bytes_total",
-            "Bytes written to segments directly, bypassing the journal.",
-            count(store.direct_bytes),
-        ),
-        ("corelog_index_bytes_total", "Bytes written to index files.", count(store.index_bytes)),
-        (
-            "corelog_checkpoint_bytes_total",
-            "Bytes written as checkpoints.",
-            count(store.checkpoint_bytes),
-        ),
-        ("corelog_checkpoints_total", "Checkpoints taken.", count(store.checkpoints)),
-        ("corelog_syncs_total", "Syncs besides the journal's own writes.", count(store.syncs)),
-        ("corelog_read_bytes_total", "Bytes read from segments.", count(store.read_bytes)),
-        (
-            "corelog_unknown_producer_batches_total",
-            "Batches accepted from idempotent producers for which the partition had no state.",
-            count(store.unknown_producer_batches),
-        ),
-        (
-            "corelog_compactions_total",
-            "Compaction passes over a partition.",
-            count(store.compactions),
-        ),
-        (
-            "corelog_compaction_read_bytes_total",
-            "Bytes read by compaction.",
-            count(store.compact_in_bytes),
-        ),
-        (
-            "corelog_compaction_written_bytes_total",
-            "Bytes written by compaction.",
-            count(store.compact_out_bytes),
-        ),
-        (
-            "corelog_compaction_waiting_bytes",
-            "Segment bytes waiting for compaction.",
-            count(store.compact_waiting_bytes),
-        ),
-        (
-            "corelog_compaction_dirty_ratio_max",
-            "The highest uncompacted fraction of any partition, from 0 to 1.",
-            count(store.compact_dirty_millionths) / 1e6,
-        ),
-        (
-            "corelog_unflushed_bytes",
-            "Bytes in the journal and in memory but not yet in a segment.",
-            count(store.unflushed_bytes),
-        ),
-        ("corelog_cache_bytes", "Memory used by the log cache.", count(store.cached_bytes)),
-        ("corelog_pool_used_bytes", "Aligned memory in use.", pool.used_bytes as f64),
-        ("corelog_pool_free_bytes", "Aligned memory kept for reuse.", pool.free_bytes as f64),
-        (
-            "corelog_loop_lag_p99_seconds",
-            "Event loop lag of the shard, 99th percentile.",
-            lag.p99.as_secs_f64(),
-        ),
-        (
-            "corelog_loop_lag_max_seconds",
-            "Maximum event loop lag of the shard.",
-            lag.max.as_secs_f64(),
-        ),
-    ])
+fn head(status: &str, kind: &str, body_bytes: usize) -> String {
+    format!(
+        "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {body_bytes}\r\nConnection: close\r\n\r\n"
+    )
 }
 
 fn response(status: &str, kind: &str, body: &str) -> Vec<u8> {
-    format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
-        body.len()
-    )
-    .into_bytes()
+    (head(status, kind, body.len()) + body).into_bytes()
 }
 
 #[cfg(test)]
@@ -399,7 +256,7 @@ mod tests {
         ];
         for (request, expected) in cases {
             let routed = route(request.as_bytes()).map(|route| match route {
-                Route::Metrics(_) => "metrics",
+                Route::Metrics(..) => "metrics",
                 Route::Health(_) => "health",
                 Route::Error(status, _) => status,
             });

@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use exposition::{Labels, Page};
 use runtime::Nanos;
 
 use crate::shard::Shard;
@@ -178,28 +179,23 @@ pub(crate) fn admit(shard: &Shard, limit: Limit, own: usize, more: usize, max: u
     true
 }
 
-/// The metrics of all limits in Prometheus' text format. Usage is that of the fullest shard.
-pub(crate) fn exposition(shards: &[&ShardLimits]) -> String {
-    let (mut used, mut max, mut reached) = (Vec::new(), Vec::new(), Vec::new());
+/// Adds the metrics of all limits. Usage is that of the fullest shard.
+pub(crate) fn collect(shards: &[ShardLimits], page: &mut Page) {
     for (index, (setting, _)) in LIMITS.iter().enumerate() {
+        let labels: Labels<'_> = &[("setting", setting)];
         let usages = || shards.iter().map(|shard| &shard.0[index]);
-        reached.push((setting, usages().map(|usage| usage.reached.get()).sum()));
+        let reached = usages().map(|usage| usage.reached.get() as f64).sum();
+        page.counter("corelog_limit_reached_total", "Times a limit took effect.", labels, reached);
         let recorded = usages().filter(|usage| usage.max.get() > 0);
         if let Some(fullest) = recorded.max_by(|a, b| a.ratio().total_cmp(&b.ratio())) {
-            used.push((setting, fullest.used.get()));
-            max.push((setting, fullest.max.get()));
+            let (used, max) = (fullest.used.get() as f64, fullest.max.get() as f64);
+            page.gauge(
+                "corelog_limit_used",
+                "Usage of a limit, where it is highest.",
+                labels,
+                used,
+            );
+            page.gauge("corelog_limit_max", "The value of a limit.", labels, max);
         }
     }
-    let mut lines = Vec::new();
-    for (name, kind, help, values) in [
-        ("corelog_limit_used", "gauge", "Usage of a limit, where it is highest.", used),
-        ("corelog_limit_max", "gauge", "The value of a limit.", max),
-        ("corelog_limit_reached_total", "counter", "Times a limit took effect.", reached),
-    ] {
-        lines.push(format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
-        lines.extend(
-            values.iter().map(|(key, value)| format!("{name}{{setting=\"{key}\"}} {value}\n")),
-        );
-    }
-    lines.concat()
 }

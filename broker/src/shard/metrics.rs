@@ -1,56 +1,16 @@
-//! A shard's counters and latency histograms, and their Prometheus exposition.
-//!
-//! Each shard counts on its own, without atomics. A scrape collects a [`Snapshot`] from every shard
-//! and writes the text exposition format (version 0.0.4).
+//! A shard's counters. Each shard counts on its own, without atomics; `server/admin/scrape.rs`
+//! collects the values.
 
-use std::cell::{Cell, RefCell};
-use std::fmt::Write as _;
-use std::time::Duration;
+use std::cell::Cell;
 
-use hdrhistogram::Histogram;
-use runtime::ShardId;
+use exposition::Page;
 
-use crate::shard::limits::{self, ShardLimits};
+use crate::shard::Shard;
+use crate::shard::limits::ShardLimits;
 
-/// A stage of request processing. Each has its own latency histogram.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stage {
-    /// Produce: from receiving the complete frame until its batches have offsets.
-    ProduceOrdered,
-    /// Produce: from assigning offsets until the batches are durable.
-    ProduceDurable,
-    /// Produce: from receiving the complete frame until the response is passed to the kernel.
-    ProduceTotal,
-    /// Fetch: reading records from memory or disk, excluding the wait for new records.
-    FetchRead,
-    /// Fetch: from receiving the complete frame until the response is passed to the kernel,
-    /// including waits.
-    FetchTotal,
-    /// Any other request: from receiving the complete frame until the response is sent.
-    OtherTotal,
-}
+pub(crate) mod stages;
 
-impl Stage {
-    const ALL: [Self; 6] = [
-        Self::ProduceOrdered,
-        Self::ProduceDurable,
-        Self::ProduceTotal,
-        Self::FetchRead,
-        Self::FetchTotal,
-        Self::OtherTotal,
-    ];
-
-    const fn labels(self) -> &'static str {
-        match self {
-            Self::ProduceOrdered => "api=\"produce\",stage=\"ordered\"",
-            Self::ProduceDurable => "api=\"produce\",stage=\"durable\"",
-            Self::ProduceTotal => "api=\"produce\",stage=\"total\"",
-            Self::FetchRead => "api=\"fetch\",stage=\"read\"",
-            Self::FetchTotal => "api=\"fetch\",stage=\"total\"",
-            Self::OtherTotal => "api=\"other\",stage=\"total\"",
-        }
-    }
-}
+pub(crate) use stages::Stage;
 
 /// Declares the counters, one per row, with their Prometheus name and help text.
 macro_rules! counters {
@@ -163,21 +123,18 @@ const COUNT: usize = COUNTERS.len();
 
 /// One shard's counters and latency histograms.
 pub(crate) struct ShardMetrics {
-    shard: ShardId,
-    pub(super) limits: ShardLimits,
+    pub(crate) limits: ShardLimits,
     counts: [Cell<u64>; COUNT],
-    stages: RefCell<Vec<Histogram<u64>>>,
+    stages: stages::Stages,
 }
 
 impl ShardMetrics {
     /// Creates zeroed metrics.
-    pub(crate) fn new(shard: ShardId) -> Self {
-        let stages = Stage::ALL.iter().map(|_stage| empty()).collect();
+    pub(crate) fn new() -> Self {
         Self {
-            shard,
             limits: ShardLimits::default(),
             counts: std::array::from_fn(|_| Cell::default()),
-            stages: RefCell::new(stages),
+            stages: stages::Stages::default(),
         }
     }
 
@@ -186,135 +143,11 @@ impl ShardMetrics {
         let cell = &self.counts[what as usize];
         cell.set(cell.get() + by);
     }
+}
 
-    /// Records how long a stage took.
-    pub(crate) fn time(&self, stage: Stage, took: Duration) {
-        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        if let Some(histogram) = self.stages.borrow_mut().get_mut(stage as usize) {
-            histogram.saturating_record(nanos);
-        }
-    }
-
-    /// Copies the metrics for the shard that serves the scrape.
-    pub(crate) fn snapshot(&self, gauges: Gauges) -> Snapshot {
-        Snapshot {
-            shard: self.shard,
-            limits: self.limits.clone(),
-            counts: std::array::from_fn(|at| self.counts[at].get()),
-            stages: self.stages.borrow().clone(),
-            gauges,
-        }
+/// Adds the shard's counters.
+pub(crate) fn collect(shard: &Shard, page: &mut Page) {
+    for ((name, help), count) in COUNTERS.iter().zip(&shard.metrics.counts) {
+        page.counter(name, help, &[("shard", &shard.id)], count.get() as f64);
     }
 }
-
-/// A histogram from 1 µs to 60 s with two significant digits.
-fn empty() -> Histogram<u64> {
-    Histogram::new_with_bounds(1_000, 60_000_000_000, 2).expect("the bounds are ordered")
-}
-
-/// A shard's sampled values, each with its name and help text.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Gauges(pub(crate) Vec<(&'static str, &'static str, f64)>);
-
-/// One shard's metrics at one point in time.
-pub(crate) struct Snapshot {
-    shard: ShardId,
-    limits: ShardLimits,
-    counts: [u64; COUNT],
-    stages: Vec<Histogram<u64>>,
-    gauges: Gauges,
-}
-
-/// Formats the snapshots of all shards in the Prometheus text format.
-pub(crate) fn exposition(shards: &[Snapshot]) -> String {
-    let mut page = String::with_capacity(16 * 1024);
-    counters(&mut page, shards);
-    gauges(&mut page, shards);
-    page += &limits::exposition(&Vec::from_iter(shards.iter().map(|shard| &shard.limits)));
-    stages(&mut page, shards);
-    page
-}
-
-fn counters(page: &mut String, shards: &[Snapshot]) {
-    for (at, (name, help)) in COUNTERS.iter().enumerate() {
-        line(page, format_args!("# HELP {name} {help}"));
-        line(page, format_args!("# TYPE {name} counter"));
-        for shard in shards {
-            line(page, format_args!("{name}{{shard=\"{}\"}} {}", shard.shard, shard.counts[at]));
-        }
-    }
-}
-
-fn gauges(page: &mut String, shards: &[Snapshot]) {
-    let Some(first) = shards.first() else { return };
-    for (at, (name, help, _)) in first.gauges.0.iter().enumerate() {
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        line(page, format_args!("# HELP {name} {help}"));
-        line(page, format_args!("# TYPE {name} {kind}"));
-        for shard in shards {
-            if let Some((_, _, value)) = shard.gauges.0.get(at) {
-                line(page, format_args!("{name}{{shard=\"{}\"}} {value}", shard.shard));
-            }
-        }
-    }
-}
-
-/// Histogram bucket bounds, in nanoseconds and as the Prometheus label in seconds. They range from
-/// a write to a fast device's cache up to a client timeout.
-const BUCKETS: [(u64, &str); 18] = [
-    (50_000, "0.00005"),
-    (100_000, "0.0001"),
-    (250_000, "0.00025"),
-    (500_000, "0.0005"),
-    (1_000_000, "0.001"),
-    (2_500_000, "0.0025"),
-    (5_000_000, "0.005"),
-    (10_000_000, "0.01"),
-    (25_000_000, "0.025"),
-    (50_000_000, "0.05"),
-    (100_000_000, "0.1"),
-    (250_000_000, "0.25"),
-    (500_000_000, "0.5"),
-    (1_000_000_000, "1"),
-    (2_500_000_000, "2.5"),
-    (5_000_000_000, "5"),
-    (10_000_000_000, "10"),
-    (30_000_000_000, "30"),
-];
-
-/// Writes the stage latencies as histograms. Percentiles could not be aggregated across brokers,
-/// and over the process's lifetime they would barely move after a week.
-fn stages(page: &mut String, shards: &[Snapshot]) {
-    const NAME: &str = "corelog_request_stage_seconds";
-    line(page, format_args!("# HELP {NAME} Time per request and stage, over all shards."));
-    line(page, format_args!("# TYPE {NAME} histogram"));
-    for (at, stage) in Stage::ALL.iter().enumerate() {
-        let mut all = empty();
-        for shard in shards {
-            if let Some(one) = shard.stages.get(at) {
-                // Both have the same bounds, so nothing can be out of range.
-                if all.add(one).is_err() {
-                    tracing::warn!(stage = stage.labels(), "a stage histogram could not be added");
-                }
-            }
-        }
-        let labels = stage.labels();
-        for (upto, text) in BUCKETS {
-            let count = all.count_between(0, upto);
-            line(page, format_args!("{NAME}_bucket{{{labels},le=\"{text}\"}} {count}"));
-        }
-        let count = all.len();
-        line(page, format_args!("{NAME}_bucket{{{labels},le=\"+Inf\"}} {count}"));
-        let sum = all.mean() * count as f64 / 1e9;
-        line(page, format_args!("{NAME}_sum{{{labels}}} {sum}"));
-        line(page, format_args!("{NAME}_count{{{labels}}} {count}"));
-    }
-}
-
-fn line(page: &mut String, text: std::fmt::Arguments<'_>) {
-    page.write_fmt(text).expect("writing to a String cannot fail");
-    page.push('\n');
-}
-
-#[cfg(test)]
-mod tests;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use exposition::{Format, Page};
 use tokio::time::Instant;
 
 /// Log lines per second for one kind of event.
@@ -36,13 +37,13 @@ impl Metrics {
         counter.in_window <= MAX_LINES_PER_SECOND
     }
 
-    /// All counters in Prometheus text format.
-    pub(crate) fn render(&self, service: &str) -> String {
-        let counters = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let lines = counters.iter().map(|(name, counter)| {
+    /// Encodes all counters.
+    pub(crate) fn render(&self, service: &str, format: Format) -> String {
+        let mut page = Page::default();
+        for (name, counter) in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             let name = format!("corelog_{service}_{name}_total");
-            format!("# TYPE {name} counter\n{name} {}\n", counter.total)
-        });
-        lines.collect()
+            page.counter(&name, "Events of this kind in the service.", &[], counter.total as f64);
+        }
+        page.into_chunks(format).collect()
     }
 }

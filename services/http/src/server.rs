@@ -273,8 +273,10 @@ impl Shared {
         let (mut head, body) = request.into_parts();
         let caller = self.authenticator.authenticate(&head.headers, host).await?;
         if head.method == Method::GET && head.uri.path() == "/metrics" {
-            let text = self.metrics.render(self.config.name);
-            return Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response());
+            let accept = head.headers.get("accept").map(HeaderValue::as_bytes);
+            let format = exposition::Format::accepted(accept);
+            let text = self.metrics.render(self.config.name, format);
+            return Ok(([(CONTENT_TYPE, format.content_type())], text).into_response());
         }
         let too_large =
             || ApiError::new(413, format_args!("the body exceeds {MAX_BODY_BYTES} bytes"));
