@@ -29,6 +29,10 @@ pub use registry::{FileRegistry, HttpScheme};
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 
+/// Decodes the payload of a PushTelemetry request (KIP-714); returns `None` if it is malformed. The
+/// broker calls it on the blocking pool.
+pub type ClientMetricsDecoder = fn(&[u8]) -> Option<Vec<inspect::clients::ClientMetric>>;
+
 /// A SCRAM user defined in the configuration file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -96,6 +100,8 @@ pub struct BrokerConfig {
     pub scrub_interval: Option<Duration>,
     /// Accept a non-durable file system such as tmpfs.
     pub any_file_system: bool,
+    /// If `None`, the broker does not request metrics from clients.
+    pub client_metrics_decoder: Option<ClientMetricsDecoder>,
     /// Broker-wide settings under their Kafka names, e.g. `log.retention.ms`.
     pub kafka_settings: BTreeMap<String, String>,
     /// ACL authorization settings. If `None`, every operation is allowed.
@@ -352,6 +358,8 @@ pub struct FileConfig {
     /// Interval at which all data on disk is read and verified, in hours; 0 disables scrubbing.
     /// Default: 24.
     pub scrub_hours: Option<u32>,
+    /// Whether clients are requested to push their own metrics (KIP-714). Default: true.
+    pub client_telemetry: Option<bool>,
     /// Broker-wide settings under their Kafka names.
     pub defaults: BTreeMap<String, toml::Value>,
     /// Set to `acl` to enforce ACLs. If unset, every operation is allowed.

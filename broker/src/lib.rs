@@ -23,6 +23,7 @@ mod server {
     pub(crate) mod authorizer;
     pub(crate) mod caller;
     pub(crate) mod client_quotas;
+    pub(crate) mod client_telemetry;
     pub(crate) mod connection;
     pub(crate) mod endpoints;
     pub(crate) mod kafka;

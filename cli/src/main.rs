@@ -6,6 +6,7 @@ mod commands {
     pub(crate) mod acl;
     pub(crate) mod bench;
     pub(crate) mod broker;
+    pub(crate) mod clients;
     pub(crate) mod cluster;
     pub(crate) mod consume;
     pub(crate) mod coordinator;
@@ -25,6 +26,7 @@ mod commands {
 /// Code that the subcommands share. It imports no subcommand (`ci/src/layers.rs`).
 mod support {
     pub(crate) mod args;
+    pub(crate) mod client_summary;
     pub(crate) mod configs;
     pub(crate) mod connect;
     pub(crate) mod error;
@@ -40,6 +42,7 @@ mod support {
     pub(crate) mod progress;
     pub(crate) mod registry;
     pub(crate) mod registry_client;
+    pub(crate) mod reports;
     pub(crate) mod serve;
     pub(crate) mod settings;
     pub(crate) mod size;
@@ -56,6 +59,7 @@ use clap::{Parser, Subcommand};
 use crate::commands::acl::{self, AclCommand};
 use crate::commands::bench::{self, BenchCommand};
 use crate::commands::broker::{self, BrokerArgs};
+use crate::commands::clients::{self, ClientsArgs};
 use crate::commands::cluster::{self, ClusterCommand};
 use crate::commands::consume::{self, ConsumeArgs};
 use crate::commands::coordinator::{self, CoordinatorArgs};
@@ -121,6 +125,8 @@ enum Command {
     /// Describe the cluster, reassign partitions and elect leaders.
     #[command(subcommand, arg_required_else_help = true)]
     Cluster(ClusterCommand),
+    /// List the connected clients: their software, topics, errors and latency.
+    Clients(ClientsArgs),
     /// Set SCRAM passwords, and list and remove users.
     #[command(subcommand, arg_required_else_help = true)]
     User(UserCommand),
@@ -163,6 +169,7 @@ fn run(command: Command) -> Result<ExitCode, CliError> {
         Command::Topic(command) => topic::run(command, &mut std::io::stdout().lock())?,
         Command::Acl(command) => acl::run(command, &mut std::io::stdout().lock())?,
         Command::Cluster(command) => cluster::run(command, &mut std::io::stdout().lock())?,
+        Command::Clients(args) => clients::run(&args, &mut std::io::stdout().lock())?,
         Command::Group(command) => group::run(command, &mut std::io::stdout().lock())?,
         Command::Transaction(command) => {
             transaction::run(command, &mut std::io::stdout().lock())?;

@@ -6,6 +6,7 @@
 //! later needs `#[serde(default)]`.
 
 pub mod build;
+pub mod clients;
 pub mod groups;
 pub mod history;
 pub mod shards;

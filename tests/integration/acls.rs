@@ -123,7 +123,9 @@ fn expected(api: Api) -> ([i16; 4], Option<i16>) {
     const NO_GROUP: i16 = 69;
     const NO_SESSION: i16 = 122;
     match api {
-        ApiVersions | DescribeCluster => ([0; 4], Some(0)),
+        ApiVersions | DescribeCluster | GetTelemetrySubscriptions => ([0; 4], Some(0)),
+        // Open to every client, but the request has no instance id.
+        PushTelemetry => ([42; 4], Some(42)),
         // SASL requests are invalid on a listener without SASL.
         SaslHandshake | SaslAuthenticate => ([34; 4], Some(34)),
         // Topic APIs.

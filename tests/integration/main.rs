@@ -14,6 +14,7 @@ mod admin;
 mod authentication;
 mod batches;
 mod client_quotas;
+mod clients;
 mod cluster_admin;
 mod compaction;
 mod configs;

@@ -57,6 +57,7 @@ fn serving() -> &'static ServingInfo {
             journal_bytes: 64 << 20,
             scrub_interval: None,
             any_file_system: true,
+            client_metrics_decoder: None,
             kafka_settings: BTreeMap::new(),
             authorization: None,
             limits: Limits::default(),

@@ -226,6 +226,7 @@ fn broker_config(id: u8, shards: usize) -> BrokerConfig {
         journal_bytes: 2 << 20,
         scrub_interval: Some(Duration::from_secs(1)),
         any_file_system: false,
+        client_metrics_decoder: None,
         kafka_settings: settings.into(),
         authorization: None,
         limits: Limits::default(),

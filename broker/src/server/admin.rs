@@ -23,6 +23,7 @@ use crate::server::authorizer::Authorizer;
 use crate::server::caller::{Caller, Principal};
 use crate::server::client_quotas::may_connect;
 use crate::server::connection::handshake::{self, OpenConnection};
+use crate::server::connection::stats::ConnectionStats;
 use crate::server::sasl_session;
 use crate::shard::Shard;
 use crate::shard::listener::ListenerState as ListenerSettings;
@@ -167,8 +168,9 @@ async fn check_metrics_access(
         let Some(user) = user else { return Some((UNAUTHORIZED, "authentication required\n")) };
         Principal::user(&user)
     };
-    let caller =
-        Rc::new(Caller::new(principal, (peer, shard.world.now()), Rc::clone(listener_state)));
+    let now = shard.world.now();
+    let stats = Rc::new(ConnectionStats::new(0, peer, now));
+    let caller = Rc::new(Caller::new(principal, (peer, now), Rc::clone(listener_state), stats));
     let is_allowed = Authorizer::of(shard, &caller).authorize_cluster(Operation::Describe);
     (!is_allowed)
         .then_some(("403 Forbidden", "this requires the Describe permission on the cluster\n"))

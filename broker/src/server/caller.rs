@@ -6,6 +6,7 @@ use std::rc::Rc;
 use runtime::Nanos;
 
 use crate::server::authorizer::DecisionCache;
+use crate::server::connection::stats::ConnectionStats;
 use crate::shard::listener::ListenerState;
 
 /// A Kafka principal: a type and a name, written `User:alice`.
@@ -47,15 +48,18 @@ pub(crate) struct Caller {
     pub(crate) listener: Rc<ListenerState>,
     /// Cached authorization decisions for this client.
     pub(crate) decisions: DecisionCache,
+    /// The statistics of the connection.
+    pub(crate) stats: Rc<ConnectionStats>,
 }
 
 impl Caller {
-    /// Creates a caller from its principal, address, connection time and listener.
+    /// Creates a caller from its principal, address, connection time, listener and statistics.
     pub(crate) fn new(
         principal: Principal,
         (peer, connected): (SocketAddr, Nanos),
         listener: Rc<ListenerState>,
+        stats: Rc<ConnectionStats>,
     ) -> Self {
-        Self { principal, peer, connected, listener, decisions: DecisionCache::default() }
+        Self { principal, peer, connected, listener, decisions: DecisionCache::default(), stats }
     }
 }

@@ -47,6 +47,7 @@ pub(crate) mod handshake;
 mod log_limiter;
 mod receive_buffer;
 pub(crate) mod registry;
+pub(crate) mod stats;
 mod unacknowledged;
 
 /// Maximum number of responses, and of their bytes, sent with one system call.
@@ -141,6 +142,8 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
         return;
     };
     shard.metrics.add(Count::Accepted, 1);
+    let stats = Rc::clone(registration.stats());
+    stats.listener.get_or_init(|| Rc::clone(&listener));
     let peer = stream.peer_addr();
     let opened = match requires_authentication {
         false => Ok(handshake::plain(stream)),
@@ -150,6 +153,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
         Ok(open) => open,
         Err(reason) => {
             shard.metrics.add(Count::AuthenticationFailed, 1);
+            stats.set_close_reason(&reason.to_string());
             tracing::info!(%peer, listener = listener.name, %reason, "connection closed");
             return;
         }
@@ -157,13 +161,18 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
     let sasl_session = (!listener.mechanisms.is_empty()).then(|| Rc::new(SaslSession::new()));
     match &sasl_session {
         Some(sasl_session) => registration.set_sasl_session(Rc::clone(sasl_session)),
-        None => registration.admit(),
+        None => registration.admit_as(&principal),
     }
     let connection = Rc::new(Connection {
         peer,
         sasl_session,
         is_native: listener.wire_protocol == WireProtocol::Native,
-        caller: RefCell::new(Rc::new(Caller::new(principal, (peer, shard.world.now()), listener))),
+        caller: RefCell::new(Rc::new(Caller::new(
+            principal,
+            (peer, shard.world.now()),
+            listener,
+            stats,
+        ))),
         client_quotas: RefCell::default(),
         queued: RefCell::new(VecDeque::new()),
         queued_bytes: Cell::new(0),
@@ -207,6 +216,7 @@ impl Connection {
         };
         if !reason.is_empty() {
             self.shard.metrics.add(Count::BadFrame, 1);
+            self.stats().set_close_reason(&reason);
             tracing::info!(peer = %self.peer, reason, "connection closed");
         }
         self.client.cancel();
@@ -218,9 +228,9 @@ impl Connection {
     fn on_read(&self, read: io::Result<usize>) -> bool {
         match read {
             Ok(0) => return false,
-            Ok(count) => self.shard.metrics.add(Count::BytesReceived, count as u64),
+            Ok(count) => self.registration.on_received(count),
             Err(error) => {
-                tracing::debug!(peer = %self.peer, %error, "connection lost");
+                self.registration.on_lost(self.peer, &error);
                 return false;
             }
         }
@@ -347,6 +357,7 @@ impl Connection {
             true => native::handle(self, frame, arrived).await,
         };
         self.shard.metrics.add(Count::Requests, 1);
+        self.stats().on_request();
         if is_first_use && !matches!(handled, RequestOutcome::Close(_)) {
             self.is_unused.set(false);
         }
@@ -367,11 +378,11 @@ impl Connection {
 
     /// Whether to log a line about `key`: true once per `interval` in the whole broker.
     pub(crate) fn may_log(&self, key: impl Hash, interval: Duration) -> bool {
-        self.shard.network.connections.counts.log_limiter.allows(
-            key,
-            self.shard.world.now(),
-            interval,
-        )
+        self.shard.network.connections.may_log(key, self.shard.world.now(), interval)
+    }
+
+    pub(crate) fn stats(&self) -> &Rc<stats::ConnectionStats> {
+        self.registration.stats()
     }
 
     fn queue_response(&self, pending: PendingResponse, stage: Stage, arrived: Nanos) {
@@ -436,6 +447,7 @@ impl Connection {
         };
         // Cap the wait at the idle timeout, after which the connection would be closed anyway.
         let wait = wait.min(self.shard.config.limits.idle());
+        self.stats().on_throttled(wait);
         or(self.shard.world.sleep(wait), or(gone, self.shard.until_stopping())).await;
     }
 
@@ -446,8 +458,8 @@ impl Connection {
 
     /// Sets the authenticated identity for all further requests.
     pub(crate) fn admit(&self, caller: Caller) {
+        self.registration.admit_as(&caller.principal);
         self.caller.replace(Rc::new(caller));
-        self.registration.admit();
     }
 
     /// Returns the replication session of this connection, creating it on first use.
@@ -470,9 +482,9 @@ impl Connection {
                 EncodedResponse::send_all(&mut sender, ready.iter().map(|sent| &sent.response))
                     .await;
             match sent {
-                Ok(count) => self.shard.metrics.add(Count::BytesSent, count as u64),
+                Ok(count) => self.registration.on_sent(count),
                 Err(error) => {
-                    tracing::debug!(peer = %self.peer, %error, "connection lost");
+                    self.registration.on_lost(self.peer, &error);
                     break;
                 }
             }
@@ -535,6 +547,11 @@ impl Connection {
         let now = self.shard.world.now();
         for sent in ready.drain(..) {
             self.shard.metrics.time(sent.stage, now.since(sent.arrived));
+            match sent.stage {
+                Stage::ProduceTotal => self.stats().produce_times.add(now.since(sent.arrived)),
+                Stage::FetchTotal => self.stats().fetch_times.add(now.since(sent.arrived)),
+                _ => {}
+            }
             debug_assert!(
                 self.queued_bytes.get() >= sent.bytes,
                 "more response bytes were sent than were queued"

@@ -69,6 +69,7 @@ mod elect_leaders;
 mod end_txn;
 mod fetch;
 mod find_coordinator;
+mod get_telemetry_subscriptions;
 mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;
@@ -86,6 +87,7 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 pub(in crate::server) mod produce;
+mod push_telemetry;
 mod remove_raft_voter;
 mod sasl_authenticate;
 mod sasl_handshake;
@@ -305,6 +307,7 @@ pub(crate) async fn handle(
     match decoded {
         Ok(header) => {
             let RequestHeader { api, version, correlation_id, client_id } = header;
+            connection.stats().on_header(api, version.number, client_id.unwrap_or_default());
             let client_quotas = connection.client_quotas(client_id.unwrap_or_default());
             if let Some(client_quotas) = &client_quotas {
                 client_quotas.begin(arrived);
@@ -370,6 +373,8 @@ fn reject_unsupported(
     let client_id = peek_client_id(frame).unwrap_or_default();
     let client_id = &client_id[..client_id.floor_char_boundary(LOGGED_CLIENT_ID_BYTES_MAX)];
     let api_and_version = frame.first_chunk::<4>();
+    connection.stats().set_client_id(client_id);
+    connection.stats().set_close_reason(&format!("unsupported request: {error}"));
     if connection.may_log((client_id, api_and_version), UNSUPPORTED_LOG_INTERVAL) {
         let user = connection.caller().principal.to_string();
         tracing::warn!(
@@ -524,6 +529,8 @@ serve! {
     ListTransactions => list_transactions;
     ConsumerGroupHeartbeat => consumer_group_heartbeat;
     ConsumerGroupDescribe => consumer_group_describe;
+    GetTelemetrySubscriptions => get_telemetry_subscriptions free;
+    PushTelemetry => push_telemetry free;
     ListConfigResources => list_config_resources;
     DescribeTopicPartitions => describe_topic_partitions;
     ShareGroupHeartbeat => share_group_heartbeat;

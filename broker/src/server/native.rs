@@ -212,6 +212,9 @@ async fn serve(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
             "this request is only for brokers, and the sender has not authenticated as one";
         return Err(NativeError::rejected(ErrorCode::ClusterAuthorizationFailed, message));
     }
+    if is_for_brokers {
+        request.connection.stats().is_broker.set(true);
+    }
     let response = match kind {
         Kind::Produce => {
             request.shard.wait_for_capacity().await;

@@ -354,12 +354,14 @@ async fn exchange(
             sasl_session.expires_at.set(Some(shard.world.now() + valid_for));
             let principal = Principal::user(&identity.user);
             let connected = connection.caller().connected;
-            connection.admit(Caller::new(principal, (peer, connected), listener));
+            let stats = Rc::clone(connection.stats());
+            connection.admit(Caller::new(principal, (peer, connected), listener, stats));
             *sasl_session.identity.borrow_mut() = Some(identity);
             Ok((response, lifetime))
         }
         Outcome::Failed(user, reason) => {
             audit::authentication_failed(shard, peer, &user, &reason);
+            connection.stats().set_close_reason("authentication failed");
             delay_failure(shard, (peer.ip(), &user), began).await;
             if matches!(*sasl_session.step.borrow(), Step::AcknowledgeError) {
                 return Ok((token::INVALID_TOKEN_CHALLENGE.to_vec(), None));

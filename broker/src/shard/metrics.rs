@@ -39,6 +39,10 @@ counters! {
         "Audit events dropped because the audit topic could not be written for too long.";
     Throttled "corelog_connections_throttled_total"
         "Times a connection was muted because its client exceeded a quota.";
+    TelemetryPushes "corelog_client_telemetry_pushes_total"
+        "Pushes of client metrics (KIP-714), including rejected ones.";
+    TelemetryRejected "corelog_client_telemetry_rejected_total"
+        "Pushes of client metrics that were malformed, too large or too frequent.";
     IdleClosed "corelog_connections_idle_closed_total"
         "Connections closed for being idle.";
     BadFrame "corelog_frames_bad_total"

@@ -215,6 +215,8 @@ pub(crate) fn merge(
         cluster_id: file.cluster_id,
         scrub_interval,
         any_file_system: file.any_file_system,
+        client_metrics_decoder: (file.client_telemetry != Some(false))
+            .then_some(service_telemetry::client_metrics::decode),
         kafka_settings,
         authorization,
         limits: resources::limits(

@@ -72,6 +72,7 @@ fn broker_config() -> BrokerConfig {
         journal_bytes: 64 << 20,
         scrub_interval: None,
         any_file_system: false,
+        client_metrics_decoder: None,
         kafka_settings: internal_topics.map(|name| (name.to_owned(), "1".to_owned())).into(),
         authorization: None,
         limits: Limits::default(),

@@ -226,6 +226,12 @@ macro_rules! for_each_api {
             /// Describes the state and members of consumer groups (KIP-848).
             69 ConsumerGroupDescribe serves 0..=1, flexible from 0,
                 in consumer_group_describe: ConsumerGroupDescribeRequest<'a> => ConsumerGroupDescribeResponse<'r>;
+            /// Returns the metrics that a client should push (KIP-714).
+            71 GetTelemetrySubscriptions serves 0..=0, flexible from 0,
+                in get_telemetry_subscriptions: GetTelemetrySubscriptionsRequest => GetTelemetrySubscriptionsResponse<'r>;
+            /// Carries a client's own metrics (KIP-714).
+            72 PushTelemetry serves 0..=0, flexible from 0,
+                in push_telemetry: PushTelemetryRequest<'a> => PushTelemetryResponse;
             /// Lists the resources that have settings.
             74 ListConfigResources serves 0..=1, flexible from 0,
                 in list_config_resources: ListConfigResourcesRequest => ListConfigResourcesResponse<'r>;

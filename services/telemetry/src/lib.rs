@@ -1,1 +1,4 @@
-//! OpenTelemetry: the export of spans and the decoding of client metrics.
+//! What leaves and enters a cluster in the formats of observability tools. None of it runs on a
+//! shard.
+
+pub mod client_metrics;

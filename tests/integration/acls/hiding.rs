@@ -9,6 +9,7 @@ use protocol::kafka::consumer_group_heartbeat::{
 };
 use protocol::kafka::delete_acls::{DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse};
 use protocol::kafka::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use protocol::kafka::inspect::{InspectRequest, InspectResponse};
 use protocol::kafka::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use protocol::kafka::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
@@ -252,4 +253,32 @@ fn s24_member_with_older_topology_needs_acls_for_current_topology() {
     };
     assert_eq!(join(ADMIN, "one", StreamsTopology { epoch: 1, ..word_count() }), ErrorCode::None);
     assert_eq!(join(READER, "two", StreamsTopology::default()), DENIED);
+}
+
+#[test]
+fn the_list_of_clients_hides_topics_that_the_caller_may_not_describe() {
+    if crate::fixture::is_apache_kafka() {
+        return;
+    }
+    let server = start();
+    let mut producer = connect(&server, ADMIN);
+    assert_eq!(producer.create(TOPIC, 1, &[]), ErrorCode::None);
+    assert_eq!(crate::clients::produce(&mut producer, TOPIC, &batch(&[1])), ErrorCode::None);
+    let cluster = "kafka-cluster";
+    add(
+        &server,
+        &[(number::ALLOW, READER, number::DESCRIBE, number::CLUSTER, cluster, number::LITERAL)],
+    );
+    let report = |from, topic: Option<&str>| {
+        let parameters = serde_json::json!({ "topic": topic }).to_string();
+        let request = InspectRequest { query: "clients", parameters: parameters.as_bytes() };
+        let response = connect(&server, from).call(Api::Inspect, 0, &request);
+        let report = response.read::<InspectResponse<'_>>().report;
+        serde_json::from_slice::<inspect::clients::ClientsReport>(report).unwrap().connections
+    };
+    assert_eq!(report(ADMIN, Some(TOPIC))[0].topics[0].name, TOPIC);
+    assert_eq!(report(READER, Some(TOPIC)), []);
+    let visible = report(READER, None);
+    assert!(visible.iter().any(|it| it.produced_batches == 1));
+    assert!(visible.iter().all(|it| it.topics.is_empty()));
 }

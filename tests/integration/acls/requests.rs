@@ -5,7 +5,6 @@ use protocol::kafka::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTx
 use protocol::kafka::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
 };
-use protocol::kafka::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 use protocol::kafka::alter_client_quotas::{
     self, AlterClientQuotasRequest, AlterClientQuotasResponse,
 };
@@ -64,7 +63,6 @@ use protocol::kafka::incremental_alter_configs::{
     self, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 use protocol::kafka::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use protocol::kafka::inspect::{InspectRequest, InspectResponse};
 use protocol::kafka::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
 use protocol::kafka::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdentity};
 use protocol::kafka::list_config_resources::{
@@ -97,17 +95,12 @@ use protocol::kafka::offset_for_leader_epoch::{
 use protocol::kafka::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
-use protocol::kafka::remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use protocol::kafka::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use protocol::kafka::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use protocol::kafka::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use protocol::kafka::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
-};
-use protocol::kafka::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-use protocol::kafka::unregister_controller::{
-    UnregisterControllerRequest, UnregisterControllerResponse,
 };
 use protocol::kafka::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use protocol::kafka::write_txn_markers::{
@@ -121,6 +114,8 @@ use super::{GROUP, ID, TOPIC, UNKNOWN_PRODUCER_ID};
 use crate::wire::{Client, ResponseBody, batch};
 
 mod newer_groups;
+mod nodes;
+mod telemetry;
 
 /// Pseudo error codes for list APIs: the resource is listed, or it is hidden.
 pub(crate) const LISTED: i16 = 0;
@@ -538,18 +533,13 @@ pub(crate) fn code(client: &mut Client, api: Api) -> i16 {
             let response = call(client, 0, &DescribeProducersRequest { topics: vec![topic] });
             response.read::<DescribeProducersResponse<'_>>().topics[0].partitions[0].error_code
         }
-        Api::UnregisterBroker => {
-            let request = UnregisterBrokerRequest { broker_id: 999 };
-            call(client, 0, &request).read::<UnregisterBrokerResponse<'_>>().error_code
+        Api::GetTelemetrySubscriptions | Api::PushTelemetry | Api::Inspect => {
+            telemetry::code(client, api)
         }
-        Api::Inspect => {
-            let request = InspectRequest { query: "build", parameters: b"{}" };
-            call(client, 0, &request).read::<InspectResponse<'_>>().error_code
-        }
-        Api::UnregisterController => {
-            let request = UnregisterControllerRequest { controller_id: 999 };
-            call(client, 0, &request).read::<UnregisterControllerResponse<'_>>().error_code
-        }
+        Api::UnregisterBroker
+        | Api::UnregisterController
+        | Api::AddRaftVoter
+        | Api::RemoveRaftVoter => nodes::code(client, api),
         Api::DescribeTransactions => {
             let request = DescribeTransactionsRequest { transactional_ids: vec![ID] };
             let response = call(client, 0, &request);
@@ -585,14 +575,6 @@ pub(crate) fn code(client: &mut Client, api: Api) -> i16 {
                 DescribeTopicPartitionsRequest { topics: vec![topic], ..Default::default() };
             let response = call(client, 0, &request);
             response.read::<DescribeTopicPartitionsResponse<'_>>().topics[0].error_code
-        }
-        Api::AddRaftVoter => {
-            let request = AddRaftVoterRequest { timeout_ms: 1_000, ..Default::default() };
-            call(client, 0, &request).read::<AddRaftVoterResponse<'_>>().error_code
-        }
-        Api::RemoveRaftVoter => {
-            let request = RemoveRaftVoterRequest { voter_id: 999, ..Default::default() };
-            call(client, 0, &request).read::<RemoveRaftVoterResponse<'_>>().error_code
         }
     };
     match api {

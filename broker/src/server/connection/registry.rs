@@ -1,18 +1,23 @@
 //! Tracks a shard's connections and closes those that are idle or too slow.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeSet;
-use std::net::{IpAddr, Shutdown};
+use std::collections::{BTreeSet, VecDeque};
+use std::hash::Hash;
+use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use inspect::clients::CLOSED_MAX;
 use metadata::image::ScramCredentials;
 use runtime::sync::Notify;
 use runtime::{Closer, Map, Nanos, Stream};
 
 use super::counts::ConnectionCounts;
+use super::stats::ConnectionStats;
 use crate::config::Limits;
+use crate::server::caller::Principal;
+use crate::server::client_telemetry::TelemetryStore;
 use crate::server::sasl_session::SaslSession;
 use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
@@ -40,12 +45,16 @@ pub(crate) struct ConnectionRegistry {
     /// Notified when the last connection closes.
     empty: Notify,
     /// Connection counts across all shards.
-    pub(super) counts: Arc<ConnectionCounts>,
+    counts: Arc<ConnectionCounts>,
+    /// The last [`CLOSED_MAX`] closed connections, the most recent first.
+    closed: RefCell<VecDeque<Rc<ConnectionStats>>>,
+    /// The metrics that clients have pushed over this shard's connections.
+    pub(crate) telemetry: TelemetryStore,
 }
 
 struct Entry {
     closer: Closer,
-    last_activity: Cell<Nanos>,
+    stats: Rc<ConnectionStats>,
     /// For an incomplete frame: when it started, the bytes received, and its total size.
     frame: Cell<Option<(Nanos, usize, usize)>>,
     /// Since when the connection has been waiting to authenticate.
@@ -72,12 +81,14 @@ impl ConnectionRegistry {
             credentials: RefCell::default(),
             empty: Notify::new(),
             counts,
+            closed: RefCell::default(),
+            telemetry: TelemetryStore::new(),
         }
     }
 
     /// Registers a connection, or returns `None` if a connection limit is reached.
     ///
-    /// An unauthenticated connection must reach [`ConnectionHandle::admit`] within the
+    /// An unauthenticated connection must reach [`ConnectionHandle::admit_as`] within the
     /// authentication timeout. Their number is limited: the oldest is closed to admit a new one, so
     /// stalled clients cannot lock others out.
     pub(crate) fn enter(
@@ -97,15 +108,15 @@ impl ConnectionRegistry {
             return None;
         }
         limits::observe(shard, Limit::ConnectionsPerIp, self.counts.of_address(ip), max_per_ip);
+        let id = self.next_id.get();
+        self.next_id.set(id + 1);
         let entry = Rc::new(Entry {
             closer: stream.closer(),
-            last_activity: Cell::new(shard.world.now()),
+            stats: Rc::new(ConnectionStats::new(id, stream.peer_addr(), shard.world.now())),
             frame: Cell::new(None),
             unauthenticated_since: Cell::new(is_unauthenticated.then(|| shard.world.now())),
             sasl_session: OnceCell::new(),
         });
-        let id = self.next_id.get();
-        self.next_id.set(id + 1);
         if is_unauthenticated {
             self.track_unauthenticated(shard, id);
         }
@@ -123,7 +134,7 @@ impl ConnectionRegistry {
             && let Some(entry) = self.entries.borrow().get(&slowest)
         {
             shard.metrics.add(Count::AuthenticationTimedOut, 1);
-            entry.closer.shutdown(Shutdown::Both);
+            entry.close("too many connections were waiting to authenticate");
         }
     }
 
@@ -153,6 +164,21 @@ impl ConnectionRegistry {
         self.entries.borrow().len()
     }
 
+    /// The statistics of the open connections, in no particular order.
+    pub(crate) fn open_connections(&self) -> Vec<Rc<ConnectionStats>> {
+        self.entries.borrow().values().map(|entry| Rc::clone(&entry.stats)).collect()
+    }
+
+    /// The statistics of the last closed connections, the most recent first.
+    pub(crate) fn closed_connections(&self) -> Vec<Rc<ConnectionStats>> {
+        self.closed.borrow().iter().cloned().collect()
+    }
+
+    /// Whether to log a line about `key`: true once per `interval` in the whole broker.
+    pub(crate) fn may_log(&self, key: impl Hash, now: Nanos, interval: Duration) -> bool {
+        self.counts.log_limiter.allows(key, now, interval)
+    }
+
     /// Closes connections that have been idle too long or send a frame too slowly, and those whose
     /// SCRAM credential was changed or deleted.
     pub(crate) fn sweep(&self, shard: &Shard, now: Nanos) {
@@ -167,14 +193,14 @@ impl ConnectionRegistry {
                     .is_some_and(|sasl_session| !sasl_session.is_credential_current(credentials))
                 {
                     shard.metrics.add(Count::SessionRevoked, 1);
-                    entry.closer.shutdown(Shutdown::Both);
+                    entry.close("the user's credential was changed or removed");
                 }
             }
         }
         for entry in self.entries.borrow().values() {
-            if let Some(why) = entry.overdue(limits, now) {
-                shard.metrics.add(why, 1);
-                entry.closer.shutdown(Shutdown::Both);
+            if let Some((count, reason)) = entry.overdue(limits, now) {
+                shard.metrics.add(count, 1);
+                entry.close(reason);
             }
         }
     }
@@ -195,7 +221,12 @@ impl ConnectionRegistry {
 }
 
 impl Entry {
-    fn overdue(&self, limits: &Limits, now: Nanos) -> Option<Count> {
+    fn close(&self, reason: &str) {
+        self.stats.set_close_reason(reason);
+        self.closer.shutdown(Shutdown::Both);
+    }
+
+    fn overdue(&self, limits: &Limits, now: Nanos) -> Option<(Count, &'static str)> {
         if let Some((began, have, total)) = self.frame.get() {
             let spent = now.since(began);
             // Allow a large frame extra time in proportion to its size.
@@ -204,7 +235,7 @@ impl Entry {
             let trickles =
                 spent > TRICKLE_AFTER && (have as u128) < spent.as_millis() * TRICKLE_BYTES_PER_MS;
             if spent > allowed || trickles {
-                return Some(Count::SlowFrame);
+                return Some((Count::SlowFrame, "a request arrived too slowly"));
             }
         }
         if self
@@ -212,16 +243,38 @@ impl Entry {
             .get()
             .is_some_and(|since| now.since(since) > limits.authentication_timeout())
         {
-            return Some(Count::AuthenticationTimedOut);
+            return Some((Count::AuthenticationTimedOut, "authentication timed out"));
         }
-        (now.since(self.last_activity.get()) > limits.idle()).then_some(Count::IdleClosed)
+        let is_idle = now.since(self.stats.last_activity.get()) > limits.idle();
+        is_idle.then_some((Count::IdleClosed, "idle for too long"))
     }
 }
 
 impl ConnectionHandle {
     /// Resets the idle timer after bytes were received or sent.
     pub(crate) fn touch(&self, now: Nanos) {
-        self.entry.last_activity.set(now);
+        self.entry.stats.last_activity.set(now);
+    }
+
+    pub(crate) fn stats(&self) -> &Rc<ConnectionStats> {
+        &self.entry.stats
+    }
+
+    pub(crate) fn on_received(&self, bytes: usize) {
+        self.shard.metrics.add(Count::BytesReceived, bytes as u64);
+        self.entry.stats.on_received(bytes);
+    }
+
+    pub(crate) fn on_sent(&self, bytes: usize) {
+        self.shard.metrics.add(Count::BytesSent, bytes as u64);
+        self.entry.stats.on_sent(bytes);
+    }
+
+    /// Records that a read or a write failed.
+    #[cold]
+    pub(crate) fn on_lost(&self, peer: SocketAddr, error: &std::io::Error) {
+        tracing::debug!(%peer, %error, "connection lost");
+        self.entry.stats.set_close_reason(&format!("connection lost: {}", error.kind()));
     }
 
     /// Stops reading from the connection; pending responses are still sent.
@@ -236,7 +289,8 @@ impl ConnectionHandle {
     }
 
     /// Marks the connection as authenticated.
-    pub(crate) fn admit(&self) {
+    pub(crate) fn admit_as(&self, principal: &Principal) {
+        self.entry.stats.identity.borrow_mut().user = principal.to_string();
         if self.entry.unauthenticated_since.take().is_some() {
             self.shard.network.connections.unauthenticated.borrow_mut().remove(&self.id);
         }
@@ -257,6 +311,12 @@ impl ConnectionHandle {
 
 impl Drop for ConnectionHandle {
     fn drop(&mut self) {
-        self.shard.network.connections.leave(self.id, self.ip);
+        let registry = &self.shard.network.connections;
+        registry.leave(self.id, self.ip);
+        if self.entry.stats.close(self.shard.world.now()) {
+            let mut closed = registry.closed.borrow_mut();
+            closed.truncate(CLOSED_MAX - 1);
+            closed.push_front(Rc::clone(&self.entry.stats));
+        }
     }
 }

@@ -56,6 +56,8 @@ impl Connection {
             return Ok(());
         };
         shard.metrics.add(Count::AcksZeroFailed, 1);
+        self.stats().on_result(error.code);
+        self.stats().set_close_reason("a produce request with acks=0 failed");
         if self.may_log((self.peer.ip(), error.code.code()), LOG_INTERVAL) {
             tracing::warn!(
                 peer = %self.peer,

@@ -17,6 +17,7 @@ use protocol::wire::{Version, Wire};
 use super::{Request, RequestError, with_length};
 use crate::partitions::response::EncodedResponse;
 use crate::server::client_quotas::ClientQuotas;
+use crate::server::client_telemetry;
 use crate::shard::view::NodeInfo;
 
 /// Lists every supported API and its version range.
@@ -38,7 +39,15 @@ pub(super) async fn handle(request: &Request) -> Result<EncodedResponse, Request
             ..ApiVersionsResponse::default()
         });
     }
-    let api_keys = super::SERVED.iter().map(|api| advertised(*api)).collect();
+    let (name, version) = (body.client_software_name, body.client_software_version);
+    if !name.is_empty() {
+        request.caller.stats.set_software(name, version);
+    }
+    let has_telemetry = client_telemetry::is_offered(&request.shard, name, version);
+    let offered = super::SERVED.iter().filter(|api| {
+        has_telemetry || !matches!(api, Api::GetTelemetrySubscriptions | Api::PushTelemetry)
+    });
+    let api_keys = offered.map(|api| advertised(*api)).collect();
     let image = request.shard.view.image();
     let supported = FEATURES.iter().map(|(name, levels)| SupportedFeatureKey {
         name,

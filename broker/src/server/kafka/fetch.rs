@@ -90,6 +90,9 @@ fn plan(request: &Request, authorizer: &Authorizer, body: &FetchRequest<'_>) -> 
             plan.rejected.extend(slots.map(|at| (at, ErrorCode::TopicAuthorizationFailed)));
             continue;
         }
+        if let Some(known) = known {
+            request.caller.stats.on_fetched(known.id);
+        }
         for partition in &topic.partitions {
             let id = known.zip(PartitionIndex::new(partition.partition));
             let Some((topic, index)) = id else {
@@ -168,6 +171,7 @@ fn respond(
                 None => results.next().expect("every partition that was not rejected has a result"),
             };
             slot += 1;
+            request.caller.stats.on_result(part.error);
             let leader = if part.error == ErrorCode::None {
                 None
             } else {

@@ -4,6 +4,7 @@
 //! on a shard, so its report must be bounded in size and in the time that it takes to compute.
 
 mod build;
+mod clients;
 
 use inspect::Query;
 use metadata::acl::{CLUSTER, Operation, ResourceType};
@@ -56,6 +57,7 @@ macro_rules! queries {
 
 queries! {
     inspect::build::BuildQuery => build::report;
+    inspect::clients::ClientsQuery => clients::report;
 }
 
 fn parse<Q: Query>(body: &InspectRequest<'_>) -> Result<Q, CommandError> {

@@ -309,6 +309,7 @@ fn append_topic(
             }
             (Some((topic, index)), Some(records)) => {
                 let id = TopicPartition { topic: topic.id, index };
+                request.caller.stats.on_produced(topic.id, records.len());
                 if request.version.number < RECORD_BATCH_VERSION && legacy::is_message_set(records)
                 {
                     append_message_set(request, id, records, produce, decompress_budget);
@@ -370,6 +371,7 @@ impl AppendReply for Reply {
             for (index, outcome) in topic.indexes.iter().zip(outcomes.by_ref()) {
                 let mut response = partition_response(*index, outcome);
                 if let Err(api_error) = outcome {
+                    self.request.caller.stats.on_result(api_error.code);
                     // Clients of these versions would not retry a code that is newer than they are.
                     if api_error.code == ErrorCode::KafkaStorageError
                         && self.request.version.number < RECORD_BATCH_VERSION

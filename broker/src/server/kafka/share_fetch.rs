@@ -231,6 +231,8 @@ fn respond(
     result.parts.sort_by_key(|(id, _)| *id);
     // First the partitions with records or errors; those with only acknowledgement results follow.
     for (id, part) in result.parts {
+        request.caller.stats.on_fetched(id.topic);
+        request.caller.stats.on_result(part.error);
         let ack = acks.remove(&id);
         if part.error == ErrorCode::None && part.acquired.is_empty() && ack.is_none() {
             continue;
@@ -261,6 +263,7 @@ fn respond(
         topics.entry(id.topic).or_default().push((data, 0));
     }
     for (topic, partition_index, error_code) in result.unknown {
+        request.caller.stats.on_result(error_code);
         let has_acks = result.with_acks.contains(&(topic, partition_index));
         let acknowledge_error_code = if has_acks { error_code } else { ErrorCode::None };
         let data = SharePartitionData {

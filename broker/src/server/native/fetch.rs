@@ -76,6 +76,10 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, Nat
         head => head?,
     };
     shard.metrics.add(Count::FetchBytes, fetched.iter().map(|fetched| fetched.bytes as u64).sum());
+    for (fetch, fetched) in fetches.iter().zip(&fetched) {
+        request.connection.stats().on_fetched(fetch.partition.topic);
+        request.connection.stats().on_result(fetched.error);
+    }
     let at = head.len();
     let pieces = fetched.into_iter().flat_map(|fetched| fetched.pieces).map(|piece| (at, piece));
     Ok(EncodedResponse::with_pieces(head, pieces.collect(), permit))

@@ -38,6 +38,8 @@ pub(super) fn handle(request: &Request<'_>) -> Result<EncodedResponse, NativeErr
         request.encode_response(|correlation, encoder| response.encode(correlation, encoder))?;
     request.connection.has_handshake.set(true);
     request.connection.native_client_id.get_or_init(|| hello.client_id.into());
+    request.connection.stats().set_client_id(hello.client_id);
+    request.connection.stats().set_software(hello.software_name, hello.software_version);
     Ok(response)
 }
 

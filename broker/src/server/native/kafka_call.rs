@@ -151,6 +151,7 @@ fn authenticate_broker(
                 return Err(NativeError::rejected(ErrorCode::ClusterAuthorizationFailed, message));
             }
             connection.is_broker.set(true);
+            connection.stats().is_broker.set(true);
             Vec::new()
         }
         _ => return Err(unknown(call)),

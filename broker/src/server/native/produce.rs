@@ -16,6 +16,7 @@ use crate::partitions::append::PendingProduce;
 use crate::partitions::partition::{Acks, BatchOrigin, ProduceError};
 use crate::partitions::response::EncodedResponse;
 use crate::server::connection::RequestOutcome;
+use crate::server::connection::stats::ConnectionStats;
 use crate::server::kafka::produce::{verify_partitions, with_message};
 use crate::server::pending::{AppendReply, PendingResponse};
 use crate::server::schema_validation::{self, ProducedBatch};
@@ -66,7 +67,10 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
         match (rejected, errors.get(partitions.len() - 1)) {
             (Some(code), _) => produce.reject(with_message(code)),
             (None, Some(Some(error))) => produce.reject(error.clone()),
-            (None, _) => produce.append(shard, partition, request.bytes, batch),
+            (None, _) => {
+                request.connection.stats().on_produced(partition.topic, batch.len());
+                produce.append(shard, partition, request.bytes, batch);
+            }
         }
     }
     produce.dispatch(shard);
@@ -79,7 +83,8 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
         return Ok(RequestOutcome::Unacknowledged(Box::new(produce)));
     }
     let correlation = request.frame.correlation();
-    let reply = Reply { shard: Rc::clone(shard), correlation, partitions };
+    let stats = Rc::clone(request.connection.stats());
+    let reply = Reply { shard: Rc::clone(shard), stats, correlation, partitions };
     Ok(RequestOutcome::Respond(
         PendingResponse::Append { produce: Box::new(produce), reply: Box::new(reply) },
         Stage::ProduceTotal,
@@ -130,6 +135,7 @@ async fn verify_transaction(
 /// The data needed to build the response once the results are final.
 struct Reply {
     shard: Rc<Shard>,
+    stats: Rc<ConnectionStats>,
     correlation: u64,
     /// The partition of each batch, in the same order as the results.
     partitions: Vec<TopicPartition>,
@@ -150,6 +156,7 @@ impl AppendReply for Reply {
                     log_start_offset: info.log_start_offset,
                 },
                 Err(api_error) => {
+                    self.stats.on_result(api_error.code);
                     if let Some(message) = &api_error.message
                         && problems.len() < PROBLEMS_MAX
                     {

@@ -32,6 +32,7 @@ fn configured(settings: &[(&str, &str)]) -> BrokerConfig {
         journal_bytes: 0,
         scrub_interval: None,
         any_file_system: false,
+        client_metrics_decoder: None,
         kafka_settings: settings.collect(),
         authorization: None,
         limits: crate::config::Limits::default(),
