@@ -441,17 +441,27 @@ impl FileConfig {
 
     /// Returns the `[defaults]` table with every value converted to a string, as in Kafka.
     pub fn settings(&self) -> BTreeMap<String, String> {
-        self.defaults
-            .iter()
-            .map(|(key, value)| {
-                let text = match value {
-                    toml::Value::String(text) => text.clone(),
-                    other => other.to_string(),
-                };
-                (key.clone(), text)
-            })
-            .collect()
+        flatten_settings(&self.defaults)
     }
+}
+
+/// Converts a `[defaults]` table to Kafka settings. TOML reads an unquoted `log.retention.hours` as
+/// nested tables, so their keys are joined with dots again.
+pub fn flatten_settings<'a>(
+    table: impl IntoIterator<Item = (&'a String, &'a toml::Value)>,
+) -> BTreeMap<String, String> {
+    let mut settings = BTreeMap::new();
+    let mut pending: Vec<_> = table.into_iter().map(|(key, it)| (key.clone(), it)).collect();
+    while let Some((name, value)) = pending.pop() {
+        match value {
+            toml::Value::Table(inner) => {
+                pending.extend(inner.iter().map(|(key, it)| (format!("{name}.{key}"), it)));
+            }
+            toml::Value::String(text) => drop(settings.insert(name, text.clone())),
+            other => drop(settings.insert(name, other.to_string())),
+        }
+    }
+    settings
 }
 
 /// Parses a size: plain bytes, or a number with a binary unit (`KiB`, `MiB`, `GiB`, `TiB`; `K`,

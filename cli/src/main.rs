@@ -15,7 +15,9 @@ mod commands {
     pub(crate) mod group;
     pub(crate) mod health;
     pub(crate) mod log;
+    pub(crate) mod manual;
     pub(crate) mod produce;
+    pub(crate) mod quota;
     pub(crate) mod registry;
     pub(crate) mod schema;
     pub(crate) mod topic;
@@ -40,6 +42,7 @@ mod support {
     pub(crate) mod password;
     pub(crate) mod print;
     pub(crate) mod progress;
+    pub(crate) mod reassignment;
     pub(crate) mod registry;
     pub(crate) mod registry_client;
     pub(crate) mod reports;
@@ -47,14 +50,14 @@ mod support {
     pub(crate) mod settings;
     pub(crate) mod size;
     pub(crate) mod start;
-    pub(crate) mod unread;
+    pub(crate) mod throttle;
 }
 
 mod verify;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::commands::acl::{self, AclCommand};
 use crate::commands::bench::{self, BenchCommand};
@@ -68,7 +71,9 @@ use crate::commands::doctor::{self, DoctorArgs};
 use crate::commands::group::{self, GroupCommand};
 use crate::commands::health::{self, HealthArgs};
 use crate::commands::log::{self, LogCommand};
+use crate::commands::manual::{self, CompletionsArgs, ManArgs};
 use crate::commands::produce::{self, ProduceArgs};
+use crate::commands::quota::{self, QuotaCommand};
 use crate::commands::registry::{self, RegistryArgs};
 use crate::commands::schema::{self, SchemaArgs};
 use crate::commands::topic::{self, TopicCommand};
@@ -122,7 +127,7 @@ enum Command {
     /// List, describe and abort transactions, and find hanging transactions.
     #[command(subcommand, arg_required_else_help = true)]
     Transaction(TransactionCommand),
-    /// Describe the cluster, reassign partitions and elect leaders.
+    /// Check and configure the cluster, move partitions, and add and remove nodes.
     #[command(subcommand, arg_required_else_help = true)]
     Cluster(ClusterCommand),
     /// List the connected clients: their software, topics, errors and latency.
@@ -130,6 +135,9 @@ enum Command {
     /// Set SCRAM passwords, and list and remove users.
     #[command(subcommand, arg_required_else_help = true)]
     User(UserCommand),
+    /// List, set and remove client quotas.
+    #[command(subcommand, arg_required_else_help = true)]
+    Quota(QuotaCommand),
     /// List, register, check, compare and delete schemas in the schema registry.
     #[command(arg_required_else_help = true)]
     Schema(SchemaArgs),
@@ -143,6 +151,10 @@ enum Command {
     /// Generate load and measure throughput and latency.
     #[command(subcommand, arg_required_else_help = true)]
     Bench(BenchCommand),
+    /// Print a completion script for a shell.
+    Completions(CompletionsArgs),
+    /// Print the manual page, or write the pages of all commands to a directory.
+    Man(ManArgs),
 }
 
 fn main() -> ExitCode {
@@ -175,6 +187,11 @@ fn run(command: Command) -> Result<ExitCode, CliError> {
             transaction::run(command, &mut std::io::stdout().lock())?;
         }
         Command::User(command) => user::run(command, &mut std::io::stdout().lock())?,
+        Command::Quota(command) => quota::run(&command, &mut std::io::stdout().lock())?,
+        Command::Completions(args) => {
+            manual::completions(&args, Cli::command(), &mut std::io::stdout().lock())?;
+        }
+        Command::Man(args) => manual::man(&args, Cli::command(), &mut std::io::stdout().lock())?,
         Command::Schema(args) => return schema::run(args, &mut std::io::stdout().lock()),
         Command::Produce(args) => produce::run(&args)?,
         Command::Consume(args) => consume::run(&args)?,

@@ -312,7 +312,7 @@ fn groups_are_listed_described_reset_and_deleted() {
         (description["state"].as_str().map(str::to_owned), description["lag"].as_i64())
     };
     let empty = Some("Empty".to_owned());
-    reset(&["--to", "earliest"]);
+    reset(&["--to", "earliest", "--create"]);
     assert_eq!(lag(), (empty.clone(), Some(3)));
     // Check the age and expiry time of the oldest unread record.
     let description = dev.run(false, &["group", "describe", "billing", "--json"], "");

@@ -1,12 +1,19 @@
 //! The admin client, with its topic, configuration and offset operations. Submodules add the other
 //! operations.
 
+pub(crate) mod acl_explanation;
 mod acls;
+mod cluster_configs;
 pub(crate) mod formats;
 pub(crate) mod groups;
+pub(crate) mod health;
 mod inspect;
+pub(crate) mod lag;
 pub(crate) mod model;
+pub(crate) mod offset_reset;
 pub(crate) mod placement;
+pub(crate) mod quotas;
+pub(crate) mod reassignment;
 pub(crate) mod shares;
 pub(crate) mod transactions;
 pub(crate) mod users;
@@ -154,22 +161,6 @@ impl Admin {
     ) -> Result<(), ClientError> {
         let status = self.peer().await?.alter_configs(Resource::Topic(topic), changes).await?;
         check_topic_status(topic, status)
-    }
-
-    /// Sets or resets the given settings of the broker with id `broker` and leaves the others
-    /// unchanged (IncrementalAlterConfigs, KIP-339).
-    ///
-    /// # Errors
-    /// [`ClientError::Rejected`] with [`ErrorCode::InvalidConfig`] or [`ErrorCode::InvalidRequest`]
-    /// if a setting is invalid or cannot be changed.
-    pub async fn alter_broker_configs(
-        &self,
-        broker: i32,
-        changes: &[ConfigChange],
-    ) -> Result<(), ClientError> {
-        let id = broker.to_string();
-        let status = self.peer().await?.alter_configs(Resource::Broker(&id), changes).await?;
-        check_status(status)
     }
 
     /// Deletes a partition's records below the offset `before`, or all of them if it is `None`

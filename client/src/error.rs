@@ -56,6 +56,21 @@ pub enum ChannelError {
     },
 }
 
+pub(crate) const PORT_USES_TLS: &str = "this port uses TLS";
+pub(crate) const PORT_USES_HTTP: &str = "this port uses HTTP";
+
+impl ChannelError {
+    /// Returns whether the peer responded to a plaintext request with TLS.
+    pub fn is_tls_port(&self) -> bool {
+        matches!(self, Self::Lost { reason, .. } if reason.ends_with(PORT_USES_TLS))
+    }
+
+    /// Returns whether the peer responded with HTTP.
+    pub fn is_http_port(&self) -> bool {
+        matches!(self, Self::Lost { reason, .. } if reason.ends_with(PORT_USES_HTTP))
+    }
+}
+
 /// An operation on the cluster failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {

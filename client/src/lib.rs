@@ -50,6 +50,14 @@ mod transaction;
 mod view;
 mod wire;
 
+pub use admin::acl_explanation::{AclExplanation, AclQuestion};
+pub use admin::health::{ClusterHealth, ClusterNode, HealthProblem, Severity};
+pub use admin::lag::{OldestUnread, PartitionLag, Retention};
+pub use admin::offset_reset::{OffsetChange, OffsetResetPlan, ResetTarget};
+pub use admin::quotas::ClientQuota;
+pub use admin::reassignment::{
+    PlannedMove, ReassignmentGoal, ReassignmentStatus, ReplicaAssignment,
+};
 pub use admin::{
     Admin, ConfigChange, ConfigEntry, ConfigSource, FormatLevels, GroupKind, GroupListing,
     GroupMember, GroupOffset, GroupView, ListedOffset, NamedPartition, NewTopic, OffsetQuery,
@@ -65,7 +73,7 @@ pub use consumer::position::{OutOfRange, Seek};
 pub use consumer::{Consumer, Fetched, RecordView};
 pub use error::{ChannelError, ClientError, ConsumeError, SendError, TransactionError};
 pub use group::{GroupConfig, GroupConsumer};
-pub use metadata::acl;
+pub use metadata::{acl, quota};
 pub use peer::{Peer, PeerConfig};
 pub use producer::{Delivery, Producer, Receipt};
 pub use protocol::error_code::ErrorCode;

@@ -1,5 +1,6 @@
 //! A broker connection that hides which wire protocol is in use from the rest of the client.
 
+mod cluster_admin;
 mod kafka;
 pub(crate) mod native;
 mod sasl;

@@ -9,6 +9,8 @@
 //! Only the disk jobs are asynchronous, so a leader keeps sending heartbeats while its disk is
 //! slow.
 
+mod liveness;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -64,6 +66,7 @@ pub(crate) struct Node {
     formats: Cell<i16>,
     /// The time of the last message from each disk.
     last_contact: RefCell<BTreeMap<u64, Nanos>>,
+    started_at: Nanos,
     /// Set when a membership change has been applied but no later entry records its commit yet.
     membership_changed: Cell<bool>,
     /// The proposal that the controller is waiting for.
@@ -143,6 +146,7 @@ impl Node {
             log_dir: data_dir.path().to_owned(),
             formats: Cell::new(data_dir.manifest.formats),
             last_contact: RefCell::default(),
+            started_at: world.now(),
             membership_changed: Cell::new(false),
             awaited: Cell::new(None),
             tick,
@@ -195,11 +199,13 @@ impl Node {
     async fn run_clock(self: Rc<Self>, store: Store) {
         let Ok(_pass) = self.gate.enter() else { return };
         let mut ticks = 0_u32;
+        let mut down_warnings = BTreeMap::new();
         while !self.gate.is_closing() && self.failure.borrow().is_none() {
             or(self.world.sleep(self.tick), self.gate.closing()).await;
             self.consensus.borrow_mut().tick();
             self.process_effects();
             self.advance_membership();
+            self.log_peer_outages(&mut down_warnings);
             ticks = ticks.wrapping_add(1);
             if ticks.is_multiple_of(LIVENESS_TICKS)
                 && let Err(error) = store.tick(self.world.wall_ms()).await

@@ -7,6 +7,7 @@
 
 pub mod build;
 pub mod clients;
+pub mod cluster;
 pub mod groups;
 pub mod history;
 pub mod shards;

@@ -15,6 +15,7 @@ pub mod quota;
 pub mod record;
 pub mod scram;
 pub mod snapshot;
+pub mod suggest;
 pub mod topic_name;
 
 pub use fields::DecodeError;

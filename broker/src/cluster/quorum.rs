@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use client::ClientError;
+use inspect::cluster::CoordinatorStatus;
 use metadata::control::CommandError;
 use protocol::ErrorCode;
 use runtime::ShardId;
@@ -31,6 +32,20 @@ pub(crate) struct Voter {
     pub(crate) is_voter: bool,
     /// The coordinator's last known log end offset.
     pub(crate) end: i64,
+    /// If the controller cannot reach the coordinator, the milliseconds since its last message.
+    pub(crate) down_for_ms: Option<u64>,
+}
+
+/// Returns the state of each coordinator, with or without a controller. The list is empty while
+/// the broker is starting or stopping.
+pub(crate) async fn status(shard: &Rc<Shard>) -> Vec<CoordinatorStatus> {
+    let call = shard.on(ShardId(0), |target_shard: Rc<Shard>| async move {
+        match target_shard.link() {
+            Some(link) => link.coordinator_status(&target_shard.world).await,
+            None => Vec::new(),
+        }
+    });
+    call.await.unwrap_or_default()
 }
 
 /// Fetches the state of the quorum from the controller.

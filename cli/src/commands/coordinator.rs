@@ -105,11 +105,7 @@ fn config(args: &CoordinatorArgs, file: FileConfig) -> Result<CoordinatorConfig,
         .members
         .map(|it| members::load(&it, folder, Node::Coordinator(args.id)))
         .transpose()?;
-    let text = |value: toml::Value| match value {
-        toml::Value::String(text) => text,
-        other => other.to_string(),
-    };
-    let settings = file.defaults.into_iter().map(|(key, value)| (key, text(value))).collect();
+    let settings = broker::config::flatten_settings(&file.defaults);
     let checked =
         validate_startup_settings(&settings, Role::Coordinator).map_err(CliError::Usage)?;
     for note in checked.notes {

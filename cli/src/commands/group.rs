@@ -2,23 +2,26 @@
 
 mod share;
 
-use std::collections::BTreeMap;
 use std::io::Write;
 
 use clap::{Args, Subcommand};
 use client::{
-    Admin, ClientError, Cluster, ConfigEntry, ConfigSource, GroupKind, GroupOffset, GroupView,
-    OffsetQuery,
+    Admin, ClientError, Cluster, ConfigEntry, ConfigSource, GroupKind, GroupView, OldestUnread,
+    PartitionLag, ResetTarget,
 };
+use metadata::config::GROUP_CONFIGS;
+use metadata::suggest::closest;
 
 use crate::support::args::ClusterArgs;
-use crate::support::configs::{changes, key_value, settings_json, settings_text};
+use crate::support::configs::{
+    changed_names, changes, key_value, settings_json, settings_text, suggest_setting,
+};
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
 use crate::support::instant::Moment;
-use crate::support::print::{new_table, print_line};
+use crate::support::print::{new_table, print_json, print_line};
+use crate::support::size::human_duration;
 use crate::support::start::Start;
-use crate::support::unread::{self, OldestUnread, human_duration};
 
 /// Subcommands of `corelog group`, for consumer groups and share groups.
 #[derive(Debug, Subcommand)]
@@ -124,6 +127,12 @@ pub(crate) struct ResetArgs {
     /// Only show the new offsets.
     #[arg(long)]
     dry_run: bool,
+    /// Create the group if it does not exist, to choose where its first consumer starts.
+    #[arg(long)]
+    create: bool,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -183,44 +192,6 @@ async fn list(cluster: &Cluster, args: &ListArgs, out: &mut dyn Write) -> Result
     print_line(out, &table.trim_fmt())
 }
 
-/// A consumer group's progress in one partition.
-struct Progress {
-    topic: String,
-    partition: i32,
-    /// The committed offset, or `None` if the group has not committed one.
-    committed: Option<i64>,
-    /// The log start offset.
-    start: Option<i64>,
-    end: Option<i64>,
-    /// Id of the member that the partition is assigned to.
-    member: Option<String>,
-    oldest: OldestUnread,
-}
-
-impl Progress {
-    /// Returns the number of records between the committed offset and the end offset.
-    fn lag(&self) -> Option<i64> {
-        Some((self.end? - self.committed?).max(0))
-    }
-
-    /// Returns the number of records that were deleted before the group read them.
-    fn deleted(&self) -> i64 {
-        self.start.zip(self.committed).map_or(0, |(start, committed)| (start - committed).max(0))
-    }
-
-    /// Returns the offset of the oldest unread record, if there is one.
-    fn unread_from(&self) -> Option<i64> {
-        let from = self.committed?.max(self.start?);
-        (from < self.end?).then_some(from)
-    }
-
-    /// Returns the age of the oldest unread record in milliseconds, or 0 if there is no lag.
-    fn time_lag_ms(&self, now_ms: i64) -> Option<i64> {
-        let is_read = || (self.lag()? == 0).then_some(0);
-        self.oldest.age_ms(now_ms).or_else(is_read)
-    }
-}
-
 async fn describe(
     cluster: &Cluster,
     args: &DescribeArgs,
@@ -233,8 +204,7 @@ async fn describe(
         let (mut json, text) = match view.kind {
             GroupKind::Share => share::describe(cluster, &view, &configs).await?,
             _ => {
-                let mut progress = progress(&admin, &view, &admin.group_offsets(name).await?).await;
-                fill_oldest_unread(cluster, &admin, &mut progress).await?;
+                let progress = admin.group_lag(&view).await?;
                 let now_ms = cluster.world().wall_ms();
                 (describe_json(&view, &progress, now_ms), describe_text(&view, &progress, now_ms))
             }
@@ -268,7 +238,8 @@ async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Resul
         .rfind(|(key, _)| key == share::DLQ_TOPIC_SETTING)
         .map(|it| it.1.clone());
     let changes = changes(args.settings, args.reset);
-    admin.alter_group_configs(&args.name, &changes).await?;
+    let altered = admin.alter_group_configs(&args.name, &changes).await;
+    altered.map_err(|error| suggest_setting(error, changed_names(&changes), GROUP_CONFIGS))?;
     print_line(out, &format!("changed {} settings of group {}", changes.len(), args.name))?;
     match queue.filter(|topic| !topic.is_empty()) {
         Some(topic) => share::dead_letter_warning(&admin, &topic)
@@ -278,53 +249,17 @@ async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Resul
     }
 }
 
-/// Collects the offsets of every partition that has a committed offset or is assigned to a member.
-async fn progress(admin: &Admin, view: &GroupView, offsets: &[GroupOffset]) -> Vec<Progress> {
-    let mut all: BTreeMap<(String, i32), (Option<i64>, Option<String>)> = BTreeMap::new();
-    for offset in offsets {
-        let key = (offset.topic.clone(), offset.partition);
-        all.entry(key).or_default().0 = Some(offset.offset);
+/// Formats the time until a record may be deleted, for the `EXPIRES IN` column.
+fn expires_in(oldest: &OldestUnread, now_ms: i64) -> String {
+    let by_size = if oldest.retention.is_some_and(|it| it.by_size) { " or size" } else { "" };
+    match oldest.expires_at_ms() {
+        Some(until) => format!("{}{by_size}", human_duration(until - now_ms)),
+        None if oldest.timestamp_ms.is_some() && !by_size.is_empty() => "by size".to_owned(),
+        None => "-".to_owned(),
     }
-    for member in &view.members {
-        for key in &member.partitions {
-            all.entry(key.clone()).or_default().1 = Some(member.id.clone());
-        }
-    }
-    let mut found = Vec::with_capacity(all.len());
-    for ((topic, partition), (committed, member)) in all {
-        // A deleted topic has no start or end offset, but is still listed.
-        let list_offset = async |query| {
-            let found = admin.list_offset(&topic, partition, query).await;
-            found.ok().and_then(|found| found.offset)
-        };
-        let (start, end) =
-            (list_offset(OffsetQuery::Earliest).await, list_offset(OffsetQuery::Latest).await);
-        let oldest = OldestUnread::default();
-        found.push(Progress { topic, partition, committed, start, end, member, oldest });
-    }
-    found
 }
 
-/// Fills in the age and expiry of each partition's oldest unread record.
-async fn fill_oldest_unread(
-    cluster: &Cluster,
-    admin: &Admin,
-    progress: &mut [Progress],
-) -> Result<(), CliError> {
-    let unread = progress.iter().filter_map(|one| {
-        let from = one.unread_from()?;
-        Some((one.topic.clone(), one.partition, from))
-    });
-    let unread: Vec<unread::UnreadPosition> = unread.collect();
-    let oldest = unread::fetch_oldest(cluster, admin, &unread).await?;
-    for one in progress {
-        let key = (one.topic.clone(), one.partition);
-        one.oldest = oldest.get(&key).copied().unwrap_or_default();
-    }
-    Ok(())
-}
-
-fn describe_json(view: &GroupView, progress: &[Progress], now_ms: i64) -> serde_json::Value {
+fn describe_json(view: &GroupView, progress: &[PartitionLag], now_ms: i64) -> serde_json::Value {
     let partitions = progress.iter().map(|one| {
         serde_json::json!({
             "topic": one.topic,
@@ -346,7 +281,7 @@ fn describe_json(view: &GroupView, progress: &[Progress], now_ms: i64) -> serde_
         "protocol": view.protocol,
         "members": members_json(view),
         "partitions": partitions.collect::<Vec<_>>(),
-        "lag": progress.iter().filter_map(Progress::lag).sum::<i64>(),
+        "lag": progress.iter().filter_map(PartitionLag::lag).sum::<i64>(),
         "lag_seconds": max_time_lag_ms(progress, now_ms).map(|ms| ms / 1000),
     })
 }
@@ -382,13 +317,13 @@ fn members_text(view: &GroupView) -> String {
 }
 
 /// Returns the largest time lag of any partition, in milliseconds.
-fn max_time_lag_ms(progress: &[Progress], now_ms: i64) -> Option<i64> {
+fn max_time_lag_ms(progress: &[PartitionLag], now_ms: i64) -> Option<i64> {
     progress.iter().filter_map(|one| one.time_lag_ms(now_ms)).max()
 }
 
-fn describe_text(view: &GroupView, progress: &[Progress], now_ms: i64) -> String {
+fn describe_text(view: &GroupView, progress: &[PartitionLag], now_ms: i64) -> String {
     let number = |number: Option<i64>| number.map_or_else(|| "-".to_owned(), |it| it.to_string());
-    let lag: i64 = progress.iter().filter_map(Progress::lag).sum();
+    let lag: i64 = progress.iter().filter_map(PartitionLag::lag).sum();
     let mut text = format!(
         "group {}  {}  {} members  {lag} records behind",
         view.id,
@@ -398,7 +333,7 @@ fn describe_text(view: &GroupView, progress: &[Progress], now_ms: i64) -> String
     if let Some(behind) = max_time_lag_ms(progress, now_ms).filter(|_| lag > 0) {
         text.push_str(&format!(", {}", human_duration(behind)));
     }
-    let deleted: i64 = progress.iter().map(Progress::deleted).sum();
+    let deleted: i64 = progress.iter().map(PartitionLag::deleted).sum();
     if deleted > 0 {
         text.push_str(&format!("  {deleted} were deleted unread"));
     }
@@ -421,7 +356,7 @@ fn describe_text(view: &GroupView, progress: &[Progress], now_ms: i64) -> String
                 number(one.end),
                 number(one.lag()),
                 one.time_lag_ms(now_ms).map_or_else(|| "-".to_owned(), human_duration),
-                one.oldest.expires_in(now_ms),
+                expires_in(&one.oldest, now_ms),
                 one.member.clone().unwrap_or_else(|| "-".to_owned()),
             ]);
         }
@@ -433,46 +368,43 @@ fn describe_text(view: &GroupView, progress: &[Progress], now_ms: i64) -> String
 
 async fn reset(cluster: &Cluster, args: &ResetArgs, out: &mut dyn Write) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
-    let view = cluster.topic(&args.topic).await?;
-    let partitions: Vec<i32> = if args.partition.is_empty() {
-        view.partitions.iter().map(|partition| partition.index).collect()
-    } else {
-        args.partition.clone()
+    let target = match (args.since, args.to) {
+        (Some(moment), _) => ResetTarget::Timestamp(moment.at(cluster.world().wall_ms())),
+        (None, Some(Start::Earliest)) => ResetTarget::Earliest,
+        (None, Some(Start::Latest) | None) => ResetTarget::Latest,
+        (None, Some(Start::Offset(offset))) => ResetTarget::Offset(offset),
+        (None, Some(Start::Last(count))) => ResetTarget::Last(count),
     };
-    let now_ms = cluster.world().wall_ms();
-    let mut offsets = Vec::with_capacity(partitions.len());
-    for partition in partitions {
-        let find = async |query| -> Result<Option<i64>, CliError> {
-            Ok(admin.list_offset(&args.topic, partition, query).await?.offset)
+    let name = &args.name;
+    let plan = admin.plan_offset_reset(name, &args.topic, &args.partition, target).await?;
+    if !plan.group_exists && !args.create {
+        let groups = admin.list_groups().await.unwrap_or_default();
+        let hint = match closest(name, groups.iter().map(|it| it.id.as_str())) {
+            Some(similar) => format!(" (did you mean '{similar}'?)"),
+            None => String::new(),
         };
-        let (start, end) = (find(OffsetQuery::Earliest).await?, find(OffsetQuery::Latest).await?);
-        let (start, end) = (start.unwrap_or(0), end.unwrap_or(0));
-        let offset = match (args.since, args.to) {
-            (Some(moment), _) => {
-                find(OffsetQuery::Timestamp(moment.at(now_ms))).await?.unwrap_or(end)
-            }
-            (None, Some(Start::Earliest)) => start,
-            (None, Some(Start::Latest) | None) => end,
-            (None, Some(Start::Offset(offset))) => offset.clamp(start, end),
-            (None, Some(Start::Last(count))) => end.saturating_sub(count).max(start),
-        };
-        offsets.push(GroupOffset { topic: args.topic.clone(), partition, offset });
+        return Err(CliError::Usage(format!(
+            "group {name} does not exist{hint}; pass --create to create it with these offsets"
+        )));
     }
     if !args.dry_run {
-        // A group that does not exist yet is created as a consumer group.
-        let kind = admin.describe_group(&args.name).await.map(|view| view.kind);
-        if kind == Ok(GroupKind::Share) {
-            admin.set_share_offsets(&args.name, &offsets).await?;
-        } else {
-            admin.set_group_offsets(&args.name, &offsets).await?;
-        }
+        admin.apply_offset_reset(&plan).await?;
     }
-    let mut table = new_table(&["TOPIC", "PARTITION", "OFFSET"]);
-    for one in &offsets {
-        table.add_row([one.topic.clone(), one.partition.to_string(), one.offset.to_string()]);
+    if args.json {
+        return print_json(out, &plan);
+    }
+    let mut table = new_table(&["TOPIC", "PARTITION", "OFFSET", "PREVIOUS"]);
+    for one in &plan.partitions {
+        let previous = one.current.map_or_else(|| "-".to_owned(), |it| it.to_string());
+        table.add_row([
+            args.topic.clone(),
+            one.partition.to_string(),
+            one.new.to_string(),
+            previous,
+        ]);
     }
     let done = if args.dry_run { "proposed offsets" } else { "new offsets" };
-    print_line(out, &format!("{done} of group {}\n{}", args.name, table.trim_fmt()))
+    print_line(out, &format!("{done} of group {name}\n{}", table.trim_fmt()))
 }
 
 async fn delete(cluster: &Cluster, args: &DeleteArgs, out: &mut dyn Write) -> Result<(), CliError> {

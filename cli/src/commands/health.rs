@@ -19,7 +19,8 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// Arguments of `corelog health`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Prints the broker's response. The exit code is 0 only if the check passes.
+Prints the broker's response. The exit code is 0 only if the check passes. To check the whole
+cluster, use 'corelog cluster health'.
 
 Examples:
   corelog health
@@ -48,8 +49,19 @@ pub(crate) fn run(args: &HealthArgs, out: &mut dyn Write) -> Result<(), CliError
         Probe::Ready => "/health/ready",
     };
     let response = get(socket_addr(&args.admin)?, path);
-    let response =
-        response.map_err(|error| CliError::Unhealthy(format!("{}: {error}", args.admin)))?;
+    let response = match response {
+        Ok(response) if response.starts_with("HTTP/") => response,
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            return Err(CliError::Unhealthy(format!("{}: {error}", args.admin)));
+        }
+        other => {
+            let cause = other.err().map_or_else(String::new, |error| format!(" ({error})"));
+            return Err(CliError::Unhealthy(format!(
+                "{}: no HTTP response{cause}; the admin port is 9644 by default",
+                args.admin
+            )));
+        }
+    };
     let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
     if !head.starts_with("HTTP/1.1 200 ") {
         return Err(CliError::Unhealthy(format!("{}: {}", args.admin, body.trim())));

@@ -30,6 +30,10 @@ const READ_BYTES: usize = 256 << 10;
 
 /// Maximum number of receipts for undelivered records before the command waits.
 const RECEIPTS_MAX: usize = 1 << 20;
+/// A shorter `--timeout` does not shorten the timeouts of single requests any further.
+const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(3);
+/// Time after `--timeout` for the producer to report the failure itself, with its cause.
+const TIMEOUT_GRACE: Duration = Duration::from_millis(500);
 
 /// Arguments of `corelog produce`.
 #[derive(Debug, Clone, Args)]
@@ -163,7 +167,12 @@ pub(crate) fn run(args: &ProduceArgs) -> Result<(), CliError> {
     if args.chunk == Some(Size(0)) {
         return Err(CliError::Usage("--chunk must be more than 0".to_owned()));
     }
-    let config = cluster_config(&args.cluster)?;
+    let mut config = cluster_config(&args.cluster)?;
+    // The delivery timeout does not interrupt a request that is in flight.
+    let request_max = args.timeout.max(REQUEST_TIMEOUT_MIN);
+    config.request_timeout = config.request_timeout.min(request_max);
+    config.connect_timeout = config.connect_timeout.min(request_max);
+    config.metadata_timeout = config.metadata_timeout.min(request_max);
     let encoder = Arc::new(Encoder::new(&args.encoding, &args.topic, &args.cluster)?);
     if args.transactional_id.is_some() {
         // On a stop signal, abort the open transaction first. Otherwise it would block
@@ -452,7 +461,15 @@ impl<'a> Run<'a> {
     }
 
     async fn wait_for_all(&mut self) -> Result<(), CliError> {
-        self.producer.flush().await;
+        // A request that was sent shortly before the delivery timeout would outlast it.
+        let limit = self.args.timeout.saturating_add(TIMEOUT_GRACE);
+        if self.cluster.world().timeout(limit, self.producer.flush()).await.is_err() {
+            self.collect_completed()?;
+            return Err(CliError::Unfinished(format!(
+                "record {}: not acknowledged in time (--timeout); it may or may not be in the log",
+                self.delivered + 1
+            )));
+        }
         while !self.receipts.is_empty() {
             self.wait_for_oldest().await?;
         }

@@ -1,17 +1,25 @@
 //! `corelog topic`: creates, lists, describes, alters and deletes topics.
 
+mod confirm;
+mod list;
+
 use std::io::Write;
 
 use clap::{Args, Subcommand};
 use client::{
-    Admin, ClientError, Cluster, ConfigEntry, ConfigSource, ErrorCode, NewTopic, OffsetQuery,
+    Admin, ClientError, Cluster, ConfigEntry, ConfigSource, ErrorCode, NewTopic, ReassignmentGoal,
 };
+use metadata::config::TOPIC_CONFIGS;
 
 use crate::support::args::ClusterArgs;
-use crate::support::configs::{changes, key_value, settings_json, settings_text};
+use crate::support::configs::{
+    changed_names, changes, key_value, settings_json, settings_text, suggest_setting,
+};
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
-use crate::support::print::{new_table, print_line};
+use crate::support::print::{counted, new_table, print_json, print_line, text_output};
+use crate::support::reassignment::{Reassignment, moves_json};
+use crate::support::size::Size;
 
 /// Subcommands of `corelog topic`.
 #[derive(Debug, Subcommand)]
@@ -35,14 +43,15 @@ Examples:
   corelog topic describe orders
   corelog topic describe orders --all")]
     Describe(DescribeArgs),
-    /// Change a topic's settings or add partitions.
+    /// Change a topic's settings or replication factor, or add partitions.
     #[command(after_help = "\
 Examples:
   corelog topic alter orders --set retention.ms=3600000
   corelog topic alter orders --reset retention.ms
-  corelog topic alter orders --partitions 32")]
+  corelog topic alter orders --partitions 32
+  corelog topic alter orders --replication-factor 3")]
     Alter(AlterArgs),
-    /// Delete topics with all their records.
+    /// Delete topics with all their records. On a terminal, asks for confirmation.
     #[command(after_help = "\
 Examples:
   corelog topic delete orders
@@ -67,6 +76,9 @@ pub(crate) struct CreateArgs {
     /// Succeed if the topic already exists.
     #[arg(long)]
     if_not_exists: bool,
+    /// The flag that other tools use for settings; always rejected with a hint.
+    #[arg(short = 'c', hide = true, value_parser = use_set_instead)]
+    misplaced_setting: Option<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -115,6 +127,18 @@ pub(crate) struct AlterArgs {
     /// Increase the partition count to this number. This changes which partition a key maps to.
     #[arg(long, short, value_name = "COUNT", group = "change", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
+    /// Give every partition this many replicas, and wait until the new ones are in sync.
+    #[arg(long, short, value_name = "COUNT", group = "change")]
+    replication_factor: Option<usize>,
+    /// Limit the replication to new replicas to this many bytes per second and broker.
+    #[arg(long, value_name = "SIZE", requires = "replication_factor")]
+    throttle: Option<Size>,
+    /// The flag that other tools use for settings; always rejected with a hint.
+    #[arg(short = 'c', hide = true, value_parser = use_set_instead)]
+    misplaced_setting: Option<String>,
+    /// Print one JSON object at the end, and the progress to standard error.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -128,8 +152,18 @@ pub(crate) struct DeleteArgs {
     /// Succeed if a topic does not exist.
     #[arg(long)]
     if_exists: bool,
+    /// Do not ask for confirmation.
+    #[arg(long, short)]
+    yes: bool,
+    /// Print one JSON object per topic.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
+}
+
+fn use_set_instead(text: &str) -> Result<String, String> {
+    Err(format!("the flag for topic settings is --set, as in --set {text}"))
 }
 
 impl TopicCommand {
@@ -149,7 +183,7 @@ pub(crate) fn run(command: TopicCommand, out: &mut dyn Write) -> Result<(), CliE
     let config = cluster_config(command.cluster())?;
     with_cluster(config, async |cluster: Cluster| match command {
         TopicCommand::Create(args) => create(&cluster, args, out).await,
-        TopicCommand::List(args) => list(&cluster, &args, out).await,
+        TopicCommand::List(args) => list::run(&cluster, &args, out).await,
         TopicCommand::Describe(args) => describe(&cluster, &args, out).await,
         TopicCommand::Alter(args) => alter(&cluster, args, out).await,
         TopicCommand::Delete(args) => delete(&cluster, &args, out).await,
@@ -171,31 +205,38 @@ async fn create(cluster: &Cluster, args: CreateArgs, out: &mut dyn Write) -> Res
         {
             print_line(out, &format!("topic {} already exists", topic.name))
         }
-        Err(error) => Err(error.into()),
+        Err(error @ ClientError::Rejected { code: ErrorCode::InvalidReplicationFactor, .. }) => {
+            Err(too_few_brokers(cluster, topic.replication_factor).await.unwrap_or(error.into()))
+        }
+        Err(error) => {
+            let names = topic.configs.iter().map(|(name, _)| name.as_str());
+            Err(suggest_setting(error, names, TOPIC_CONFIGS))
+        }
     }
 }
 
-async fn list(cluster: &Cluster, args: &ListArgs, out: &mut dyn Write) -> Result<(), CliError> {
-    let mut topics = Admin::new(cluster).list_topics().await?;
-    topics.retain(|topic| args.internal || !topic.is_internal);
-    if args.json {
-        for topic in &topics {
-            let line = serde_json::json!({
-                "name": topic.name,
-                "id": topic.id.to_string(),
-                "partitions": topic.partition_count,
-                "internal": topic.is_internal,
-            });
-            print_line(out, &line.to_string())?;
+/// Returns a short error if the cluster has fewer available brokers than `factor`. The broker's own
+/// message has Kafka's wording, which other tools depend on.
+async fn too_few_brokers(cluster: &Cluster, factor: Option<i16>) -> Option<CliError> {
+    let factor = usize::try_from(factor?).ok()?;
+    let (available, cordoned) = match Admin::new(cluster).cluster_report().await {
+        Ok(report) => {
+            let up = report.brokers.iter().filter(|it| it.is_up);
+            let cordoned = up.clone().filter(|it| it.is_cordoned).count();
+            (up.count() - cordoned, cordoned)
         }
-        return Ok(());
+        Err(_) => (cluster.view().brokers.len(), 0),
+    };
+    let verb = |count| if count == 1 { "is" } else { "are" };
+    let needed = counted(factor, "broker");
+    let mut message = format!(
+        "replication factor {factor} needs {needed}; {available} {} available",
+        verb(available)
+    );
+    if cordoned > 0 {
+        message.push_str(&format!(", and {cordoned} {} cordoned", verb(cordoned)));
     }
-    let mut table = new_table(&["TOPIC", "PARTITIONS", "ID"]);
-    for topic in &topics {
-        let cells = [topic.name.clone(), topic.partition_count.to_string(), topic.id.to_string()];
-        table.add_row(cells);
-    }
-    print_line(out, &table.trim_fmt())
+    (available < factor).then_some(CliError::Usage(message))
 }
 
 async fn describe(
@@ -208,12 +249,7 @@ async fn describe(
         let view = admin.describe_topic(name).await?;
         let mut ends = Vec::new();
         for partition in &view.partitions {
-            let offset = async |query| {
-                let found = admin.list_offset(name, partition.index, query).await;
-                // A partition without a leader has no offsets, but is still listed.
-                found.ok().and_then(|found| found.offset)
-            };
-            ends.push((offset(OffsetQuery::Earliest).await, offset(OffsetQuery::Latest).await));
+            ends.push(admin.offset_range(name, partition.index).await);
         }
         let mut configs = admin.describe_configs(name).await?;
         configs.retain(|config| args.all || config.source == ConfigSource::Topic);
@@ -284,28 +320,60 @@ fn describe_text(
 }
 
 async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Result<(), CliError> {
-    let admin = Admin::new(cluster);
+    let (admin, name) = (Admin::new(cluster), &args.name);
+    let mut text = text_output(args.json, out);
     let changes = changes(args.settings, args.reset);
     if !changes.is_empty() {
-        admin.alter_configs(&args.name, &changes).await?;
-        print_line(out, &format!("changed {} settings of topic {}", changes.len(), args.name))?;
+        let altered = admin.alter_configs(name, &changes).await;
+        altered.map_err(|error| suggest_setting(error, changed_names(&changes), TOPIC_CONFIGS))?;
+        print_line(&mut text, &format!("changed {} settings of topic {name}", changes.len()))?;
+    }
+    let mut moves = Vec::new();
+    // Before new partitions, which then get the new replication factor at once.
+    if let Some(factor) = args.replication_factor {
+        let goal = ReassignmentGoal {
+            topics: vec![name.clone()],
+            replication_factor: Some(factor),
+            ..ReassignmentGoal::default()
+        };
+        let reassignment = Reassignment::prepare(&admin, &goal, args.throttle, &mut text).await?;
+        reassignment.run(cluster, &mut text).await?;
+        print_line(&mut text, &format!("topic {name} has replication factor {factor}"))?;
+        moves = reassignment.moves;
     }
     if let Some(count) = args.partitions {
-        admin.create_partitions(&args.name, count).await?;
-        print_line(out, &format!("topic {} has {count} partitions", args.name))?;
+        admin.create_partitions(name, count).await?;
+        print_line(&mut text, &format!("topic {name} has {count} partitions"))?;
+    }
+    drop(text);
+    if args.json {
+        let line = serde_json::json!({
+            "name": name, "changed": changed_names(&changes).collect::<Vec<_>>(),
+            "partitions": args.partitions, "replication_factor": args.replication_factor,
+            "moves": moves_json(&moves),
+        });
+        print_json(out, &line)?;
     }
     Ok(())
 }
 
 async fn delete(cluster: &Cluster, args: &DeleteArgs, out: &mut dyn Write) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
+    if !args.yes {
+        confirm::deletion(cluster, &args.names).await?;
+    }
     for name in &args.names {
-        match admin.delete_topic(name).await {
-            Ok(()) => print_line(out, &format!("deleted topic {name}"))?,
-            Err(ClientError::NoSuchTopic(_)) if args.if_exists => {
-                print_line(out, &format!("topic {name} does not exist"))?;
-            }
+        let deleted = match admin.delete_topic(name).await {
+            Ok(()) => true,
+            Err(ClientError::NoSuchTopic(_)) if args.if_exists => false,
             Err(error) => return Err(error.into()),
+        };
+        if args.json {
+            print_json(out, &serde_json::json!({ "name": name, "deleted": deleted }))?;
+        } else if deleted {
+            print_line(out, &format!("deleted topic {name}"))?;
+        } else {
+            print_line(out, &format!("topic {name} does not exist"))?;
         }
     }
     Ok(())

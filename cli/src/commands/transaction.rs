@@ -1,19 +1,17 @@
 //! `corelog transaction`: lists, describes and aborts transactions, and finds hanging ones
 //! (KIP-664).
 
-use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use client::{Admin, Cluster, OpenTransaction, TransactionView};
+use client::{Admin, Cluster, TransactionView};
 
 use crate::support::args::ClusterArgs;
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
 use crate::support::print::{new_table, print_line};
-use crate::support::size::duration;
-use crate::support::unread::human_duration;
+use crate::support::size::{duration, human_duration};
 
 /// Subcommands of `corelog transaction`.
 #[derive(Debug, Subcommand)]
@@ -221,20 +219,8 @@ async fn hanging(
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
-    let topics = match &args.topic {
-        Some(topic) => vec![topic.clone()],
-        None => admin.list_topics().await?.into_iter().map(|topic| topic.name).collect(),
-    };
+    let hanging = admin.hanging_transactions(args.topic.as_deref(), args.older_than).await?;
     let now_ms = cluster.world().wall_ms();
-    let older_ms = i64::try_from(args.older_than.as_millis()).unwrap_or(i64::MAX);
-    let mut old = Vec::new();
-    for topic in topics {
-        let open = admin.open_transactions(&topic).await?;
-        old.extend(
-            open.into_iter().filter(|it| now_ms.saturating_sub(it.last_timestamp_ms) > older_ms),
-        );
-    }
-    let hanging = unknown_to_coordinator(&admin, old).await?;
     if hanging.is_empty() {
         return print_line(out, "no hanging transactions");
     }
@@ -253,28 +239,4 @@ async fn hanging(
     }
     let done = if args.abort { "aborted" } else { "hanging; --abort ends them" };
     print_line(out, &format!("{}\n{} {done}", table.trim_fmt(), hanging.len()))
-}
-
-/// Returns the transactions in `old` whose partition is not in any transaction coordinator's open
-/// transaction.
-async fn unknown_to_coordinator(
-    admin: &Admin,
-    old: Vec<OpenTransaction>,
-) -> Result<Vec<OpenTransaction>, CliError> {
-    let producers: BTreeSet<i64> = old.iter().map(|it| it.producer_id).collect();
-    let mut known = BTreeSet::new();
-    if !producers.is_empty() {
-        for one in admin.list_transactions().await? {
-            if producers.contains(&one.producer_id) {
-                let view = admin.describe_transaction(&one.id).await?;
-                known.extend(
-                    view.partitions.into_iter().map(|partition| (one.producer_id, partition)),
-                );
-            }
-        }
-    }
-    Ok(old
-        .into_iter()
-        .filter(|it| !known.contains(&(it.producer_id, it.partition.clone())))
-        .collect())
 }

@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 pub(crate) struct ClusterArgs {
     /// Comma-separated bootstrap brokers [default: 127.0.0.1:9092, or :9192 with --protocol
     /// native].
-    #[arg(long, short = 'b', value_name = "HOST:PORT,...", env = "CORELOG_BOOTSTRAP")]
+    #[arg(long, short = 'b', aliases = ["bootstrap-server", "bootstrap-servers"], value_name = "HOST:PORT,...", env = "CORELOG_BOOTSTRAP")]
     pub(crate) bootstrap: Option<String>,
     /// Wire protocol [default: kafka].
     #[arg(long, value_enum, value_name = "PROTOCOL")]

@@ -1,7 +1,10 @@
 //! Parses and prints the configs of topics and groups.
 
-use client::{ConfigChange, ConfigEntry, ConfigSource};
+use client::{ClientError, ConfigChange, ConfigEntry, ErrorCode};
+use metadata::config::ConfigKey;
+use metadata::suggest::closest;
 
+use crate::support::error::CliError;
 use crate::support::print::new_table;
 
 /// Formats settings as a table. Returns an empty string if there are none.
@@ -11,15 +14,8 @@ pub(crate) fn settings_text(configs: &[ConfigEntry]) -> String {
     }
     let mut table = new_table(&["SETTING", "VALUE", "SOURCE"]);
     for config in configs {
-        let source = match config.source {
-            ConfigSource::Topic => "topic",
-            ConfigSource::Group => "group",
-            ConfigSource::Broker => "broker",
-            ConfigSource::Default => "default",
-            ConfigSource::Unknown => "?",
-        };
         let value = config.value.clone().unwrap_or_else(|| "-".to_owned());
-        table.add_row([config.name.clone(), value, source.to_owned()]);
+        table.add_row([config.name.clone(), value, config.source.name().to_owned()]);
     }
     format!("\n{}", table.trim_fmt())
 }
@@ -41,4 +37,30 @@ pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         Some(_) | None => Err("expected KEY=VALUE".to_owned()),
     }
+}
+
+/// Converts the error of a request that changes the settings `names`. If the broker rejected the
+/// settings and a name is similar to one in `known`, adds that name as a suggestion.
+pub(crate) fn suggest_setting<'a>(
+    error: ClientError,
+    names: impl IntoIterator<Item = &'a str>,
+    known: &[ConfigKey],
+) -> CliError {
+    let mut unknown = names.into_iter().filter(|name| known.iter().all(|key| key.name != *name));
+    let similar = unknown.find_map(|name| closest(name, known.iter().map(|key| key.name)));
+    match (&error, similar) {
+        (
+            ClientError::Rejected {
+                code: ErrorCode::InvalidConfig | ErrorCode::InvalidRequest,
+                ..
+            },
+            Some(similar),
+        ) => CliError::Usage(format!("{error}; did you mean '{similar}'?")),
+        _ => error.into(),
+    }
+}
+
+/// Returns the names of the settings that `changes` sets or resets.
+pub(crate) fn changed_names(changes: &[ConfigChange]) -> impl Iterator<Item = &str> {
+    changes.iter().map(|(ConfigChange::Set(name, _) | ConfigChange::Reset(name))| name.as_str())
 }

@@ -19,6 +19,13 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Builds the client configuration. Flags override the file, which overrides the defaults.
 pub(crate) fn cluster_config(args: &ClusterArgs) -> Result<ClusterConfig, CliError> {
+    let is_setting = |path: &&Path| !path.exists() && path.to_string_lossy().contains('=');
+    if let Some(setting) = args.config.as_deref().filter(is_setting) {
+        return Err(CliError::Usage(format!(
+            "--config names a file with connection settings; did you mean --set {}?",
+            setting.display()
+        )));
+    }
     let settings = Settings::read(args.config.as_deref())?;
     let protocol = args.protocol.or(settings.protocol).unwrap_or(Protocol::Kafka);
     let bootstrap = args.bootstrap.as_deref().or(settings.bootstrap.as_deref());
@@ -88,14 +95,36 @@ pub(crate) fn with_cluster_until_stopped<F: Future<Output = Result<(), CliError>
     ended.map_err(CliError::Runtime)?.into_iter().collect()
 }
 
-async fn connect(world: &World, config: ClusterConfig) -> Result<Cluster, ClientError> {
+async fn connect(world: &World, config: ClusterConfig) -> Result<Cluster, CliError> {
     let deadline = world.now() + CONNECT_TIMEOUT;
     loop {
         match Cluster::connect(world, config.clone()).await {
             Err(ClientError::Channel(ChannelError::Connect { .. })) if world.now() < deadline => {
                 world.sleep(RETRY_BACKOFF).await;
             }
-            outcome => return outcome,
+            Err(ClientError::Channel(error)) => return Err(explain(error, &config)),
+            outcome => return Ok(outcome?),
         }
     }
+}
+
+/// Adds the likely remedy to the error of the first connection.
+fn explain(error: ChannelError, config: &ClusterConfig) -> CliError {
+    let has_credentials = config.credentials.is_some() || config.token.is_some();
+    CliError::Usage(match &error {
+        ChannelError::Lost { address, .. } if error.is_tls_port() => {
+            format!("{address}: this port uses TLS; pass --ca with the cluster's CA certificate")
+        }
+        ChannelError::Lost { address, .. } if error.is_http_port() => format!(
+            "{address}: this port uses HTTP, like the admin port; the Kafka port is 9092 by default"
+        ),
+        ChannelError::Lost { reason, .. } if reason.contains("CertificateRequired") => {
+            format!("{error}; pass --certificate and --certificate-key")
+        }
+        ChannelError::Lost { .. } if !has_credentials => format!(
+            "{error}; this listener may require authentication: pass --user and \
+             --user-password-file"
+        ),
+        _ => return ClientError::Channel(error).into(),
+    })
 }

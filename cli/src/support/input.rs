@@ -1,6 +1,7 @@
 //! Input parsing for `corelog produce`: lines with or without a key, JSON objects, or fixed-size
 //! chunks.
 
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 
 use security::base64;
@@ -107,17 +108,18 @@ pub(crate) fn split_key<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8
     Some((&line[..index], &line[index + separator.len()..]))
 }
 
-/// Parses a JSON object with the fields `key` and `value` (a string, null or `{"base64": ".."}`),
-/// `headers` (a list of `key` and `value` objects), `timestamp` and `partition`. The other fields
-/// that `corelog consume` writes are ignored, so that consumed records can be produced again.
+/// Parses a JSON object with the fields `key` and `value` (a string, null, `{"base64": ".."}`, or
+/// other JSON, which is sent as it is written), `headers` (a list of `key` and `value` objects),
+/// `timestamp` and `partition`. The other fields that `corelog consume` writes are ignored, so that
+/// consumed records can be produced again.
 pub(crate) fn parse_json(line: &[u8]) -> Result<ParsedRecord, String> {
     let object: serde_json::Map<String, Value> =
         serde_json::from_slice(line).map_err(|error| format!("not a JSON object: {error}"))?;
     let mut parsed = ParsedRecord::default();
     for (name, value) in &object {
         match name.as_str() {
-            "key" => parsed.key = bytes_of(name, value)?,
-            "value" => parsed.value = bytes_of(name, value)?,
+            "key" => parsed.key = field_bytes(line, name, value)?,
+            "value" => parsed.value = field_bytes(line, name, value)?,
             "headers" => parsed.headers = headers_of(value)?,
             "timestamp" => parsed.timestamp_ms = Some(number_of(name, value)?),
             "partition" => {
@@ -127,12 +129,44 @@ pub(crate) fn parse_json(line: &[u8]) -> Result<ParsedRecord, String> {
             "topic" | "offset" | "decoded_key" | "decoded_value" => {}
             unknown => {
                 return Err(format!(
-                    "unknown field {unknown:?}; expected key, value, headers, timestamp or partition (omit --format json to send each line as the value)"
+                    r#"unknown field {unknown:?}: --format json expects {{"key":..,"value":..}}, optionally with headers, timestamp and partition; for plain JSON lines, leave it out"#
                 ));
             }
         }
     }
     Ok(parsed)
+}
+
+/// Returns the bytes of the key or value `name`, whose parsed form in `line` is `value`.
+fn field_bytes(line: &[u8], name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
+    let is_base64 = value.as_object().is_some_and(|it| it.len() == 1 && it.contains_key("base64"));
+    if is_base64 || value.is_null() || value.is_string() {
+        return bytes_of(name, value);
+    }
+    // Serializing `value` again would reorder fields and round large numbers.
+    let text = field_text(line, name).ok_or_else(|| format!("{name} is not valid JSON"))?;
+    Ok(Some(text.to_vec()))
+}
+
+/// Returns the text of the last field called `name` in a valid JSON object.
+fn field_text<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    /// Skips one punctuation character, parses the JSON value after it and advances `rest`.
+    fn next<'a, T: DeserializeOwned>(rest: &mut &'a [u8]) -> Option<(T, &'a [u8])> {
+        let start = rest.trim_ascii_start().get(1..)?.trim_ascii_start();
+        let mut values = serde_json::Deserializer::from_slice(start).into_iter();
+        let value = values.next()?.ok()?;
+        let (text, after) = start.split_at_checked(values.byte_offset())?;
+        *rest = after;
+        Some((value, text))
+    }
+    let (mut rest, mut found) = (object, None);
+    while let Some((key, _)) = next::<String>(&mut rest) {
+        let (IgnoredAny, text) = next(&mut rest)?;
+        if key == name {
+            found = Some(text);
+        }
+    }
+    found
 }
 
 fn number_of(name: &str, value: &Value) -> Result<i64, String> {

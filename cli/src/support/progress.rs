@@ -67,6 +67,11 @@ impl Progress {
         self.bar.inc(bytes);
     }
 
+    /// Hides the progress line while `print` runs.
+    pub(crate) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
+        self.bar.suspend(print)
+    }
+
     /// Clears the progress line.
     pub(crate) fn clear(&self) {
         self.bar.finish_and_clear();

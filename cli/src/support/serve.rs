@@ -195,6 +195,10 @@ pub(crate) fn merge(
         .members
         .map(|it| members::load(&it, folder, Node::Broker(broker_id.get())))
         .transpose()?;
+    let memory_bytes = size(args.memory, file.memory.as_ref(), resources::caches(&allowance))?;
+    if let Some(advice) = resources::memory_advice(memory_bytes, &allowance) {
+        tracing::warn!("{advice}");
+    }
     let interval_ms = args.journal_interval_ms.or(file.journal_interval_ms).unwrap_or(0);
     Ok(BrokerConfig {
         broker_id,
@@ -210,7 +214,7 @@ pub(crate) fn merge(
         rack: file.rack,
         shards,
         io,
-        memory_bytes: size(args.memory, file.memory.as_ref(), resources::caches(&allowance))?,
+        memory_bytes,
         journal_bytes: size(None, file.journal.as_ref(), JOURNAL_BYTES)?,
         cluster_id: file.cluster_id,
         scrub_interval,

@@ -70,5 +70,17 @@ pub(crate) fn human_bytes(bytes: u64) -> String {
     format!("{value:.1} TiB")
 }
 
+/// Formats a duration using its two most significant units, such as `1h 5m`.
+pub(crate) fn human_duration(milliseconds: i64) -> String {
+    let seconds = milliseconds.max(0) / 1000;
+    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
+    match seconds {
+        0..60 => format!("{seconds}s"),
+        60..3600 => format!("{minutes}m {}s", seconds % 60),
+        3600..86_400 => format!("{hours}h {}m", minutes % 60),
+        _ => format!("{days}d {}h", hours % 24),
+    }
+}
+
 #[cfg(test)]
 mod tests;

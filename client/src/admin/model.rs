@@ -74,8 +74,12 @@ pub enum ConfigSource {
     Topic,
     /// An override on the group.
     Group,
-    /// The static or dynamic broker configuration.
+    /// A dynamic override on one broker.
     Broker,
+    /// A dynamic default for all brokers.
+    Cluster,
+    /// The broker's configuration file.
+    File,
     /// The built-in default.
     Default,
     /// A source that this client does not recognize.
@@ -83,12 +87,27 @@ pub enum ConfigSource {
 }
 
 impl ConfigSource {
+    /// Returns the variant's name in lower case.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Topic => "topic",
+            Self::Group => "group",
+            Self::Broker => "broker",
+            Self::Cluster => "cluster",
+            Self::File => "file",
+            Self::Default => "default",
+            Self::Unknown => "unknown",
+        }
+    }
+
     /// Converts the `config_source` code of a DescribeConfigs response. The native protocol uses
     /// the same codes.
     pub(crate) fn from_code(code: i16) -> Self {
         match code {
             1 => Self::Topic,
-            2..=4 => Self::Broker,
+            2 => Self::Broker,
+            3 => Self::Cluster,
+            4 => Self::File,
             5 => Self::Default,
             8 => Self::Group,
             _ => Self::Unknown,

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::Admin;
 use crate::error::ClientError;
+use crate::view::TopicView;
 
 /// How long to wait for each broker's DescribeLogDirs response.
 const LOG_DIRS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -70,24 +73,42 @@ impl Admin {
     /// # Errors
     /// [`ClientError`] if the list of brokers cannot be fetched.
     pub async fn partition_bytes(&self) -> Result<BTreeMap<NamedPartition, u64>, ClientError> {
-        let mut sizes: BTreeMap<NamedPartition, u64> = BTreeMap::new();
-        for broker in self.describe_cluster().await?.brokers {
-            let request = async { self.cluster.peer(broker.id).await?.log_bytes().await };
-            let response = self.cluster.world().timeout(LOG_DIRS_TIMEOUT, request).await;
+        let sizes = self.replica_bytes().await?.into_iter();
+        Ok(sizes.map(|(partition, it)| (partition, it.into_values().max().unwrap_or(0))).collect())
+    }
+
+    /// Like [`Self::partition_bytes`], with the size of each replica by broker id.
+    pub(super) async fn replica_bytes(
+        &self,
+    ) -> Result<BTreeMap<NamedPartition, BTreeMap<i32, u64>>, ClientError> {
+        let of_broker = async |id: i32| {
+            let request = async { self.cluster.peer(id).await?.log_bytes().await };
+            (id, self.cluster.world().timeout(LOG_DIRS_TIMEOUT, request).await)
+        };
+        let brokers = self.describe_cluster().await?.brokers;
+        let mut sizes: BTreeMap<NamedPartition, BTreeMap<i32, u64>> = BTreeMap::new();
+        for (broker, response) in join_all(brokers.iter().map(|it| of_broker(it.id))).await {
             // A broker that just failed may still be listed. Other replicas report its partitions.
             let Ok(Ok(logs)) = response else {
-                tracing::info!(
-                    broker = broker.id,
-                    "broker did not report its log sizes; skipping it"
-                );
+                tracing::info!(broker, "broker did not report its log sizes; skipping it");
                 continue;
             };
             for (partition, bytes) in logs {
-                let largest = sizes.entry(partition).or_default();
-                *largest = (*largest).max(bytes);
+                sizes.entry(partition).or_default().insert(broker, bytes);
             }
         }
         Ok(sizes)
+    }
+
+    /// Returns the metadata of all topics from one Metadata request, sorted by name.
+    ///
+    /// # Errors
+    /// [`ClientError::Channel`] if no broker responds.
+    pub async fn describe_all_topics(&self) -> Result<Vec<TopicView>, ClientError> {
+        let topics = self.cluster.all_topics().await?.topics.into_iter();
+        let mut views: Vec<TopicView> = topics.filter_map(|it| it.outcome.ok()).collect();
+        views.sort_by(|one, other| one.name().cmp(other.name()));
+        Ok(views)
     }
 
     /// Lists the partition reassignments in progress (ListPartitionReassignments, KIP-455).

@@ -1,6 +1,7 @@
 //! Admin operations on transactions: list, describe and abort (KIP-664).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::Admin;
 use super::placement::NamedPartition;
@@ -120,6 +121,42 @@ impl Admin {
             );
         }
         Ok(open)
+    }
+
+    /// Finds the hanging transactions in `topic`, or in all topics: their producer has been idle
+    /// for longer than `idle_min`, and no transaction coordinator lists their partition.
+    ///
+    /// # Errors
+    /// As [`Self::open_transactions`] and [`Self::list_transactions`].
+    pub async fn hanging_transactions(
+        &self,
+        topic: Option<&str>,
+        idle_min: Duration,
+    ) -> Result<Vec<OpenTransaction>, ClientError> {
+        let topics = match topic {
+            Some(topic) => vec![topic.to_owned()],
+            None => self.list_topics().await?.into_iter().map(|topic| topic.name).collect(),
+        };
+        let now_ms = self.cluster.world().wall_ms();
+        let idle_min_ms = i64::try_from(idle_min.as_millis()).unwrap_or(i64::MAX);
+        let mut idle = Vec::new();
+        for topic in topics {
+            idle.extend(self.open_transactions(&topic).await?);
+        }
+        idle.retain(|it| now_ms.saturating_sub(it.last_timestamp_ms) > idle_min_ms);
+        if idle.is_empty() {
+            return Ok(idle);
+        }
+        let producers: BTreeSet<i64> = idle.iter().map(|it| it.producer_id).collect();
+        for listing in self.list_transactions().await? {
+            if producers.contains(&listing.producer_id) {
+                let tracked = self.describe_transaction(&listing.id).await?.partitions;
+                idle.retain(|it| {
+                    it.producer_id != listing.producer_id || !tracked.contains(&it.partition)
+                });
+            }
+        }
+        Ok(idle)
     }
 
     /// Writes an abort marker to a single partition (WriteTxnMarkers). Use this only for a hanging

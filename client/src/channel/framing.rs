@@ -3,6 +3,8 @@
 
 use protocol::native;
 
+use crate::error::{PORT_USES_HTTP, PORT_USES_TLS};
+
 /// How a peer's byte stream is split into responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Framing {
@@ -27,6 +29,15 @@ impl Framing {
     /// Returns the size of the first frame in `buffer`, including its prefix, or `None` if the
     /// prefix is incomplete.
     pub(super) fn frame_bytes(self, buffer: &[u8]) -> Result<Option<usize>, String> {
+        self.parse_prefix(buffer).map_err(|error| match buffer {
+            // The header of a TLS alert record (RFC 8446, section 5.1).
+            [0x15, 0x03, ..] => PORT_USES_TLS.to_owned(),
+            [b'H', b'T', b'T', b'P', ..] => PORT_USES_HTTP.to_owned(),
+            _ => error,
+        })
+    }
+
+    fn parse_prefix(self, buffer: &[u8]) -> Result<Option<usize>, String> {
         match self {
             Self::Kafka { bytes_max } => {
                 let Some(prefix) = buffer.first_chunk::<KAFKA_PREFIX_BYTES>() else {
@@ -39,7 +50,7 @@ impl Framing {
                     }
                     Ok(bytes) if bytes <= bytes_max => Ok(Some(KAFKA_PREFIX_BYTES + bytes)),
                     Ok(bytes) => Err(format!(
-                        "a response of {bytes} bytes exceeds the limit of {bytes_max}; the port may use TLS or another protocol"
+                        "a response of {bytes} bytes exceeds the limit of {bytes_max}; the port may use another protocol"
                     )),
                     Err(_) => Err(format!("invalid response length {length}")),
                 }

@@ -10,6 +10,7 @@ use runtime::{Nanos, TaskClass};
 use super::fetched;
 use super::position::{FetchFailure, FetchOutcome, Generation, NextRequest, PartId, Seek};
 use super::{AssignedPartition, Shared, wire_bytes};
+use crate::OutOfRange;
 use crate::call::{
     EARLIEST, FetchLimits, FetchPart, FetchedPart, LATEST, OffsetPart, OffsetResult,
 };
@@ -246,12 +247,25 @@ impl Shared {
         };
         let out_of_range = self.positions.borrow_mut().failed(id, generation, (now, failure));
         if let Some(offset) = out_of_range {
-            let topic = part.topic.to_string();
-            self.report_error(ConsumeError::OutOfRange {
+            let (topic, partition) = (part.topic.to_string(), part.partition);
+            let reset_to = match self.config.out_of_range {
+                OutOfRange::Earliest => "earliest",
+                OutOfRange::Latest => "latest",
+                OutOfRange::Fail => {
+                    return self.report_error(ConsumeError::OutOfRange {
+                        topic,
+                        partition,
+                        offset,
+                    });
+                }
+            };
+            tracing::warn!(
                 topic,
-                partition: part.partition,
+                partition,
                 offset,
-            });
+                "the offset is out of range, for example because retention deleted unread \
+                 records; continuing at the {reset_to} offset"
+            );
         } else if failure == FetchFailure::Retriable && !code.retriable() {
             self.report_error(ClientError::Rejected { code, message: None }.into());
         }

@@ -249,8 +249,7 @@ impl<T> Positions<T> {
         }
     }
 
-    /// Records a failed lookup or fetch. Returns the offset if an out-of-range error must be
-    /// reported to the application.
+    /// Records a failed lookup or fetch. Returns the fetch offset if it was out of range.
     pub(crate) fn failed(
         &mut self,
         id: PartId,
@@ -269,7 +268,7 @@ impl<T> Positions<T> {
             OutOfRange::Latest => FetchState::Unknown(Seek::Latest),
             OutOfRange::Fail => FetchState::Halted,
         };
-        (policy == OutOfRange::Fail).then_some(offset)
+        Some(offset)
     }
 
     /// Removes the next buffered data, taking partitions in round-robin order.

@@ -9,6 +9,7 @@ mod groups;
 mod inspect;
 mod member;
 mod placement;
+mod quotas;
 mod shares;
 mod streams;
 mod transactions;

@@ -96,6 +96,7 @@ impl Connection {
             voter: progress.get(disk).is_some_and(|it| it.voter),
             leader: *disk == consensus.disk(),
             matched: progress.get(disk).map_or(0, |it| it.matched),
+            down_ms: node.down_for(*disk).map_or(0, |it| (it.as_millis() as u64).max(1)),
         });
         let members: Vec<_> = known.collect();
         let (term, commit) = (consensus.term(), consensus.commit());

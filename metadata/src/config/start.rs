@@ -75,7 +75,10 @@ fn rejection_reason(name: &str, value: &str) -> Option<String> {
                 "setting '{name}' belongs to a topic; for all topics of a broker it is '{}'",
                 synonym.name
             ),
-            None => format!("setting '{name}' is unknown"),
+            None => {
+                let known = super::BROKER_CONFIGS.iter().map(|key| key.name);
+                format!("setting '{name}' is unknown{}", crate::suggest::did_you_mean(name, known))
+            }
         });
     };
     if let Effect::Key(instead) = key.effect {

@@ -11961,6 +11961,7 @@ pub mod corelog {
             pub const VT_VOTER: ::flatbuffers::VOffsetT = 10;
             pub const VT_LEADER: ::flatbuffers::VOffsetT = 12;
             pub const VT_MATCHED: ::flatbuffers::VOffsetT = 14;
+            pub const VT_DOWN_MS: ::flatbuffers::VOffsetT = 16;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -11977,6 +11978,7 @@ pub mod corelog {
                 args: &'args QuorumMemberArgs<'args>,
             ) -> ::flatbuffers::WIPOffset<QuorumMember<'bldr>> {
                 let mut builder = QuorumMemberBuilder::new(_fbb);
+                builder.add_down_ms(args.down_ms);
                 builder.add_matched(args.matched);
                 builder.add_disk(args.disk);
                 if let Some(x) = args.address {
@@ -12033,6 +12035,13 @@ pub mod corelog {
                 // which contains a valid value in this slot
                 unsafe { self._tab.get::<u64>(QuorumMember::VT_MATCHED, Some(0)).unwrap() }
             }
+            #[inline]
+            pub fn down_ms(&self) -> u64 {
+                // Safety:
+                // Created from valid Table for this object
+                // which contains a valid value in this slot
+                unsafe { self._tab.get::<u64>(QuorumMember::VT_DOWN_MS, Some(0)).unwrap() }
+            }
         }
 
         impl ::flatbuffers::Verifiable for QuorumMember<'_> {
@@ -12052,6 +12061,7 @@ pub mod corelog {
                     .visit_field::<bool>("voter", Self::VT_VOTER, false)?
                     .visit_field::<bool>("leader", Self::VT_LEADER, false)?
                     .visit_field::<u64>("matched", Self::VT_MATCHED, false)?
+                    .visit_field::<u64>("down_ms", Self::VT_DOWN_MS, false)?
                     .finish();
                 Ok(())
             }
@@ -12063,6 +12073,7 @@ pub mod corelog {
             pub voter: bool,
             pub leader: bool,
             pub matched: u64,
+            pub down_ms: u64,
         }
         impl<'a> Default for QuorumMemberArgs<'a> {
             #[inline]
@@ -12074,6 +12085,7 @@ pub mod corelog {
                     voter: false,
                     leader: false,
                     matched: 0,
+                    down_ms: 0,
                 }
             }
         }
@@ -12111,6 +12123,10 @@ pub mod corelog {
                 self.fbb_.push_slot::<u64>(QuorumMember::VT_MATCHED, matched, 0);
             }
             #[inline]
+            pub fn add_down_ms(&mut self, down_ms: u64) {
+                self.fbb_.push_slot::<u64>(QuorumMember::VT_DOWN_MS, down_ms, 0);
+            }
+            #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             ) -> QuorumMemberBuilder<'a, 'b, A> {
@@ -12133,6 +12149,7 @@ pub mod corelog {
                 ds.field("voter", &self.voter());
                 ds.field("leader", &self.leader());
                 ds.field("matched", &self.matched());
+                ds.field("down_ms", &self.down_ms());
                 ds.finish()
             }
         }

@@ -63,6 +63,9 @@ pub struct Member<'a> {
     pub leader: bool,
     /// The highest log index known to be on the member's disk.
     pub matched: u64,
+    /// For a member that the controller cannot reach, the milliseconds since its last message;
+    /// otherwise 0. Older releases always send 0.
+    pub down_ms: u64,
 }
 
 /// The controller's view of the quorum.
@@ -265,6 +268,7 @@ impl QuorumResponse<'_> {
                     voter: it.voter,
                     leader: it.leader,
                     matched: it.matched,
+                    down_ms: it.down_ms,
                 };
                 generated::QuorumMember::create(builder, &fields)
             };
@@ -307,6 +311,7 @@ impl<'a> QuorumResponseView<'a> {
             voter: it.voter(),
             leader: it.leader(),
             matched: it.matched(),
+            down_ms: it.down_ms(),
         })
     }
 }

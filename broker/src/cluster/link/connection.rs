@@ -86,9 +86,19 @@ impl ControllerConnection {
             self.next.set((next + 1) % self.coordinators.len());
             self.coordinators[next].clone()
         });
-        let peer = Peer::connect(&self.world, &address, self.config.clone()).await?;
+        let peer = self.connect(&address).await?;
         *self.peer.borrow_mut() = Some(peer.clone());
         Ok(peer)
+    }
+
+    /// Opens a separate connection to the coordinator at `address`.
+    pub(super) async fn connect(&self, address: &str) -> Result<Peer, ClientError> {
+        Peer::connect(&self.world, address, self.config.clone()).await
+    }
+
+    /// Returns the configured addresses of the coordinators.
+    pub(super) fn coordinators(&self) -> &[String] {
+        &self.coordinators
     }
 
     fn drop_peer(&self) {

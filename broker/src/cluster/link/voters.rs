@@ -1,12 +1,20 @@
 //! Describes and changes the membership of the coordinator quorum.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use client::ClientError;
+use futures_util::future::join_all;
+use inspect::cluster::CoordinatorStatus;
 use protocol::native::quorum::{Member, QuorumRequest, QuorumResponseView};
 use protocol::native::{Frame, FrameError};
+use runtime::World;
 
 use super::{ControllerLink, REQUEST_TIMEOUT};
 use crate::cluster::quorum::{self, Voter};
+
+/// How long a status query waits for a coordinator's response.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ControllerLink {
     /// Describes the metadata quorum.
@@ -40,24 +48,69 @@ impl ControllerLink {
             request.encode(correlation, encoder)
         });
         let response = call.await?;
-        let malformed = |error: FrameError| self.requests.malformed(error.to_string());
-        let frame = Frame::parse(&response).map_err(malformed)?;
-        let view = QuorumResponseView::read(&frame).map_err(malformed)?;
-        let voter = |member: Member<'_>| {
-            let (host, port) = member.address.rsplit_once(':').unwrap_or((member.address, ""));
-            Voter {
-                id: i32::try_from(member.id).unwrap_or(i32::MAX),
-                host: host.to_owned(),
-                port: port.parse().unwrap_or_default(),
-                is_leader: member.leader,
-                is_voter: member.voter,
-                end: i64::try_from(member.matched).unwrap_or(i64::MAX),
-            }
+        parse_quorum(&response).map_err(|error| self.requests.malformed(error.to_string()))
+    }
+
+    /// Returns the controller's view of the coordinators. If no controller responds, returns
+    /// whether this broker can reach each coordinator in its configuration.
+    pub(crate) async fn coordinator_status(&self, world: &World) -> Vec<CoordinatorStatus> {
+        if let Ok(Ok(quorum)) = world.timeout(STATUS_TIMEOUT, self.quorum()).await {
+            return quorum.voters.iter().map(voter_status).collect();
+        }
+        let probe = async |address: &String| {
+            let peer = self.requests.connect(address).await?;
+            let request = QuorumRequest::default();
+            peer.call(STATUS_TIMEOUT, Vec::new(), |id, encoder| request.encode(id, encoder)).await
         };
-        Ok(quorum::Quorum {
-            epoch: i32::try_from(view.term()).unwrap_or(i32::MAX),
-            committed: i64::try_from(view.commit()).unwrap_or(i64::MAX),
-            voters: view.members().map(voter).collect(),
-        })
+        let addresses = self.requests.coordinators();
+        let responses = join_all(addresses.iter().map(probe)).await;
+        if let Some(quorum) = responses.iter().flatten().find_map(|it| parse_quorum(it).ok()) {
+            return quorum.voters.iter().map(voter_status).collect();
+        }
+        let status =
+            |(address, response): (&String, Result<Bytes, ClientError>)| CoordinatorStatus {
+                id: None,
+                address: address.clone(),
+                is_controller: false,
+                is_voter: true,
+                is_up: !matches!(response, Err(ClientError::Channel(_))),
+                down_for_ms: None,
+                log_end_offset: None,
+            };
+        addresses.iter().zip(responses).map(status).collect()
+    }
+}
+
+fn parse_quorum(response: &[u8]) -> Result<quorum::Quorum, FrameError> {
+    let frame = Frame::parse(response)?;
+    let view = QuorumResponseView::read(&frame)?;
+    let voter = |member: Member<'_>| {
+        let (host, port) = member.address.rsplit_once(':').unwrap_or((member.address, ""));
+        Voter {
+            id: i32::try_from(member.id).unwrap_or(i32::MAX),
+            host: host.to_owned(),
+            port: port.parse().unwrap_or_default(),
+            is_leader: member.leader,
+            is_voter: member.voter,
+            end: i64::try_from(member.matched).unwrap_or(i64::MAX),
+            down_for_ms: Some(member.down_ms).filter(|ms| *ms > 0),
+        }
+    };
+    Ok(quorum::Quorum {
+        epoch: i32::try_from(view.term()).unwrap_or(i32::MAX),
+        committed: i64::try_from(view.commit()).unwrap_or(i64::MAX),
+        voters: view.members().map(voter).collect(),
+    })
+}
+
+fn voter_status(voter: &Voter) -> CoordinatorStatus {
+    CoordinatorStatus {
+        id: Some(voter.id),
+        address: format!("{}:{}", voter.host, voter.port),
+        is_controller: voter.is_leader,
+        is_voter: voter.is_voter,
+        is_up: voter.down_for_ms.is_none(),
+        down_for_ms: voter.down_for_ms,
+        log_end_offset: Some(voter.end),
     }
 }

@@ -5,6 +5,7 @@
 
 mod build;
 mod clients;
+mod cluster;
 
 use inspect::Query;
 use metadata::acl::{CLUSTER, Operation, ResourceType};
@@ -58,6 +59,7 @@ macro_rules! queries {
 queries! {
     inspect::build::BuildQuery => build::report;
     inspect::clients::ClientsQuery => clients::report;
+    inspect::cluster::ClusterQuery => cluster::report;
 }
 
 fn parse<Q: Query>(body: &InspectRequest<'_>) -> Result<Q, CommandError> {

@@ -1,11 +1,14 @@
 //! `corelog group describe` for a share group: lag, in-flight records and the dead-letter topic.
 
-use client::{Admin, ClientError, Cluster, ConfigEntry, GroupView, OffsetQuery, ShareOffset};
+use client::{
+    Admin, ClientError, Cluster, ConfigEntry, GroupOffset, GroupView, OffsetQuery, OldestUnread,
+    ShareOffset,
+};
 
-use super::{members_json, members_text};
+use super::{expires_in, members_json, members_text};
 use crate::support::error::CliError;
 use crate::support::print::new_table;
-use crate::support::unread::{self, OldestUnread, human_duration};
+use crate::support::size::human_duration;
 
 /// The group setting that names the dead-letter topic.
 pub(super) const DLQ_TOPIC_SETTING: &str = "errors.deadletterqueue.topic.name";
@@ -45,21 +48,19 @@ pub(super) async fn describe(
     configs: &[ConfigEntry],
 ) -> Result<(serde_json::Value, String), CliError> {
     let admin = Admin::new(cluster);
-    let progress = progress(cluster, &admin, &view.id).await?;
+    let progress = progress(&admin, &view.id).await?;
     let queue = describe_dead_letter_queue(&admin, configs).await?;
     let (queue, now_ms) = (queue.as_ref(), cluster.world().wall_ms());
     Ok((json(view, &progress, queue, now_ms), text(view, &progress, queue, now_ms)))
 }
 
-async fn progress(
-    cluster: &Cluster,
-    admin: &Admin,
-    group: &str,
-) -> Result<Vec<Progress>, CliError> {
+async fn progress(admin: &Admin, group: &str) -> Result<Vec<Progress>, CliError> {
     let offsets = admin.share_offsets(group).await?;
     let behind = offsets.iter().filter(|one| one.lag.is_some_and(|lag| lag > 0));
-    let unread = behind.filter_map(|one| Some((one.topic.clone(), one.partition, one.start?)));
-    let oldest = unread::fetch_oldest(cluster, admin, &unread.collect::<Vec<_>>()).await?;
+    let unread = behind.filter_map(|one| {
+        Some(GroupOffset { topic: one.topic.clone(), partition: one.partition, offset: one.start? })
+    });
+    let oldest = admin.oldest_unread(&unread.collect::<Vec<_>>()).await?;
     let mut progress = Vec::with_capacity(offsets.len());
     for state in offsets {
         let end = admin.list_offset(&state.topic, state.partition, OffsetQuery::Latest).await;
@@ -240,7 +241,7 @@ fn partitions_text(progress: &[Progress], now_ms: i64) -> String {
             number(one.end),
             number(one.state.lag),
             span(one.time_lag_ms(now_ms)),
-            one.oldest.expires_in(now_ms),
+            expires_in(&one.oldest, now_ms),
             number(one.state.acquired),
             span(one.state.acquired_for_ms),
             number(one.state.archiving),

@@ -62,8 +62,22 @@ fn json_input_sets_all_record_fields() {
     assert_eq!(parsed.headers, [(b"h".to_vec(), Some(b"x".to_vec())), (b"n".to_vec(), None)]);
     assert_eq!((parsed.timestamp_ms, parsed.partition), (Some(17), Some(2)));
     assert_eq!(parse_json(b"{}").unwrap(), ParsedRecord::default());
-    for invalid in ["[]", "{", "{\"value\":1}", "{\"valeu\":\"x\"}", "{\"key\":{\"base64\":\"?\"}}"]
-    {
+    for invalid in [
+        "[]",
+        "{",
+        "{\"value\":{\"base64\":1}}",
+        "{\"valeu\":\"x\"}",
+        "{\"key\":{\"base64\":\"?\"}}",
+    ] {
         assert!(parse_json(invalid.as_bytes()).is_err(), "{invalid}");
     }
+}
+
+#[test]
+fn json_values_are_sent_as_written() {
+    let value = r#"{"z": [1, "}"], "value": 12345678901234567890123}"#;
+    let line = format!(r#" {{ "topic": "value", "value" : {value} , "key":7}} "#);
+    let parsed = parse_json(line.as_bytes()).unwrap();
+    assert_eq!(parsed.value.as_deref(), Some(value.as_bytes()));
+    assert_eq!(parsed.key.as_deref(), Some(&b"7"[..]));
 }

@@ -5,8 +5,12 @@ use std::collections::BTreeSet;
 use broker::config::Limits;
 use runtime::ResourceLimits;
 
+use crate::support::size::human_bytes;
+
 /// Upper bound on the default cache size, in bytes.
 const CACHES_MAX: u64 = 1 << 30;
+/// A smaller cache is almost certainly a size whose unit was forgotten.
+const CACHES_PLAUSIBLE_MIN: u64 = 1 << 20;
 /// The memory of a transactional id; about 700 bytes were measured.
 const TRANSACTIONAL_ID_BYTES: usize = 768;
 /// An estimate for a group with a few members and offsets.
@@ -44,6 +48,24 @@ pub(crate) fn advice(allowance: &ResourceLimits) -> Option<String> {
 /// usable.
 pub(super) fn caches(allowance: &ResourceLimits) -> u64 {
     (allowance.memory_bytes / 4).min(CACHES_MAX)
+}
+
+/// Returns a warning if a cache size of `bytes` is implausibly small or does not fit.
+pub(super) fn memory_advice(bytes: u64, allowance: &ResourceLimits) -> Option<String> {
+    if bytes < CACHES_PLAUSIBLE_MIN {
+        return Some(format!(
+            "--memory is only {bytes} bytes, because a size without a unit is in bytes; add a \
+             unit, as in 512MiB"
+        ));
+    }
+    (bytes > allowance.memory_bytes).then(|| {
+        format!(
+            "--memory is {}, but only {} of memory is available; the kernel will kill the broker \
+             when the cache grows, so lower it",
+            human_bytes(bytes),
+            human_bytes(allowance.memory_bytes)
+        )
+    })
 }
 
 /// Derives from the available memory the limits whose keys are not `explicit` in the file.

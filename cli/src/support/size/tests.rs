@@ -53,3 +53,9 @@ fn byte_counts_are_formatted_with_binary_units() {
         assert_eq!(human_bytes(bytes), text);
     }
 }
+
+#[test]
+fn durations_are_formatted_with_two_units() {
+    let formatted = [0, 59_999, 61_000, 3_600_000, 90_000_000, -5].map(human_duration);
+    assert_eq!(formatted, ["0s", "59s", "1m 1s", "1h 0m", "1d 1h", "0s"]);
+}

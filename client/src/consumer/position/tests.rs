@@ -102,17 +102,17 @@ fn failed_fetch_is_retried_after_backoff() {
 #[test]
 fn an_offset_out_of_range_follows_the_policy() {
     let cases = [
-        (OutOfRange::Earliest, None, Some(Seek::Earliest)),
-        (OutOfRange::Latest, None, Some(Seek::Latest)),
-        (OutOfRange::Fail, Some(12), None),
+        (OutOfRange::Earliest, Some(Seek::Earliest)),
+        (OutOfRange::Latest, Some(Seek::Latest)),
+        (OutOfRange::Fail, None),
     ];
-    for (policy, reported, expected) in cases {
+    for (policy, expected) in cases {
         let mut positions = positions(policy);
         let part = positions.assign(Seek::Offset(12));
         let (_, generation) = fetch_of(positions.next_request(part, 0));
         assert_eq!(
             positions.failed(part, generation, (0, FetchFailure::OutOfRange)),
-            reported,
+            Some(12),
             "{policy:?}"
         );
         let requested = positions.next_request(part, 10 * MS).map(|need| match need {

@@ -12,6 +12,7 @@ use protocol::kafka::describe_quorum::{DescribeQuorumRequest, QuorumPartition, Q
 use protocol::kafka::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use protocol::kafka::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use protocol::kafka::remove_raft_voter::RemoveRaftVoterRequest;
+use protocol::kafka::unregister_broker::UnregisterBrokerRequest;
 
 use super::super::ClientError;
 use super::{KafkaConnection, Reply, check_error_code};
@@ -66,6 +67,12 @@ impl KafkaConnection {
     pub(crate) async fn remove_coordinator(&self, id: i32) -> Result<(), ClientError> {
         let request = RemoveRaftVoterRequest { voter_id: id, ..RemoveRaftVoterRequest::default() };
         let reply = self.shared.call(&request).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        check_error_code(body.error_code, body.error_message)
+    }
+
+    pub(crate) async fn unregister_broker(&self, broker_id: i32) -> Result<(), ClientError> {
+        let reply = self.shared.call(&UnregisterBrokerRequest { broker_id }).await?;
         let body = self.shared.read(&reply, Reply::body)?;
         check_error_code(body.error_code, body.error_message)
     }

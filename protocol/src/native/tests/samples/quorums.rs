@@ -47,6 +47,7 @@ pub(super) const QUORUM_RESPONSE: quorum::QuorumResponse<'_> = quorum::QuorumRes
             voter: true,
             leader: true,
             matched: 99,
+            down_ms: 0,
         },
         quorum::Member {
             id: 4,
@@ -55,6 +56,7 @@ pub(super) const QUORUM_RESPONSE: quorum::QuorumResponse<'_> = quorum::QuorumRes
             voter: false,
             leader: false,
             matched: 0,
+            down_ms: 0,
         },
     ],
 };

@@ -3,34 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::{Broker, NamedPartition};
+use inspect::cluster::BrokerStatus;
+use metadata::topic_name::INTERNAL;
+
+use super::{PlannedMove, ReassignmentGoal, ReplicaAssignment};
 
 #[cfg(test)]
 mod tests;
-
-/// A partition with its replica assignment and size.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Assignment {
-    pub(super) partition: NamedPartition,
-    /// Broker ids, with the preferred leader first.
-    pub(super) replicas: Vec<i32>,
-    pub(super) bytes: u64,
-}
-
-/// A planned change to one partition's replica assignment.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Move {
-    pub(super) current: Assignment,
-    pub(super) to: Vec<i32>,
-}
-
-impl Move {
-    /// Returns the total number of bytes that the new replicas must copy.
-    pub(super) fn copied_bytes(&self) -> u64 {
-        let new = self.to.iter().filter(|broker| !self.current.replicas.contains(broker)).count();
-        self.current.bytes * new as u64
-    }
-}
 
 /// The load of one broker during planning.
 #[derive(Debug, Default, Clone, Copy)]
@@ -40,52 +19,54 @@ struct Load {
 }
 
 struct Planner<'a> {
+    /// The brokers that may receive replicas.
     loads: BTreeMap<i32, Load>,
     racks: BTreeMap<i32, Option<&'a str>>,
-    target: Vec<Assignment>,
+    goal: &'a ReassignmentGoal,
+    /// The planned assignments of the partitions that may move.
+    target: Vec<ReplicaAssignment>,
 }
 
-/// Returns the moves that empty the brokers in `draining`, give every partition `factor` replicas
-/// (if set), and even out the replica counts of the other brokers to within one. Replicas are kept
-/// in different racks where possible.
+/// Returns the moves that reach `goal`. Replicas are kept in different racks where possible, and
+/// none moves to a broker that is down or cordoned.
 ///
 /// # Errors
-/// Fails if `factor` is 0 or too few brokers remain to hold the replicas.
+/// Fails if the replication factor is 0 or too few brokers remain to hold the replicas.
 pub(super) fn plan(
-    partitions: &[Assignment],
-    brokers: &[Broker],
-    draining: &BTreeSet<i32>,
-    factor: Option<usize>,
-) -> Result<Vec<Move>, String> {
+    partitions: &[ReplicaAssignment],
+    brokers: &[BrokerStatus],
+    goal: &ReassignmentGoal,
+) -> Result<Vec<PlannedMove>, String> {
+    let draining: BTreeSet<i32> = goal.drain.iter().copied().collect();
     let staying = brokers.iter().filter(|broker| !draining.contains(&broker.id));
-    let racks =
-        staying.map(|broker| (broker.id, broker.rack.as_deref())).collect::<BTreeMap<_, _>>();
+    let receiving = staying.clone().filter(|broker| broker.is_up && !broker.is_cordoned);
+    let movable = partitions
+        .iter()
+        .filter(|it| goal.topics.is_empty() || goal.topics.contains(&it.partition.0));
     let mut planner = Planner {
-        loads: racks.keys().map(|id| (*id, Load::default())).collect(),
-        racks,
-        target: partitions.to_vec(),
+        loads: receiving.map(|broker| (broker.id, Load::default())).collect(),
+        racks: staying.map(|broker| (broker.id, broker.rack.as_deref())).collect(),
+        goal,
+        target: movable.clone().cloned().collect(),
     };
     for assignment in partitions {
-        for load in assignment.replicas.iter().copied() {
-            planner.add(load, assignment.bytes);
+        for broker in assignment.replicas.iter().copied() {
+            planner.add(broker, assignment.bytes);
         }
     }
-    if let Some(factor) = factor {
-        planner.resize(factor, draining)?;
+    if let Some(factor) = goal.replication_factor {
+        planner.resize(factor, &draining)?;
     }
-    planner.drain(draining)?;
-    planner.balance();
-    let moved = partitions
-        .iter()
-        .zip(planner.target)
-        .filter(|(assignment, to)| assignment.replicas != to.replicas);
-    Ok(moved
-        .map(|(assignment, to)| Move { current: assignment.clone(), to: to.replicas })
-        .collect())
+    planner.drain(&draining)?;
+    if goal.balance {
+        planner.balance();
+    }
+    let moved = movable.zip(planner.target).filter(|(from, to)| from.replicas != to.replicas);
+    Ok(moved.map(|(from, to)| PlannedMove { current: from.clone(), to: to.replicas }).collect())
 }
 
 impl Planner<'_> {
-    /// Adds a replica to the load of `broker`. Draining and offline brokers are not tracked.
+    /// Adds a replica to the load of `broker`. Only receiving brokers are tracked.
     fn add(&mut self, broker: i32, bytes: u64) {
         if let Some(load) = self.loads.get_mut(&broker) {
             load.replicas += 1;
@@ -102,7 +83,12 @@ impl Planner<'_> {
 
     /// Counts the partition's replicas in the same rack as `broker`, excluding the replica at index
     /// `slot`.
-    fn replicas_in_same_rack(&self, assignment: &Assignment, slot: usize, broker: i32) -> usize {
+    fn replicas_in_same_rack(
+        &self,
+        assignment: &ReplicaAssignment,
+        slot: usize,
+        broker: i32,
+    ) -> usize {
         let Some(Some(rack)) = self.racks.get(&broker) else { return 0 };
         let others = assignment.replicas.iter().enumerate().filter(|(at, _)| *at != slot);
         others.filter(|(_, other)| self.racks.get(other) == Some(&Some(rack))).count()
@@ -117,6 +103,17 @@ impl Planner<'_> {
         self.add(to, bytes);
     }
 
+    /// Returns the number of replicas that a partition gets when the goal is `factor`. Internal
+    /// topics that the goal does not name lose a replica only if no broker can take it.
+    fn factor_of(&self, assignment: &ReplicaAssignment, factor: usize) -> usize {
+        if !self.goal.topics.is_empty() || !INTERNAL.contains(&assignment.partition.0.as_str()) {
+            return factor;
+        }
+        let kept = assignment.replicas.iter().filter(|id| !self.goal.drain.contains(id)).count();
+        let free = self.loads.keys().filter(|id| !assignment.replicas.contains(id)).count();
+        factor.max(assignment.replicas.len().min(kept + free))
+    }
+
     /// Adds or removes replicas until every partition has `factor` of them.
     fn resize(&mut self, factor: usize, draining: &BTreeSet<i32>) -> Result<(), String> {
         let most = self.loads.len();
@@ -126,15 +123,16 @@ impl Planner<'_> {
             ));
         }
         for at in 0..self.target.len() {
+            let factor = self.factor_of(&self.target[at], factor);
             while self.target[at].replicas.len() > factor {
                 let assignment = &self.target[at];
-                // Remove replicas on draining brokers first, then those on the most loaded broker.
-                // Keep the preferred leader unless its broker is draining.
+                // Remove replicas on draining brokers first, then on down or cordoned brokers, then
+                // on the most loaded broker. Keep the preferred leader if its broker is available.
                 let may_go = assignment.replicas.iter().enumerate();
-                let may_go = may_go.filter(|(slot, id)| *slot > 0 || draining.contains(id));
+                let may_go = may_go.filter(|(slot, id)| *slot > 0 || !self.loads.contains_key(id));
                 let least_wanted = may_go.max_by_key(|(_, id)| {
                     let load = self.loads.get(id).map(|load| (load.replicas, load.bytes));
-                    (draining.contains(id), load)
+                    (draining.contains(id), load.is_none(), load)
                 });
                 let Some((slot, _)) = least_wanted else { break };
                 let (gone, bytes) = (self.target[at].replicas.remove(slot), self.target[at].bytes);
@@ -171,7 +169,7 @@ impl Planner<'_> {
                     let ((topic, index), count) =
                         (&assignment.partition, assignment.replicas.len());
                     return Err(format!(
-                        "partition {index} of topic {topic:?} has {count} replicas, but too few brokers remain to hold them"
+                        "partition {index} of topic {topic:?} has {count} replicas, but too few brokers remain to hold them; add a broker, or lower the replication factor"
                     ));
                 };
                 self.replace(partition, slot, to);

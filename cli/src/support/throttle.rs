@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::{Admin, ClientError, ConfigChange, NamedPartition};
-
-use super::plan::Assignment;
+use client::{Admin, ClientError, ConfigChange, PlannedMove};
 
 const RATES: [&str; 2] =
     ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
@@ -13,7 +11,7 @@ const REPLICAS: [&str; 2] =
 
 /// The topics and brokers that a replication throttle covers.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct ThrottleScope {
+pub(crate) struct ThrottleScope {
     /// Per topic, the throttled leader and follower replicas, each as `partition:broker`.
     topics: BTreeMap<String, [BTreeSet<String>; 2]>,
     brokers: BTreeSet<i32>,
@@ -21,16 +19,11 @@ pub(super) struct ThrottleScope {
 
 impl ThrottleScope {
     /// Returns the replicas and brokers that send or receive data for `moves`.
-    pub(super) fn for_moves(
-        moves: &[(NamedPartition, Option<Vec<i32>>)],
-        assignments: &[Assignment],
-    ) -> Self {
+    pub(crate) fn for_moves(moves: &[PlannedMove]) -> Self {
         let mut all = Self::default();
-        let replicas: BTreeMap<&NamedPartition, &[i32]> =
-            assignments.iter().map(|it| (&it.partition, &it.replicas[..])).collect();
-        for (partition, to) in moves {
-            let from = replicas.get(partition).copied().unwrap_or_default();
-            let to = to.iter().flatten().filter(|broker| !from.contains(broker));
+        for PlannedMove { current, to } in moves {
+            let (partition, from) = (&current.partition, &current.replicas);
+            let to = to.iter().filter(|broker| !from.contains(broker));
             let [sending, receiving] = all.topics.entry(partition.0.clone()).or_default();
             let name = |broker: &i32| format!("{}:{broker}", partition.1);
             sending.extend(from.iter().map(name));
@@ -41,17 +34,17 @@ impl ThrottleScope {
     }
 
     /// Returns all topics and brokers of the cluster.
-    pub(super) async fn everything(admin: &Admin) -> Result<Self, ClientError> {
+    pub(crate) async fn everything(admin: &Admin) -> Result<Self, ClientError> {
         let topics = admin.list_topics().await?.into_iter().map(|it| (it.name, Default::default()));
         let brokers = admin.describe_cluster().await?.brokers.into_iter().map(|it| it.id);
         Ok(Self { topics: topics.collect(), brokers: brokers.collect() })
     }
 
     /// Limits replication to `rate` bytes per second, into and out of each broker.
-    pub(super) async fn apply(&self, admin: &Admin, rate: u64) -> Result<(), ClientError> {
+    pub(crate) async fn apply(&self, admin: &Admin, rate: u64) -> Result<(), ClientError> {
         let rates = RATES.map(|name| ConfigChange::Set(name.to_owned(), rate.to_string()));
         for broker in &self.brokers {
-            admin.alter_broker_configs(*broker, &rates).await?;
+            admin.alter_cluster_configs(Some(*broker), &rates).await?;
         }
         for (topic, replicas) in &self.topics {
             let list = |replicas: &BTreeSet<String>| {
@@ -68,7 +61,7 @@ impl ThrottleScope {
     }
 
     /// Removes the throttle settings from the topics and brokers.
-    pub(super) async fn remove(&self, admin: &Admin) -> Result<(), ClientError> {
+    pub(crate) async fn remove(&self, admin: &Admin) -> Result<(), ClientError> {
         for topic in self.topics.keys() {
             let changes = REPLICAS.map(|name| ConfigChange::Reset(name.to_owned()));
             match admin.alter_configs(topic, &changes).await {
@@ -79,7 +72,7 @@ impl ThrottleScope {
         }
         for broker in &self.brokers {
             let changes = RATES.map(|name| ConfigChange::Reset(name.to_owned()));
-            admin.alter_broker_configs(*broker, &changes).await?;
+            admin.alter_cluster_configs(Some(*broker), &changes).await?;
         }
         Ok(())
     }
@@ -92,9 +85,8 @@ mod tests {
     #[test]
     fn old_replicas_are_throttled_as_leaders_and_new_ones_as_followers() {
         let partition = ("orders".to_owned(), 3);
-        let assignments =
-            [Assignment { partition: partition.clone(), replicas: vec![1, 2], bytes: 7 }];
-        let throttled = ThrottleScope::for_moves(&[(partition, Some(vec![2, 4]))], &assignments);
+        let current = client::ReplicaAssignment { partition, replicas: vec![1, 2], bytes: 7 };
+        let throttled = ThrottleScope::for_moves(&[PlannedMove { current, to: vec![2, 4] }]);
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let replicas = [names(&["3:1", "3:2"]), names(&["3:4"])];
         assert_eq!(throttled.topics, [("orders".to_owned(), replicas)].into());

@@ -1,0 +1,66 @@
+//! The state of the coordinators, brokers and partitions, from this broker's metadata.
+
+use inspect::cluster::{BrokerStatus, ClusterQuery, ClusterReport, PartitionState};
+use metadata::control::CommandError;
+use metadata::record::{BrokerState, Endpoint};
+use metadata::{Broker, Image, Resource};
+
+use crate::cluster::quorum;
+use crate::server::authorizer::Authorizer;
+use crate::server::kafka::Request;
+use crate::shard::settings;
+
+pub(super) async fn report(
+    request: &Request,
+    authorizer: &Authorizer,
+    _query: ClusterQuery,
+) -> Result<ClusterReport, CommandError> {
+    let shard = &request.shard;
+    let coordinators = quorum::status(shard).await;
+    let image = shard.view.image();
+    let listener = &request.caller.listener.name;
+    let mut report = ClusterReport {
+        metadata_offset: image.version().get(),
+        coordinators,
+        brokers: image.brokers().map(|it| broker_status(&image, it, listener)).collect(),
+        ..ClusterReport::default()
+    };
+    let (mut replicas, mut in_sync) = (Vec::new(), Vec::new());
+    for topic in image.topics() {
+        let name = authorizer.can_describe_topic(topic).then_some(&*topic.name);
+        let configured_min = settings::topic_config(shard, &image, topic).min_insync_replicas;
+        for (index, partition) in topic.indexed() {
+            replicas.clear();
+            replicas.extend(partition.replicas.iter().map(|id| id.get()));
+            in_sync.clear();
+            in_sync.extend(partition.in_sync.iter().map(|id| id.get()));
+            report.add_partition(&PartitionState {
+                topic: name,
+                index: index.get(),
+                leader: partition.leader.map(protocol::BrokerId::get),
+                replicas: &replicas,
+                in_sync: &in_sync,
+                adding: (!partition.target.is_empty()).then_some(partition.adding.len()),
+                in_sync_min: partition.in_sync_min(configured_min),
+            });
+            shard.world.yield_if_needed().await;
+        }
+    }
+    Ok(report)
+}
+
+fn broker_status(image: &Image, broker: &Broker, listener: &str) -> BrokerStatus {
+    let address = |Endpoint { host, port, .. }: &Endpoint| {
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    };
+    let configs = image.configs(&Resource::Broker(broker.broker));
+    let cordoned = configs.and_then(|it| it.get("cordoned.log.dirs"));
+    BrokerStatus {
+        id: broker.broker.get(),
+        address: broker.endpoints.iter().find(|it| it.listener == listener).map(address),
+        rack: broker.rack.clone(),
+        is_up: broker.state != BrokerState::Fenced,
+        is_cordoned: cordoned.is_some_and(|dirs| !dirs.is_empty()),
+        ..BrokerStatus::default()
+    }
+}

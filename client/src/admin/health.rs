@@ -1,0 +1,274 @@
+//! The health of a cluster: its problems, and whether a node can be stopped safely.
+
+mod report;
+#[cfg(test)]
+mod tests;
+
+use inspect::cluster::{
+    BrokerStatus, ClusterReport, CoordinatorStatus, PartitionSet, PartitionSummary,
+};
+use serde::Serialize;
+
+use super::Admin;
+use crate::error::ClientError;
+
+/// The maximum number of partitions that a message names.
+const NAMED_MAX: usize = 5;
+
+/// The result of [`Admin::cluster_health`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ClusterHealth {
+    /// The cluster id.
+    pub cluster_id: Option<String>,
+    /// The coordinators.
+    pub coordinators: Vec<CoordinatorStatus>,
+    /// The registered brokers, sorted by id.
+    pub brokers: Vec<BrokerStatus>,
+    /// The ids of the brokers that are up according to the metadata but did not respond.
+    pub unreachable_brokers: Vec<i32>,
+    /// The state of the partitions.
+    pub partitions: PartitionSummary,
+    /// The problems, the most severe first.
+    pub problems: Vec<HealthProblem>,
+}
+
+/// One finding of [`Admin::cluster_health`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct HealthProblem {
+    /// How urgent the problem is.
+    pub severity: Severity,
+    /// A stable identifier for scripts, such as `broker_down`.
+    pub kind: &'static str,
+    /// What is wrong.
+    pub message: String,
+    /// What to do about it.
+    pub remedy: String,
+}
+
+/// The urgency of a [`HealthProblem`]. More urgent values sort first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Clients or administrative changes are failing.
+    Critical,
+    /// The cluster works, but has lost redundancy or soon will.
+    Warning,
+    /// Worth knowing; the cluster is still healthy.
+    Notice,
+}
+
+impl Severity {
+    /// Returns the variant's name in lower case.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+            Self::Notice => "notice",
+        }
+    }
+}
+
+/// A node to check with [`ClusterHealth::stop_blockers`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClusterNode {
+    /// The broker with this id.
+    Broker(i32),
+    /// The coordinator with this id.
+    Coordinator(i32),
+    /// The broker and the coordinator with this id, of which one may be missing.
+    Both(i32),
+}
+
+impl Admin {
+    /// Queries all brokers and returns the cluster's state and problems. Works without a quorum.
+    ///
+    /// # Errors
+    /// As [`Self::cluster_report`].
+    pub async fn cluster_health(&self) -> Result<ClusterHealth, ClientError> {
+        let (report, responding) = self.newest_report().await?;
+        let mut health = ClusterHealth::new(report, &responding);
+        health.cluster_id = self.cluster.view().cluster_id;
+        Ok(health)
+    }
+}
+
+impl ClusterHealth {
+    /// Evaluates a report. `responding` has the ids of the brokers that responded to the query.
+    fn new(report: ClusterReport, responding: &[i32]) -> Self {
+        let ClusterReport { coordinators, brokers, partitions, .. } = report;
+        let silent = brokers.iter().filter(|it| it.is_up && !responding.contains(&it.id));
+        let mut health = Self {
+            cluster_id: None,
+            unreachable_brokers: silent.map(|it| it.id).collect(),
+            coordinators,
+            brokers,
+            partitions,
+            problems: Vec::new(),
+        };
+        health.check_coordinators();
+        health.check_brokers();
+        health.check_partitions();
+        health
+    }
+
+    /// Returns whether there is no problem above [`Severity::Notice`].
+    pub fn is_healthy(&self) -> bool {
+        self.problems.iter().all(|it| it.severity == Severity::Notice)
+    }
+
+    /// Returns the id of the controller, if one is elected.
+    pub fn controller(&self) -> Option<i32> {
+        self.coordinators.iter().find(|it| it.is_controller)?.id
+    }
+
+    /// Returns the reasons why stopping `node` now would cost availability: a partition would go
+    /// offline or below `min.insync.replicas`, or the coordinators would lose their majority. The
+    /// list is empty if the node can be stopped safely.
+    pub fn stop_blockers(&self, node: ClusterNode) -> Vec<String> {
+        if self.controller().is_none() {
+            return vec!["no controller is elected, so leadership cannot move".to_owned()];
+        }
+        let (kind, id) = match node {
+            ClusterNode::Broker(id) => ("broker", id),
+            ClusterNode::Coordinator(id) => ("coordinator", id),
+            ClusterNode::Both(id) => ("node", id),
+        };
+        let (only_broker, only_coordinator) =
+            (node == ClusterNode::Broker(id), node == ClusterNode::Coordinator(id));
+        let broker = self.brokers.iter().find(|it| it.id == id && !only_coordinator);
+        let is_coordinator = !only_broker && self.coordinators.iter().any(|it| it.id == Some(id));
+        if broker.is_none() && !is_coordinator {
+            return vec![format!("the cluster has no {kind} {id}")];
+        }
+        let mut blockers = Vec::new();
+        let voters = self.coordinators.iter().filter(|it| it.is_voter);
+        let total = voters.clone().count();
+        let remaining = voters.filter(|it| it.is_up && it.id != Some(id)).count();
+        if is_coordinator && remaining <= total / 2 {
+            blockers.push(format!(
+                "only {remaining} of {total} coordinators would be up, which is not a majority"
+            ));
+        }
+        let Some(broker) = broker.filter(|it| it.is_up) else { return blockers };
+        // The ISRs may still include a broker that has just failed.
+        let silent = self.unreachable_brokers.iter().filter(|other| **other != id);
+        blockers.extend(silent.map(|other| format!("broker {other} does not respond")));
+        blockers.extend(describe(&broker.offline_if_stopped, "would have no leader", None));
+        let below = "would fall below min.insync.replicas";
+        blockers.extend(describe(&broker.under_min_isr_if_stopped, below, None));
+        blockers
+    }
+
+    /// Inserts a problem after those that are at least as severe.
+    fn add(&mut self, severity: Severity, kind: &'static str, message: String, remedy: &str) {
+        let position = self.problems.partition_point(|it| it.severity <= severity);
+        let remedy = remedy.to_owned();
+        self.problems.insert(position, HealthProblem { severity, kind, message, remedy });
+    }
+
+    fn check_coordinators(&mut self) {
+        if self.controller().is_none() {
+            let up = self.coordinators.iter().filter(|it| it.is_up).count();
+            let message = format!(
+                "no controller is elected, and {up} of {} coordinators respond; leaders cannot \
+                 change, and the state shown here may be out of date",
+                self.coordinators.len()
+            );
+            let remedy = "start a majority of the coordinators; if their disks are lost, see \
+                          'corelog cluster recover --help'";
+            self.add(Severity::Critical, "no_controller", message, remedy);
+        }
+        for coordinator in self.coordinators.clone() {
+            let CoordinatorStatus { id, address, is_up, is_voter, down_for_ms, .. } = coordinator;
+            let name =
+                id.map_or_else(|| "the coordinator".into(), |id| format!("coordinator {id}"));
+            if !is_up {
+                let since = down_for_ms.map_or(String::new(), |ms| format!(" for {} s", ms / 1000));
+                let message = format!("{name} at {address} is down{since}");
+                let remedy = "start it, or remove it with 'corelog cluster remove-coordinator'";
+                self.add(Severity::Warning, "coordinator_down", message, remedy);
+            } else if !is_voter {
+                let message = format!("{name} at {address} is catching up and does not vote yet");
+                self.add(Severity::Warning, "coordinator_catching_up", message, "wait");
+            }
+        }
+    }
+
+    fn check_brokers(&mut self) {
+        for BrokerStatus { id, is_up, is_cordoned, .. } in self.brokers.clone() {
+            let decommission = format!("corelog cluster decommission {id}");
+            if !is_up {
+                let remedy = format!("start it, or remove it with '{decommission}'");
+                self.add(Severity::Warning, "broker_down", format!("broker {id} is down"), &remedy);
+            } else if self.unreachable_brokers.contains(&id) {
+                let message = format!("broker {id} does not respond");
+                let remedy = "check that it runs and that its advertised address is reachable";
+                self.add(Severity::Warning, "broker_unreachable", message, remedy);
+            }
+            if is_cordoned {
+                let message = format!("broker {id} is cordoned and gets no new partitions");
+                let remedy = format!("finish with '{decommission}', or undo it with --cancel");
+                self.add(Severity::Notice, "cordoned", message, &remedy);
+            }
+        }
+    }
+
+    fn check_partitions(&mut self) {
+        let PartitionSummary {
+            offline,
+            under_min_isr,
+            under_replicated,
+            at_min_isr,
+            single_replica,
+            reassigning,
+            ..
+        } = self.partitions.clone();
+        let catch_up = "start the brokers that are down, and wait until they have caught up";
+        let has_several_brokers = self.brokers.len() > 1;
+        let mut check = |set, severity, kind, (singular, plural), remedy| {
+            if let Some(message) = describe(set, plural, Some(singular)) {
+                self.add(severity, kind, message, remedy);
+            }
+        };
+        let verb = ("has no leader", "have no leader");
+        let remedy = "start their brokers; 'corelog cluster elect --unclean' elects another \
+                      replica, and loses the records that it lacks";
+        check(&offline, Severity::Critical, "offline_partitions", verb, remedy);
+        let verb = (
+            "is below min.insync.replicas and rejects acks=all",
+            "are below min.insync.replicas and reject acks=all",
+        );
+        check(&under_min_isr, Severity::Critical, "under_min_isr", verb, catch_up);
+        let verb = ("is under-replicated", "are under-replicated");
+        check(&under_replicated, Severity::Warning, "under_replicated", verb, catch_up);
+        let verb = ("is at min.insync.replicas", "are at min.insync.replicas");
+        let remedy = "do not stop their brokers until they have another in-sync replica";
+        check(&at_min_isr, Severity::Notice, "at_min_isr", verb, remedy);
+        if has_several_brokers {
+            let verb = ("has only one replica", "have only one replica");
+            let remedy = "add replicas with 'corelog topic alter TOPIC --replication-factor 3'";
+            check(&single_replica, Severity::Notice, "single_replica", verb, remedy);
+        }
+        let verb = ("is being reassigned", "are being reassigned");
+        let remedy = "'corelog cluster reassign --status' shows the progress";
+        check(&reassigning, Severity::Notice, "reassigning", verb, remedy);
+    }
+}
+
+/// Returns a sentence such as `2 partitions have no leader: a:0, b:3`, or `None` for an empty set.
+/// `singular` replaces `predicate` for one partition.
+fn describe(set: &PartitionSet, predicate: &str, singular: Option<&str>) -> Option<String> {
+    let mut text = match set.count {
+        0 => return None,
+        1 => format!("1 partition {}", singular.unwrap_or(predicate)),
+        count => format!("{count} partitions {predicate}"),
+    };
+    let named = &set.examples[..set.examples.len().min(NAMED_MAX)];
+    if !named.is_empty() {
+        text.push_str(&format!(": {}", named.join(", ")));
+        if set.count > named.len() {
+            text.push_str(&format!(" and {} more", set.count - named.len()));
+        }
+    }
+    Some(text)
+}

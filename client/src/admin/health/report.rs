@@ -1,0 +1,130 @@
+//! Fetches the state of the cluster: with Inspect, or with Kafka's APIs from brokers that lack it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use inspect::cluster::{
+    BrokerStatus, ClusterQuery, ClusterReport, CoordinatorStatus, PartitionState,
+};
+use metadata::image::in_sync_min;
+use protocol::error_code::ErrorCode;
+
+use crate::admin::cluster_configs::CORDONED_LOG_DIRS;
+use crate::admin::{Admin, ConfigEntry, QuorumMember};
+use crate::error::{ChannelError, ClientError};
+
+/// How long to wait for each broker, which itself waits up to 3 seconds for the coordinators.
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for a controller while a majority of the coordinators is up.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
+const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+impl Admin {
+    /// Returns the state of the coordinators, brokers and partitions according to the broker with
+    /// the newest metadata. Works without a quorum.
+    ///
+    /// # Errors
+    /// [`ClientError::Channel`] if no broker responds; [`ClientError::Rejected`] if the principal
+    /// may not describe the cluster.
+    pub async fn cluster_report(&self) -> Result<ClusterReport, ClientError> {
+        Ok(self.newest_report().await?.0)
+    }
+
+    /// Like [`Self::cluster_report`]. Also returns the ids of the brokers that responded.
+    pub(super) async fn newest_report(&self) -> Result<(ClusterReport, Vec<i32>), ClientError> {
+        let world = self.cluster.world();
+        let deadline = world.now() + ELECTION_TIMEOUT;
+        loop {
+            let (mut reports, mut responding, mut failure) = (Vec::new(), Vec::new(), None);
+            for (id, result) in self.inspect_all(&ClusterQuery {}, QUERY_TIMEOUT).await? {
+                match result {
+                    Ok(report) => reports.push(report),
+                    Err(error) if is_unsupported(&error) => {}
+                    Err(error) => {
+                        failure = Some(error);
+                        continue;
+                    }
+                }
+                responding.push(id);
+            }
+            let newest = reports
+                .into_iter()
+                .max_by_key(|it| (it.controller().is_some(), it.metadata_offset));
+            let report = match (newest, failure) {
+                (Some(report), _) => report,
+                (None, Some(error)) if responding.is_empty() => return Err(error),
+                (None, _) => self.report_from_kafka_apis().await?,
+            };
+            let up = report.coordinators.iter().filter(|it| it.is_up).count();
+            let is_electing = report.controller().is_none() && up > report.coordinators.len() / 2;
+            if !is_electing || world.now() >= deadline {
+                return Ok((report, responding));
+            }
+            world.sleep(ELECTION_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Builds the report for Apache Kafka or an older release. This needs a controller, and reports
+    /// every coordinator as up.
+    async fn report_from_kafka_apis(&self) -> Result<ClusterReport, ClientError> {
+        let coordinator = |member: QuorumMember| CoordinatorStatus {
+            id: Some(member.id),
+            address: String::new(),
+            is_controller: member.is_leader,
+            is_voter: member.is_voter,
+            is_up: true,
+            down_for_ms: None,
+            log_end_offset: Some(member.log_end_offset),
+        };
+        let coordinators = self.describe_quorum().await?.into_iter().map(coordinator).collect();
+        let mut report = ClusterReport { coordinators, ..ClusterReport::default() };
+        for broker in self.describe_cluster().await?.brokers {
+            let configs = self.describe_cluster_configs(Some(broker.id)).await.unwrap_or_default();
+            report.brokers.push(BrokerStatus {
+                id: broker.id,
+                address: Some(broker.address()),
+                rack: broker.rack,
+                is_up: true,
+                is_cordoned: value(&configs, CORDONED_LOG_DIRS).is_some_and(|it| !it.is_empty()),
+                ..BrokerStatus::default()
+            });
+        }
+        report.brokers.sort_by_key(|it| it.id);
+        let ongoing = self.list_reassignments().await?.into_iter();
+        let added: BTreeMap<_, _> = ongoing.map(|it| (it.partition, it.adding.len())).collect();
+        for topic in self.describe_all_topics().await? {
+            let configs = self.describe_configs(topic.name()).await.unwrap_or_default();
+            let configured = value(&configs, "min.insync.replicas").and_then(|it| it.parse().ok());
+            for view in &topic.partitions {
+                let adding = added.get(&(topic.name().to_owned(), view.index)).copied();
+                let replicas = view.replicas.len();
+                report.add_partition(&PartitionState {
+                    topic: Some(topic.name()),
+                    index: view.index,
+                    leader: view.leader,
+                    replicas: &view.replicas,
+                    in_sync: &view.in_sync,
+                    adding,
+                    in_sync_min: in_sync_min(
+                        replicas,
+                        adding.unwrap_or(0),
+                        configured.unwrap_or(1),
+                    ),
+                });
+            }
+        }
+        Ok(report)
+    }
+}
+
+fn value<'a>(configs: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
+    configs.iter().find(|it| it.name == name)?.value.as_deref()
+}
+
+fn is_unsupported(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::Channel(ChannelError::Unsupported { .. })
+            | ClientError::Rejected { code: ErrorCode::UnsupportedVersion, .. }
+    )
+}

@@ -1,0 +1,100 @@
+//! Tests for the evaluation of cluster reports.
+
+use inspect::cluster::PartitionState;
+
+use super::*;
+
+/// Three nodes with one partition that has three replicas and `min.insync.replicas=2`.
+fn report(up: &[i32], in_sync: &[i32]) -> ClusterReport {
+    let coordinator = |id| CoordinatorStatus {
+        id: Some(id),
+        address: format!("host-{id}:9292"),
+        is_controller: id == 1 && up.len() > 1,
+        is_voter: true,
+        is_up: up.contains(&id),
+        down_for_ms: (!up.contains(&id)).then_some(20_400),
+        log_end_offset: None,
+    };
+    let broker = |id| BrokerStatus { id, is_up: up.contains(&id), ..BrokerStatus::default() };
+    let mut report = ClusterReport {
+        coordinators: (1..=3).map(coordinator).collect(),
+        brokers: (1..=3).map(broker).collect(),
+        ..ClusterReport::default()
+    };
+    report.add_partition(&partition("orders", &[1, 2, 3], in_sync));
+    report
+}
+
+fn partition<'a>(topic: &'a str, replicas: &'a [i32], in_sync: &'a [i32]) -> PartitionState<'a> {
+    PartitionState {
+        topic: Some(topic),
+        index: 0,
+        leader: in_sync.first().copied(),
+        replicas,
+        in_sync,
+        adding: None,
+        in_sync_min: replicas.len().min(2),
+    }
+}
+
+fn kinds(health: &ClusterHealth) -> Vec<&'static str> {
+    health.problems.iter().map(|it| it.kind).collect()
+}
+
+#[test]
+fn any_node_of_a_healthy_cluster_can_stop() {
+    let health = ClusterHealth::new(report(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3]);
+    assert!(health.is_healthy() && health.problems.is_empty(), "{health:?}");
+    assert!((1..=3).all(|id| health.stop_blockers(ClusterNode::Both(id)).is_empty()));
+    assert_eq!(health.stop_blockers(ClusterNode::Broker(4)), ["the cluster has no broker 4"]);
+}
+
+#[test]
+fn with_one_node_down_no_other_can_stop() {
+    let health = ClusterHealth::new(report(&[1, 2], &[1, 2]), &[1, 2]);
+    assert!(!health.is_healthy());
+    assert_eq!(
+        kinds(&health),
+        ["coordinator_down", "broker_down", "under_replicated", "at_min_isr"]
+    );
+    assert_eq!(health.problems[0].message, "coordinator 3 at host-3:9292 is down for 20 s");
+    let majority = "only 1 of 3 coordinators would be up, which is not a majority";
+    let below = "1 partition would fall below min.insync.replicas: orders:0";
+    assert_eq!(health.stop_blockers(ClusterNode::Both(2)), [majority, below]);
+    assert_eq!(health.stop_blockers(ClusterNode::Coordinator(2)), [majority]);
+    assert_eq!(health.stop_blockers(ClusterNode::Broker(2)), [below]);
+    assert!(health.stop_blockers(ClusterNode::Both(3)).is_empty());
+}
+
+#[test]
+fn failed_broker_blocks_stops_before_the_controller_fences_it() {
+    let health = ClusterHealth::new(report(&[1, 2, 3], &[1, 2, 3]), &[1, 2]);
+    assert_eq!(kinds(&health), ["broker_unreachable"]);
+    assert_eq!(health.stop_blockers(ClusterNode::Broker(1)), ["broker 3 does not respond"]);
+    assert!(health.stop_blockers(ClusterNode::Broker(3)).is_empty());
+}
+
+#[test]
+fn critical_problems_come_first() {
+    let mut report = report(&[1], &[1]);
+    report.add_partition(&partition("solo", &[3], &[]));
+    let health = ClusterHealth::new(report, &[1]);
+    assert_eq!(kinds(&health)[..3], ["no_controller", "offline_partitions", "under_min_isr"]);
+    assert!(health.problems[0].message.contains("1 of 3 coordinators respond"));
+    assert_eq!(health.problems[1].message, "1 partition has no leader: solo:0");
+    assert_eq!(health.stop_blockers(ClusterNode::Broker(1)).len(), 1);
+}
+
+#[test]
+fn single_replicas_and_reassignments_are_healthy_but_can_block_a_stop() {
+    let mut report = report(&[1, 2, 3], &[1, 2, 3]);
+    let moving =
+        PartitionState { adding: Some(1), in_sync_min: 1, ..partition("solo", &[2, 3], &[2]) };
+    report.add_partition(&moving);
+    report.add_partition(&PartitionState { topic: None, ..partition("hidden", &[2], &[2]) });
+    let health = ClusterHealth::new(report, &[1, 2, 3]);
+    assert!(health.is_healthy());
+    assert_eq!(kinds(&health), ["single_replica", "reassigning"]);
+    let offline = "2 partitions would have no leader: solo:0 and 1 more";
+    assert_eq!(health.stop_blockers(ClusterNode::Broker(2)), [offline]);
+}
