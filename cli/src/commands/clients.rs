@@ -13,8 +13,7 @@ use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
 use crate::support::print::{new_table, print_line};
 use crate::support::reports::{from_all, human_ms, print_aligned, print_json_line, printable};
-use crate::support::size::human_bytes;
-use crate::support::unread::human_duration;
+use crate::support::size::{human_bytes, human_duration};
 
 /// Arguments of `corelog clients`.
 #[derive(Debug, Args)]
