@@ -18,12 +18,14 @@ use serde::Deserialize;
 pub use storage::Tuning;
 
 mod listeners;
+mod otlp;
 mod registry;
 
 pub use listeners::{
     FileListener, JwksSource, ListenerConfig, ListenerError, Mechanism, OauthConfig,
     SecurityProtocol, WireProtocol,
 };
+pub use otlp::FileOtlp;
 pub use registry::{FileRegistry, HttpScheme};
 
 const KIB: u64 = 1024;
@@ -358,6 +360,8 @@ pub struct FileConfig {
     /// Interval at which all data on disk is read and verified, in hours; 0 disables scrubbing.
     /// Default: 24.
     pub scrub_hours: Option<u32>,
+    /// The export of slow requests as OpenTelemetry spans.
+    pub otlp: Option<FileOtlp>,
     /// Whether clients are requested to push their own metrics (KIP-714). Default: true.
     pub client_telemetry: Option<bool>,
     /// Broker-wide settings under their Kafka names.

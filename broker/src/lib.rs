@@ -83,3 +83,4 @@ pub mod config;
 pub use config::{ServingInfo, StartError};
 pub use lifecycle::broker::{run, serve};
 pub use lifecycle::upgrade::{LegacyMetadata, read_legacy_metadata};
+pub use server::admin::otlp::{OTLP_COUNTERS, OtlpCounters};

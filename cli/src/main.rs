@@ -10,10 +10,12 @@ mod commands {
     pub(crate) mod cluster;
     pub(crate) mod consume;
     pub(crate) mod coordinator;
+    pub(crate) mod debug;
     pub(crate) mod dev;
     pub(crate) mod doctor;
     pub(crate) mod group;
     pub(crate) mod health;
+    pub(crate) mod latency;
     pub(crate) mod log;
     pub(crate) mod manual;
     pub(crate) mod produce;
@@ -34,10 +36,12 @@ mod support {
     pub(crate) mod error;
     pub(crate) mod input;
     pub(crate) mod instant;
+    pub(crate) mod latency_summary;
     pub(crate) mod logs;
     pub(crate) mod members;
     pub(crate) mod notify;
     pub(crate) mod ordinal;
+    pub(crate) mod otlp;
     pub(crate) mod output;
     pub(crate) mod password;
     pub(crate) mod print;
@@ -66,10 +70,12 @@ use crate::commands::clients::{self, ClientsArgs};
 use crate::commands::cluster::{self, ClusterCommand};
 use crate::commands::consume::{self, ConsumeArgs};
 use crate::commands::coordinator::{self, CoordinatorArgs};
+use crate::commands::debug::{self, DebugCommand};
 use crate::commands::dev::{self, DevArgs};
 use crate::commands::doctor::{self, DoctorArgs};
 use crate::commands::group::{self, GroupCommand};
 use crate::commands::health::{self, HealthArgs};
+use crate::commands::latency::{self, LatencyArgs};
 use crate::commands::log::{self, LogCommand};
 use crate::commands::manual::{self, CompletionsArgs, ManArgs};
 use crate::commands::produce::{self, ProduceArgs};
@@ -132,6 +138,11 @@ enum Command {
     Cluster(ClusterCommand),
     /// List the connected clients: their software, topics, errors and latency.
     Clients(ClientsArgs),
+    /// Show where requests spend their time, and why the slow ones were slow.
+    Latency(Box<LatencyArgs>),
+    /// Collect diagnostics for a bug report.
+    #[command(subcommand, arg_required_else_help = true)]
+    Debug(DebugCommand),
     /// Set SCRAM passwords, and list and remove users.
     #[command(subcommand, arg_required_else_help = true)]
     User(UserCommand),
@@ -182,6 +193,8 @@ fn run(command: Command) -> Result<ExitCode, CliError> {
         Command::Acl(command) => acl::run(command, &mut std::io::stdout().lock())?,
         Command::Cluster(command) => cluster::run(command, &mut std::io::stdout().lock())?,
         Command::Clients(args) => clients::run(&args, &mut std::io::stdout().lock())?,
+        Command::Latency(args) => latency::run(&args, &mut std::io::stdout().lock())?,
+        Command::Debug(command) => debug::run(&command, &mut std::io::stdout().lock())?,
         Command::Group(command) => group::run(command, &mut std::io::stdout().lock())?,
         Command::Transaction(command) => {
             transaction::run(command, &mut std::io::stdout().lock())?;

@@ -8,8 +8,10 @@
 pub mod build;
 pub mod clients;
 pub mod cluster;
+pub mod diagnostics;
 pub mod groups;
 pub mod history;
+pub mod latency;
 pub mod shards;
 pub mod topics;
 

@@ -32,7 +32,8 @@ use health::Probe;
 
 mod gauges;
 mod health;
-mod scrape;
+pub(crate) mod otlp;
+pub(super) mod scrape;
 
 /// Maximum size of a request.
 const REQUEST_BYTES_MAX: usize = 8 * 1024;

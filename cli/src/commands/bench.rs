@@ -19,6 +19,8 @@ use crate::support::args::ClusterArgs;
 use crate::support::error::CliError;
 use crate::support::size::{self, Size};
 
+mod explain;
+
 /// Subcommands of `corelog bench`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
@@ -30,6 +32,7 @@ A broker on this machine is found by its port; its CPU, memory and disk writes a
 
 Examples:
   corelog bench produce
+  corelog bench produce --rate 5000 --explain
   corelog bench produce --partitions 16 --record-bytes 100 --batch-bytes 1MiB --linger 5ms
   corelog bench produce --rate 5000 --acks all --duration 60s --hdr-log latency.hlog --svg latency.svg
   corelog bench produce --producers 50 --keys 10000 --key-distribution zipf --partitions 100 --rate 5000
@@ -104,6 +107,9 @@ pub(crate) struct CommonArgs {
     /// Write charts of latency by percentile and throughput over time to this SVG file.
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
+    /// Also print where the time went in the brokers, and the causes of the slow requests.
+    #[arg(long)]
+    explain: bool,
 }
 
 /// Producer settings of a benchmark.
@@ -258,6 +264,9 @@ pub(crate) fn run(command: BenchCommand, out: &mut impl Write) -> Result<(), Cli
         BenchCommand::Matrix(args) => return Err(matrix(&args)),
     };
     let cluster = crate::support::connect::cluster_config(&common.cluster)?;
+    let explained = common.explain.then(|| cluster.clone());
+    // Fail before the run if the brokers cannot explain it.
+    explained.clone().map(|config| explain::query(config, None)).transpose()?;
     let plan = Plan {
         bootstrap: cluster.bootstrap,
         protocol: cluster.wire_protocol,
@@ -275,7 +284,9 @@ pub(crate) fn run(command: BenchCommand, out: &mut impl Write) -> Result<(), Cli
     let watch = Watch { broker_pid: common.broker_pid };
     let outcome = run_plan(&plan, watch, common.hdr_log.as_deref())?;
     let row = outcome.row();
-    let line = serde_json::to_string(&row).map_err(|error| CliError::Stdout(error.into()))?;
+    let explanation = explained.map(|config| explain::query(config, Some(&row))).transpose()?;
+    let line = serde_json::to_string(&explain::ExplainedRow { row: &row, explain: &explanation });
+    let line = line.map_err(|error| CliError::Stdout(error.into()))?;
     if let Some(path) = &common.svg {
         std::fs::write(path, outcome.svg()).map_err(file_error(path))?;
     }
@@ -294,7 +305,8 @@ pub(crate) fn run(command: BenchCommand, out: &mut impl Write) -> Result<(), Cli
     for (name, value) in row.table() {
         table.add_row([name.to_owned(), value]);
     }
-    writeln!(out, "{table}").map_err(CliError::Stdout)
+    writeln!(out, "{table}").map_err(CliError::Stdout)?;
+    explanation.map_or(Ok(()), |summary| explain::print(out, &row, &summary))
 }
 
 /// Replaces this process with `ci/side-by-side`. Returns only if that fails.

@@ -57,7 +57,9 @@ pub(crate) fn run(args: &BrokerArgs) -> Result<(), CliError> {
     let membership =
         Membership { coordinators, has_embedded_coordinator: false, cluster_tls: None };
     let registry = file.registry.clone();
+    let otlp = file.otlp.clone();
     let config = serve::merge(&args.serve, file, id, membership)?;
+    let otlp = args.serve.otlp(otlp.as_ref(), &config)?;
     let registry = args.serve.bind_registry(&registry, &config, false)?;
-    serve::run(config, registry)
+    serve::run(config, registry, otlp)
 }

@@ -48,13 +48,15 @@ pub(crate) fn run(args: &DevArgs) -> Result<(), CliError> {
     let membership =
         Membership { coordinators: Vec::new(), has_embedded_coordinator: true, cluster_tls: None };
     let registry = file.registry.clone();
+    let otlp = file.otlp.clone();
     let mut config = serve::merge(&args.serve, file, id, membership)?;
+    let otlp = args.serve.otlp(otlp.as_ref(), &config)?;
     let registry = args.serve.bind_registry(&registry, &config, true)?;
     let companion = coordinator_config(&config, named.as_deref())?;
     let companion = EmbeddedCoordinator::start(companion).map_err(CliError::Coordinator)?;
     config.membership.coordinators = vec![reachable(companion.address).to_string()];
     config.cluster_id.get_or_insert_with(|| companion.cluster_id.clone());
-    let served = serve::run(config, registry);
+    let served = serve::run(config, registry, otlp);
     // Stop the coordinator last: the broker needs it during shutdown.
     let stopped = companion.stop().map_err(CliError::Coordinator);
     served.and(stopped)

@@ -1,7 +1,7 @@
 //! `corelog doctor`: checks the machine for problems and prints one finding per line, with advice.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
@@ -90,12 +90,23 @@ pub(crate) fn run(args: &DoctorArgs, out: &mut dyn Write) -> Result<ExitCode, Cl
             print_line(out, &line.to_string())?;
         }
     } else {
-        let mut table = new_table(&["", "CHECK", "FOUND", "ADVICE"]);
-        for Finding { check, state, found, advice } in &findings {
-            table.add_row([state.name(), check, found, advice]);
-        }
-        print_line(out, &table.trim_fmt())?;
+        print_findings(&findings, out)?;
     }
     let worst = findings.iter().map(|finding| finding.state).max();
     Ok(if worst == Some(State::Missing) { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+/// Writes the checks of this machine to `out`, and those of the disk if `dir` is given.
+pub(crate) fn print_report(dir: Option<&Path>, out: &mut dyn Write) -> Result<(), CliError> {
+    let mut findings = machine::check();
+    findings.extend(dir.into_iter().flat_map(disk::check));
+    print_findings(&findings, out)
+}
+
+fn print_findings(findings: &[Finding], out: &mut dyn Write) -> Result<(), CliError> {
+    let mut table = new_table(&["", "CHECK", "FOUND", "ADVICE"]);
+    for Finding { check, state, found, advice } in findings {
+        table.add_row([state.name(), check, found, advice]);
+    }
+    print_line(out, &table.trim_fmt())
 }

@@ -312,7 +312,7 @@ pub(crate) fn is_loopback(host: &str) -> bool {
     host == "localhost" || address.is_ok_and(|address| address.is_loopback())
 }
 
-fn root_certificates(ca: Option<&Path>) -> Result<Vec<Certificate<'static>>, CliError> {
+pub(crate) fn root_certificates(ca: Option<&Path>) -> Result<Vec<Certificate<'static>>, CliError> {
     let Some(ca) = ca else {
         let system = rustls_native_certs::load_native_certs().certs;
         return Ok(system.iter().map(|der| Certificate::from_der(der).to_owned()).collect());

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use broker::ServingInfo;
 use broker::config::{
-    BrokerConfig, ConfigError, FileConfig, FileRegistry, Membership, Tuning, parse_advertised,
-    parse_size,
+    BrokerConfig, ConfigError, FileConfig, FileOtlp, FileRegistry, Membership, Tuning,
+    parse_advertised, parse_size,
 };
 use clap::Args;
 use protocol::BrokerId;
@@ -19,6 +19,7 @@ use security::nodes::Node;
 
 use crate::support::error::CliError;
 use crate::support::members;
+use crate::support::otlp::Otlp;
 use crate::support::password::password;
 use crate::support::registry::Registry;
 use crate::support::settings::format_toml_error;
@@ -103,6 +104,15 @@ impl ServeArgs {
         Registry::bind(file, self.folder(), address, authorization, broker.io).map(Some)
     }
 
+    /// Prepares the OTLP exporter of `broker`, if the configuration file has a section for it.
+    pub(crate) fn otlp(
+        &self,
+        file: Option<&FileOtlp>,
+        broker: &BrokerConfig,
+    ) -> Result<Option<Otlp>, CliError> {
+        file.map(|file| Otlp::new(file, self.folder(), broker)).transpose()
+    }
+
     /// The directory against which relative paths in the configuration file are resolved.
     fn folder(&self) -> &Path {
         self.config.as_deref().and_then(Path::parent).unwrap_or(Path::new(""))
@@ -110,20 +120,30 @@ impl ServeArgs {
 }
 
 /// Runs a broker and its schema registry until the process receives a stop signal.
-pub(crate) fn run(config: BrokerConfig, registry: Option<Registry>) -> Result<(), CliError> {
+pub(crate) fn run(
+    config: BrokerConfig,
+    registry: Option<Registry>,
+    otlp: Option<Otlp>,
+) -> Result<(), CliError> {
     let advertised = config.advertise.clone().map(|(host, port)| {
         client::Broker { id: config.broker_id.get(), host, port, rack: None }.address()
     });
     broker::run(config, move |serving| {
-        if let Some(registry) = &registry {
-            let mut cluster = registry.cluster.clone();
+        let or_local = |cluster: &client::ClusterConfig| {
+            let mut cluster = cluster.clone();
             if cluster.bootstrap.is_empty() {
                 // The advertised address may be unreachable from here, as in a container.
                 let local = reachable(serving.kafka).to_string();
                 cluster.address_overrides.extend(advertised.clone().zip(Some(local.clone())));
                 cluster.bootstrap = vec![local];
             }
-            registry.serve(cluster);
+            cluster
+        };
+        if let Some(registry) = &registry {
+            registry.serve(or_local(&registry.cluster));
+        }
+        if let Some(otlp) = &otlp {
+            otlp.exporter.start(or_local(&otlp.cluster));
         }
         announce(serving);
     })?;

@@ -18,10 +18,11 @@ const COLLECTORS: &[fn(&Shard, &mut Page)] = &[
     metrics::collect,
     metrics::stages::collect,
     gauges::collect,
+    super::otlp::collect,
 ];
 
 /// Returns the response body in parts.
-pub(super) async fn run(shard: &Rc<Shard>, format: Format) -> Vec<String> {
+pub(in crate::server) async fn run(shard: &Rc<Shard>, format: Format) -> Vec<String> {
     let (mut page, mut usages) = (Page::default(), Vec::new());
     for id in ShardId::all(shard.count()) {
         // A shard stops only during shutdown, and the page is then incomplete.

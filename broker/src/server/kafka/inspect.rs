@@ -6,6 +6,7 @@
 mod build;
 mod clients;
 mod cluster;
+mod diagnostics;
 
 use inspect::Query;
 use metadata::acl::{CLUSTER, Operation, ResourceType};
@@ -60,6 +61,8 @@ queries! {
     inspect::build::BuildQuery => build::report;
     inspect::clients::ClientsQuery => clients::report;
     inspect::cluster::ClusterQuery => cluster::report;
+    inspect::diagnostics::MetricsQuery => diagnostics::metrics;
+    inspect::diagnostics::SettingsQuery => diagnostics::settings;
 }
 
 fn parse<Q: Query>(body: &InspectRequest<'_>) -> Result<Q, CommandError> {
