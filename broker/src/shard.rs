@@ -42,6 +42,7 @@ pub(crate) mod acl_subject;
 mod append_queue;
 pub(crate) mod auth_throttle;
 pub(crate) mod budgets;
+pub(crate) mod disk;
 pub(crate) mod limits;
 pub(crate) mod listener;
 pub(crate) mod membership;
@@ -56,7 +57,9 @@ pub(crate) type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// How long a produce waits for store capacity before it is rejected, if the disk is full.
 const CAPACITY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Additional wait for store capacity if the disk is slow but not full.
+/// Replaces `CAPACITY_TIMEOUT` while clients are being redirected to new leaders.
+const CAPACITY_TIMEOUT_REDIRECTING: Duration = Duration::from_millis(10);
+/// Additional wait for store capacity if the disk is slow, but neither full nor stalled.
 const CAPACITY_TIMEOUT_SLOW_DISK: Duration = Duration::from_secs(10);
 
 /// A closure sent to another shard. Closures are called in the order sent; the futures they return
@@ -124,6 +127,7 @@ pub(crate) struct ShardCore {
     pub(crate) config: Rc<BrokerConfig>,
     pub(crate) node: Rc<NodeInfo>,
     pub(crate) view: View,
+    pub(crate) disk: Cell<disk::DiskStatus>,
     pub(crate) metrics: ShardMetrics,
 }
 
@@ -281,6 +285,7 @@ impl Shard {
                 config: parts.config,
                 node: parts.node,
                 view: View::new(),
+                disk: Cell::default(),
                 metrics: ShardMetrics::new(),
             },
         })
@@ -397,15 +402,18 @@ impl Shard {
     /// producer's connection. The wait is short on a full disk and bounded on a slow one; the
     /// append then fails with a retriable error.
     pub(crate) async fn wait_for_capacity(&self) {
-        // A timeout is ignored here, because the append reports the error itself.
-        if self.world.timeout(CAPACITY_TIMEOUT, self.store.wait_for_capacity()).await.is_err()
-            && !self.store.is_disk_full()
-        {
-            let _in_time = self
-                .world
-                .timeout(CAPACITY_TIMEOUT_SLOW_DISK, self.store.wait_for_capacity())
-                .await;
+        if self.store.has_capacity() {
+            return;
         }
+        let deadline = self.world.now() + CAPACITY_TIMEOUT + CAPACITY_TIMEOUT_SLOW_DISK;
+        let is_redirecting = self.disk.get().is_redirecting;
+        let step = if is_redirecting { CAPACITY_TIMEOUT_REDIRECTING } else { CAPACITY_TIMEOUT };
+        // A timeout is ignored here, because the append reports the error itself.
+        while self.world.timeout(step, self.store.wait_for_capacity()).await.is_err()
+            && !self.store.is_disk_full()
+            && self.disk.get().state.is_writable()
+            && self.world.now() < deadline
+        {}
     }
 
     /// Returns the partition if this shard leads it.

@@ -166,6 +166,7 @@ pub(crate) fn check(dir: &Path) -> Result<Report, VerifyError> {
     expected_files.file("manifest");
     expected_files.file("manifest.tmp");
     expected_files.file("lock");
+    expected_files.file("reserve");
     skip_inactive_journal_sets(&directory, &manifest, &mut expected_files, &mut report)?;
     let mut partitions = Vec::new();
     for shard in 0..manifest.shards {

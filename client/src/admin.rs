@@ -4,6 +4,7 @@
 pub(crate) mod acl_explanation;
 mod acls;
 mod cluster_configs;
+mod deleted_topics;
 pub(crate) mod formats;
 pub(crate) mod groups;
 pub(crate) mod health;

@@ -133,8 +133,16 @@ pub enum SendError {
     },
     /// The record was sent but never acknowledged, so it may or may not be in the log. It is not
     /// retried.
-    #[error("sent, but not acknowledged in time: the record may or may not be in the log")]
-    Uncertain,
+    #[error(
+        "sent, but not acknowledged in time: the record may or may not be in the log{}",
+        format_last_error(*last, message.as_deref())
+    )]
+    Uncertain {
+        /// The last error code that a broker returned, if any.
+        last: Option<ErrorCode>,
+        /// The broker's message for that error, if any.
+        message: Option<String>,
+    },
     /// The record exceeds [`crate::ProducerConfig::record_bytes_max`].
     #[error("the record needs {bytes} bytes; at most {bytes_max} are allowed")]
     TooLarge {

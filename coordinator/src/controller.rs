@@ -20,11 +20,14 @@ use runtime::sync::{Notify, Semaphore};
 use crate::config::CoordinatorConfig;
 use crate::formats::raised_formats;
 use crate::node::{Node, PendingProposal};
-use crate::rules::{Controller as Rules, Decision};
+use crate::rules::{Controller as Rules, Decision, topics_to_purge};
 use crate::state::encode_records;
 
 /// Maximum interval between checks of the broker sessions.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between checks for deleted topics to purge. It is long enough for a broker to remove
+/// the previous topic's files and report its new disk state.
+const PURGE_INTERVAL: Duration = Duration::from_secs(3);
 /// Maximum bytes of records per Raft entry. Only changes to all partitions of a broker exceed this,
 /// and any prefix of those is valid on its own.
 const ENTRY_BYTES: usize = 8 << 20;
@@ -127,7 +130,8 @@ impl Controller {
         };
         let seed = node.world.random();
         let raised = raised_formats(&command, &image);
-        let Decision { records, reply } = self.rules.step(command, &image, seed);
+        let Decision { records, reply } =
+            self.rules.step_at(node.world.wall_ms(), command, &image, seed);
         if matches!(reply, Reply::UpdatedFeatures(Ok(())))
             && let Some(error) = raised.and_then(|level| self.check_format_upgrade(level, &image))
         {
@@ -290,6 +294,7 @@ impl Controller {
     async fn run_periodic_tasks(&self) {
         let world = &self.node.world;
         let mut balanced = world.now();
+        let mut purged = world.now();
         loop {
             or(world.sleep(SESSION_CHECK_INTERVAL), self.wake.notified()).await;
             let Some(since) = self.controller_since() else {
@@ -301,6 +306,10 @@ impl Controller {
                 if result.is_ok() {
                     tracing::info!(%broker, epoch, ?state, "broker state changed");
                 }
+            }
+            if world.now().since(purged) >= PURGE_INTERVAL {
+                self.purge_deleted_topics().await;
+                purged = world.now();
             }
             if world.now().since(balanced) >= self.balance_interval {
                 balanced = world.now();
@@ -327,6 +336,20 @@ impl Controller {
             Some((broker.broker, epoch, state))
         });
         due.collect()
+    }
+
+    async fn purge_deleted_topics(&self) {
+        let (image, now_ms) = (self.node.state.borrow().image.clone(), self.node.world.wall_ms());
+        let ids = topics_to_purge(&image, now_ms);
+        if ids.is_empty() || self.decide(Command::PurgeTopics(ids.clone())).await.is_err() {
+            return;
+        }
+        for deleted in ids.into_iter().filter_map(|id| image.deleted_topic(id)) {
+            let (topic, id) = (&*deleted.topic.name, deleted.topic.id);
+            let reason =
+                if deleted.expires_ms <= now_ms { "it expired" } else { "its space is needed" };
+            tracing::info!(topic, %id, reason, "purged a deleted topic; it cannot be restored");
+        }
     }
 
     async fn balance(&self) {

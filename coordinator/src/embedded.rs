@@ -1,7 +1,9 @@
 //! A coordinator embedded in a broker process. `corelog dev` runs one as a single-node quorum.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::mpsc::channel;
 
 use runtime::{RunningShards, ShardsConfig, block_on, start_shards};
@@ -24,7 +26,8 @@ pub struct EmbeddedCoordinator {
 }
 
 impl EmbeddedCoordinator {
-    /// Starts the coordinator and blocks until it has joined or created its cluster.
+    /// Starts the coordinator and blocks until it has joined or created its cluster. If it fails
+    /// after that, it sends SIGTERM to the process, and [`Self::stop`] returns the error.
     ///
     /// # Errors
     /// Fails if the thread cannot be started, the address cannot be bound, the data directory is
@@ -36,8 +39,23 @@ impl EmbeddedCoordinator {
         let (sender, events) = channel();
         let running = start_shards(&shards, move |context| {
             let (config, sender) = (config.clone(), sender.clone());
-            // Later events are dropped, because the receiver is gone by then.
-            async move { serve(context.world, config, move |event| drop(sender.send(event))).await }
+            async move {
+                let has_joined = Rc::new(Cell::new(false));
+                let joined = Rc::clone(&has_joined);
+                let on_event = move |event| {
+                    joined.set(joined.get() || matches!(event, Event::Joined(_)));
+                    // Later events are dropped, because the receiver is gone by then.
+                    drop(sender.send(event));
+                };
+                let outcome = serve(context.world, config, on_event).await;
+                if let Err(error) = &outcome
+                    && has_joined.get()
+                {
+                    tracing::error!(%error, "the coordinator failed; stopping the process");
+                    runtime::send_stop_signal();
+                }
+                outcome
+            }
         });
         let running = running.map_err(StartError::Machine)?;
         let (mut address, mut cluster_id) = (None, None);

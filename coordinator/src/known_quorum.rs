@@ -19,12 +19,14 @@ const BYTES_MAX: usize = 8 << 10;
 pub(crate) struct KnownQuorum {
     world: World,
     path: PathBuf,
+    /// The directory whose reserve is used on a full disk.
+    log_dir: PathBuf,
 }
 
 impl KnownQuorum {
     /// Refers to the file in `dir`, which need not exist.
     pub(crate) fn new(world: &World, dir: &Path) -> Self {
-        Self { world: world.clone(), path: dir.join("quorum") }
+        Self { world: world.clone(), path: dir.join("quorum"), log_dir: dir.join("log") }
     }
 
     /// Reads the quorum, which is empty if the file is missing or damaged.
@@ -42,6 +44,7 @@ impl KnownQuorum {
 
     /// Atomically and durably replaces the file with `quorum`.
     pub(crate) async fn write(&self, quorum: &Quorum) -> io::Result<()> {
-        self.world.disk().replace(self.path.clone(), quorum.to_string().into_bytes()).await
+        let (disk, text) = (self.world.disk(), quorum.to_string());
+        storage::reserve::replace_file(&disk, &self.log_dir, &self.path, text.as_bytes()).await
     }
 }

@@ -25,6 +25,7 @@ mod members;
 mod node;
 mod persist;
 mod raft_log;
+mod reserve;
 pub mod rules;
 mod run;
 mod serve;

@@ -17,6 +17,8 @@ use protocol::{BrokerId, ErrorCode};
 mod acls;
 mod brokers;
 mod configs;
+mod deleted_topics;
+mod disks;
 mod elect;
 mod features;
 mod in_sync;
@@ -30,6 +32,7 @@ mod seed;
 mod topics;
 
 pub use acls::{ACLS_MAX, ACLS_PER_REQUEST};
+pub use deleted_topics::topics_to_purge;
 pub use quotas::QUOTAS_MAX;
 pub use scram::SCRAM_ITERATIONS;
 
@@ -62,14 +65,30 @@ pub struct Controller {
 
 impl Controller {
     /// Processes one command. `seed` must differ between calls; topic ids and replica placement are
-    /// derived from it.
+    /// derived from it. For a command that may delete topics, use [`Self::step_at`].
     pub fn step(&self, command: Command, image: &Image, seed: u64) -> Decision {
+        self.step_at(0, command, image, seed)
+    }
+
+    /// Like [`Self::step`], at the Unix time `now_ms` in milliseconds.
+    pub fn step_at(&self, now_ms: i64, command: Command, image: &Image, seed: u64) -> Decision {
         let mut draft = Draft::new(self, image, seed);
         let reply = match command {
             Command::CreateTopics(topics, mode) => {
                 Reply::CreateTopics(draft.create_topics(topics, mode))
             }
-            Command::DeleteTopics(topics) => Reply::DeleteTopics(draft.delete_topics(topics)),
+            Command::DeleteTopics(topics) => {
+                Reply::DeleteTopics(draft.delete_topics(topics, now_ms))
+            }
+            Command::RestoreTopic(id, name) => Reply::RestoredTopic(draft.restore_topic(id, name)),
+            Command::PurgeTopics(ids) => {
+                draft.purge_topics(&ids);
+                Reply::Noted
+            }
+            Command::ReportDiskState { broker, epoch, state } => {
+                draft.set_disk_state(broker, epoch, state);
+                Reply::Noted
+            }
             Command::AddPartitions(topics, mode) => {
                 Reply::AddPartitions(draft.add_partitions(topics, mode))
             }

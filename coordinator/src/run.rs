@@ -205,6 +205,7 @@ async fn lead_or_follow(
     opened: OpenedDirectory,
 ) -> Result<End, StartError> {
     let store = opened.store.clone();
+    store.let_flushes_use_reserve();
     let pace = (config.tick, config.snapshot_entries);
     let node = Node::start(world, (gate, links), opened, pace).map_err(StartError::Failed)?;
     let controller = Rc::new(Controller::new(&node, config));
@@ -215,7 +216,7 @@ async fn lead_or_follow(
         None
     };
     let failed = async { Some(node.failed().await) };
-    let end = match or(stopped, failed).await {
+    let end = match or(stopped, or(failed, crate::reserve::maintain(world, config))).await {
         None => End::Stopped,
         Some(Failure::LostEntries) => End::LostEntries,
         Some(Failure::Other(why)) => return Err(StartError::Failed(why)),

@@ -133,14 +133,16 @@ fn count(rest: &mut &[u8], most: usize) -> Result<usize, Damaged> {
 pub(crate) struct Snapshots {
     world: World,
     dir: PathBuf,
+    /// The directory whose reserve is used on a full disk.
+    log_dir: PathBuf,
 }
 
 impl Snapshots {
     /// Opens the directory, creating it if it is missing.
     pub(crate) async fn open(world: &World, dir: &Path) -> Result<Self, OpenError> {
-        let dir = dir.join("snapshots");
+        let (dir, log_dir) = (dir.join("snapshots"), dir.join("log"));
         make_durable_dir(world, &dir).await?;
-        Ok(Self { world: world.clone(), dir })
+        Ok(Self { world: world.clone(), dir, log_dir })
     }
 
     fn path(&self, index: u64) -> PathBuf {
@@ -149,7 +151,8 @@ impl Snapshots {
 
     /// Durably stores a snapshot.
     pub(crate) async fn write(&self, index: u64, bytes: Vec<u8>) -> io::Result<()> {
-        self.world.disk().replace(self.path(index), bytes).await
+        let disk = self.world.disk();
+        storage::reserve::replace_file(&disk, &self.log_dir, &self.path(index), &bytes).await
     }
 
     /// Reads a snapshot file, or returns `None` if it does not exist.

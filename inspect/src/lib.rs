@@ -9,6 +9,7 @@ pub mod build;
 pub mod clients;
 pub mod cluster;
 pub mod diagnostics;
+pub mod disk;
 pub mod groups;
 pub mod history;
 pub mod latency;

@@ -5,7 +5,7 @@
 use protocol::{BrokerId, ErrorCode, TopicId, TopicPartition};
 
 use super::acl::{Acl, AclFilter};
-use super::record::{BrokerState, MemberKey};
+use super::record::{BrokerState, DiskState, MemberKey};
 
 mod codec;
 mod features;
@@ -72,6 +72,19 @@ pub enum Command {
         /// The change for each partition.
         logs: Vec<TopicPartition>,
     },
+    /// Record the state of a broker's disk, and move leadership accordingly.
+    ReportDiskState {
+        /// The broker id.
+        broker: BrokerId,
+        /// The broker epoch. The command is ignored if this is not the current one.
+        epoch: i64,
+        /// The new state.
+        state: DiskState,
+    },
+    /// Restore a deleted topic under the given name.
+    RestoreTopic(TopicId, String),
+    /// Remove the logs of deleted topics. Ids of other topics are ignored.
+    PurgeTopics(Vec<TopicId>),
     /// Change feature levels atomically (UpdateFeatures, KIP-584).
     UpdateFeatures(Vec<FeatureUpdate>, Mode),
     /// Create ACLs (CreateAcls).
@@ -96,6 +109,7 @@ impl Command {
             Self::AlterInSync(AlterInSync { broker, .. })
             | Self::AllocateProducerIds(broker)
             | Self::SetBrokerState { broker, .. }
+            | Self::ReportDiskState { broker, .. }
             | Self::ReportLoss { broker, .. } => Some(*broker),
             _ => None,
         }
@@ -110,6 +124,7 @@ impl Command {
                 operations.all(|it| matches!(it.kind, OperationKind::Set | OperationKind::Delete))
             }
             Self::SetFeature(..)
+            | Self::PurgeTopics(_)
             | Self::UpdateFeatures(..)
             | Self::CreateAcls(_)
             | Self::AlterQuotas(..)
@@ -141,9 +156,11 @@ pub enum Reply {
     AlterConfigs(Vec<Result<(), CommandError>>),
     /// The reply to [`Command::AllocateProducerIds`]: the allocated id range.
     ProducerIds(Result<std::ops::Range<i64>, CommandError>),
-    /// Acknowledges [`Command::SetFeature`], [`Command::SetBrokerState`], [`Command::ReportLoss`]
-    /// or [`Command::SetMemberKey`].
+    /// Acknowledges [`Command::SetFeature`], [`Command::SetBrokerState`], [`Command::ReportLoss`],
+    /// [`Command::ReportDiskState`], [`Command::PurgeTopics`] or [`Command::SetMemberKey`].
     Noted,
+    /// The reply to [`Command::RestoreTopic`].
+    RestoredTopic(Result<(), CommandError>),
     /// The reply to [`Command::RegisterBroker`]: the new broker epoch.
     Registered(Result<i64, CommandError>),
     /// The reply to [`Command::AlterInSync`]: each partition's resulting leader and ISR.

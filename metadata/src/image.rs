@@ -12,16 +12,18 @@ use protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, formats};
 
 use super::acl::Acls;
 use super::quota::Quotas;
-use super::record::{BrokerRecord, MemberKey, PartitionRecord, Record, Resource};
+use super::record::{BrokerRecord, DiskState, MemberKey, PartitionRecord, Record, Resource};
 use super::scram::{ScramCredential, ScramMechanism, SecretBytes};
 
 mod apply;
 mod changes;
+mod deleted;
 mod snapshot;
 mod sorted;
 
 pub use apply::{ApplyError, ApplyReason};
 pub use changes::Changes;
+pub use deleted::DeletedTopic;
 use sorted::SortedMap;
 
 /// The config overrides of one resource, by name.
@@ -34,6 +36,10 @@ pub struct Image {
     version: Offset,
     topics: SortedMap<TopicId, Rc<Topic>>,
     names: SortedMap<Rc<str>, TopicId>,
+    /// The topics that are deleted but can be restored. They are not in `topics`.
+    deleted: Rc<BTreeMap<TopicId, DeletedTopic>>,
+    /// The brokers whose disk is not healthy.
+    disk_states: Rc<BTreeMap<BrokerId, DiskState>>,
     /// The configs of all resources except topics, which store their own.
     configs: Rc<BTreeMap<Resource, ConfigMap>>,
     brokers: Rc<BTreeMap<BrokerId, Broker>>,
@@ -181,6 +187,12 @@ impl Image {
     /// Iterates over all registered brokers in id order.
     pub fn brokers(&self) -> impl Iterator<Item = &Broker> {
         self.brokers.values()
+    }
+
+    /// Returns the state of a broker's disk, as the broker last reported it. Always healthy below
+    /// [`formats::DISK_STATES`].
+    pub fn disk_state(&self, broker: BrokerId) -> DiskState {
+        self.disk_states.get(&broker).copied().unwrap_or_default()
     }
 
     /// Returns a feature's finalized level: 0 if it was disabled, `None` if it was never set.

@@ -17,8 +17,10 @@ use super::acl::Acl;
 use super::quota::{Amount, QuotaEntity, QuotaKey};
 
 mod decode;
+mod disk_state;
 mod encode;
 
+pub use disk_state::DiskState;
 pub use protocol::BrokerState;
 
 pub use super::fields::DecodeError;
@@ -43,10 +45,34 @@ pub enum Record {
     },
     /// A partition was added, or its replicas, leader or ISR changed.
     Partition(PartitionRecord),
-    /// A topic was deleted with its partitions and configs.
+    /// A topic was deleted for good with its partitions and configs. It may have been restorable
+    /// until now.
     TopicDeleted {
         /// The topic id.
         topic: TopicId,
+    },
+    /// A topic was deleted, but its replicas keep their logs so that it can be restored.
+    TopicSoftDeleted {
+        /// The topic id.
+        topic: TopicId,
+        /// The time of the deletion, in Unix milliseconds.
+        deleted_ms: i64,
+        /// When the topic is to be purged, in Unix milliseconds.
+        expires_ms: i64,
+    },
+    /// A soft-deleted topic was restored with its partitions and configs.
+    TopicRestored {
+        /// The topic id.
+        topic: TopicId,
+        /// The topic's name from now on.
+        name: String,
+    },
+    /// The state of a broker's disk changed.
+    DiskStateChanged {
+        /// The broker id.
+        broker: BrokerId,
+        /// The new state.
+        state: DiskState,
     },
     /// A config override was set.
     ConfigSet {
@@ -128,6 +154,9 @@ impl Record {
     pub fn formats(&self) -> i16 {
         match self {
             Self::BrokerRegistered(broker) if broker.served > 0 => formats::REGISTRATIONS,
+            Self::TopicSoftDeleted { .. }
+            | Self::TopicRestored { .. }
+            | Self::DiskStateChanged { .. } => formats::DISK_STATES,
             Self::ConfigSet { resource: Resource::Topic(_), key, value }
                 if [KEY_SCHEMA_VALIDATION, VALUE_SCHEMA_VALIDATION].contains(&key.as_str())
                     && value == "true" =>

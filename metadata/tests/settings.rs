@@ -38,6 +38,7 @@ const KNOWN_DIFFERENCES: &[(&str, &str, &str, &str)] = &[
 
 /// Settings that Kafka does not have.
 const CORELOG_ONLY: &[(&str, &str)] = &[
+    ("broker", "delete.topic.retention.ms"),
     ("group", "share.deliver.at.header"),
     ("group", "share.ordering"),
     ("group", "share.redelivery.delay.max.ms"),

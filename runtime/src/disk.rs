@@ -52,6 +52,15 @@ pub enum FileSystem {
     Other(u64),
 }
 
+/// The size of a file system, as `df` reports it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// The bytes that an unprivileged process can still write.
+    pub free_bytes: u64,
+    /// The used bytes plus `free_bytes`. 0 if the file system does not report its size.
+    pub total_bytes: u64,
+}
+
 /// An exclusive inter-process lock on a directory, released on drop.
 pub struct DirectoryLock {
     _held: LockKind,
@@ -180,9 +189,14 @@ impl Disk {
 
     /// Bytes that can still be written to the file system that holds `path`.
     pub async fn free_bytes(&self, path: impl AsRef<Path>) -> io::Result<u64> {
+        Ok(self.space(path).await?.free_bytes)
+    }
+
+    /// The free and the total space of the file system that holds `path`.
+    pub async fn space(&self, path: impl AsRef<Path>) -> io::Result<DiskSpace> {
         match &self.0 {
-            DiskKind::Real(disk) => disk.free_bytes(path.as_ref()).await,
-            DiskKind::Sim(world) => world.disk().free_bytes(world, path.as_ref()).await,
+            DiskKind::Real(disk) => disk.space(path.as_ref()).await,
+            DiskKind::Sim(world) => world.disk().space(world, path.as_ref()).await,
         }
     }
 

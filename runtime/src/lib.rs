@@ -22,14 +22,14 @@ mod world;
 pub use chunk::{
     BLOCK_BYTES, Chunk, ChunkFull, ChunkSlice, Frame, PoolStats, ReadBlock, round_up_to_block,
 };
-pub use disk::{DirectoryLock, Disk, File, FileSystem, OpenOptions};
+pub use disk::{DirectoryLock, Disk, DiskSpace, File, FileSystem, OpenOptions};
 pub use lag::LoopLag;
 pub use map::{Map, Set};
 pub use mesh::{Mesh, MeshBuilder, MeshFull};
 pub use net::{Closer, ListenOptions, Listener, PortClaim, Receiver, Sender, Stream};
 pub use real::machine::raise_open_files;
 pub use real::resource_limits::ResourceLimits;
-pub use real::signal::block_stop_signals;
+pub use real::signal::{block_stop_signals, send_stop_signal};
 pub use shard::{
     IoBackend, RunningShards, ShardContext, ShardsConfig, StopHandle, UnknownIoBackend, block_on,
     block_on_with, run_shards, start_shards,

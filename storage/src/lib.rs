@@ -23,6 +23,7 @@ mod journal;
 pub mod limits;
 mod log;
 mod manifest;
+pub mod reserve;
 mod segment;
 mod store;
 
@@ -38,4 +39,5 @@ pub use log::{
 pub use manifest::{DataDir, Manifest, SweepReport, make_durable_dir};
 pub use store::{
     DamagedRange, RecoveryReport, RecoveryRule, ReshardReport, Store, StoreStats, Ticket,
+    WriteProgress,
 };

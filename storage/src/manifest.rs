@@ -269,7 +269,8 @@ impl Manifest {
     /// Atomically and durably replaces the manifest file.
     pub(crate) async fn write(&self, disk: &Disk, dir: &Path) -> Result<(), OpenError> {
         let path = manifest_path(dir);
-        disk.replace(&path, self.encode()).await.map_err(io_error("write", &path))
+        let written = crate::reserve::replace_file(disk, dir, &path, &self.encode()).await;
+        written.map_err(io_error("write", &path))
     }
 
     fn decode(page: &[u8]) -> Result<Self, OpenError> {

@@ -25,11 +25,13 @@ pub(crate) mod round;
 mod save;
 mod scan;
 mod schedule;
+mod space;
 mod stats;
 mod writer;
 
 pub use report::{DamagedRange, RecoveryReport, RecoveryRule};
 pub use reshard::ReshardReport;
+pub use space::WriteProgress;
 pub use stats::StoreStats;
 pub(crate) use stats::add as count;
 
@@ -113,6 +115,8 @@ pub(crate) struct JournalState {
     /// may use the last free journal file, which is otherwise reserved.
     pub(crate) reserved_below: Cell<u64>,
     pub(crate) growing: Cell<bool>,
+    /// The writer is waiting for a free journal file.
+    pub(crate) is_ring_full: Cell<bool>,
     pub(crate) marker_due: Cell<bool>,
     pub(crate) last_group_had_entries: Cell<bool>,
     pub(crate) wake_writer: Notify,
@@ -156,6 +160,14 @@ pub(crate) struct Health {
     pub(crate) fencing: Notify,
     /// The last write failed because the file system was full.
     pub(crate) disk_full: Cell<bool>,
+    /// See [`Store::set_out_of_space`].
+    pub(crate) out_of_space: Cell<bool>,
+    /// See [`Store::let_flushes_use_reserve`].
+    pub(crate) flushes_use_reserve: Cell<bool>,
+    /// [`Store::open`] has not returned yet.
+    pub(crate) is_opening: Cell<bool>,
+    /// Retention is waiting for the journal before it deletes segments.
+    pub(crate) is_trimming: Cell<bool>,
     pub(crate) closing: Cell<bool>,
     /// Set when the background tasks must exit.
     pub(crate) stopped: Cell<bool>,
@@ -359,7 +371,7 @@ impl Store {
     /// Whether appends are rejected because the file system is full, as opposed to the disk being
     /// too slow.
     pub fn is_disk_full(&self) -> bool {
-        self.0.health.disk_full.get()
+        self.0.is_disk_full()
     }
 
     /// Writes all pending journal groups and a clean shutdown marker, and stops the store.
@@ -443,14 +455,14 @@ impl StoreInner {
 
     /// Whether appends can proceed without backpressure.
     pub(crate) fn has_capacity(&self) -> bool {
-        self.memory.unflushed.get() < self.config.unflushed_bytes && !self.health.disk_full.get()
+        self.memory.unflushed.get() < self.config.unflushed_bytes && !self.is_disk_full()
     }
 
     /// Whether appends are rejected. Callers that wait for capacity exceed the soft limit by at
     /// most one request; this hard limit applies to callers that cannot wait, and to a full disk.
     pub(crate) fn is_full(&self) -> bool {
         let limit = self.config.unflushed_bytes.saturating_add(self.config.request_bytes);
-        self.memory.unflushed.get() >= limit || self.health.disk_full.get()
+        self.memory.unflushed.get() >= limit || self.is_disk_full()
     }
 
     /// Queues a journal entry for a log and returns its ticket.

@@ -17,6 +17,7 @@ use crate::wire::{Client, Server};
 
 mod audit;
 mod commands;
+mod deleted_topics;
 mod hiding;
 mod hosts;
 pub(crate) mod members;
@@ -140,7 +141,7 @@ fn expected(api: Api) -> ([i16; 4], Option<i16>) {
         | AlterConfigs
         | IncrementalAlterConfigs
         | CreatePartitions => ([T; 4], Some(0)),
-        DeleteTopics => ([T; 4], Some(3)),
+        DeleteTopics | RestoreTopic | PurgeTopic => ([T; 4], Some(3)),
         // Group APIs.
         OffsetCommit | OffsetFetch => ([G, 0, G, T], Some(0)),
         OffsetDelete => ([G, G, G, T], Some(0)),

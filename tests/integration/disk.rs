@@ -2,6 +2,8 @@
 //!
 //! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
 
+mod full;
+
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;

@@ -20,6 +20,7 @@ mod compaction;
 mod configs;
 mod consume_group;
 mod consumer_groups;
+mod deleted_topics;
 mod disk;
 mod features;
 mod fetches;

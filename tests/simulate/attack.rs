@@ -14,7 +14,7 @@ use crate::load::{PARTITIONS, TOPIC, connect};
 use crate::machines::{
     BROKERS, COORDINATORS, ClusterNode, Machines, REPLICAS, all_nodes, brokers, coordinators,
 };
-use crate::renewal;
+use crate::{disks, renewal};
 
 /// Shutdown timeout: longer than a broker's combined waits for leadership transfer, clients and
 /// shards.
@@ -48,6 +48,8 @@ pub(crate) struct FaultInjector {
     pub(crate) world: World,
     pub(crate) seeded: SeededRng,
     pub(crate) marks: Marks,
+    /// Only faults whose name contains this text are injected.
+    pub(crate) only: String,
     down: Vec<ClusterNode>,
     expected_failures: BTreeMap<ClusterNode, ExpectedFailure>,
     /// A node that stays down until all faults are healed.
@@ -57,7 +59,8 @@ pub(crate) struct FaultInjector {
 impl FaultInjector {
     pub(crate) fn new(machines: Machines, world: World, seeded: SeededRng) -> Self {
         let (marks, down, expected_failures) = (Marks::new(), Vec::new(), BTreeMap::new());
-        Self { machines, world, seeded, marks, down, expected_failures, held_down: None }
+        let only = String::new();
+        Self { machines, world, seeded, marks, only, down, expected_failures, held_down: None }
     }
 
     /// Injects one fault, restarts some of the stopped nodes, and waits a random time.
@@ -65,7 +68,9 @@ impl FaultInjector {
         let broker = ClusterNode::Broker(1 + self.seeded.below(BROKERS.into()) as u8);
         let coordinator =
             ClusterNode::Coordinator(1 + self.seeded.below(COORDINATORS.into()) as u8);
-        let (fault, number, name) = FAULTS[self.seeded.below(FAULTS.len() as u64) as usize];
+        let selected = FAULTS.iter().filter(|(_, _, name)| name.contains(&self.only));
+        let selected: Vec<_> = selected.copied().collect();
+        let (fault, number, name) = selected[self.seeded.below(selected.len() as u64) as usize];
         tracing::info!(?broker, ?coordinator, number, "{name}");
         self.mark(number, name);
         self.apply_fault(fault, broker, coordinator).await;
@@ -138,6 +143,11 @@ impl FaultInjector {
                     DiskFaults { outlier: 0.05, outlier_time: slow, ..DiskFaults::default() };
                 self.machines.sim.disk(broker.machine()).set_faults(faults);
             }
+            Fault::StallDisk => self.machines.sim.disk(broker.machine()).set_stalled(true),
+            Fault::FillOnlyDisk | Fault::FailOnlyDisk | Fault::StallOnlyDisk => {
+                disks::harm_one_disk(self, fault, broker).await;
+            }
+            Fault::FillAllDisks => disks::fill_all_disks(self).await,
             Fault::ReplaceDisk => self.replace_disk(broker).await,
             Fault::ReplaceCoordinatorsDisk => self.replace_disk(coordinator).await,
             Fault::SwapDisks => self.swap_disks(broker, next(1)).await,
@@ -161,6 +171,7 @@ impl FaultInjector {
             Fault::Move => self.move_partition().await,
             Fault::MoveAndBack => self.move_and_back().await,
             Fault::RenewTopic => renewal::renew_topic(self, broker).await,
+            Fault::RestoreTopic => renewal::restore_topic(self, broker).await,
             Fault::ElectPreferred => {
                 self.request(async |admin| admin.elect_preferred().await.is_ok()).await;
             }
@@ -180,8 +191,9 @@ impl FaultInjector {
 
     /// Shuts a node down gracefully, which must finish in time regardless of other faults.
     async fn stop(&mut self, member: ClusterNode) {
-        // A paused node would not receive the signal.
+        // A paused node would not receive the signal, and a stalled disk would block its exit.
         self.machines.sim.set_paused(member.machine(), false);
+        self.machines.sim.disk(member.machine()).set_stalled(false);
         if !self.down.contains(&member) {
             self.machines.sim.stop(member.machine());
             let ended = self.world.timeout(STOPPED_WITHIN, self.machines.until_ended(member));
@@ -369,7 +381,7 @@ impl FaultInjector {
         self.held_down = Some(second);
     }
 
-    fn fail_disk(&mut self, broker: ClusterNode, faults: DiskFaults) {
+    pub(crate) fn fail_disk(&mut self, broker: ClusterNode, faults: DiskFaults) {
         self.machines.sim.disk(broker.machine()).set_faults(faults);
         self.expect_disk_failure(broker);
     }

@@ -300,7 +300,7 @@ impl Load {
         }
         let (outcome, offset, error) = match outcome {
             Ok(offset) => (Outcome::Ok, offset.map(i64::unsigned_abs), String::new()),
-            Err(error @ SendError::Uncertain) => (Outcome::Info, None, error.to_string()),
+            Err(error @ SendError::Uncertain { .. }) => (Outcome::Info, None, error.to_string()),
             Err(error) => (Outcome::Fail, None, error.to_string()),
         };
         if outcome == Outcome::Ok {

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use broker::config::{BrokerConfig, Limits, Membership, Tuning};
 use coordinator::{CoordinatorConfig, Quorum};
-use protocol::BrokerId;
+use metadata::Record;
+use protocol::formats::{DISK_STATES, FORMATS};
+use protocol::{BrokerId, Offset};
 use runtime::TaskClass;
 use runtime::sim::{NodeId, Sim};
 use runtime::sync::Notify;
@@ -76,6 +78,8 @@ pub(crate) struct Machines {
     shards: usize,
     /// A broker whose partition limit is 0.
     pub(crate) without_capacity: Option<ClusterNode>,
+    /// Whether the cluster is at the last format level without disk states and restorable topics.
+    pub(crate) is_before_disk_states: bool,
     /// Each broker's start count and most recent shard count.
     starts: Rc<RefCell<BTreeMap<u8, (usize, usize)>>>,
     /// The results of nodes that exited without being killed.
@@ -91,6 +95,7 @@ impl Machines {
             shards,
             starts: Rc::default(),
             without_capacity: None,
+            is_before_disk_states: false,
             ended: Rc::default(),
             ends: Rc::default(),
         }
@@ -118,7 +123,14 @@ impl Machines {
         world.clone().spawn(TaskClass::Serve, async move {
             let outcome = match member {
                 ClusterNode::Coordinator(id) => {
-                    let served = coordinator::serve(world, coordinator_config(id), |_| {});
+                    let mut config = coordinator_config(id);
+                    if machines.is_before_disk_states {
+                        let level =
+                            Record::FeatureLevel { name: FORMATS.into(), level: DISK_STATES - 1 };
+                        config.initial_state.version = Offset::ZERO.plus(1);
+                        config.initial_state.records = vec![level];
+                    }
+                    let served = coordinator::serve(world, config, |_| {});
                     served.await.map_err(|error| error.to_string())
                 }
                 ClusterNode::Broker(id) => {

@@ -12,6 +12,7 @@
 mod absence;
 mod attack;
 mod damage;
+mod disks;
 mod fault;
 mod ledger;
 mod load;
@@ -79,6 +80,9 @@ struct Options {
     /// Run only the schedule with this seed. Set CORELOG_LOG=info to see its events.
     #[arg(long)]
     seed: Option<u64>,
+    /// Inject only the faults whose name contains this text, such as "disk".
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    only: String,
     /// Instead of schedules, send this fixed request script to one broker, for instruction counting
     /// with callgrind.
     #[arg(long)]
@@ -116,6 +120,10 @@ fn main() -> ExitCode {
         script::play(chosen, options.requests, options.rules);
         return ExitCode::SUCCESS;
     }
+    if !FAULTS.iter().any(|(_, _, name)| name.contains(&options.only)) {
+        print_line(&format!("no fault has {:?} in its name", options.only));
+        return ExitCode::FAILURE;
+    }
     name_failing_seeds();
     let known = KNOWN.lines().filter_map(|line| line.split('#').next()?.trim().parse().ok());
     let (mut known, seeds): (Vec<u64>, RangeInclusive<u64>) = match options.seed {
@@ -137,7 +145,7 @@ fn main() -> ExitCode {
                     if old.is_none() && seed > last {
                         return;
                     }
-                    let result = run_schedule(seed);
+                    let result = run_schedule(seed, &options.only);
                     let mut totals = totals.lock().expect("a panic exits the process");
                     totals.add(result);
                     if totals.schedules.is_multiple_of(500) {
@@ -152,7 +160,7 @@ fn main() -> ExitCode {
         }
     });
     let totals = totals.into_inner().expect("a panic exits the process");
-    report(&totals, began.elapsed())
+    report(&totals, began.elapsed(), &options.only)
 }
 
 fn print_line(line: &str) {
@@ -201,12 +209,13 @@ impl Totals {
     }
 }
 
-fn report(totals: &Totals, took: Duration) -> ExitCode {
+fn report(totals: &Totals, took: Duration, only: &str) -> ExitCode {
     for ((name, number), count) in &totals.marks {
         print_line(&format!("{count:>8} {number:<6} {name}"));
     }
     let names = FAULTS.iter().map(|(_, number, name)| (*name, *number));
-    let missing: Vec<_> = names.filter(|it| !totals.marks.contains_key(it)).collect();
+    let missing: Vec<_> =
+        names.filter(|it| it.0.contains(only) && !totals.marks.contains_key(it)).collect();
     print_line(&format!(
         "committed {} transactions, all or nothing of each there",
         totals.transactions
@@ -228,11 +237,11 @@ fn report(totals: &Totals, took: Duration) -> ExitCode {
 }
 
 /// Runs one schedule and panics on any violation.
-fn run_schedule(seed: u64) -> Totals {
+fn run_schedule(seed: u64, only: &str) -> Totals {
     let sim = Sim::new(seed);
     HERE.replace(Some(sim.clone()));
     let result = sim.run(|world| {
-        let schedule = simulate_cluster(sim.clone(), world.clone());
+        let schedule = simulate_cluster(sim.clone(), world.clone(), only.to_owned());
         async move { world.timeout(SCHEDULE_TIMEOUT, schedule).await }
     });
     let result = result.unwrap_or_else(|stuck| panic!("{stuck}"));
@@ -246,10 +255,11 @@ const fn has_transactions(seed: u64) -> bool {
     seed.is_multiple_of(4)
 }
 
-async fn simulate_cluster(sim: Sim, world: World) -> Totals {
+async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     let mut seeded = SeededRng::new(sim.seed());
     let shards = 1 + usize::from(seeded.chance(30));
-    let machines = Machines::new(&sim, shards);
+    let mut machines = Machines::new(&sim, shards);
+    machines.is_before_disk_states = sim.seed() % 8 == 5;
     all_nodes().for_each(|member| machines.start(member));
     let cluster = connect(&world, false).await;
     create_topic(&cluster, TOPIC, load::PARTITIONS).await;
@@ -283,6 +293,7 @@ async fn simulate_cluster(sim: Sim, world: World) -> Totals {
 
     let witness = Witness::new(&sim.world(runtime::sim::NodeId(42)));
     let mut injector = FaultInjector::new(machines, world.clone(), SeededRng::new(seeded.bits()));
+    injector.only = only;
     for _ in 0..2 + seeded.below(4) {
         injector.inject_fault().await;
     }
@@ -326,6 +337,6 @@ async fn simulate_cluster(sim: Sim, world: World) -> Totals {
 /// assertions.
 #[test]
 fn invariants_hold_in_some_schedules() {
-    let acknowledged: u64 = (1..=8).map(|seed| run_schedule(seed).acknowledged).sum();
+    let acknowledged: u64 = (1..=8).map(|seed| run_schedule(seed, "").acknowledged).sum();
     assert!(acknowledged > 0);
 }

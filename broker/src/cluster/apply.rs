@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use metadata::config::TopicConfig;
 use metadata::image::ApplyError;
@@ -22,6 +23,9 @@ use crate::shard::limits::{self, Limit};
 use crate::shard::settings;
 use crate::shard::view::MetadataChange;
 use crate::shard::{Shard, ShardGone};
+
+/// How long a metadata change waits for new logs to become durable.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A partition and the shard that owns it.
 pub(crate) type PartitionOwner = (TopicPartition, ShardId);
@@ -163,9 +167,12 @@ impl Shard {
             failed.extend(created.err().map(|reason| (*id, reason)));
         }
         // A single wait is enough: the newest ticket covers all earlier ones.
-        match self.store.durable(self.store.newest_ticket()).await {
-            Ok(()) => failed,
-            Err(fenced) => ids.into_iter().map(|id| (id, fenced.to_string())).collect(),
+        let durable = self.store.durable(self.store.newest_ticket());
+        // A stalled or full disk must not block later metadata, such as a change of leaders. The
+        // logs can be used already, because their records become durable after their creation.
+        match self.world.timeout(CREATION_TIMEOUT, durable).await {
+            Ok(Ok(())) | Err(_) => failed,
+            Ok(Err(fenced)) => ids.into_iter().map(|id| (id, fenced.to_string())).collect(),
         }
     }
 
@@ -187,10 +194,19 @@ impl Shard {
         self.view.set_owners(owners);
         // A log may be created some time after its partition first appeared in the image.
         changes.partitions.extend(owners.iter().map(|(id, _)| *id));
-        for topic in &changes.deleted {
+        let image = self.view.image();
+        for topic in changes.deleted.iter().chain(&changes.purged) {
             for (index, _) in topic.indexed() {
-                self.remove_replica(topic, TopicPartition { topic: topic.id, index });
+                let id = TopicPartition { topic: topic.id, index };
+                if image.keeps_logs_of(topic.id) {
+                    self.resign(topic, id);
+                    self.suspend_replica(id);
+                } else {
+                    self.remove_replica(topic, id);
+                }
             }
+        }
+        for topic in &changes.deleted {
             for handler in internal_topics::all(self) {
                 handler.topic_deleted(self, topic);
             }
@@ -211,7 +227,10 @@ impl Shard {
         // The partitions of a topic share one resolved configuration.
         let mut configs = Map::default();
         for id in partitions {
-            let Some(topic) = image.topic(id.topic) else { continue };
+            let Some(topic) = image.topic(id.topic) else {
+                self.suspend_replica(id);
+                continue;
+            };
             match topic.partition(id.index) {
                 Some(assignment) if !assignment.replicas.contains(&own_id) => {
                     self.remove_replica(topic, id);
@@ -288,6 +307,15 @@ impl Shard {
         }
         if let Some(handler) = internal_topics::find(self, &topic.name) {
             handler.resign(id.index);
+        }
+    }
+
+    /// Stops replication, retention and compaction for a replica of a restorable topic.
+    fn suspend_replica(&self, id: TopicPartition) {
+        let Some(log) = self.store.log(id) else { return };
+        log.configure(LogConfig { retention_ms: -1, ..LogConfig::default() });
+        if !self.defer_if_truncating(id) {
+            self.unfollow(id);
         }
     }
 

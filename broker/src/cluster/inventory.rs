@@ -62,7 +62,8 @@ pub(crate) fn lost_replicas(
     let logs: BTreeMap<TopicPartition, bool> =
         held.iter().flat_map(|held| &held.logs).map(|log| (log.partition, log.is_intact)).collect();
     let is_sole_replica = |id: &TopicPartition| {
-        image.partition(id.topic, id.index).is_some_and(|it| *it.replicas == [own_id])
+        let topic = image.topic(id.topic).or(image.deleted_topic(id.topic).map(|it| &it.topic));
+        topic.and_then(|it| it.partition(id.index)).is_some_and(|it| *it.replicas == [own_id])
     };
     let is_intact = |partition: &TopicPartition| match logs.get(partition) {
         Some(is_intact) => *is_intact || is_sole_replica(partition),
@@ -101,13 +102,13 @@ pub(crate) async fn adopt(
     Ok(owners)
 }
 
-/// Returns the partitions that have a replica on `broker`.
+/// Returns the partitions that have a replica on `broker`, including those of restorable topics.
 fn replicas(image: &Image, broker: BrokerId) -> BTreeSet<TopicPartition> {
     let of_topic = |topic: &Rc<Topic>| {
         let held = topic.indexed().filter(|(_, partition)| partition.replicas.contains(&broker));
         held.map(|(index, _)| TopicPartition { topic: topic.id, index }).collect::<Vec<_>>()
     };
-    image.topics().flat_map(of_topic).collect()
+    image.topics().chain(image.deleted_topics().map(|it| &it.topic)).flat_map(of_topic).collect()
 }
 
 /// Disposes of a log that the metadata does not list. An empty log is deleted, as is the old

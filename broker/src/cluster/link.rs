@@ -41,6 +41,7 @@ use persisted_state::PersistedState;
 use tail::{MetadataTail, MetadataUpdate};
 
 mod connection;
+pub(crate) mod disk;
 mod lease;
 mod new_replicas;
 mod persisted_state;
@@ -418,6 +419,9 @@ impl ControllerLink {
         while !shard.is_stopping() {
             let sent = shard.world.now();
             match or(self.send_heartbeat(shard), self.extend_lease_while_waiting(shard)).await {
+                Ok(response) if self.must_rejoin(shard, response.state) => {
+                    self.register_again(shard).await;
+                }
                 Ok(response) => {
                     self.last_heartbeat_response.set(shard.world.now());
                     self.update_state(response.state, tail::version(response.version));
@@ -430,10 +434,7 @@ impl ControllerLink {
                     tracing::warn!(
                         "the controller rejected this broker's epoch as stale; registering again"
                     );
-                    self.update_state(BrokerState::Fenced, self.applied.get());
-                    if let Err(error) = self.register(shard, Lost::Nothing).await {
-                        tracing::error!(%error, "the controller rejected this broker's registration");
-                    }
+                    self.register_again(shard).await;
                 }
                 Err(error) => {
                     self.extend_lease(shard);
@@ -497,7 +498,7 @@ impl ControllerLink {
             broker: shard.node.broker_id.get(),
             epoch: self.epoch.get(),
             version: self.applied.get().get(),
-            leaving: self.leaving.get(),
+            leaving: self.is_leaving(shard),
         };
         let call = self.requests.call(REQUEST_TIMEOUT, Bytes::new(), |correlation, encoder| {
             beat.encode(correlation, encoder)

@@ -6,7 +6,7 @@
 //!
 //! Shutdown: stop accepting and reading, send the pending responses, close the stores.
 
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -24,7 +24,7 @@ use runtime::{
 };
 use storage::{Log, Manifest, Store, StoreConfig};
 
-use crate::cluster::link::{ControllerLink, find_cluster};
+use crate::cluster::link::{ControllerLink, disk, find_cluster};
 use crate::config::{BrokerConfig, Membership, ServingInfo, StartError};
 use crate::controller_client::decide::{ensure_node_key, finalize_features};
 use crate::coordinators::internal_topics;
@@ -355,11 +355,7 @@ async fn wait_for_shutdown(shard: &Shard) -> Option<String> {
     let failed = async { Some(shard.until_failed().await) };
     let disk_failed = async {
         let reason = shard.store.until_fenced().await;
-        // The only broker of a cluster keeps running: no other broker could take over, and reads
-        // still work.
-        if shard.view.image().brokers().nth(1).is_none() {
-            pending::<()>().await;
-        }
+        disk::until_replaceable(shard).await;
         Some(format!("the disk failed: {reason}"))
     };
     or(requested, or(failed, disk_failed)).await
@@ -430,6 +426,7 @@ async fn start_broker(shard: &Rc<Shard>, shared: &Shared) -> Result<(), String> 
     shard.listen_admin(shared.serving.admin).await?;
     listeners::watch(shard, &shared.listeners);
     jwks::watch(shard, &shared.listeners).await;
+    link.watch_disk(shard).await;
     // Being unfenced brings leaderships, so the ports must already be open.
     link.serve(shard).await;
     (shared.on_ready)(&ServingInfo { io: shard.world.io(), ..shared.serving.clone() });

@@ -26,7 +26,7 @@ use crate::partitions::read::visible::VisibleLog;
 use crate::partitions::recompress::recompress;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
-use crate::shard::settings;
+use crate::shard::{disk, settings};
 
 use rejections::RecentRejections;
 use replicas::ReplicationState;
@@ -261,11 +261,10 @@ impl Partition {
         }
         let config = self.config.borrow();
         if acks == Acks::InSync && !self.has_min_isr() {
-            return Err(self.reject_retriable(
-                shard.world.now(),
-                ErrorCode::NotEnoughReplicas,
-                records,
-            ));
+            let error =
+                self.reject_retriable(shard.world.now(), ErrorCode::NotEnoughReplicas, records);
+            let message = disk::too_few_replicas_message(shard, self.id);
+            return Err(ProduceError { message, ..error });
         }
         if budget.is_exhausted() {
             let error =
@@ -306,6 +305,14 @@ impl Partition {
             self.log.append_received(&batch, context, memory).map_err(|error| match error {
                 AppendError::OutOfOrderSequence { .. } => {
                     self.sequence_gap_error(shard.world.now(), &error)
+                }
+                AppendError::Full => {
+                    let code = ErrorCode::KafkaStorageError;
+                    let message = disk::capacity_message(shard).or(Some(error.to_string()));
+                    ProduceError {
+                        message,
+                        ..self.reject_retriable(shard.world.now(), code, records)
+                    }
                 }
                 _ => append_error(&error),
             })?;

@@ -87,8 +87,10 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 pub(in crate::server) mod produce;
+mod purge_topic;
 mod push_telemetry;
 mod remove_raft_voter;
+mod restore_topic;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod share_acknowledge;
@@ -544,6 +546,8 @@ serve! {
     DeleteShareGroupOffsets => delete_share_group_offsets;
     UnregisterController => unregister_controller;
     Inspect => inspect;
+    RestoreTopic => restore_topic;
+    PurgeTopic => purge_topic;
 }
 
 fn respond(api: Api, response: Result<EncodedResponse, RequestError>) -> RequestOutcome {

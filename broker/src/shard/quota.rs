@@ -146,6 +146,9 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::AlterQuotas(..)
         | Command::SetMemberKey(_)
         | Command::SetBrokerState { .. }
+        | Command::ReportDiskState { .. }
+        | Command::RestoreTopic(..)
+        | Command::PurgeTopics(_)
         | Command::AlterInSync(_)
         | Command::Elect { .. }
         | Command::Reassign(_)

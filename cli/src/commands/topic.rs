@@ -1,6 +1,7 @@
-//! `corelog topic`: creates, lists, describes, alters and deletes topics.
+//! `corelog topic`: creates, lists, describes, alters, deletes and restores topics.
 
 mod confirm;
+mod deleted;
 mod list;
 
 use std::io::Write;
@@ -57,6 +58,21 @@ Examples:
   corelog topic delete orders
   corelog topic delete orders payments --if-exists")]
     Delete(DeleteArgs),
+    /// Restore a deleted topic with its records and settings.
+    #[command(after_help = "\
+A deleted topic is kept for delete.topic.retention.ms (6 hours by default), unless a disk needs its space.
+The committed offsets of groups are not restored.
+
+Examples:
+  corelog topic list --deleted
+  corelog topic restore orders
+  corelog topic restore orders --as orders-old")]
+    Restore(deleted::RestoreArgs),
+    /// Remove the records of a deleted topic now. The topic then cannot be restored.
+    #[command(after_help = "\
+Examples:
+  corelog topic purge orders")]
+    Purge(deleted::DeletedTopicArgs),
 }
 
 /// Arguments of `corelog topic create`.
@@ -89,6 +105,9 @@ pub(crate) struct ListArgs {
     /// Also list internal topics.
     #[arg(long)]
     internal: bool,
+    /// List the deleted topics that can be restored instead.
+    #[arg(long, conflicts_with = "internal")]
+    deleted: bool,
     /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
@@ -174,6 +193,8 @@ impl TopicCommand {
             Self::Describe(args) => &args.cluster,
             Self::Alter(args) => &args.cluster,
             Self::Delete(args) => &args.cluster,
+            Self::Restore(args) => &args.topic.cluster,
+            Self::Purge(args) => &args.cluster,
         }
     }
 }
@@ -183,10 +204,13 @@ pub(crate) fn run(command: TopicCommand, out: &mut dyn Write) -> Result<(), CliE
     let config = cluster_config(command.cluster())?;
     with_cluster(config, async |cluster: Cluster| match command {
         TopicCommand::Create(args) => create(&cluster, args, out).await,
+        TopicCommand::List(args) if args.deleted => deleted::list(&cluster, args.json, out).await,
         TopicCommand::List(args) => list::run(&cluster, &args, out).await,
         TopicCommand::Describe(args) => describe(&cluster, &args, out).await,
         TopicCommand::Alter(args) => alter(&cluster, args, out).await,
         TopicCommand::Delete(args) => delete(&cluster, &args, out).await,
+        TopicCommand::Restore(args) => deleted::restore(&cluster, &args, out).await,
+        TopicCommand::Purge(args) => deleted::purge(&cluster, &args, out).await,
     })
 }
 
@@ -363,15 +387,18 @@ async fn delete(cluster: &Cluster, args: &DeleteArgs, out: &mut dyn Write) -> Re
         confirm::deletion(cluster, &args.names).await?;
     }
     for name in &args.names {
-        let deleted = match admin.delete_topic(name).await {
-            Ok(()) => true,
-            Err(ClientError::NoSuchTopic(_)) if args.if_exists => false,
+        let outcome = match deleted::delete(&admin, name).await {
+            Ok(outcome) => Some(outcome),
+            Err(ClientError::NoSuchTopic(_)) if args.if_exists => None,
             Err(error) => return Err(error.into()),
         };
         if args.json {
-            print_json(out, &serde_json::json!({ "name": name, "deleted": deleted }))?;
-        } else if deleted {
-            print_line(out, &format!("deleted topic {name}"))?;
+            let until = outcome.as_ref().and_then(deleted::Deletion::restorable_until_ms);
+            let deleted = outcome.is_some();
+            let line = serde_json::json!({ "name": name, "deleted": deleted, "restorable_until_ms": until });
+            print_json(out, &line)?;
+        } else if let Some(outcome) = outcome {
+            print_line(out, &outcome.describe(name))?;
         } else {
             print_line(out, &format!("topic {name} does not exist"))?;
         }

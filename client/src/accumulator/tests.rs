@@ -116,7 +116,7 @@ impl Fixture {
             Ok(_) => "ok",
             Err(SendError::Rejected { .. }) => "rejected",
             Err(SendError::Expired { .. }) => "expired",
-            Err(SendError::Uncertain) => "uncertain",
+            Err(SendError::Uncertain { .. }) => "uncertain",
             Err(_) => "other",
         };
         self.done.iter().map(|(_, _, outcome)| name(outcome)).collect()

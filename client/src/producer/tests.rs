@@ -231,7 +231,7 @@ fn unresponsive_broker_fails_record_as_uncertain_after_timeout() {
         let producer = Producer::new(&cluster, config).unwrap();
         let started = cluster.world().now();
         let receipt = producer.send(Record::to("t").value("x")).await.unwrap();
-        assert_eq!(receipt.await, Err(SendError::Uncertain));
+        assert!(matches!(receipt.await, Err(SendError::Uncertain { .. })));
         let took = cluster.world().now().since(started);
         assert!(took < Duration::from_secs(10), "{took:?}");
         producer.close().await.unwrap();

@@ -4,6 +4,7 @@
 mod acls;
 mod admin;
 mod data;
+mod deleted_topics;
 mod formats;
 mod groups;
 mod inspect;

@@ -48,6 +48,10 @@ impl Draft<'_> {
                 }
             });
         }
+        self.forget_lost_deleted_replicas(broker, |it| {
+            lost_records(&TopicPartition { topic: it.topic, index: it.index })
+                || is_older_copy && it.replicas.len() > 1
+        });
         Ok(epoch)
     }
 

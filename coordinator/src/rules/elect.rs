@@ -50,7 +50,7 @@ impl Draft<'_> {
                     );
                 }
                 if !preferred
-                    .is_some_and(|it| partition.in_sync.contains(&it) && self.is_active(it))
+                    .is_some_and(|it| partition.in_sync.contains(&it) && self.is_writable(it))
                 {
                     return reject(
                         ErrorCode::PreferredLeaderNotAvailable,

@@ -46,6 +46,11 @@ impl Draft<'_> {
         self.update_partition(policy, |record| {
             let requested_isr = change.in_sync.iter().map(|(broker, _)| *broker).collect();
             let before = std::mem::replace(&mut record.in_sync, requested_isr);
+            // A replica with an unwritable disk may be removed again at once. The leader then
+            // still needs a new partition epoch, which also invalidates duplicates of the request.
+            if record.in_sync != before {
+                record.partition_epoch = record.partition_epoch.saturating_add(1);
+            }
             record.eligible.extend(before);
         });
         let now = self.image.partition(id.topic, id.index).expect("it was found above");

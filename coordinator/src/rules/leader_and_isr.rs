@@ -5,11 +5,12 @@
 //! inactive broker leaves the ISR unless it is the last member; a reassignment completes once its
 //! replicas are in sync; the first qualified replica becomes the leader; eligible replicas are kept
 //! only while nothing can be committed (KIP-966); and with `unclean.leader.election.enable`, any
-//! live replica is elected if no other can be.
+//! live replica is elected if no other can be. A broker whose disk accepts no writes keeps only the
+//! roles that no broker with a writable disk can take.
 
 use metadata::config::topic_key;
 use metadata::image::{Topic, in_sync_min};
-use metadata::record::{BrokerState, PartitionRecord, Record};
+use metadata::record::{BrokerState, DiskState, PartitionRecord, Record};
 use protocol::{BrokerId, TopicPartition};
 
 use super::Draft;
@@ -88,7 +89,8 @@ impl Draft<'_> {
         let before = partition.to_record(id.topic, id.index);
         let mut after = before.clone();
         change(&mut after);
-        reconcile(&mut after, |broker| self.state(broker), policy);
+        let disk = |broker| self.image.disk_state(broker);
+        reconcile(&mut after, |broker| self.state(broker), disk, policy);
         if after == before {
             return;
         }
@@ -127,6 +129,7 @@ impl Draft<'_> {
 fn reconcile(
     record: &mut PartitionRecord,
     state: impl Fn(BrokerId) -> BrokerState,
+    disk: impl Fn(BrokerId) -> DiskState,
     policy: PartitionPolicy,
 ) {
     let configured_min = policy.in_sync_min;
@@ -136,8 +139,9 @@ fn reconcile(
         record.in_sync = staying;
         record.eligible.extend::<Vec<BrokerId>>(leaving);
     }
+    remove_unwritable(record, &disk, is_active, configured_min);
     complete_reassignment(record, configured_min);
-    elect(record, &state);
+    elect(record, &state, |broker| disk(*broker).is_writable());
     if record.leader.is_none() && policy.unclean {
         elect_unclean(record, is_active);
     }
@@ -151,6 +155,30 @@ fn reconcile(
         eligible.dedup();
         record.eligible = eligible;
     }
+}
+
+/// Removes the replicas whose disks accept no writes from the ISR, if a writable replica remains.
+///
+/// A stall often ends within seconds and can affect all disks of a storage system at once. A
+/// stalled replica therefore leaves only if the remaining ones suffice to commit records.
+fn remove_unwritable(
+    record: &mut PartitionRecord,
+    disk: &impl Fn(BrokerId) -> DiskState,
+    is_active: impl Fn(&BrokerId) -> bool,
+    configured_min: u32,
+) {
+    let writable = record.in_sync.iter().filter(|it| is_active(it) && disk(**it).is_writable());
+    let writable = writable.count();
+    if writable == 0 || writable == record.in_sync.len() {
+        return;
+    }
+    let min = in_sync_min(record.replicas.len(), record.adding.len(), configured_min);
+    let stays = |broker: &BrokerId| {
+        disk(*broker).is_writable() || disk(*broker) == DiskState::Stalled && writable < min
+    };
+    let (staying, leaving) = record.in_sync.drain(..).partition(stays);
+    record.in_sync = staying;
+    record.eligible.extend::<Vec<BrokerId>>(leaving);
 }
 
 /// Completes the reassignment once all added replicas are in sync and the ISR meets its minimum
@@ -170,14 +198,19 @@ fn complete_reassignment(record: &mut PartitionRecord, configured_min: u32) {
     }
 }
 
-/// Keeps the current leader if it qualifies; otherwise elects the first replica that does.
-fn elect(record: &mut PartitionRecord, state: &impl Fn(BrokerId) -> BrokerState) {
+/// Keeps the current leader if it qualifies; otherwise elects the first replica that does. Replicas
+/// with a writable disk come first.
+fn elect(
+    record: &mut PartitionRecord,
+    state: &impl Fn(BrokerId) -> BrokerState,
+    is_writable: impl Fn(&BrokerId) -> bool,
+) {
     let in_sync = |wanted: BrokerState| {
         let current_leader = record.leader.filter(|leader| record.replicas.contains(leader));
         let candidates = current_leader.iter().chain(&record.replicas);
-        let mut qualified =
+        let qualified =
             candidates.filter(|it| record.in_sync.contains(it) && state(**it) == wanted);
-        qualified.next().copied()
+        qualified.min_by_key(|it| !is_writable(it)).copied()
     };
     // A broker in controlled shutdown keeps leading while no other replica can.
     record.leader = in_sync(BrokerState::Serving).or_else(|| in_sync(BrokerState::Leaving));
@@ -187,7 +220,8 @@ fn elect(record: &mut PartitionRecord, state: &impl Fn(BrokerId) -> BrokerState)
     let eligible = |broker: &&BrokerId| {
         record.eligible.contains(broker) && state(**broker) == BrokerState::Serving
     };
-    if let Some(leader) = record.replicas.iter().find(eligible).copied() {
+    let best = record.replicas.iter().filter(eligible).min_by_key(|it| !is_writable(it));
+    if let Some(leader) = best.copied() {
         record.leader = Some(leader);
         record.eligible.append(&mut record.in_sync);
         record.in_sync = vec![leader];

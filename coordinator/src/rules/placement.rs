@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use metadata::image::Broker;
-use metadata::record::{BrokerState, PartitionRecord, Record, Resource};
+use metadata::record::{BrokerState, DiskState, PartitionRecord, Record, Resource};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
 
 use super::{CommandError, Draft};
@@ -20,7 +20,11 @@ impl Draft<'_> {
         count: usize,
         factor: usize,
     ) -> Result<Vec<Vec<BrokerId>>, CommandError> {
-        let brokers = self.ring();
+        // Brokers with disk problems get replicas only if the others are too few.
+        let choices: [fn(DiskState) -> bool; 2] =
+            [|disk| disk == DiskState::Healthy, DiskState::is_writable];
+        let mut rings = choices.into_iter().map(|accepts| self.ring(accepts));
+        let brokers = rings.find(|it| it.len() >= factor).unwrap_or_else(|| self.ring(|_| true));
         if factor > brokers.len() {
             return Err(self.too_few_brokers(factor, brokers.len()));
         }
@@ -38,12 +42,13 @@ impl Draft<'_> {
     }
 
     /// Returns the brokers that may receive new replicas, with their racks, ordered so that racks
-    /// alternate where possible.
-    fn ring(&self) -> Vec<BrokerRack> {
+    /// alternate where possible. `accepts` selects them by the state of their disks.
+    fn ring(&self, accepts: fn(DiskState) -> bool) -> Vec<BrokerRack> {
         let mut racks: BTreeMap<Option<&str>, Vec<BrokerId>> = BTreeMap::new();
         let may_hold =
             |it: &&Broker| it.state == BrokerState::Serving && !self.is_cordoned(it.broker);
-        for broker in self.image.brokers().filter(may_hold) {
+        let brokers = self.image.brokers().filter(|it| accepts(self.image.disk_state(it.broker)));
+        for broker in brokers.filter(may_hold) {
             racks.entry(broker.rack.as_deref()).or_default().push(broker.broker);
         }
         let most = racks.values().map(Vec::len).max().unwrap_or(0);
@@ -121,7 +126,8 @@ impl Draft<'_> {
     }
 
     /// Adds the records for new partitions, starting at index `first`. All active replicas are in
-    /// sync, and the first of them is the leader.
+    /// sync, and the first of them is the leader. Replicas whose disks accept no writes are left
+    /// out unless there are no others.
     pub(super) fn create_partitions(
         &mut self,
         topic: TopicId,
@@ -131,7 +137,10 @@ impl Draft<'_> {
         for (position, replicas) in assignments.into_iter().enumerate() {
             let index = i32::try_from(first + position).ok().and_then(PartitionIndex::new);
             let in_sync = replicas.iter().copied().filter(|broker| self.is_active(*broker));
-            let in_sync: Vec<BrokerId> = in_sync.collect();
+            let mut in_sync: Vec<BrokerId> = in_sync.collect();
+            if in_sync.iter().any(|broker| self.is_writable(*broker)) {
+                in_sync.retain(|broker| self.is_writable(*broker));
+            }
             let leader = in_sync.first().copied();
             if let Some(leader) = leader {
                 *self.leaderships().entry(leader).or_default() += 1;

@@ -3,6 +3,7 @@
 mod acls_and_quotas;
 mod cluster;
 mod configs;
+mod disks;
 mod schedule;
 mod scram;
 mod topics;

@@ -46,7 +46,7 @@ impl Draft<'_> {
 
     fn create(&mut self, name: &str, planned: PlannedTopic) -> CreatedTopic {
         let mut id = self.seed.topic_id();
-        while id.is_zero() || self.image.topic(id).is_some() {
+        while id.is_zero() || self.image.keeps_logs_of(id) {
             id = self.seed.topic_id();
         }
         let count = planned.assignments.len();
@@ -87,7 +87,7 @@ impl Draft<'_> {
         Ok(PlannedTopic { assignments, configs, replication_factor })
     }
 
-    fn check_name(&self, name: &str) -> Result<(), CommandError> {
+    pub(super) fn check_name(&self, name: &str) -> Result<(), CommandError> {
         let invalid =
             |message: String| CommandError::new(ErrorCode::InvalidTopicException, message);
         topic_name::check(name).map_err(|why| invalid(why.to_string()))?;
@@ -207,6 +207,7 @@ impl Draft<'_> {
     pub(super) fn delete_topics(
         &mut self,
         topics: Vec<DeleteTopic>,
+        now_ms: i64,
     ) -> Vec<Result<(TopicId, String), CommandError>> {
         let names = count_occurrences(topics.iter().filter_map(|topic| topic.name.clone()));
         let given = topics.iter().map(|topic| topic.id).filter(|id| !id.is_zero());
@@ -239,12 +240,11 @@ impl Draft<'_> {
                         format!("Duplicate topic {what}."),
                     ))
                 } else {
-                    target.inspect(|(id, _)| {
-                        self.add_record(Record::TopicDeleted { topic: *id });
-                    })
+                    target.inspect(|(id, _)| self.delete_topic(*id, now_ms))
                 },
             );
         }
+        self.purge_excess_topics();
         results
     }
 

@@ -39,6 +39,8 @@ keys! {
         => "The default replication factor of new topics.";
     "delete.topic.enable": Boolean = "true", Any, Static, Always
         => "Whether topics can be deleted.";
+    "delete.topic.retention.ms": Long = "21600000", AtLeast(0), Dynamic, WhenSet
+        => "How long a deleted topic can be restored unless its space is needed, in milliseconds; 0 removes its records immediately.";
     "errors.deadletterqueue.auto.create.topics.enable": Boolean = "false", Any, Dynamic, Always
         => "Whether a share group's dead-letter queue is created automatically when its first record is archived.";
     "errors.deadletterqueue.topic.name.prefix": String = "dlq.", Any, Dynamic, Always

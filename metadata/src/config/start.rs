@@ -20,6 +20,7 @@ const CONTROLLER_SETTINGS: &[&str] = &[
     "auto.leader.rebalance.enable",
     "default.replication.factor",
     "delete.topic.enable",
+    "delete.topic.retention.ms",
     "group.consumer.max.heartbeat.interval.ms",
     "group.consumer.max.session.timeout.ms",
     "group.consumer.min.heartbeat.interval.ms",

@@ -4,7 +4,9 @@ use std::rc::Rc;
 
 use protocol::{BrokerId, Offset, PartitionIndex, TopicId};
 
-use super::{BrokerRecord, ConfigMap, Image, Partition, PartitionRecord, Record, Resource, Topic};
+use super::{
+    BrokerRecord, ConfigMap, DiskState, Image, Partition, PartitionRecord, Record, Resource, Topic,
+};
 
 /// A record that is inconsistent with the image.
 ///
@@ -102,6 +104,11 @@ impl Image {
             Record::TopicCreated { topic, name } => self.create_topic(*topic, name),
             Record::Partition(partition) => self.apply_partition(partition),
             Record::TopicDeleted { topic } => self.delete_topic(*topic),
+            Record::TopicSoftDeleted { topic, deleted_ms, expires_ms } => {
+                self.soft_delete_topic(*topic, *deleted_ms, *expires_ms)
+            }
+            Record::TopicRestored { topic, name } => self.restore_topic(*topic, name),
+            Record::DiskStateChanged { broker, state } => self.set_disk_state(*broker, *state),
             Record::ConfigSet { resource, key, value } => {
                 self.change_configs(resource, |configs| {
                     configs.insert(key.clone(), value.clone());
@@ -113,6 +120,7 @@ impl Image {
             Record::BrokerRegistered(broker) => self.register(broker),
             Record::BrokerRemoved { broker } => {
                 if Rc::make_mut(&mut self.brokers).remove(broker).is_some() {
+                    Rc::make_mut(&mut self.disk_states).remove(broker);
                     Ok(())
                 } else {
                     Err(ApplyReason::UnknownBroker(*broker))
@@ -159,7 +167,7 @@ impl Image {
     }
 
     fn create_topic(&mut self, id: TopicId, name: &str) -> Result<(), ApplyReason> {
-        if id.is_zero() || self.topics.get(&id).is_some() {
+        if id.is_zero() || self.keeps_logs_of(id) {
             return Err(ApplyReason::TopicIdTaken(id));
         }
         if self.names.get(name).is_some() {
@@ -174,14 +182,17 @@ impl Image {
 
     fn apply_partition(&mut self, record: &PartitionRecord) -> Result<(), ApplyReason> {
         let (topic, index) = (record.topic, record.index);
-        let existing = self.topics.get(&topic).ok_or(ApplyReason::UnknownTopic(topic))?;
+        // The ISR of a restorable topic changes when a replica loses its log.
+        let deleted = self.deleted.get(&topic).map(|it| &it.topic);
+        let existing =
+            self.topics.get(&topic).or(deleted).ok_or(ApplyReason::UnknownTopic(topic))?;
         if !replicas_agree(record) {
             return Err(ApplyReason::InvalidReplicas { topic, index });
         }
         let count = existing.partitions.len();
         let gap = ApplyReason::PartitionGap { topic, index, count };
         let Ok(position) = usize::try_from(index.get()) else { return Err(gap) };
-        if position > count {
+        if position > count || position == count && deleted.is_some() {
             return Err(gap);
         }
         if let Some(before) = existing.partitions.get(position)
@@ -200,11 +211,17 @@ impl Image {
             } else {
                 partitions[position] = partition;
             }
+        } else if let Some(deleted) = Rc::make_mut(&mut self.deleted).get_mut(&topic) {
+            Rc::make_mut(&mut deleted.topic).partitions[position] = partition;
         }
         Ok(())
     }
 
-    fn delete_topic(&mut self, id: TopicId) -> Result<(), ApplyReason> {
+    pub(super) fn delete_topic(&mut self, id: TopicId) -> Result<(), ApplyReason> {
+        if self.deleted.contains_key(&id) {
+            Rc::make_mut(&mut self.deleted).remove(&id);
+            return Ok(());
+        }
         let topic = self.topics.remove(&id).ok_or(ApplyReason::UnknownTopic(id))?;
         self.names.remove(&topic.name);
         self.partitions -= topic.partitions.len();
@@ -236,6 +253,17 @@ impl Image {
             return Err(ApplyReason::StaleBrokerEpoch(broker.broker));
         }
         Rc::make_mut(&mut self.brokers).insert(broker.broker, broker.clone());
+        Ok(())
+    }
+
+    fn set_disk_state(&mut self, broker: BrokerId, state: DiskState) -> Result<(), ApplyReason> {
+        self.broker(broker).ok_or(ApplyReason::UnknownBroker(broker))?;
+        let states = Rc::make_mut(&mut self.disk_states);
+        if state == DiskState::Healthy {
+            states.remove(&broker);
+        } else {
+            states.insert(broker, state);
+        }
         Ok(())
     }
 

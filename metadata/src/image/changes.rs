@@ -11,8 +11,11 @@ use crate::record::BrokerState;
 /// A conservative summary of changes: it may include items that did not change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// The deleted topics, in their last state.
+    /// The deleted topics, in their last state. [`Image::keeps_logs_of`] is true for those that
+    /// can be restored or already have been.
     pub deleted: Vec<Rc<Topic>>,
+    /// The topics that were restorable and no longer are.
+    pub purged: Vec<Rc<Topic>>,
     /// Partitions that are new or whose replicas, leader or ISR changed.
     pub partitions: BTreeSet<TopicPartition>,
     /// Topics whose own configs have changed.
@@ -30,6 +33,8 @@ impl Changes {
         let mut changes = Self::default();
         let is_gone = |topic: &&Rc<Topic>| after.topic(topic.id).is_none();
         changes.deleted.extend(before.topics().filter(is_gone).cloned());
+        let restorable = before.deleted_topics().map(|it| &it.topic);
+        changes.purged.extend(restorable.filter(|it| !after.keeps_logs_of(it.id)).cloned());
         for topic in after.topics() {
             let known = before.topic(topic.id);
             if known.is_some_and(|known| Rc::ptr_eq(known, topic)) {
@@ -54,7 +59,13 @@ impl Changes {
             Record::Partition(it) => {
                 self.partitions.insert(TopicPartition { topic: it.topic, index: it.index });
             }
-            Record::TopicDeleted { topic } => self.deleted.extend(image.topic(*topic).cloned()),
+            Record::TopicDeleted { topic } | Record::TopicSoftDeleted { topic, .. } => {
+                self.deleted.extend(image.topic(*topic).cloned());
+                self.purged.extend(image.deleted_topic(*topic).map(|it| Rc::clone(&it.topic)));
+            }
+            Record::TopicRestored { topic, .. } => {
+                self.configs.insert(*topic);
+            }
             Record::ConfigSet { resource, .. } | Record::ConfigCleared { resource, .. } => {
                 match resource {
                     Resource::Topic(topic) => {
@@ -66,6 +77,7 @@ impl Changes {
             }
             Record::BrokerRegistered(broker) => self.note_broker(image, broker),
             Record::TopicCreated { .. }
+            | Record::DiskStateChanged { .. }
             | Record::BrokerRemoved { .. }
             | Record::ProducerIdsAllocated { .. }
             | Record::ScramSet { .. }

@@ -1,6 +1,6 @@
 //! Converts an image to and from a minimal list of records.
 
-use super::{ApplyError, Image, Offset, Record, Resource};
+use super::{ApplyError, Image, Offset, Record, Resource, Topic};
 
 impl Image {
     /// Returns the records that rebuild this image, in a deterministic order.
@@ -22,6 +22,9 @@ impl Image {
             }));
         }
         records.extend(self.brokers().cloned().map(Record::BrokerRegistered));
+        for (&broker, &state) in self.disk_states.iter() {
+            records.push(Record::DiskStateChanged { broker, state });
+        }
         if let Some(broker) = self.producer_ids_for {
             records.push(Record::ProducerIdsAllocated { broker, next: self.next_producer_id });
         }
@@ -36,12 +39,17 @@ impl Image {
         for (resource, configs) in self.configs.iter() {
             push_configs(&mut records, resource, configs);
         }
-        for (id, topic) in self.topics.iter() {
-            records.push(Record::TopicCreated { topic: *id, name: topic.name.as_ref().to_owned() });
-            for (index, partition) in topic.indexed() {
-                records.push(Record::Partition(partition.to_record(*id, index)));
-            }
-            push_configs(&mut records, &Resource::Topic(*id), &topic.configs);
+        // Deleted topics come first, because an existing topic may have the same name.
+        for deleted in self.deleted_topics() {
+            push_topic(&mut records, &deleted.topic);
+            records.push(Record::TopicSoftDeleted {
+                topic: deleted.topic.id,
+                deleted_ms: deleted.deleted_ms,
+                expires_ms: deleted.expires_ms,
+            });
+        }
+        for (_, topic) in self.topics.iter() {
+            push_topic(&mut records, topic);
         }
         records
     }
@@ -59,6 +67,14 @@ impl Image {
         image.version = version;
         Ok(image)
     }
+}
+
+fn push_topic(records: &mut Vec<Record>, topic: &Topic) {
+    records.push(Record::TopicCreated { topic: topic.id, name: topic.name.as_ref().to_owned() });
+    for (index, partition) in topic.indexed() {
+        records.push(Record::Partition(partition.to_record(topic.id, index)));
+    }
+    push_configs(records, &Resource::Topic(topic.id), &topic.configs);
 }
 
 fn push_configs(records: &mut Vec<Record>, resource: &Resource, configs: &super::ConfigMap) {

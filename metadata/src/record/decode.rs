@@ -4,10 +4,10 @@ use protocol::{BrokerId, TopicId};
 
 use super::encode::{
     ACL_ADDED, ACL_REMOVED, BROKER_REGISTERED, BROKER_REMOVED, CLUSTERED, CONFIG_CLEARED,
-    CONFIG_SET, DECOY_KEY, FEATURE_LEVEL, FIRST, MEMBER_KEY, NO_BROKER, PARTITION,
-    PRODUCER_IDS_ALLOCATED, QUOTA_CHANGED, RESOURCE_BROKER, RESOURCE_BROKER_DEFAULT,
+    CONFIG_SET, DECOY_KEY, DISK_STATE_CHANGED, FEATURE_LEVEL, FIRST, MEMBER_KEY, NO_BROKER,
+    PARTITION, PRODUCER_IDS_ALLOCATED, QUOTA_CHANGED, RESOURCE_BROKER, RESOURCE_BROKER_DEFAULT,
     RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC, SCRAM_REMOVED, SCRAM_SET,
-    TOPIC_CREATED, TOPIC_DELETED, WITH_SERVED_EPOCH,
+    TOPIC_CREATED, TOPIC_DELETED, TOPIC_RESTORED, TOPIC_SOFT_DELETED, WITH_SERVED_EPOCH,
 };
 use super::{
     BrokerRecord, BrokerState, DecodeError, MemberKey, PartitionRecord, RECORD_BYTES_MAX, Record,
@@ -30,7 +30,7 @@ impl Record {
         let known = match kind {
             BROKER_REGISTERED => WITH_SERVED_EPOCH,
             PARTITION => CLUSTERED,
-            TOPIC_CREATED..=MEMBER_KEY => FIRST,
+            TOPIC_CREATED..=TOPIC_RESTORED => FIRST,
             unknown => return Err(DecodeError::UnknownKind(unknown)),
         };
         if version > known {
@@ -42,6 +42,18 @@ impl Record {
             }
             PARTITION => Self::Partition(partition(&mut fields, version)?),
             TOPIC_DELETED => Self::TopicDeleted { topic: topic(&mut fields)? },
+            TOPIC_SOFT_DELETED => Self::TopicSoftDeleted {
+                topic: topic(&mut fields)?,
+                deleted_ms: fields.take("deletion time")?,
+                expires_ms: fields.take("expiration time")?,
+            },
+            TOPIC_RESTORED => {
+                Self::TopicRestored { topic: topic(&mut fields)?, name: fields.take("topic name")? }
+            }
+            DISK_STATE_CHANGED => Self::DiskStateChanged {
+                broker: fields.take("broker id")?,
+                state: fields.take("disk state")?,
+            },
             CONFIG_SET => Self::ConfigSet {
                 resource: resource(&mut fields)?,
                 key: fields.take("config name")?,

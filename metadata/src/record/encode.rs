@@ -22,6 +22,9 @@ pub(super) const ACL_ADDED: u8 = 13;
 pub(super) const ACL_REMOVED: u8 = 14;
 pub(super) const QUOTA_CHANGED: u8 = 15;
 pub(super) const MEMBER_KEY: u8 = 16;
+pub(super) const DISK_STATE_CHANGED: u8 = 17;
+pub(super) const TOPIC_SOFT_DELETED: u8 = 18;
+pub(super) const TOPIC_RESTORED: u8 = 19;
 
 pub(super) const RESOURCE_TOPIC: u8 = 1;
 pub(super) const RESOURCE_BROKER: u8 = 2;
@@ -51,6 +54,22 @@ impl Record {
             Self::TopicDeleted { topic } => {
                 out.extend([TOPIC_DELETED, FIRST]);
                 topic.put(out);
+            }
+            Self::TopicSoftDeleted { topic, deleted_ms, expires_ms } => {
+                out.extend([TOPIC_SOFT_DELETED, FIRST]);
+                topic.put(out);
+                deleted_ms.put(out);
+                expires_ms.put(out);
+            }
+            Self::TopicRestored { topic, name } => {
+                out.extend([TOPIC_RESTORED, FIRST]);
+                topic.put(out);
+                name.put(out);
+            }
+            Self::DiskStateChanged { broker, state } => {
+                out.extend([DISK_STATE_CHANGED, FIRST]);
+                broker.put(out);
+                state.put(out);
             }
             Self::ConfigSet { resource, key, value } => {
                 out.extend([CONFIG_SET, FIRST]);

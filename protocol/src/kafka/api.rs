@@ -286,6 +286,12 @@ macro_rules! for_each_api {
             /// Returns broker state that Kafka has no API for. Only Corelog serves it.
             10100 Inspect serves 0..=0, flexible from 0,
                 in inspect: InspectRequest<'a> => InspectResponse<'r>;
+            /// Undoes the deletion of a topic. Only Corelog serves it.
+            10101 RestoreTopic serves 0..=0, flexible from 0,
+                in restore_topic: RestoreTopicRequest<'a> => RestoreTopicResponse<'r>;
+            /// Removes the records of a deleted topic. Only Corelog serves it.
+            10102 PurgeTopic serves 0..=0, flexible from 0,
+                in purge_topic: PurgeTopicRequest<'a> => PurgeTopicResponse<'r>;
         }
     };
 }

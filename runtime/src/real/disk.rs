@@ -89,9 +89,12 @@ impl Disk {
     pub(crate) async fn exists(&self, path: &Path) -> io::Result<bool> {
         self.blocking(path.to_owned(), Path::try_exists).await
     }
-    pub(crate) async fn free_bytes(&self, path: &Path) -> io::Result<u64> {
+    pub(crate) async fn space(&self, path: &Path) -> io::Result<crate::DiskSpace> {
         let stats = self.blocking(path.to_owned(), statfs).await?;
-        Ok(stats.f_bavail.saturating_mul(stats.f_bsize.unsigned_abs()))
+        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_bsize.unsigned_abs());
+        let used = stats.f_blocks.saturating_sub(stats.f_bfree);
+        let total_bytes = bytes(used.saturating_add(stats.f_bavail));
+        Ok(crate::DiskSpace { free_bytes: bytes(stats.f_bavail), total_bytes })
     }
     pub(crate) async fn file_system(&self, path: &Path) -> io::Result<FileSystem> {
         let stats = self.blocking(path.to_owned(), statfs).await?;

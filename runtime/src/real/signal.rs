@@ -99,6 +99,12 @@ pub fn block_stop_signals() -> io::Result<()> {
     block(&stop_signals()).map(drop)
 }
 
+/// Sends SIGTERM to this process, which stops its shards as an operator's signal would.
+pub fn send_stop_signal() {
+    // SAFETY: neither call takes a pointer, and a process may always signal itself.
+    unsafe { libc::kill(libc::getpid(), libc::SIGTERM) };
+}
+
 impl Signals {
     /// Blocks the stop signals in this thread and in threads it spawns, and starts a thread that
     /// receives them.

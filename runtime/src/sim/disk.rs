@@ -30,7 +30,7 @@ use super::{World, salt};
 use crate::chunk::BLOCK_BYTES;
 use crate::random::Rng;
 use crate::sync::Notify;
-use crate::{Nanos, OpenOptions};
+use crate::{DiskSpace, Nanos, OpenOptions};
 
 const FREE_BYTES_UNBOUNDED: u64 = 1 << 40;
 
@@ -48,6 +48,8 @@ struct State {
     busy_until: Cell<Nanos>,
     halted: Cell<bool>,
     halting: Notify,
+    is_stalled: Cell<bool>,
+    resumed: Notify,
     fail_next: RefCell<BTreeMap<DiskOp, VecDeque<Option<ErrorKind>>>>,
     /// Lock files that are held. They are released when the process exits.
     locks: RefCell<BTreeSet<PathBuf>>,
@@ -68,6 +70,8 @@ impl SimDisk {
             busy_until: Cell::default(),
             halted: Cell::new(false),
             halting: Notify::new(),
+            is_stalled: Cell::new(false),
+            resumed: Notify::new(),
             fail_next: RefCell::default(),
             locks: RefCell::default(),
         }))
@@ -86,6 +90,7 @@ impl SimDisk {
     pub fn heal(&self) {
         self.set_faults(DiskFaults::default());
         self.0.fail_next.borrow_mut().clear();
+        self.set_stalled(false);
     }
 
     /// Lets `skip` operations of kind `op` succeed and fails the next one with `error`. Calls are
@@ -95,6 +100,17 @@ impl SimDisk {
         let queue = fail_next.entry(op).or_default();
         queue.extend(std::iter::repeat_n(None, skip));
         queue.push_back(Some(error));
+    }
+
+    /// The bytes that the files occupy. With this capacity the disk is exactly full.
+    pub fn used_bytes(&self) -> u64 {
+        self.0.image.borrow().used_bytes()
+    }
+
+    /// Stalls or resumes the disk. While it is stalled, no operation completes or fails.
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.0.is_stalled.set(is_stalled);
+        self.0.resumed.notify_all();
     }
 
     /// Number of operations started so far.
@@ -225,6 +241,9 @@ impl SimDisk {
         let time = self.time_of(op);
         if !time.is_zero() && !self.0.halted.get() {
             world.sleep(time).await;
+        }
+        while self.0.is_stalled.get() {
+            self.0.resumed.notified().await;
         }
         if self.0.halted.get() {
             return std::future::pending().await;
@@ -358,9 +377,13 @@ impl SimDisk {
         Ok(self.0.image.borrow().visible.get(path).is_some())
     }
 
-    pub(crate) async fn free_bytes(&self, world: &World, path: &Path) -> io::Result<u64> {
+    pub(crate) async fn space(&self, world: &World, path: &Path) -> io::Result<DiskSpace> {
         self.begin(world, DiskOp::Name, path).await?;
-        Ok(self.free_now())
+        let free_bytes = self.free_now();
+        // Counting the used bytes takes time, and they are negligible on an unbounded disk.
+        let is_bounded = self.0.faults.borrow().capacity_bytes.is_some();
+        let used_bytes = if is_bounded { self.used_bytes() } else { 0 };
+        Ok(DiskSpace { free_bytes, total_bytes: free_bytes + used_bytes })
     }
 
     pub(crate) async fn read_to_end(

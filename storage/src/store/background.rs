@@ -59,8 +59,10 @@ impl StoreInner {
                 self.expire_producers(&log, now_ms);
                 let expired = log.apply_retention(self, now_ms, scope);
                 if !expired.is_empty() {
+                    self.health.is_trimming.set(true);
                     self.durable(log.last_ticket().0).await?;
                     self.confirm_durable().await?;
+                    self.health.is_trimming.set(false);
                     self.remove_segments(&log, &expired).await;
                 }
             }
@@ -72,7 +74,7 @@ impl StoreInner {
 
     /// Whether time and size retention are due.
     async fn retention_scope(&self) -> RetentionScope {
-        let free = if self.health.disk_full.get() {
+        let free = if self.is_disk_full() {
             Some(0)
         } else if self.retention.needs_sample(self.world.now()) {
             self.disk.free_bytes(&self.paths.shard).await.ok()

@@ -42,6 +42,7 @@ enum FlushReason {
 
 /// The flusher task. Runs until the store stops.
 pub(crate) async fn run(inner: Rc<StoreInner>) {
+    let mut has_warned = false;
     loop {
         let woken = inner.memory.wake_flusher.notified();
         if inner.is_stopped() {
@@ -54,15 +55,19 @@ pub(crate) async fn run(inner: Rc<StoreInner>) {
         match inner.flush_pass(reason).await {
             Ok(false) => woken.await,
             Ok(true) => {
+                has_warned = false;
                 if inner.health.disk_full.replace(false) {
                     inner.memory.capacity_freed.notify_all();
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                if !inner.health.disk_full.replace(true) {
+                inner.health.disk_full.set(true);
+                if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(%error, "the disk is full; rejecting appends until space is freed");
                 }
-                inner.world.sleep(Duration::from_millis(50)).await;
+                if !inner.release_reserve_for_flush().await {
+                    inner.world.sleep(Duration::from_millis(50)).await;
+                }
             }
             Err(error) => inner.fence("write a segment", error),
         }

@@ -77,6 +77,7 @@ pub(crate) async fn open(
     }
     inner.finish_removals(replayed).await;
     inner.resume_deletions();
+    inner.health.is_opening.set(false);
     // Free the memory that was used to read the journal files.
     world.release_memory();
     if inner.memory.cached.get() > inner.config.cache_bytes / REPLAYED_SHARE {
@@ -263,7 +264,15 @@ async fn open_ring(
                     .await?;
                 file.sync().await
             };
-            zeroed.await.map_err(io_error("repair", &path))?;
+            match zeroed.await {
+                // The journal works without the file, and adds it again when there is space.
+                Err(error)
+                    if error.kind() == io::ErrorKind::StorageFull && superblock.ring_files > 0 =>
+                {
+                    continue;
+                }
+                outcome => outcome.map_err(io_error("repair", &path))?,
+            }
         } else {
             // Direct writes of a killed process may still be in flight after its lock is released.
             // A redundant fallocate changes nothing but makes the kernel wait for them, so that
@@ -383,6 +392,7 @@ fn make_inner(
             incarnation: Cell::new(superblock.incarnation),
             reserved_below: Cell::new(0),
             growing: Cell::new(false),
+            is_ring_full: Cell::new(false),
             marker_due: Cell::new(false),
             last_group_had_entries: Cell::new(false),
             wake_writer: Notify::new(),
@@ -409,6 +419,10 @@ fn make_inner(
             fence: RefCell::default(),
             fencing: Notify::new(),
             disk_full: Cell::new(false),
+            out_of_space: Cell::new(false),
+            flushes_use_reserve: Cell::new(false),
+            is_opening: Cell::new(true),
+            is_trimming: Cell::new(false),
             closing: Cell::new(false),
             stopped: Cell::new(false),
             rules: Cell::new([0; RecoveryRule::ALL.len()]),

@@ -140,6 +140,8 @@ async fn prepare_large(inner: &Rc<StoreInner>) {
                 if error.kind() != io::ErrorKind::StorageFull {
                     inner.fence("prepare a segment", error);
                 } else {
+                    inner.health.disk_full.set(true);
+                    inner.memory.wake_flusher.notify_one();
                     inner.world.sleep(Duration::from_millis(50)).await;
                 }
             }
@@ -299,6 +301,7 @@ async fn allocate_location(
         }
         let reserve = sequence < inner.journal.reserved_below.get();
         let location = inner.journal.ring.borrow_mut().place(blocks, reserve);
+        inner.journal.is_ring_full.set(location.is_none());
         if let Some(location) = location {
             let (file, release, grow) = {
                 let ring = inner.journal.ring.borrow();

@@ -31,13 +31,15 @@ use crate::fixture::{Fixture, end_cluster, is_apache_kafka, now_ms, start_cluste
 use crate::wire::{Client, batch};
 
 /// The APIs that change state when authorized.
-const CHANGES: [Api; 19] = [
+const CHANGES: [Api; 21] = [
     Api::CreateTopics,
     Api::CreatePartitions,
     Api::AlterConfigs,
     Api::IncrementalAlterConfigs,
     Api::DeleteRecords,
     Api::DeleteTopics,
+    Api::RestoreTopic,
+    Api::PurgeTopic,
     Api::DeleteGroups,
     Api::OffsetDelete,
     Api::AlterShareGroupOffsets,

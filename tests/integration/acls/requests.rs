@@ -285,6 +285,8 @@ pub(crate) fn code(client: &mut Client, api: Api) -> i16 {
                 CreateTopicsRequest { topics: vec![topic], timeout_ms: 5_000, validate_only: true };
             call(client, 7, &request).read::<CreateTopicsResponse<'_>>().topics[0].error_code
         }
+        Api::RestoreTopic => super::deleted_topics::restore(client, "gone", None),
+        Api::PurgeTopic => super::deleted_topics::purge(client, "gone"),
         Api::DeleteTopics => {
             let topic = DeleteTopicState { name: Some("gone"), topic_id: TopicId::ZERO };
             let request = DeleteTopicsRequest {

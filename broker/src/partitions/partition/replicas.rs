@@ -164,7 +164,7 @@ impl Partition {
         let is_eligible = |peer: &PeerIdentity| {
             image.broker(peer.broker).is_some_and(|known| {
                 known.epoch == peer.broker_epoch && known.state == BrokerState::Serving
-            })
+            }) && image.disk_state(peer.broker).is_writable()
         };
         replicas.leader.borrow_mut().next_isr_request(
             now,

@@ -226,8 +226,14 @@ impl Fetcher {
         shard: &Rc<Shard>,
         peer: &Peer,
     ) -> Result<std::convert::Infallible, String> {
+        let registered = registration(shard);
         let mut in_flight = self.send_fetch(shard, peer).await;
         loop {
+            // The leader uses the broker epoch of a connection's first fetch for the whole
+            // connection, and would never add this replica to an ISR with an outdated one.
+            if registration(shard) != registered {
+                return Err("this broker has registered again".to_owned());
+            }
             let response = or(async { Some(in_flight.as_mut().await) }, async {
                 self.until_due(shard).await;
                 None

@@ -167,10 +167,15 @@ impl FollowerLog {
                     self.update_offsets(&state);
                 }
                 Err(error) => {
-                    if !matches!(error, AppendError::Full | AppendError::Busy) {
+                    if !matches!(error, AppendError::Full | AppendError::Busy | AppendError::Fenced)
+                    {
                         tracing::warn!(partition = %self.id, %error, "the follower's log rejected a batch from the leader");
                     }
                     if self.phase.get() == Phase::Streaming {
+                        // Deleting records on the leader must free space on a full follower, too.
+                        if matches!(error, AppendError::Full) {
+                            self.update_offsets(&state);
+                        }
                         fetcher.retry_later(shard, self);
                     }
                 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use metadata::Image;
 use metadata::image::Partition;
-use metadata::record::BrokerState;
+use metadata::record::{BrokerState, DiskState};
 use protocol::BrokerId;
 use runtime::ShardId;
 
@@ -45,7 +45,7 @@ pub(super) async fn respond(shard: &Rc<Shard>, probe: Probe) -> Vec<u8> {
     let (status, problems) = match probe {
         Probe::Live => ("stuck", stuck(shard).await),
         Probe::Ready => {
-            let mut problems = fenced(shard).await;
+            let (_, mut problems) = disk_problems(shard).await;
             let view = &shard.view;
             problems.extend(readiness_problems(
                 &view.image(),
@@ -54,13 +54,16 @@ pub(super) async fn respond(shard: &Rc<Shard>, probe: Probe) -> Vec<u8> {
             ));
             ("not ready", problems)
         }
-        Probe::Healthy => ("fenced", fenced(shard).await),
+        Probe::Healthy => disk_problems(shard).await,
     };
     let io = shard.world.io().map(|io| io.to_string());
     let is_leaving = shard.is_stopping() && probe != Probe::Live;
     if problems.is_empty() && !is_leaving {
-        let body = serde_json::json!({ "status": "ok", "io": io }).to_string() + "\n";
-        return response("200 OK", "application/json", &body);
+        let mut body = serde_json::json!({ "status": "ok", "io": io });
+        if let Some(warning) = shard.disk.get().reason().filter(|_| probe == Probe::Healthy) {
+            body["warnings"] = serde_json::json!([warning]);
+        }
+        return response("200 OK", "application/json", &(body.to_string() + "\n"));
     }
     let status = if problems.is_empty() { "stopping" } else { status };
     let body = serde_json::json!({ "status": status, "problems": problems, "io": io });
@@ -79,6 +82,16 @@ async fn stuck(shard: &Rc<Shard>) -> Vec<String> {
         }
     }
     problems
+}
+
+/// Returns the status and the problems of a disk that accepts no writes.
+async fn disk_problems(shard: &Rc<Shard>) -> (&'static str, Vec<String>) {
+    let (fenced, disk) = (fenced(shard).await, shard.disk.get());
+    match disk.state {
+        DiskState::Full if fenced.is_empty() => ("disk full", Vec::from_iter(disk.reason())),
+        DiskState::Stalled if fenced.is_empty() => ("disk stalled", Vec::from_iter(disk.reason())),
+        _ => ("fenced", fenced),
+    }
 }
 
 /// Describes the shards whose disk has failed.

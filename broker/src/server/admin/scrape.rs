@@ -19,6 +19,7 @@ const COLLECTORS: &[fn(&Shard, &mut Page)] = &[
     metrics::stages::collect,
     gauges::collect,
     super::otlp::collect,
+    crate::shard::disk::collect,
 ];
 
 /// Returns the response body in parts.

@@ -7,6 +7,7 @@ mod build;
 mod clients;
 mod cluster;
 mod diagnostics;
+mod disk;
 
 use inspect::Query;
 use metadata::acl::{CLUSTER, Operation, ResourceType};
@@ -63,6 +64,8 @@ queries! {
     inspect::cluster::ClusterQuery => cluster::report;
     inspect::diagnostics::MetricsQuery => diagnostics::metrics;
     inspect::diagnostics::SettingsQuery => diagnostics::settings;
+    inspect::disk::DiskQuery => disk::report;
+    inspect::disk::DeletedTopicsQuery => disk::deleted_topics;
 }
 
 fn parse<Q: Query>(body: &InspectRequest<'_>) -> Result<Q, CommandError> {

@@ -5,6 +5,14 @@ use super::super::{Action, BatchId, BatchResponse, Delivered, Nanos, Shared};
 use super::{Batch, Recovery, Slot, sequence_after};
 use crate::error::SendError;
 
+impl<C> Batch<C> {
+    /// The error for a batch that may have been written, with the broker's last error as the cause.
+    fn uncertain_error(&self) -> SendError {
+        let (last, message) = self.last_error.clone().unzip();
+        SendError::Uncertain { last, message: message.flatten() }
+    }
+}
+
 impl<C: Clone + Default> Slot<C> {
     /// Handles the result of an in-flight batch.
     pub(in super::super) fn on_response(
@@ -60,7 +68,7 @@ impl<C: Clone + Default> Slot<C> {
                 let message = queued.last_error.take().and_then(|(_, message)| message);
                 // An earlier attempt may have written the batch, even though this one was rejected.
                 let reason = match queued.is_uncertain {
-                    true => SendError::Uncertain,
+                    true => SendError::Uncertain { last: Some(code), message },
                     false => SendError::Rejected { code, message },
                 };
                 self.fail_batch(now, index, reason, shared, actions);
@@ -78,7 +86,7 @@ impl<C: Clone + Default> Slot<C> {
         self.close_open(shared);
         while !self.queue.is_empty() {
             let uncertain = self.queue[0].in_flight || self.queue[0].is_uncertain;
-            let outcome = if uncertain { SendError::Uncertain } else { reason.clone() };
+            let outcome = if uncertain { self.queue[0].uncertain_error() } else { reason.clone() };
             self.finish(0, Err(outcome), shared, actions);
         }
         self.in_flight = 0;
@@ -166,8 +174,8 @@ impl<C: Clone + Default> Slot<C> {
                 index += 1;
                 continue;
             }
-            let is_uncertain = batch.is_uncertain;
-            let reason = if is_uncertain { SendError::Uncertain } else { SendError::Aborted };
+            let reason =
+                if batch.is_uncertain { batch.uncertain_error() } else { SendError::Aborted };
             self.finish(index, Err(reason), shared, actions);
         }
     }
@@ -188,8 +196,8 @@ impl<C: Clone + Default> Slot<C> {
             if now < batch.since.saturating_add(timeout) {
                 break;
             }
-            let reason = match batch.last_error.take() {
-                _ if batch.is_uncertain => SendError::Uncertain,
+            let reason = match batch.last_error.clone() {
+                _ if batch.is_uncertain => batch.uncertain_error(),
                 Some((code, message)) => SendError::Expired { last: Some(code), message },
                 None => SendError::Expired { last: None, message: None },
             };
@@ -204,7 +212,8 @@ impl<C: Clone + Default> Slot<C> {
         while let Some(batch) = self.queue.get_mut(index) {
             batch.overtaken_by = 0;
             if batch.sequence.take().is_some() && batch.is_uncertain {
-                self.finish(index, Err(SendError::Uncertain), shared, actions);
+                let error = batch.uncertain_error();
+                self.finish(index, Err(error), shared, actions);
             } else {
                 index += 1;
             }

@@ -36,7 +36,7 @@ impl Cluster {
     }
 
     /// Creates a cluster with one single-partition topic on `replicas`.
-    fn with(brokers: i32, replicas: &[i32], min: &str) -> Self {
+    pub(super) fn with(brokers: i32, replicas: &[i32], min: &str) -> Self {
         let mut cluster = Self::of(brokers);
         let mut topic = manually_assigned("t", &[(0, replicas)]);
         topic.configs = vec![("min.insync.replicas".into(), Some(min.into()))];
@@ -83,7 +83,7 @@ impl Cluster {
     }
 
     /// Formats the first partition as `leader@epoch [ISR] (eligible)`.
-    fn summary(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         let (_, partition) = self.first();
         let list =
             |ids: &[BrokerId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");

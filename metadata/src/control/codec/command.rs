@@ -9,7 +9,7 @@ use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 use crate::record::{BrokerRecord, MemberKey};
 
 /// The highest command kind.
-const NEWEST: u8 = 23;
+const NEWEST: u8 = 26;
 
 impl Command {
     /// Appends the encoded command to `out`.
@@ -47,6 +47,9 @@ variants! { Command:
     21 DeleteAcls(filters);
     22 AlterQuotas(entries, mode);
     23 SetMemberKey(key);
+    24 ReportDiskState { broker, epoch, state };
+    25 RestoreTopic(topic, name);
+    26 PurgeTopics(topics);
 }
 
 variants! { Mode:

@@ -6,7 +6,7 @@ use super::super::{CommandError, CreatedTopic, InSyncState, Reply};
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 
 /// The highest reply kind.
-const NEWEST: u8 = 22;
+const NEWEST: u8 = 23;
 
 impl Reply {
     /// Appends the encoded reply to `out`.
@@ -41,6 +41,7 @@ variants! { Reply:
     20 CreatedAcls(results);
     21 DeletedAcls(results);
     22 AlteredQuotas(results);
+    23 RestoredTopic(result);
 }
 
 structs! {

@@ -335,7 +335,8 @@ fn declared() -> Vec<Declaration> {
     let both = |&api: &Api| {
         [(api, "Request", AnyRequest::shape(api)), (api, "Response", AnyResponse::shape(api))]
     };
-    let kafka_apis = Api::ALL.iter().filter(|api| **api != Api::Inspect);
+    let own_apis = [Api::Inspect, Api::RestoreTopic, Api::PurgeTopic];
+    let kafka_apis = Api::ALL.iter().filter(|api| !own_apis.contains(api));
     let mut all: Vec<Declaration> = kafka_apis.flat_map(both).map(api).collect();
     all.extend([
         Declaration::other::<ConsumerProtocolSubscription<'_>>(

@@ -1,0 +1,237 @@
+//! Watches the broker's disk from shard 0, and reports its state to the controller, which moves
+//! leadership away from a disk that accepts no writes.
+//!
+//! Three tasks run independently, because a stalled disk blocks the first and an unreachable
+//! controller the last: one measures the free space, one checks the stores, and one reports.
+//!
+//! Below format level [`DISK_STATES`] the metadata cannot hold the state. The broker then requests
+//! a controlled shutdown without stopping, and registers again when the disk has recovered.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future::{or, zip};
+use metadata::control::{Command, Lost};
+use metadata::record::{BrokerState, DiskState};
+use protocol::formats::DISK_STATES;
+use runtime::sync::Notify;
+use runtime::{DiskSpace, Nanos, ShardId, TaskClass};
+use storage::WriteProgress;
+
+use super::ControllerLink;
+use crate::shard::Shard;
+use crate::shard::disk::{DiskClassifier, DiskStatus, Observation, STALLED_AFTER};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long clients are redirected after this broker has given up leaderships.
+const REDIRECT_FOR: Duration = Duration::from_secs(5);
+/// How long a broker with a failed disk waits for other replicas to take over before it exits.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// One shard's part of an [`Observation`].
+#[derive(Debug, Clone, Copy, Default)]
+struct ShardSample {
+    is_fenced: bool,
+    is_flush_out_of_space: bool,
+    progress: WriteProgress,
+    /// The number of partitions that the shard leads.
+    led: usize,
+}
+
+/// The state of the task that checks the stores.
+#[derive(Default)]
+struct Checker {
+    classifier: DiskClassifier,
+    /// Each shard's previous sample, and for how long its writes have made no progress.
+    previous: Vec<(ShardSample, Duration)>,
+    redirect_until: Nanos,
+}
+
+impl Checker {
+    /// Samples every store, and updates every shard's [`DiskStatus`].
+    async fn check(&mut self, shard: &Rc<Shard>, space: DiskSpace) {
+        let before = shard.disk.get();
+        let mut observed = Observation { space, ..Observation::default() };
+        let (mut has_resigned, mut is_journal_blocked) = (false, false);
+        self.previous.resize(shard.count(), Default::default());
+        for (id, (previous, blocked)) in ShardId::all(shard.count()).zip(&mut self.previous) {
+            let Ok(sample) = shard.on(id, |it| async move { sample(&it) }).await else { return };
+            let is_same = |now: Option<u64>, before| now.is_some() && now == before;
+            let (now, earlier) = (sample.progress, previous.progress);
+            let journal = is_same(now.journal, earlier.journal);
+            let is_blocked = journal || is_same(now.unflushed_bytes, earlier.unflushed_bytes);
+            // Counting checks rather than time keeps a paused process from blaming its disk.
+            let is_stalling = is_blocked && !sample.is_flush_out_of_space;
+            *blocked = if is_stalling { *blocked + CHECK_INTERVAL } else { Duration::ZERO };
+            observed.is_stalled |= *blocked >= STALLED_AFTER;
+            observed.is_fenced |= sample.is_fenced;
+            observed.is_flush_out_of_space |= sample.is_flush_out_of_space;
+            is_journal_blocked |= journal && !sample.is_fenced;
+            has_resigned |= !before.state.is_writable() && sample.led < previous.led;
+            *previous = sample;
+        }
+        let now = shard.world.now();
+        let state = self.classifier.update(now, observed);
+        if has_resigned {
+            self.redirect_until = now + REDIRECT_FOR;
+        }
+        let status = DiskStatus { state, space, is_redirecting: now < self.redirect_until };
+        if state != before.state {
+            log_change(shard, &status);
+        }
+        // Responses are sent in order, so a produce request that waits for a blocked journal would
+        // keep its client from learning about the new leaders.
+        let must_disconnect = has_resigned && is_journal_blocked;
+        let is_out_of_space = self.classifier.is_out_of_space();
+        if status == before && state.is_writable() {
+            return;
+        }
+        for id in ShardId::all(shard.count()) {
+            let update = shard.on(id, move |target_shard: Rc<Shard>| async move {
+                target_shard.disk.set(status);
+                target_shard.store.set_out_of_space(is_out_of_space);
+                if must_disconnect {
+                    target_shard.network.connections.close_all();
+                }
+            });
+            // A stopped shard does not need the update.
+            let _stopped = update.await;
+        }
+    }
+}
+
+fn sample(shard: &Shard) -> ShardSample {
+    ShardSample {
+        is_fenced: shard.store.fenced().is_some(),
+        is_flush_out_of_space: shard.store.is_flush_out_of_space(),
+        progress: shard.store.write_progress(),
+        led: shard.partition_count(),
+    }
+}
+
+fn log_change(shard: &Shard, status: &DiskStatus) {
+    let dir = shard.config.dir.display();
+    match status.reason() {
+        None => tracing::info!(%dir, "the disk is healthy again"),
+        Some(reason) if status.state.is_writable() => tracing::warn!(%dir, "{reason}"),
+        Some(reason) => tracing::error!(
+            %dir,
+            "{reason}; other in-sync replicas take over this broker's partitions where possible"
+        ),
+    }
+}
+
+/// Measures the free space into `space`, and allocates the reserve when it is missing or used.
+async fn measure_space(shard: &Shard, space: &Cell<DiskSpace>) {
+    let (disk, dir) = (shard.world.disk(), &shard.config.dir);
+    let mut has_reserve = false;
+    loop {
+        if !shard.disk.get().state.is_writable() {
+            has_reserve = false;
+        } else if !has_reserve {
+            let allocated = storage::reserve::allocate(&disk, dir, &shard.config.tuning).await;
+            has_reserve = allocated.unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot allocate the disk reserve; the broker may be unable to start on a full disk");
+                true
+            });
+        }
+        shard.world.sleep(CHECK_INTERVAL).await;
+        // A disk that cannot be measured also fails writes, which the stores report.
+        space.set(disk.space(dir).await.unwrap_or(space.get()));
+    }
+}
+
+impl ControllerLink {
+    /// Determines the state of the disk, and starts the tasks that keep it current.
+    pub(crate) async fn watch_disk(self: &Rc<Self>, shard: &Rc<Shard>) {
+        let space = shard.world.disk().space(&shard.config.dir).await.unwrap_or_default();
+        let mut checker = Checker::default();
+        checker.check(shard, space).await;
+        let (link, shard) = (Rc::clone(self), Rc::clone(shard));
+        shard.world.clone().spawn(TaskClass::Serve, async move {
+            let (space, checked) = (Cell::new(space), Notify::new());
+            let check = async {
+                loop {
+                    shard.world.sleep(CHECK_INTERVAL).await;
+                    checker.check(&shard, space.get()).await;
+                    checked.notify_all();
+                }
+            };
+            let tasks = async {
+                zip(zip(measure_space(&shard, &space), link.report_disk(&shard, &checked)), check)
+                    .await;
+            };
+            or(shard.until_stopping(), tasks).await;
+        });
+    }
+
+    /// Reports the disk state after each check, unless the controller already has it.
+    async fn report_disk(&self, shard: &Shard, checked: &Notify) {
+        let broker = shard.node.broker_id;
+        let mut sent: Option<DiskState> = None;
+        loop {
+            let (image, state) = (shard.view.image(), shard.disk.get().state);
+            // The image may not reflect the previous report yet.
+            let is_known = image.disk_state(broker) == state && sent.is_none_or(|it| it == state);
+            if image.formats() >= DISK_STATES && !is_known {
+                let command = Command::ReportDiskState { broker, epoch: self.epoch.get(), state };
+                match self.send_command(&command).await {
+                    Ok(_) => sent = Some(state),
+                    Err(error) => {
+                        tracing::debug!(%error, "the disk state was not reported; retrying");
+                    }
+                }
+            }
+            checked.notified().await;
+        }
+    }
+
+    /// Whether heartbeats request a controlled shutdown, because the broker is stopping or because
+    /// its disk is unwritable and the format level has no disk states.
+    pub(super) fn is_leaving(&self, shard: &Shard) -> bool {
+        if self.leaving.get() || shard.disk.get().state.is_writable() {
+            return self.leaving.get();
+        }
+        let image = shard.view.image();
+        // A fenced broker must be unfenced first, to lead the partitions that no other broker can.
+        image.formats() < DISK_STATES
+            && image.brokers().nth(1).is_some()
+            && self.lease.borrow().state != BrokerState::Fenced
+    }
+
+    /// Whether the broker must register again, which is the only way out of controlled shutdown.
+    pub(super) fn must_rejoin(&self, shard: &Shard, state: BrokerState) -> bool {
+        state == BrokerState::Leaving && !self.is_leaving(shard)
+    }
+
+    /// Replaces the registration of the running broker, which is fenced until it has caught up.
+    pub(super) async fn register_again(&self, shard: &Shard) {
+        self.update_state(BrokerState::Fenced, self.applied.get());
+        if let Err(error) = self.register(shard, Lost::Nothing).await {
+            tracing::error!(%error, "the controller rejected this broker's registration");
+        }
+    }
+}
+
+/// Waits until a broker with a failed disk should exit, so that its supervisor restarts it and
+/// recovery runs. It keeps serving reads while it leads a partition whose other replicas are down.
+pub(crate) async fn until_replaceable(shard: &Shard) {
+    let own_id = shard.node.broker_id;
+    let mut deadline = shard.world.now() + HANDOVER_TIMEOUT;
+    loop {
+        let image = shard.view.image();
+        let is_other_running =
+            |id| id != own_id && image.broker(id).is_some_and(|it| it.state != BrokerState::Fenced);
+        let partitions = image.topics().flat_map(|topic| &topic.partitions);
+        let led: Vec<_> = partitions.filter(|it| it.leader == Some(own_id)).collect();
+        let is_needed = image.brokers().nth(1).is_none()
+            || led.iter().any(|it| !it.replicas.iter().copied().any(is_other_running));
+        if is_needed {
+            deadline = shard.world.now() + HANDOVER_TIMEOUT;
+        } else if led.is_empty() || shard.world.now() >= deadline {
+            return;
+        }
+        shard.world.sleep(CHECK_INTERVAL).await;
+    }
+}

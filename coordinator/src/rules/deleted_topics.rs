@@ -1,0 +1,129 @@
+//! Keeps deleted topics restorable, restores them and purges them.
+//!
+//! Only the controller decides to purge, and a broker removes a log only after that decision. A
+//! restorable topic therefore has all its committed records on the replicas in its ISR.
+
+use metadata::image::{DeletedTopic, Image, Topic};
+use metadata::record::{BrokerState, DiskState, PartitionRecord, Record};
+use protocol::{BrokerId, ErrorCode, TopicId, TopicPartition, formats};
+
+use super::{CommandError, Draft, PARTITIONS_PER_REQUEST};
+
+/// The config for how long a deleted topic can be restored.
+const RETENTION_MS: &str = "delete.topic.retention.ms";
+/// The maximum number of restorable topics.
+const TOPICS_MAX: usize = 1_000;
+/// The maximum number of partitions in all restorable topics. Each log uses memory on its broker.
+const PARTITIONS_MAX: usize = PARTITIONS_PER_REQUEST;
+
+/// Returns the deleted topics to purge at the Unix time `now_ms`: those that have expired, those
+/// with a replica on a full disk, and the oldest with a replica on a disk that is almost full.
+pub fn topics_to_purge(image: &Image, now_ms: i64) -> Vec<TopicId> {
+    let is_on = |it: &DeletedTopic, state| has_replica_on(image, &it.topic, |found| found == state);
+    let is_due = |it: &&DeletedTopic| it.expires_ms <= now_ms || is_on(it, DiskState::Full);
+    let due = image.deleted_topics().filter(is_due);
+    let on_low_disk = image.deleted_topics().filter(|it| !is_due(it) && is_on(it, DiskState::Low));
+    due.chain(on_low_disk.min_by_key(|it| it.deleted_ms)).map(|it| it.topic.id).collect()
+}
+
+/// Whether a running broker whose disk state matches `wanted` has a replica of the topic.
+fn has_replica_on(image: &Image, topic: &Topic, wanted: impl Fn(DiskState) -> bool) -> bool {
+    let running = image.brokers().filter(|it| it.state != BrokerState::Fenced);
+    let mut brokers = running.filter(|it| wanted(image.disk_state(it.broker)));
+    brokers.any(|broker| topic.partitions.iter().any(|it| it.replicas.contains(&broker.broker)))
+}
+
+impl Draft<'_> {
+    /// Deletes an existing topic, and keeps it restorable if possible.
+    pub(super) fn delete_topic(&mut self, id: TopicId, now_ms: i64) {
+        let retention_ms: i64 = self.controller.number(&self.image, RETENTION_MS).unwrap_or(0);
+        let is_kept = self.image.topic(id).is_some_and(|topic| self.is_restorable(topic));
+        self.add_record(if is_kept && retention_ms > 0 {
+            let expires_ms = now_ms.saturating_add(retention_ms);
+            Record::TopicSoftDeleted { topic: id, deleted_ms: now_ms, expires_ms }
+        } else {
+            Record::TopicDeleted { topic: id }
+        });
+    }
+
+    fn is_restorable(&self, topic: &Topic) -> bool {
+        let is_tiered = topic.configs.get("remote.storage.enable").is_some_and(|it| it == "true");
+        self.image.formats() >= formats::DISK_STATES
+            && !is_tiered
+            && topic.partitions.len() <= PARTITIONS_MAX
+            && !has_replica_on(&self.image, topic, DiskState::needs_space)
+    }
+
+    /// Purges the oldest deleted topics that exceed the limits on their number and partitions.
+    pub(super) fn purge_excess_topics(&mut self) {
+        let mut deleted: Vec<&DeletedTopic> = self.image.deleted_topics().collect();
+        deleted.sort_by_key(|it| std::cmp::Reverse(it.deleted_ms));
+        let (mut excess, mut partitions) = (Vec::new(), 0);
+        for (newer, DeletedTopic { topic, .. }) in deleted.into_iter().enumerate() {
+            partitions += topic.partitions.len();
+            if newer >= TOPICS_MAX || partitions > PARTITIONS_MAX {
+                excess.push(topic.id);
+            }
+        }
+        self.purge_topics(&excess);
+    }
+
+    pub(super) fn purge_topics(&mut self, ids: &[TopicId]) {
+        for &topic in ids {
+            if self.image.deleted_topic(topic).is_some() {
+                self.add_record(Record::TopicDeleted { topic });
+            }
+        }
+    }
+
+    pub(super) fn restore_topic(&mut self, id: TopicId, name: String) -> Result<(), CommandError> {
+        let Some(deleted) = self.image.deleted_topic(id) else {
+            let message = "The topic has been purged or restored in the meantime.";
+            return Err(CommandError::new(ErrorCode::UnknownTopicId, message));
+        };
+        if metadata::topic_name::is_internal(&name) {
+            let message = format!("Topic '{name}' is internal.");
+            return Err(CommandError::new(ErrorCode::InvalidTopicException, message));
+        }
+        self.check_name(&name)?;
+        self.check_partition_limits(deleted.topic.partitions.len(), 0)?;
+        let policy_of =
+            |(index, _)| self.policy_for(TopicPartition { topic: id, index }, &deleted.topic);
+        let policies: Vec<_> = deleted.topic.indexed().map(policy_of).collect();
+        self.add_record(Record::TopicRestored { topic: id, name });
+        for policy in policies {
+            // The previous leader has resigned, so even the same broker needs a new epoch.
+            self.update_partition(policy, next_leader_epoch);
+        }
+        Ok(())
+    }
+
+    /// Removes `broker` from the ISR and the eligible replicas of each restorable partition for
+    /// which `has_lost` is true, so that the broker is not elected after a restore.
+    pub(super) fn forget_lost_deleted_replicas(
+        &mut self,
+        broker: BrokerId,
+        has_lost: impl Fn(&PartitionRecord) -> bool,
+    ) {
+        let topics = self.image.deleted_topics().map(|it| &it.topic);
+        let partitions = topics.flat_map(|topic| {
+            topic.indexed().map(|(index, partition)| partition.to_record(topic.id, index))
+        });
+        let is_trusted =
+            |it: &PartitionRecord| it.in_sync.contains(&broker) || it.eligible.contains(&broker);
+        let affected: Vec<_> = partitions.filter(|it| is_trusted(it) && has_lost(it)).collect();
+        for mut record in affected {
+            record.in_sync.retain(|it| *it != broker);
+            record.eligible.retain(|it| *it != broker);
+            record.leader = None;
+            next_leader_epoch(&mut record);
+            let epoch = record.partition_epoch.checked_add(1);
+            record.partition_epoch = epoch.expect("a partition changes less than 2^31 times");
+            self.add_record(Record::Partition(record));
+        }
+    }
+}
+
+fn next_leader_epoch(record: &mut PartitionRecord) {
+    record.leader_epoch = record.leader_epoch.next().expect("leaders change less than 2^31 times");
+}

@@ -1,0 +1,150 @@
+//! Tests how disk states move leadership, and how deleted topics are restored and purged.
+
+use metadata::Changes;
+use metadata::record::DiskState::{self, Failed, Full, Healthy, Low, Stalled};
+use protocol::formats::DISK_STATES;
+
+use super::*;
+
+const RETENTION_MS: i64 = 6 * 3_600_000;
+
+impl Cluster {
+    /// Three brokers, and the topic `t` with one partition on all of them.
+    fn with_disk_states() -> Self {
+        let mut cluster = Self::with(3, &[1, 2, 3], "2");
+        cluster.run(Command::SetFeature(FORMATS.into(), DISK_STATES));
+        cluster
+    }
+
+    fn report(&mut self, id: i32, state: DiskState) {
+        let epoch = self.image.broker(broker(id)).unwrap().epoch;
+        self.run(Command::ReportDiskState { broker: broker(id), epoch, state });
+    }
+
+    fn delete_at(&mut self, name: &str, now_ms: i64) -> TopicId {
+        let id = self.image.topic_id(name).unwrap();
+        let command = Command::DeleteTopics(vec![DeleteTopic { name: None, id }]);
+        let decision = self.controller.step_at(now_ms, command, &self.image, 0);
+        self.image.apply_all(&decision.records).unwrap();
+        id
+    }
+
+    fn restore(&mut self, id: TopicId, name: &str) -> Result<(), ErrorCode> {
+        match self.run(Command::RestoreTopic(id, name.into())) {
+            Reply::RestoredTopic(result) => result.map_err(|it| it.code),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn broker_resigns_only_where_a_writable_replica_can_take_over() {
+    let mut cluster = Cluster::with_disk_states();
+    let steps = [
+        (1, Low, "1@0 [1 2 3] ()"),
+        (1, Full, "2@1 [2 3] ()"),
+        (2, Failed, "3@2 [3] (2)"),
+        (3, Full, "3@2 [3] (2)"),
+    ];
+    for (id, state, expected) in steps {
+        cluster.report(id, state);
+        assert_eq!(cluster.summary(), expected, "{id} is {state}");
+    }
+    cluster.report(1, Healthy);
+    cluster.alter_isr(cluster.request(&[3, 1])).unwrap();
+    assert_eq!(cluster.summary(), "1@3 [1] (2 3)");
+
+    let join = cluster.request(&[1, 3]);
+    cluster.alter_isr(join.clone()).unwrap();
+    assert_eq!(cluster.summary(), "1@3 [1] (2 3)", "a replica with a full disk does not join");
+    cluster.report(3, Healthy);
+    assert_eq!(expect_error(cluster.alter_isr(join)).0, ErrorCode::InvalidUpdateVersion);
+}
+
+#[test]
+fn stalled_replicas_do_not_shrink_the_isr_below_its_minimum() {
+    let mut cluster = Cluster::with_disk_states();
+    for (id, expected) in [(1, "2@1 [2 3] ()"), (2, "3@2 [2 3] ()"), (3, "3@2 [2 3] ()")] {
+        cluster.report(id, Stalled);
+        assert_eq!(cluster.summary(), expected);
+    }
+}
+
+#[test]
+fn new_replicas_avoid_troubled_disks_where_there_is_a_choice() {
+    let mut cluster = Cluster::with_disk_states();
+    cluster.report(2, Low);
+    cluster.report(3, Full);
+    for (factor, allowed) in [(1, 1), (2, 2), (3, 3)] {
+        let id = cluster.create(named(&format!("r{factor}"), 6, factor)).unwrap().id;
+        for partition in &cluster.image.topic(id).unwrap().partitions {
+            assert!(partition.replicas.iter().all(|it| it.get() <= allowed), "{partition:?}");
+            assert!(!partition.in_sync.contains(&broker(3)), "{partition:?}");
+        }
+    }
+}
+
+#[test]
+fn older_format_level_gets_no_new_records() {
+    let mut cluster = Cluster::with(3, &[1, 2, 3], "2");
+    cluster.report(1, Full);
+    assert_eq!(cluster.image.disk_state(broker(1)), Healthy);
+    let id = cluster.delete_at("t", 0);
+    assert_eq!(cluster.restore(id, "t"), Err(ErrorCode::UnknownTopicId));
+}
+
+#[test]
+fn replica_that_lost_its_log_is_not_elected_after_a_restore() {
+    let mut cluster = Cluster::with_disk_states();
+    let id = cluster.delete_at("t", 0);
+    cluster.register(registration(1), Lost::Everything).unwrap();
+    cluster.set(1, BrokerState::Serving);
+    cluster.restore(id, "t").unwrap();
+    assert_eq!(cluster.summary(), "2@2 [2 3] ()");
+}
+
+#[test]
+fn deleted_topic_and_its_successor_survive_a_snapshot() {
+    let mut cluster = Cluster::with_disk_states();
+    let id = cluster.delete_at("t", 7);
+    cluster.create(named("t", 2, 1)).unwrap();
+    cluster.report(1, Stalled);
+    let records = cluster.image.snapshot();
+    let records: Vec<_> =
+        records.iter().map(|it| Record::decode(&it.to_bytes()).unwrap()).collect();
+    assert_eq!(Image::restore(cluster.image.version(), &records).unwrap(), cluster.image);
+    assert_eq!(cluster.restore(id, "t"), Err(ErrorCode::TopicAlreadyExists));
+
+    let before = cluster.image.clone();
+    cluster.run(Command::PurgeTopics(vec![id, before.topic_id("t").unwrap()]));
+    let changes = Changes::between(&before, &cluster.image);
+    assert_eq!(changes.purged.iter().map(|it| it.id).collect::<Vec<_>>(), [id]);
+    assert!(changes.deleted.is_empty(), "an existing topic is never purged");
+}
+
+#[test]
+fn topics_are_purged_when_they_expire_or_their_space_is_needed() {
+    let mut cluster = Cluster::with_disk_states();
+    for (name, replica) in [("u", 1), ("elsewhere", 2), ("late", 1)] {
+        cluster.create(manually_assigned(name, &[(0, &[replica])])).unwrap();
+    }
+    let (oldest, newer) = (cluster.delete_at("t", 10), cluster.delete_at("u", 20));
+    cluster.delete_at("elsewhere", 30);
+    assert_eq!(topics_to_purge(&cluster.image, RETENTION_MS + 9), []);
+    assert_eq!(topics_to_purge(&cluster.image, RETENTION_MS + 10), [oldest]);
+    cluster.report(1, Low);
+    assert_eq!(topics_to_purge(&cluster.image, 40), [oldest]);
+    cluster.report(1, Full);
+    assert_eq!(topics_to_purge(&cluster.image, 40), [oldest.min(newer), oldest.max(newer)]);
+    let late = cluster.delete_at("late", 50);
+    assert!(!cluster.image.keeps_logs_of(late));
+}
+
+#[test]
+fn oldest_deleted_topic_is_purged_at_the_partition_limit() {
+    let mut cluster = Cluster::with_disk_states();
+    let oldest = cluster.delete_at("t", 1);
+    cluster.create(named("wide", 10_000, 1)).unwrap();
+    let wide = cluster.delete_at("wide", 2);
+    assert!(cluster.image.keeps_logs_of(wide) && !cluster.image.keeps_logs_of(oldest));
+}

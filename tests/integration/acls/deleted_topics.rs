@@ -1,0 +1,45 @@
+//! The ACLs that restoring and purging a deleted topic need.
+
+use protocol::kafka::Api;
+use protocol::kafka::purge_topic::{PurgeTopicRequest, PurgeTopicResponse};
+use protocol::kafka::restore_topic::{RestoreTopicRequest, RestoreTopicResponse};
+use protocol::{ErrorCode, TopicId};
+
+use super::{ADMIN, UNPRIVILEGED, add, connect, number, start};
+use crate::fixture::is_apache_kafka;
+use crate::groups::member::delete_topic;
+use crate::wire::Client;
+
+pub(super) fn restore(client: &mut Client, name: &str, new_name: Option<&str>) -> ErrorCode {
+    let request = RestoreTopicRequest { name, topic_id: TopicId::ZERO, new_name };
+    client.call(Api::RestoreTopic, 0, &request).read::<RestoreTopicResponse<'_>>().error_code
+}
+
+pub(super) fn purge(client: &mut Client, name: &str) -> ErrorCode {
+    let request = PurgeTopicRequest { name, topic_id: TopicId::ZERO };
+    client.call(Api::PurgeTopic, 0, &request).read::<PurgeTopicResponse<'_>>().error_code
+}
+
+#[test]
+fn restoring_under_another_name_needs_the_permission_to_read() {
+    /// Kafka's code for the operation.
+    const DELETE: i8 = 6;
+    if is_apache_kafka() {
+        return;
+    }
+    let server = start();
+    let mut admin = connect(&server, ADMIN);
+    assert_eq!(admin.create("secret", 1, &[]), ErrorCode::None);
+    assert_eq!(delete_topic(&mut admin, "secret"), ErrorCode::None);
+    let mut client = connect(&server, UNPRIVILEGED);
+    for (operation, topic) in [(number::ALL, "own"), (DELETE, "secret"), (number::READ, "secret")] {
+        let code = restore(&mut client, "secret", Some("own"));
+        assert_eq!(code, ErrorCode::TopicAuthorizationFailed);
+        add(
+            &server,
+            &[(number::ALLOW, UNPRIVILEGED, operation, number::TOPIC, topic, number::LITERAL)],
+        );
+    }
+    assert_eq!(restore(&mut client, "secret", None), ErrorCode::TopicAuthorizationFailed);
+    assert_eq!(restore(&mut client, "secret", Some("own")), ErrorCode::None);
+}
