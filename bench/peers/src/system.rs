@@ -235,7 +235,13 @@ impl Running {
             System::Corelog | System::Kafka | System::Epoll | System::Before => {}
         }
         let admin = self.admin()?;
-        done("deleted", block_on(admin.delete_topics(&[topic], &admin_options()))?)
+        done("deleted", block_on(admin.delete_topics(&[topic], &admin_options()))?)?;
+        if !matches!(self.system, System::Kafka) {
+            // Corelog would keep the records during later runs. The command fails if it has not.
+            let purge = ["topic", "purge", topic, "--bootstrap", &self.bootstrap];
+            Command::new(paths::corelog()?).args(purge).output()?;
+        }
+        Ok(())
     }
 
     /// The client-side description of a topic.

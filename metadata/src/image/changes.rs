@@ -65,6 +65,10 @@ impl Changes {
             }
             Record::TopicRestored { topic, .. } => {
                 self.configs.insert(*topic);
+                let restored = image.deleted_topic(*topic).into_iter();
+                let indexes = restored.flat_map(|it| it.topic.indexed()).map(|(index, _)| index);
+                self.partitions
+                    .extend(indexes.map(|index| TopicPartition { topic: *topic, index }));
             }
             Record::ConfigSet { resource, .. } | Record::ConfigCleared { resource, .. } => {
                 match resource {

@@ -13,6 +13,12 @@ pub(crate) fn any_record() -> BoxedStrategy<Record> {
         1 => (topic(), name).prop_map(|(topic, name)| Record::TopicCreated { topic, name }),
         3 => partition().prop_map(Record::Partition),
         1 => topic().prop_map(|topic| Record::TopicDeleted { topic }),
+        1 => (topic(), any::<i64>(), any::<i64>()).prop_map(|(topic, deleted_ms, expires_ms)| {
+            Record::TopicSoftDeleted { topic, deleted_ms, expires_ms }
+        }),
+        1 => (topic(), name).prop_map(|(topic, name)| Record::TopicRestored { topic, name }),
+        1 => (broker(), disk_state())
+            .prop_map(|(broker, state)| Record::DiskStateChanged { broker, state }),
         2 => (resource(), name, ".{0,8}")
             .prop_map(|(resource, key, value)| Record::ConfigSet { resource, key, value }),
         1 => (resource(), name).prop_map(|(resource, key)| Record::ConfigCleared { resource, key }),
@@ -35,6 +41,11 @@ pub(crate) fn any_record() -> BoxedStrategy<Record> {
             .prop_map(|key| Record::DecoyKey { key: SecretBytes(key) }),
     ]
     .boxed()
+}
+
+pub(crate) fn disk_state() -> BoxedStrategy<DiskState> {
+    use DiskState::{Failed, Full, Healthy, Low, Stalled};
+    prop::sample::select(vec![Healthy, Low, Full, Stalled, Failed]).boxed()
 }
 
 fn mechanism() -> BoxedStrategy<ScramMechanism> {

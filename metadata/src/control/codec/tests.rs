@@ -12,7 +12,7 @@ use crate::acl::PatternFilter;
 use crate::acl::tests::any_acl;
 use crate::quota::Amount;
 use crate::record::BrokerRecord;
-use crate::record::tests::{broker, broker_record, credential, topic};
+use crate::record::tests::{broker, broker_record, credential, disk_state, topic};
 use crate::scram::SecretBytes;
 
 fn text() -> BoxedStrategy<String> {
@@ -150,6 +150,10 @@ fn any_command() -> BoxedStrategy<Command> {
             .prop_map(|(partitions, kind)| Command::Elect { partitions, kind }),
         some(moved).prop_map(Command::Reassign),
         broker().prop_map(Command::RemoveBroker),
+        (broker(), any::<i64>(), disk_state())
+            .prop_map(|(broker, epoch, state)| Command::ReportDiskState { broker, epoch, state }),
+        (topic(), text()).prop_map(|(topic, name)| Command::RestoreTopic(topic, name)),
+        some(topic()).prop_map(Command::PurgeTopics),
         (broker(), any::<i64>(), some(partition()))
             .prop_map(|(broker, epoch, logs)| Command::ReportLoss { broker, epoch, logs }),
         (some(updated), mode()).prop_map(|(all, mode)| Command::UpdateFeatures(all, mode)),
@@ -198,6 +202,7 @@ fn any_reply() -> BoxedStrategy<Reply> {
         some(result(Just(()))).prop_map(Reply::Reassigned),
         result(Just(())).prop_map(Reply::Removed),
         result(Just(())).prop_map(Reply::UpdatedFeatures),
+        result(Just(())).prop_map(Reply::RestoredTopic),
         some(result(Just(()))).prop_map(Reply::CreatedAcls),
         some(result(some(any_acl()))).prop_map(Reply::DeletedAcls),
         some(result(Just(()))).prop_map(Reply::AlteredQuotas),
