@@ -322,8 +322,10 @@ pub struct FileConfig {
     pub id: Option<i32>,
     /// The coordinators' addresses, each as `HOST:PORT`.
     pub coordinators: Vec<String>,
-    /// Address of the coordinator embedded in `corelog dev`, as `HOST:PORT`, for other coordinators
-    /// and brokers.
+    /// The nodes of `corelog server` that run a coordinator, as `N@HOST:PORT,...`.
+    pub quorum: Option<String>,
+    /// Listen address of the coordinator embedded in `corelog dev` or `corelog server`, as
+    /// `HOST:PORT`.
     pub coordinator: Option<String>,
     /// The data directory.
     pub dir: Option<PathBuf>,

@@ -37,8 +37,10 @@ mod server {
 /// Cluster membership: fetches metadata from the controller and applies it on this broker.
 mod cluster {
     pub(crate) mod apply;
+    pub(crate) mod change_log;
     pub(crate) mod inventory;
     pub(crate) mod link;
+    pub(crate) mod maintenance;
     pub(crate) mod quorum;
 }
 

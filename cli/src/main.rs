@@ -22,6 +22,7 @@ mod commands {
     pub(crate) mod quota;
     pub(crate) mod registry;
     pub(crate) mod schema;
+    pub(crate) mod server;
     pub(crate) mod topic;
     pub(crate) mod transaction;
     pub(crate) mod user;
@@ -29,6 +30,7 @@ mod commands {
 
 /// Code that the subcommands share. It imports no subcommand (`ci/src/layers.rs`).
 mod support {
+    pub(crate) mod advertised;
     pub(crate) mod args;
     pub(crate) mod client_summary;
     pub(crate) mod configs;
@@ -82,6 +84,7 @@ use crate::commands::produce::{self, ProduceArgs};
 use crate::commands::quota::{self, QuotaCommand};
 use crate::commands::registry::{self, RegistryArgs};
 use crate::commands::schema::{self, SchemaArgs};
+use crate::commands::server::{self, ServerArgs};
 use crate::commands::topic::{self, TopicCommand};
 use crate::commands::transaction::{self, TransactionCommand};
 use crate::commands::user::{self, UserCommand};
@@ -111,6 +114,8 @@ struct Cli {
 enum Command {
     /// Run a single-node cluster in one process, without any setup.
     Dev(DevArgs),
+    /// Run one node of a cluster: a broker and, in the quorum, a coordinator.
+    Server(ServerArgs),
     /// Run a coordinator: a node of the Raft quorum that manages the cluster metadata.
     Coordinator(CoordinatorArgs),
     /// Run a broker that joins a cluster.
@@ -170,20 +175,20 @@ enum Command {
 
 fn main() -> ExitCode {
     let command = Cli::parse().command;
-    match run(command) {
-        Ok(code) => code,
+    let (code, error) = match run(command) {
+        Ok(code) => (code, None),
         // A closed pipe, as in `corelog consume orders | head`, is not an error.
-        Err(error) if error.is_broken_pipe() => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("corelog: {error}");
-            ExitCode::FAILURE
-        }
-    }
+        Err(error) if error.is_broken_pipe() => (ExitCode::SUCCESS, None),
+        Err(error) => (ExitCode::FAILURE, Some(error)),
+    };
+    support::logs::finish(error.as_ref());
+    code
 }
 
 fn run(command: Command) -> Result<ExitCode, CliError> {
     match command {
         Command::Dev(args) => dev::run(&args)?,
+        Command::Server(args) => server::run(&args)?,
         Command::Coordinator(args) => coordinator::run(&args)?,
         Command::Broker(args) => broker::run(&args)?,
         Command::Registry(args) => registry::run(&args)?,

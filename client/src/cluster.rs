@@ -61,17 +61,23 @@ impl Cluster {
         if config.bootstrap.is_empty() {
             return Err(ClientError::Config("no bootstrap address is given".to_owned()));
         }
-        let cluster = Self(Rc::new(Shared {
+        let cluster = Self::unconnected(world, config);
+        let none = TopicSelection::Named { names: &[], auto_create: false };
+        cluster.fetch_metadata(none).await?;
+        Ok(cluster)
+    }
+
+    /// Creates a client that has not contacted any broker, and whose list of brokers is empty. For
+    /// [`Admin::inspect_at`](crate::Admin::inspect_at), which needs no metadata.
+    pub fn unconnected(world: &World, config: ClusterConfig) -> Self {
+        Self(Rc::new(Shared {
             world: world.clone(),
             config,
             peers: RefCell::default(),
             view: RefCell::default(),
             topics: RefCell::default(),
             turn: Cell::new(0),
-        }));
-        let none = TopicSelection::Named { names: &[], auto_create: false };
-        cluster.fetch_metadata(none).await?;
-        Ok(cluster)
+        }))
     }
 
     /// Returns the runtime handle (clock, network and tasks) that the client uses.
@@ -289,7 +295,7 @@ impl Cluster {
 
     /// Returns the connection to `address`, opening it if needed. Concurrent callers share one
     /// attempt.
-    async fn peer_at(&self, address: &str) -> Result<Peer, ChannelError> {
+    pub(crate) async fn peer_at(&self, address: &str) -> Result<Peer, ChannelError> {
         let shared = &self.0;
         let address = shared.config.address_overrides.get(address).map_or(address, String::as_str);
         loop {

@@ -128,6 +128,11 @@ impl Quorum {
         self.0.is_empty()
     }
 
+    /// The `host:port` of every coordinator, in ID order.
+    pub fn addresses(&self) -> impl Iterator<Item = &str> {
+        self.0.values().map(String::as_str)
+    }
+
     /// The `host:port` of coordinator `id`, if it is in the quorum.
     pub fn address(&self, id: u32) -> Option<&str> {
         self.0.get(&id).map(String::as_str)

@@ -17,8 +17,11 @@ use protocol::{BrokerId, ErrorCode, Offset};
 use runtime::Nanos;
 use runtime::sync::{Notify, Semaphore};
 
+use crate::advertised::shared_endpoint;
+use crate::change_log::log_changes;
 use crate::config::CoordinatorConfig;
 use crate::formats::raised_formats;
+use crate::log_ends::LogEnds;
 use crate::node::{Node, PendingProposal};
 use crate::rules::{Controller as Rules, Decision, topics_to_purge};
 use crate::state::encode_records;
@@ -31,6 +34,8 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(3);
 /// Maximum bytes of records per Raft entry. Only changes to all partitions of a broker exceed this,
 /// and any prefix of those is valid on its own.
 const ENTRY_BYTES: usize = 8 << 20;
+/// How long a broker that has registered but sent no heartbeat yet keeps its advertised addresses.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The component that processes metadata commands while this node is the leader.
 pub(crate) struct Controller {
@@ -41,6 +46,9 @@ pub(crate) struct Controller {
     /// The term that the sessions belong to, and when this node became controller in it.
     leadership: Cell<(u64, Nanos)>,
     pub(crate) sessions: RefCell<BTreeMap<BrokerId, Session>>,
+    /// When each broker that has sent no heartbeat since then requested its registration.
+    registered_at: RefCell<BTreeMap<BrokerId, Nanos>>,
+    log_ends: RefCell<LogEnds>,
     /// Notified when a session change requires a broker state change.
     wake: Notify,
     session_timeout: Duration,
@@ -99,6 +107,8 @@ impl Controller {
             command_lock: Semaphore::new(1),
             leadership: Cell::new((0, node.world.now())),
             sessions: RefCell::default(),
+            registered_at: RefCell::default(),
+            log_ends: RefCell::default(),
             wake: Notify::new(),
             session_timeout: config.session_timeout,
             reconnect_timeout: config.reconnect_timeout,
@@ -121,6 +131,18 @@ impl Controller {
         {
             return Ok((Reply::Registered(Err(error)), image.version()));
         }
+        if let Command::RegisterBroker(request) = &command
+            && let Err(error) = self.claim_endpoints(&image, &request.broker)
+        {
+            return Ok((Reply::Registered(Err(error)), image.version()));
+        }
+        let command = match command {
+            Command::ReportLogEnds { broker, logs } => {
+                let logs = self.log_ends.borrow_mut().merge(&image, broker, logs);
+                Command::ReportLogEnds { broker, logs }
+            }
+            other => other,
+        };
         let image = match self.fence_expired_duplicate(&image, &command) {
             Some(fence) => {
                 self.commit(&self.rules.step(fence, &image, node.world.random()).records).await?;
@@ -168,6 +190,33 @@ impl Controller {
         Ok(())
     }
 
+    /// Rejects a registration that advertises an address of another running broker.
+    fn claim_endpoints(&self, image: &Image, request: &BrokerRecord) -> Result<(), CommandError> {
+        let (now, since) = (self.node.world.now(), self.controller_since());
+        let (sessions, mut registered_at) =
+            (self.sessions.borrow(), self.registered_at.borrow_mut());
+        let is_running = |other: &&BrokerRecord| {
+            let grace = since.filter(|_| other.state != BrokerState::Fenced);
+            let grace = grace.map(|since| since + self.session_timeout);
+            let session = sessions.get(&other.broker).map(|it| it.expires_at).or(grace);
+            let startup = registered_at.get(&other.broker).map(|at| *at + STARTUP_TIMEOUT);
+            session.max(startup).is_some_and(|until| until > now)
+        };
+        for other in image.brokers().filter(|it| it.broker != request.broker).filter(is_running) {
+            if let Some(shared) = shared_endpoint(request, other) {
+                let message = format!(
+                    "Broker {} already advertises {}:{}. Give each broker its own --advertise \
+                     address.",
+                    other.broker, shared.host, shared.port
+                );
+                return Err(CommandError { code: ErrorCode::InvalidRegistration, message });
+            }
+        }
+        registered_at.retain(|_, at| now.since(*at) < STARTUP_TIMEOUT);
+        registered_at.insert(request.broker, now);
+        Ok(())
+    }
+
     /// The command that fences an expired broker whose ID is being registered from a different
     /// directory. A sole broker is otherwise never fenced, because no other broker could take over.
     fn fence_expired_duplicate(&self, image: &Image, command: &Command) -> Option<Command> {
@@ -204,6 +253,7 @@ impl Controller {
     /// Proposes `records` as one entry and waits until it is applied.
     async fn commit(&self, records: &[Record]) -> Result<(), ControllerError> {
         let node = &self.node;
+        let before = node.state.borrow().image.clone();
         let bytes = encode_records(records, node.world.wall_ms());
         let bytes = bytes.expect("the records are non-empty and fit in one batch");
         let (index, term) = {
@@ -215,7 +265,10 @@ impl Controller {
         loop {
             let changed = node.state_changed.notified();
             match node.awaited.get().and_then(|awaited| awaited.outcome) {
-                Some(true) => return Ok(()),
+                Some(true) => {
+                    log_changes(&before, &node.state.borrow().image, records);
+                    return Ok(());
+                }
                 Some(false) => return Err(ControllerError::NotController),
                 // A new leader may still commit the entry; do not wait for that.
                 None if node.controller_term() != Some(term) => {
@@ -267,6 +320,7 @@ impl Controller {
             formats_known: handle_heartbeat.formats_known,
         };
         self.sessions.borrow_mut().insert(handle_heartbeat.broker, session);
+        self.registered_at.borrow_mut().remove(&handle_heartbeat.broker);
         if wants.is_some() {
             self.wake.notify_one();
         }
@@ -304,7 +358,7 @@ impl Controller {
             for (broker, epoch, state) in self.due_state_changes(since) {
                 let result = self.decide(Command::SetBrokerState { broker, epoch, state }).await;
                 if result.is_ok() {
-                    tracing::info!(%broker, epoch, ?state, "broker state changed");
+                    tracing::info!(%broker, epoch, %state, "broker state changed");
                 }
             }
             if world.now().since(purged) >= PURGE_INTERVAL {

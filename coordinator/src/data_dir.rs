@@ -7,6 +7,7 @@
 //! <dir>/snapshots/<index>   snapshots (`snapshot.rs`)
 //! <dir>/quorum              the last known quorum (`known_quorum.rs`)
 //! <dir>/damaged-<disk>/     the previous contents, set aside after data loss
+//! <dir>/before-recovery-*/  the previous contents, set aside by a quorum recovery (`recover.rs`)
 //! ```
 //! A disk that may have lost acknowledged state must not keep its Raft identity. Its contents are
 //! set aside, and the coordinator starts with a new disk ID and recovers from the other nodes. In a
@@ -32,6 +33,8 @@ use crate::snapshot::{self, Snapshots};
 const CACHE_BYTES: u64 = 16 << 20;
 /// Memory budget for one entry while it is being written.
 const REQUEST_BYTES: u64 = 32 << 20;
+/// Generations count minutes, and a quorum does not sustain this many elections per minute.
+const TERMS_PER_GENERATION: u64 = 16;
 
 /// A locked data directory.
 pub(crate) struct Directory {
@@ -69,11 +72,11 @@ impl From<StartError> for OpenLogError {
 }
 
 impl Directory {
-    /// Locks the directory, creating it if necessary, and reads its ballot.
-    pub(crate) async fn lock(
+    /// Locks the directory, creating it if necessary, and returns its ballot without acting on it.
+    pub(crate) async fn lock_unchanged(
         world: &World,
         config: &CoordinatorConfig,
-    ) -> Result<Self, StartError> {
+    ) -> Result<(Self, StoredBallot), StartError> {
         let (disk, dir) = (world.disk(), &config.dir);
         let failed = |error| StartError::Disk { dir: dir.clone(), error };
         make_durable_dir(world, dir).await.map_err(unusable)?;
@@ -97,7 +100,15 @@ impl Directory {
         for (id, address) in known.0 {
             config.quorum.0.entry(id).or_insert(address);
         }
-        let mut directory = Self { world, config, ballot: Ballot::default(), _lock: lock };
+        Ok((Self { world, config, ballot: Ballot::default(), _lock: lock }, found))
+    }
+
+    /// Locks the directory, creating it if necessary, and reads its ballot.
+    pub(crate) async fn lock(
+        world: &World,
+        config: &CoordinatorConfig,
+    ) -> Result<Self, StartError> {
+        let (mut directory, found) = Self::lock_unchanged(world, config).await?;
         match found {
             StoredBallot::Intact(ballot) if ballot.id != directory.config.id => {
                 Err(StartError::WrongOwner {
@@ -160,13 +171,29 @@ impl Directory {
         if self.config.quorum.0.len() == 1 {
             return Err(StartError::Damaged { dir, what });
         }
-        // A random suffix avoids collisions with earlier `damaged-` directories.
-        let aside = self.path(&format!("damaged-{:016x}", self.world.random()));
+        let aside = self.move_aside("damaged").await?;
         tracing::error!(
             dir = %dir.display(),
             aside = %aside.display(),
             "{why}: this coordinator starts empty and recovers from the others"
         );
+        Ok(())
+    }
+
+    /// Sets aside a log from before a quorum recovery.
+    pub(crate) async fn mark_superseded(&mut self) -> Result<(), StartError> {
+        let aside = self.move_aside("before-recovery").await?;
+        tracing::warn!(
+            aside = %aside.display(),
+            "this coordinator's log is from before a quorum recovery; it starts empty and rejoins"
+        );
+        Ok(())
+    }
+
+    /// Moves the contents to a new subdirectory, whose path it returns, and assigns a new disk ID.
+    pub(crate) async fn move_aside(&mut self, prefix: &str) -> Result<PathBuf, StartError> {
+        // A random suffix avoids collisions with earlier directories.
+        let aside = self.path(&format!("{prefix}-{:016x}", self.world.random()));
         self.world.disk().create_dir_all(&aside).await.map_err(|error| self.failed(error))?;
         // Move the ballot last, so that after a crash the next start detects the same damage and
         // resumes here.
@@ -180,7 +207,13 @@ impl Directory {
             let synced = self.world.disk().sync_dir(dir).await;
             synced.map_err(|error| self.failed(error))?;
         }
-        self.assign_disk_id().await
+        self.assign_disk_id().await?;
+        Ok(aside)
+    }
+
+    /// Sets the metadata with which [`Self::join`] creates the cluster.
+    pub(crate) fn set_initial_state(&mut self, state: InitialState) {
+        self.config.initial_state = state;
     }
 
     /// Removes the ballot so that the next start sets everything aside. Used when the disk has
@@ -207,7 +240,11 @@ impl Directory {
             }
         }
         self.ballot.cluster_id = cluster_id.to_owned();
-        self.ballot.term = u64::from(founders.is_some());
+        // A recovered quorum starts above the terms of earlier generations, so that it ignores
+        // their Raft messages.
+        let generation = metadata::recovery::generation(self.config.initial_state.version.get());
+        let term = (u64::from(generation) * TERMS_PER_GENERATION).max(1);
+        self.ballot.term = if founders.is_some() { term } else { 0 };
         let mut opened = match self.open_log(true).await {
             Ok(opened) => opened,
             Err(OpenLogError::Start(error)) => return Err(error),
@@ -223,11 +260,11 @@ impl Directory {
                 let raised = Record::FeatureLevel { name: FORMATS.to_owned(), level: formats };
                 image.apply(&raised).map_err(|error| self.damaged(error))?;
             }
-            let bytes = snapshot::encode((1, 1), &members, &image, self.world.wall_ms());
+            let bytes = snapshot::encode((1, term), &members, &image, self.world.wall_ms());
             let bytes = bytes.map_err(|error| self.failed(error))?;
             let snapshot = snapshot::decode(&bytes).map_err(|error| self.damaged(error))?;
             opened.snapshots.write(1, bytes).await.map_err(|error| self.failed(error))?;
-            let base = LogRecord::Base { index: 1, term: 1, fresh: true };
+            let base = LogRecord::Base { index: 1, term, fresh: true };
             opened.raft_log.append(&[base]).await.map_err(|error| self.damaged(error))?;
             opened.recovered = Some(Recovered { snapshot, entries: Vec::new(), commit: 1 });
         }
@@ -256,6 +293,17 @@ impl Directory {
                 let cluster_id = std::mem::take(&mut self.ballot.cluster_id);
                 self.join(&cluster_id, None).await
             }
+        }
+    }
+
+    /// Like [`Self::open`], but describes damage in the inner error instead of setting it aside.
+    pub(crate) async fn open_unchanged(
+        &self,
+    ) -> Result<Result<OpenedDirectory, String>, StartError> {
+        match self.open_existing().await {
+            Ok(opened) => Ok(Ok(opened)),
+            Err(OpenLogError::Damaged(what)) => Ok(Err(what)),
+            Err(OpenLogError::Start(error)) => Err(error),
         }
     }
 

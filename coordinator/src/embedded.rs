@@ -100,6 +100,20 @@ pub fn has_cluster(dir: &Path) -> Result<bool, StartError> {
     })
 }
 
+/// The ID of the coordinator that owns the data directory `dir`, if the directory records it.
+///
+/// # Errors
+/// Fails if the ballot file cannot be read.
+pub fn stored_id(dir: &Path) -> Result<Option<u32>, StartError> {
+    let path = dir.join("ballot");
+    let read = block_on(|world| async move { BallotFile::read(&world, &path).await });
+    let failed = |error| StartError::Disk { dir: dir.to_owned(), error };
+    Ok(match read.and_then(|found| found).map_err(failed)? {
+        StoredBallot::Intact(ballot) => Some(ballot.id),
+        StoredBallot::Missing | StoredBallot::Doubtful => None,
+    })
+}
+
 /// The last known quorum recorded in the coordinator data directory `dir`; empty if the coordinator
 /// has never run.
 ///

@@ -38,7 +38,9 @@ impl Node {
                     *node.fetched.borrow_mut() = Some(fetched);
                     node.step(message);
                 }
-                Err(why) => tracing::info!(?offer, "a snapshot could not be fetched: {why}"),
+                Err(why) => {
+                    tracing::info!(index = offer.index, "a snapshot could not be fetched: {why}");
+                }
             }
             node.fetching.set(false);
         });

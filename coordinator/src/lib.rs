@@ -10,8 +10,10 @@
 //! `docs/internals/replication.md` explains what the controller decides and why; see also
 //! [`rules`].
 
+mod advertised;
 mod ballot;
 mod bootstrap;
+mod change_log;
 mod config;
 mod consensus;
 mod controller;
@@ -21,10 +23,13 @@ mod fetch;
 mod formats;
 mod known_quorum;
 mod links;
+mod log_ends;
 mod members;
 mod node;
 mod persist;
+mod quorum_watch;
 mod raft_log;
+mod recover;
 mod reserve;
 pub mod rules;
 mod run;
@@ -33,5 +38,6 @@ mod snapshot;
 mod state;
 
 pub use config::{CoordinatorConfig, InitialState, InvalidQuorum, Quorum, StartError};
-pub use embedded::{EmbeddedCoordinator, has_cluster, known_quorum};
+pub use embedded::{EmbeddedCoordinator, has_cluster, known_quorum, stored_id};
+pub use recover::{RecoveryError, RecoveryOptions, RecoveryReport, recover};
 pub use run::{Event, run, serve};

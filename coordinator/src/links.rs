@@ -34,9 +34,20 @@ pub(crate) struct LocalIdentity {
     pub(crate) members: Option<InterBrokerTls>,
     /// The cluster ID; empty until the coordinator has joined a cluster.
     pub(crate) cluster_id: RefCell<String>,
+    /// The recovery generation of this coordinator's metadata; 0 until its log is open.
+    pub(crate) generation: Cell<u32>,
+    /// The highest recovery generation that a coordinator of this cluster has reported.
+    pub(crate) newest_generation: Cell<u32>,
 }
 
 impl LocalIdentity {
+    /// Records the recovery generation of a peer, if the peer belongs to this cluster.
+    pub(crate) fn observe(&self, peer: &CoordinatorIdentity<'_>) {
+        if peer.cluster_id == Some(self.cluster_id.borrow().as_str()) {
+            self.newest_generation.set(self.newest_generation.get().max(peer.generation));
+        }
+    }
+
     /// Builds this coordinator's identity. The caller passes the cluster ID, because it can change
     /// at any time.
     pub(crate) fn identity<'a>(&'a self, cluster_id: &'a str) -> CoordinatorIdentity<'a> {
@@ -46,6 +57,7 @@ impl LocalIdentity {
             address: &self.address,
             cluster_id: Some(cluster_id).filter(|id| !id.is_empty()),
             quorum: &self.quorum,
+            generation: self.generation.get(),
         }
     }
 }
@@ -159,6 +171,7 @@ impl Link {
             let Ok(response) = call.await else { return };
             let read = Frame::parse(&response).and_then(|frame| {
                 let identity = CoordinatorIdentity::read_response(&frame)?;
+                me.observe(&identity);
                 Ok(PeerInfo {
                     id: identity.id,
                     disk: identity.disk,

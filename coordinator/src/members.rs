@@ -117,6 +117,21 @@ impl MembershipChange {
     }
 }
 
+impl std::fmt::Display for MembershipChange {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::AddLearner { disk, member: Member { id, address } } => {
+                write!(out, "add coordinator {id} at {address} as a learner with disk {disk:016x}")
+            }
+            Self::Promote { disk } => write!(out, "promote disk {disk:016x} to voter"),
+            Self::Remove { disk } => write!(out, "remove disk {disk:016x}"),
+            Self::Move { member: Member { id, address }, .. } => {
+                write!(out, "move coordinator {id} to {address}")
+            }
+        }
+    }
+}
+
 impl Members {
     /// Applies a committed change, given the resulting voters and learners.
     pub(crate) fn apply(
@@ -191,8 +206,10 @@ pub(crate) fn next_step(
         }
         let held: Vec<u64> = members.disks_of(member.id).collect();
         let free = !held.is_empty() && held.iter().all(|it| !is_alive(*it));
-        // A learner that disappeared before it was promoted.
-        if let Some(stale) = held.iter().find(|it| free && members.learners.contains(it)) {
+        // A learner that disappeared before it was promoted. A coordinator's only disk stays until
+        // it is replaced, because it records that the coordinator belongs to the quorum.
+        let is_stale = |disk: &&u64| free && held.len() > 1 && members.learners.contains(disk);
+        if let Some(stale) = held.iter().find(is_stale) {
             return Some(Step::Change(MembershipChange::Remove { disk: *stale }));
         }
         let invited = held.is_empty() && requests.invited.contains(&member.id);

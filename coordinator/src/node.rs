@@ -86,6 +86,9 @@ pub(crate) enum Failure {
     /// before they were written.
     #[error("the disk has lost Raft entries that this coordinator had acknowledged")]
     LostEntries,
+    /// The quorum was recovered without this coordinator, so its log is from an abandoned history.
+    #[error("the quorum was recovered from another coordinator or from a backup")]
+    Superseded,
     /// Any error that starting over with a new disk ID would not fix.
     #[error("{0}")]
     Other(String),
@@ -154,6 +157,7 @@ impl Node {
             failure: RefCell::default(),
             failed: Notify::new(),
         });
+        node.check_generation();
         node.record_format_level();
         node.update_links();
         let writer = Rc::clone(&node);
@@ -164,6 +168,7 @@ impl Node {
             drop(data_dir);
         });
         world.spawn(TaskClass::Serve, Rc::clone(&node).run_clock(store));
+        world.spawn(TaskClass::Serve, Rc::clone(&node).watch_quorum());
         // Apply committed entries first: Raft does not campaign while a membership change is
         // unapplied.
         node.process_effects();
@@ -185,6 +190,23 @@ impl Node {
         self.failed.notify_all();
     }
 
+    /// Updates the recovery generation that this node reports. Stops the node and returns false if
+    /// a peer has reported a later generation than that of this node's metadata.
+    pub(crate) fn check_generation(&self) -> bool {
+        let (me, state) = (&self.links.me, self.state.borrow());
+        let newest = me.newest_generation.get();
+        // A node without a log has no history that could conflict with the newest generation.
+        let own = match state.last_applied.0 {
+            0 => newest,
+            _ => metadata::recovery::generation(state.image.version().get()),
+        };
+        me.generation.set(own);
+        if own < newest && self.failure.borrow().is_none() {
+            self.end(Failure::Superseded);
+        }
+        own >= newest
+    }
+
     /// Waits until the node fails and returns the reason.
     pub(crate) async fn failed(&self) -> Failure {
         loop {
@@ -202,6 +224,9 @@ impl Node {
         let mut down_warnings = BTreeMap::new();
         while !self.gate.is_closing() && self.failure.borrow().is_none() {
             or(self.world.sleep(self.tick), self.gate.closing()).await;
+            if !self.check_generation() {
+                return;
+            }
             self.consensus.borrow_mut().tick();
             self.process_effects();
             self.advance_membership();
@@ -241,6 +266,9 @@ impl Node {
 
     /// Passes a message to Raft and executes the resulting effects.
     pub(crate) fn step(&self, message: Message) {
+        if !self.check_generation() {
+            return;
+        }
         if self.consensus.borrow_mut().step(message) {
             self.process_effects();
         } else {
@@ -342,9 +370,12 @@ impl Node {
         let change = change
             .ok_or_else(|| format!("entry {} is not a valid membership change", entry.index))?;
         let members = self.consensus.borrow_mut().apply_change(&change);
-        let members =
-            members.ok_or_else(|| format!("cannot apply membership change {change:?}"))?;
-        tracing::info!(?change, voters = members.0.len(), "the quorum has changed");
+        let members = members.ok_or_else(|| format!("cannot apply membership change: {change}"))?;
+        tracing::info!(
+            change = change.to_string(),
+            voters = members.0.len(),
+            "the quorum has changed"
+        );
         {
             let mut state = self.state.borrow_mut();
             state.members.apply(&change, members);
@@ -418,7 +449,7 @@ impl Node {
         match step {
             Some(Step::Change(change)) => {
                 if self.consensus.borrow_mut().propose_change(&change) {
-                    tracing::info!(?change, "proposed a membership change");
+                    tracing::info!(change = change.to_string(), "proposed a membership change");
                 }
             }
             Some(Step::TransferLeadership(disk)) => self.consensus.borrow_mut().transfer(disk),

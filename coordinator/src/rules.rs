@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use metadata::config::Layers;
+use metadata::config::{CONTROLLER_SETTINGS, Layers};
 use metadata::control::{Command, CommandError, Mode, Reply};
 use metadata::image::{ConfigMap, Image, Partition};
 use metadata::record::Record;
@@ -27,6 +27,7 @@ mod partitions;
 mod placement;
 mod quotas;
 mod reassign;
+mod recovery;
 mod scram;
 mod seed;
 mod topics;
@@ -128,6 +129,15 @@ impl Controller {
                 Reply::Noted
             }
             Command::AlterScram(alter) => Reply::AlteredScram(draft.alter_scram(&alter)),
+            Command::ReportLogEnds { logs, .. } => {
+                draft.elect_from_log_ends(&logs);
+                Reply::Noted
+            }
+            Command::DescribeSettings => {
+                let mut settings = self.at_start.clone();
+                settings.retain(|name, _| CONTROLLER_SETTINGS.contains(&name.as_str()));
+                Reply::Settings(settings)
+            }
         };
         Decision { records: draft.records, reply }
     }

@@ -99,7 +99,9 @@ async fn serve_disks(
     config: CoordinatorConfig,
     mut on_event: Box<dyn FnMut(Event)>,
 ) -> Result<(), StartError> {
-    while let End::LostEntries = serve_disk(&world, &config, &mut on_event).await? {}
+    while let End::LostEntries | End::Superseded =
+        serve_disk(&world, &config, &mut on_event).await?
+    {}
     Ok(())
 }
 
@@ -109,6 +111,8 @@ enum End {
     Stopped,
     /// The disk has silently lost entries. The coordinator restarts with a new disk ID.
     LostEntries,
+    /// The quorum was recovered without this coordinator. It rejoins with an empty directory.
+    Superseded,
 }
 
 /// Binds the address, with retries: the listener of a killed process survives until the kernel has
@@ -145,6 +149,8 @@ async fn serve_disk(
         quorum: config.quorum.to_string(),
         members: config.members.clone(),
         cluster_id: RefCell::new(directory.ballot.cluster_id.clone()),
+        generation: Cell::new(0),
+        newest_generation: Cell::new(0),
     });
     let gate = Gate::new();
     let server = Server::new(world, &me, &gate);
@@ -170,6 +176,8 @@ async fn serve_disk(
     gate.begin_close();
     if let Ok(End::LostEntries) = outcome {
         directory.mark_damaged().await?;
+    } else if let Ok(End::Superseded) = outcome {
+        directory.mark_superseded().await?;
     }
     outcome
 }
@@ -219,9 +227,12 @@ async fn lead_or_follow(
     let end = match or(stopped, or(failed, crate::reserve::maintain(world, config))).await {
         None => End::Stopped,
         Some(Failure::LostEntries) => End::LostEntries,
+        Some(Failure::Superseded) => End::Superseded,
         Some(Failure::Other(why)) => return Err(StartError::Failed(why)),
     };
-    or(node.transfer_leadership(), world.sleep(TRANSFER_TIMEOUT)).await;
+    if !matches!(end, End::Superseded) {
+        or(node.transfer_leadership(), world.sleep(TRANSFER_TIMEOUT)).await;
+    }
     gate.close().await;
     if store.close().await.is_err() {
         let error = io::Error::other("the store is fenced");

@@ -5,6 +5,7 @@
 //! client combines the reports. Releases differ during a rolling upgrade, so a field that is added
 //! later needs `#[serde(default)]`.
 
+pub mod backup;
 pub mod build;
 pub mod clients;
 pub mod cluster;

@@ -61,7 +61,7 @@ pub use broker_table::BROKER_CONFIGS;
 pub use group_table::GROUP_CONFIGS;
 pub use layers::{DescribedConfig, DescribedSynonym, Layers};
 pub use offset_reset::offset_reset_back_ms;
-pub use start::{Role, StartupSettings, validate_startup_settings};
+pub use start::{CONTROLLER_SETTINGS, Role, StartupSettings, validate_startup_settings};
 pub use topic_config::{Cleanup, CompressionType, ThrottledReplicas, TimestampType, TopicConfig};
 pub use topic_table::TOPIC_CONFIGS;
 pub use unused_table::UNUSED_BROKER_CONFIGS;

@@ -5,6 +5,7 @@
 use protocol::{BrokerId, ErrorCode, TopicId, TopicPartition};
 
 use super::acl::{Acl, AclFilter};
+use super::image::ConfigMap;
 use super::record::{BrokerState, DiskState, MemberKey};
 
 mod codec;
@@ -18,8 +19,8 @@ pub use features::{
 };
 pub use types::{
     AddPartitions, AlterConfigs, AlterInSync, AlterQuotas, AlterScram, ConfigOperation,
-    ConfigTarget, CreatedTopic, DeleteTopic, Election, InSyncChange, InSyncState, Lost, NewTopic,
-    OperationKind, Reassignment, Registration,
+    ConfigTarget, CreatedTopic, DeleteTopic, Election, InSyncChange, InSyncState, LogEnd, Lost,
+    NewTopic, OperationKind, Reassignment, Registration,
 };
 
 /// A request to the controller. List items are processed independently and in order; a rejected
@@ -98,6 +99,16 @@ pub enum Command {
     SetMemberKey(MemberKey),
     /// Change users' SCRAM credentials (AlterUserScramCredentials, KIP-554).
     AlterScram(AlterScram),
+    /// Report where replicas' logs end, so that their partitions get leaders after a quorum
+    /// recovery.
+    ReportLogEnds {
+        /// The reporting broker.
+        broker: BrokerId,
+        /// One entry for each replica whose partition has no leader yet.
+        logs: Vec<LogEnd>,
+    },
+    /// Return the settings from the controller's configuration file that only the controller reads.
+    DescribeSettings,
 }
 
 impl Command {
@@ -110,6 +121,7 @@ impl Command {
             | Self::AllocateProducerIds(broker)
             | Self::SetBrokerState { broker, .. }
             | Self::ReportDiskState { broker, .. }
+            | Self::ReportLogEnds { broker, .. }
             | Self::ReportLoss { broker, .. } => Some(*broker),
             _ => None,
         }
@@ -128,6 +140,7 @@ impl Command {
             | Self::UpdateFeatures(..)
             | Self::CreateAcls(_)
             | Self::AlterQuotas(..)
+            | Self::DescribeSettings
             | Self::SetMemberKey(_) => true,
             _ => false,
         }
@@ -182,6 +195,8 @@ pub enum Reply {
     AlteredQuotas(Vec<Result<(), CommandError>>),
     /// The reply to [`Command::AlterScram`]: one result per user.
     AlteredScram(Vec<(String, Result<(), CommandError>)>),
+    /// The reply to [`Command::DescribeSettings`].
+    Settings(ConfigMap),
 }
 
 /// The error code and message with which the controller rejects a command.

@@ -6,13 +6,16 @@
 //! turn a command into records or an error, are in `coordinator::rules`.
 
 pub mod acl;
+pub mod backup;
 pub mod config;
 pub mod control;
+pub mod events;
 mod fields;
 pub mod image;
 pub mod log;
 pub mod quota;
 pub mod record;
+pub mod recovery;
 pub mod scram;
 pub mod snapshot;
 pub mod suggest;

@@ -12,3 +12,13 @@ pub enum BrokerState {
     /// In controlled shutdown: leadership is moving to other brokers.
     Leaving,
 }
+
+impl std::fmt::Display for BrokerState {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str(match self {
+            Self::Fenced => "fenced",
+            Self::Serving => "serving",
+            Self::Leaving => "leaving",
+        })
+    }
+}

@@ -8,6 +8,7 @@
 mod chunk;
 mod disk;
 mod lag;
+pub mod log_drops;
 mod map;
 mod mesh;
 mod net;

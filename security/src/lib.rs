@@ -16,6 +16,7 @@ pub mod store;
 pub mod stream;
 pub mod tls;
 pub mod token;
+pub mod validity;
 
 /// Returns the process's only crypto provider. This crate never relies on rustls's default
 /// provider.

@@ -293,6 +293,21 @@ impl Broker {
         Ok(())
     }
 
+    /// Waits until the thread that writes the log is idle, and so has written every line so far.
+    pub fn await_log_writer(&self) {
+        let is_busy = |task: std::fs::DirEntry| {
+            let stat = std::fs::read_to_string(task.path().join("stat")).unwrap_or_default();
+            stat.contains("(log) R") || stat.contains("(log) D")
+        };
+        let (tasks, deadline) =
+            (format!("/proc/{}/task", self.pid()), Instant::now() + STOP_TIMEOUT);
+        while std::fs::read_dir(&tasks).is_ok_and(|tasks| tasks.flatten().any(is_busy))
+            && Instant::now() < deadline
+        {
+            thread::sleep(Duration::from_millis(1));
+        }
+    }
+
     fn await_ready_line(&mut self, plan: &LaunchPlan) -> io::Result<()> {
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {

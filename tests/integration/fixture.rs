@@ -106,6 +106,7 @@ impl Fixture {
 
     /// Returns the broker's log so far.
     pub(crate) fn log(&self) -> String {
+        self.broker.iter().for_each(Broker::await_log_writer);
         fs::read_to_string(&self.plan.log).unwrap_or_default()
     }
 

@@ -70,6 +70,7 @@ fn check_impersonation_is_rejected(dir: &Path, coordinator: u16, broker: u16) {
         address: "127.0.0.1:1",
         cluster_id: None,
         quorum: "",
+        generation: 0,
     };
     assert!(is_rejected(coordinator, &[], &|it| identity.encode(2, it)));
 }
@@ -88,6 +89,7 @@ fn check_foreign_disk_id_is_rejected(dir: &Path, coordinator: u16) {
             address: "127.0.0.1:1",
             cluster_id: None,
             quorum: "",
+            generation: 0,
         };
         peer.request(&[], |encoder| identity.encode(2, encoder).map(<[u8]>::to_vec))
     };

@@ -97,6 +97,12 @@ fn one_broker() -> io::Result<()> {
 fn cluster() -> io::Result<()> {
     kubectl(&format!("apply --server-side -k {CLUSTER}"))?;
     all_ready()?;
+    kubectl("exec corelog-broker-1 -- corelog topic create defaults")?;
+    let config = kubectl("exec corelog-broker-1 -- corelog cluster config --broker 1 --all")?;
+    for setting in [["default.replication.factor", "3"], ["min.insync.replicas", "2"]] {
+        let is_set = |line: &str| line.split_whitespace().take(2).eq(setting);
+        expect(&setting.join(" is "), config.lines().any(is_set))?;
+    }
     let dir = paths::scratch("kubernetes")?;
     // The service name from the guide, as used from the same namespace and from other namespaces.
     let bootstrap = "corelog:9092,corelog.default.svc:9092".to_owned();

@@ -7,6 +7,7 @@ private_directories() {
     mount --bind "$1/etc" /etc
     mount --bind "$1/var-lib" /var/lib
     mkdir -p /etc/corelog
+    cp "$REPOSITORY/deploy/debian/coordinator.toml" /etc/corelog
     ip link set lo up
 }
 

@@ -27,7 +27,7 @@ use protocol::{ErrorCode, Offset};
 use runtime::sync::Notify;
 use runtime::{Nanos, ShardId, TaskClass};
 
-use crate::cluster::inventory;
+use crate::cluster::{change_log, inventory};
 use crate::config::Membership;
 use crate::controller_client::decide::{self, ChangeError};
 use crate::shard::limits::{self, Limit};
@@ -236,6 +236,7 @@ impl ControllerLink {
                 }
             };
             self.persist_cluster_state(shard, &tail).await?;
+            change_log::log_partition_changes(shard, next.records());
             new_replicas.apply(shard, tail.image(), next, Vec::new()).await?;
             self.set_applied(tail.image().version());
         }
@@ -252,7 +253,7 @@ impl ControllerLink {
         loop {
             let result = self.persisted.update(shard, tail.image(), Some(self.record.broker)).await;
             match result {
-                Err(error @ ChangeError::Formats(_)) => {
+                Err(error @ (ChangeError::Formats(_) | ChangeError::QuorumRecovered)) => {
                     shard.fail(&error);
                     return Err(error);
                 }
@@ -513,7 +514,7 @@ impl ControllerLink {
         let before = self.lease.borrow().state;
         self.lease.borrow_mut().on_heartbeat_response(state, version, self.applied.get());
         if before != state {
-            tracing::info!(?state, "broker state changed");
+            tracing::info!(%state, "broker state changed");
             self.state_changed.notify_all();
         }
     }

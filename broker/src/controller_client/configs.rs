@@ -2,7 +2,9 @@
 
 use std::rc::Rc;
 
-use metadata::config::{ConfigKey, DescribedConfig, Effect, broker_key, group_key, topic_key};
+use metadata::config::{
+    ConfigKey, DescribedConfig, Effect, Layers, broker_key, group_key, topic_key,
+};
 use metadata::control::{
     AlterConfigs, Command, CommandError, ConfigOperation, ConfigTarget, Mode, OperationKind, Reply,
 };
@@ -12,7 +14,6 @@ use protocol::ErrorCode;
 use crate::controller_client::audit_topic;
 use crate::controller_client::decide::{decide, run_valid, unexpected};
 use crate::shard::Shard;
-use crate::shard::settings;
 
 pub(crate) mod resource;
 
@@ -96,7 +97,9 @@ pub(crate) fn describe(
     target: &ConfigTarget,
 ) -> Result<Vec<DescribedConfig>, CommandError> {
     let reject = |code, message: String| Err(CommandError { code, message });
-    let layers = settings::layers(shard, image);
+    let described = shard.view.described_settings.borrow();
+    let at_start = described.as_ref().unwrap_or(&shard.config.kafka_settings);
+    let layers = Layers::new(image, shard.node.broker_id, at_start);
     match target {
         ConfigTarget::Topic(name) => {
             if let Err(why) = topic_name::check(name) {

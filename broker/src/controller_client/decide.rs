@@ -33,6 +33,15 @@ pub(crate) enum ChangeError {
     /// No controller is available, or the outcome of the request is unknown.
     #[error("no response from the controller: {0}")]
     NoController(String),
+    /// The controller's metadata is from a later recovery generation than this broker's.
+    #[error("the quorum was recovered, and this broker's metadata is void; start the broker again")]
+    QuorumRecovered,
+    /// The controller's metadata is from an earlier recovery generation than this broker's.
+    #[error(
+        "this broker has joined a recovered quorum, but the controller has metadata from before \
+         the recovery; see docs/user/runbooks/lost-quorum.md"
+    )]
+    SupersededController,
     /// The broker is shutting down.
     #[error("the broker is stopping")]
     Stopping,
@@ -65,9 +74,11 @@ pub(crate) async fn image_with(shard: &Rc<Shard>, has: impl Fn(&Image) -> bool) 
 fn to_api_error(error: &ChangeError) -> CommandError {
     let code = match error {
         ChangeError::Rejected(api_error) => return api_error.clone(),
-        ChangeError::Gone(_) | ChangeError::NoController(_) | ChangeError::Stopping => {
-            ErrorCode::NotController
-        }
+        ChangeError::Gone(_)
+        | ChangeError::NoController(_)
+        | ChangeError::QuorumRecovered
+        | ChangeError::SupersededController
+        | ChangeError::Stopping => ErrorCode::NotController,
         ChangeError::Inconsistent(_) | ChangeError::Directory(_) | ChangeError::Formats(_) => {
             ErrorCode::KafkaStorageError
         }

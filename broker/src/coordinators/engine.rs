@@ -83,10 +83,9 @@ pub(crate) trait StateMachine: Sized + 'static {
     /// Applies a transactional record, which takes effect only if its transaction commits. Called
     /// only for topics that clients can write to transactionally.
     fn replay_pending(&self, _producer: i64, record: StoredRecord<'_>, _now: Now) {
-        let key = record.key;
         tracing::error!(
             topic = Self::TOPIC,
-            ?key,
+            key = %record.key.escape_ascii(),
             "unexpected transactional record in internal topic; record ignored"
         );
     }

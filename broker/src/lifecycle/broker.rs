@@ -24,7 +24,9 @@ use runtime::{
 };
 use storage::{Log, Manifest, Store, StoreConfig};
 
+use crate::cluster::change_log::LogStarts;
 use crate::cluster::link::{ControllerLink, disk, find_cluster};
+use crate::cluster::maintenance;
 use crate::config::{BrokerConfig, Membership, ServingInfo, StartError};
 use crate::controller_client::decide::{ensure_node_key, finalize_features};
 use crate::coordinators::internal_topics;
@@ -79,6 +81,8 @@ struct Shared {
     mesh: MeshBuilder<ShardMessage>,
     on_ready: OnReady,
     directory_id: [u8; 16],
+    /// Whether the directory records no earlier registration.
+    is_new: bool,
     /// Data found to be lost while resharding the journals.
     loss: DataLoss,
     /// Limit on open segment files across all shards.
@@ -114,6 +118,7 @@ impl Shared {
             mesh: MeshBuilder::new(config.shards, SHARD_QUEUE_CAPACITY),
             on_ready,
             directory_id: manifest.directory,
+            is_new: manifest.registration == 0,
             loss,
             open_files,
             failed: AtomicBool::new(false),
@@ -429,6 +434,7 @@ async fn start_broker(shard: &Rc<Shard>, shared: &Shared) -> Result<(), String> 
     link.watch_disk(shard).await;
     // Being unfenced brings leaderships, so the ports must already be open.
     link.serve(shard).await;
+    maintenance::start(shard, shared.is_new).await;
     (shared.on_ready)(&ServingInfo { io: shard.world.io(), ..shared.serving.clone() });
     directory::remove_old_journals(&shard.world, &shard.config);
     Ok(())
@@ -578,10 +584,12 @@ async fn sweep(shard: Rc<Shard>) {
         if now.since(ticked) >= tick_every || shard.store.is_disk_full() {
             ticked = now;
             shard.store.set_producer_expiration(settings::producer_expiration_ms(&shard));
+            let starts = LogStarts::of(&shard);
             // The store is fenced: it has logged the reason and cannot delete anything more.
             if shard.store.tick(shard.world.wall_ms()).await.is_err() {
                 return;
             }
+            starts.log_deletions(&shard);
         }
     }
 }

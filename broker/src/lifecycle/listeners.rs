@@ -8,6 +8,7 @@ use std::time::Duration;
 use metadata::Endpoint;
 use runtime::{PortClaim, ShardId, TaskClass, World};
 use security::tls::{Contents, FilesDigest, FilesError, Identity, TlsFiles};
+use security::validity::ValidityError;
 
 use crate::config::{BrokerConfig, ListenerConfig, StartError};
 use crate::shard::Shard;
@@ -34,7 +35,8 @@ pub(super) async fn prepare(
     config: &BrokerConfig,
 ) -> Result<Arc<[PreparedListener]>, StartError> {
     for (what, at) in [("kafka", config.kafka), ("native", config.native)] {
-        if !at.ip().is_loopback() {
+        let is_protected = what == "native" && config.membership.cluster_tls.is_some();
+        if !at.ip().is_loopback() && !is_protected {
             tracing::warn!(
                 "{what} {at}: any client that reaches this address can read, write and delete everything; \
                  docs/user/security.md explains how to secure it"
@@ -130,7 +132,12 @@ async fn reload_loop(shard: Rc<Shard>, listener: PreparedListener) {
             Err(error) => Err(error),
         };
         shard.set_stale(&name, Reloadable::Certificate, opened.is_err());
-        rejected = version.clone().filter(|_| opened.is_err());
+        // A certificate that is not valid yet is tried again until it is.
+        let is_early = matches!(
+            &opened,
+            Err(FilesError::Validity { error: ValidityError::NotYetValid(_), .. })
+        );
+        rejected = version.clone().filter(|_| opened.is_err() && !is_early);
         match opened {
             Ok(None) => last_error.clear(),
             Ok(Some(identity)) => {

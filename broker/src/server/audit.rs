@@ -1,6 +1,5 @@
-//! The audit log: successful and failed authentications and, if `authorization` is set, denied
-//! operations and changes. Events go to the broker's log under the target `audit`, and optionally
-//! to a [`topic`].
+//! The audit log: successful and failed authentications, denied operations and changes. Events go
+//! to the broker's log under the target `audit`, and optionally to a [`topic`].
 //!
 //! Failed authentications, denials and failed changes are rate-limited per shard. The number
 //! dropped is reported in the next line and in `corelog_audit_dropped_total`. Successful changes
@@ -122,17 +121,7 @@ pub(crate) fn changed<'a>(
     what: &str,
     outcomes: impl Iterator<Item = (&'a str, ErrorCode)>,
 ) {
-    if shard.config.authorization.is_some() {
-        log_change(shard, caller, what, summarize(outcomes));
-    }
-}
-
-fn log_change(
-    shard: &Shard,
-    caller: &Caller,
-    what: &str,
-    ChangeSummary { done, failed }: ChangeSummary,
-) {
+    let ChangeSummary { done, failed } = summarize(outcomes);
     let (principal, host) = (&caller.principal, caller.peer.ip());
     let fields = |names: &str, dropped: u64| {
         let principal = principal.to_string();

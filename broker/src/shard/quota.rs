@@ -154,6 +154,8 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::Reassign(_)
         | Command::RemoveBroker(_)
         | Command::AlterScram(_)
+        | Command::ReportLogEnds { .. }
+        | Command::DescribeSettings
         | Command::ReportLoss { .. } => None,
     }
 }

@@ -64,6 +64,9 @@ pub(crate) struct View {
     /// Brokers that were last fenced for missing heartbeats, and when this broker applied that
     /// change.
     silent: RefCell<BTreeMap<BrokerId, Nanos>>,
+    /// The static settings that DescribeConfigs reports: this broker's, combined with those that
+    /// only the controller reads. `None` until the controller has responded.
+    pub(crate) described_settings: RefCell<Option<metadata::image::ConfigMap>>,
     /// The topics with schema validation, and the schema ids that they accept.
     pub(crate) schema_ids: SchemaIds,
 }

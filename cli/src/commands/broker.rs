@@ -1,12 +1,13 @@
 //! `corelog broker`: runs one broker of a cluster that is managed by separate coordinators.
 
-use broker::config::Membership;
+use broker::config::{BrokerConfig, FileConfig, Membership};
 use clap::Args;
 use protocol::BrokerId;
 
 use crate::support::error::CliError;
 use crate::support::ordinal::ordinal;
 use crate::support::serve::{self, ServeArgs};
+use crate::support::{advertised, logs};
 
 /// Arguments of `corelog broker`.
 #[derive(Debug, Args)]
@@ -21,30 +22,48 @@ Examples:
 
 The --config file is TOML with keys named like the flags; [defaults] holds Kafka's broker settings.")]
 pub(crate) struct BrokerArgs {
-    /// Broker id, or a name that ends in the id, such as corelog-2.
-    #[arg(long, value_name = "N", value_parser = ordinal::<i32>)]
-    id: Option<i32>,
     /// Addresses of the cluster's coordinators; one reachable address is enough.
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     coordinators: Vec<String>,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// Flags of `broker` and `server`.
+#[derive(Debug, Args)]
+pub(crate) struct NodeArgs {
+    /// Broker id, or a name that ends in the id, such as corelog-2.
+    #[arg(long, value_name = "N", value_parser = ordinal::<i32>)]
+    id: Option<i32>,
     /// The broker's rack: replicas are spread over racks, and consumers can read from the nearest.
     #[arg(long, value_name = "RACK")]
     rack: Option<String>,
     #[command(flatten)]
-    serve: ServeArgs,
+    pub(crate) serve: ServeArgs,
 }
 
 /// Runs the broker until it receives a stop signal.
 pub(crate) fn run(args: &BrokerArgs) -> Result<(), CliError> {
-    crate::support::logs::to_stderr("info");
-    let mut file = args.serve.file()?;
+    args.node.serve.log.start()?;
+    let mut file = args.node.serve.file()?;
+    if !args.coordinators.is_empty() {
+        file.coordinators.clone_from(&args.coordinators);
+    }
+    serve(&args.node, file, "broker", |_| Ok(()))
+}
+
+/// Runs a broker of the cluster in `file.coordinators`. `before_start` is called once the
+/// configuration is complete.
+pub(crate) fn serve(
+    args: &NodeArgs,
+    mut file: FileConfig,
+    role: &str,
+    before_start: impl FnOnce(&mut BrokerConfig) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     let missing = |flag: &str| CliError::Usage(format!("{flag} is missing"));
     let id = args.id.or(file.id).ok_or_else(|| missing("--id"))?;
     let id = BrokerId::new(id)
         .ok_or_else(|| CliError::Usage(format!("--id {id}: a broker id must not be negative")))?;
-    if !args.coordinators.is_empty() {
-        file.coordinators.clone_from(&args.coordinators);
-    }
     if file.coordinators.is_empty() {
         return Err(missing("--coordinators"));
     }
@@ -58,8 +77,11 @@ pub(crate) fn run(args: &BrokerArgs) -> Result<(), CliError> {
         Membership { coordinators, has_embedded_coordinator: false, cluster_tls: None };
     let registry = file.registry.clone();
     let otlp = file.otlp.clone();
-    let config = serve::merge(&args.serve, file, id, membership)?;
+    let mut config = serve::merge(&args.serve, file, id, membership)?;
+    logs::starting(role, id.get().into(), &config.dir);
+    advertised::check(&config, true)?;
     let otlp = args.serve.otlp(otlp.as_ref(), &config)?;
     let registry = args.serve.bind_registry(&registry, &config, false)?;
+    before_start(&mut config)?;
     serve::run(config, registry, otlp)
 }

@@ -13,13 +13,16 @@ use crate::support::members::{self, CertificatesArgs};
 use crate::support::print::print_line;
 use crate::support::throttle::ThrottleScope;
 
+mod backup;
 mod config;
 mod decommission;
 mod describe;
 mod formats;
 mod health;
+mod init;
 mod quorum;
 mod reassign;
+mod recover;
 
 /// Subcommands of `corelog cluster`.
 #[derive(Debug, Subcommand)]
@@ -80,6 +83,14 @@ Examples:
   corelog cluster finalize --dry-run    shows the changes, and whether all nodes are ready
   corelog cluster finalize")]
     Finalize(FinalizeArgs),
+    /// Write the configuration files and certificates of a secure cluster.
+    Init(init::InitArgs),
+    /// Renew the certificates or replace the CAs that 'cluster init' wrote.
+    Rotate(init::RotateArgs),
+    /// Copy the metadata of the running cluster to a file.
+    Backup(backup::BackupArgs),
+    /// Form a new quorum from one surviving coordinator directory, or restore a metadata backup.
+    Recover(recover::RecoverArgs),
     /// Generate certificates for mutual TLS between brokers and coordinators.
     #[command(after_help = "\
 Then add this to each node's configuration file, using that node's name:
@@ -167,7 +178,8 @@ impl ClusterCommand {
     /// Returns the connection flags, or `None` for a subcommand that runs offline.
     fn cluster(&self) -> Option<&ClusterArgs> {
         match self {
-            Self::Certificates(_) => None,
+            Self::Certificates(_) | Self::Init(_) | Self::Rotate(_) | Self::Recover(_) => None,
+            Self::Backup(args) => Some(&args.cluster),
             Self::Describe(args) => Some(&args.cluster),
             Self::Health(args) => Some(&args.cluster),
             Self::Config(args) => Some(&args.cluster),
@@ -189,10 +201,18 @@ pub(crate) fn run(command: ClusterCommand, out: &mut dyn Write) -> Result<(), Cl
         (ClusterCommand::Certificates(args), _) => {
             return members::generate_certificates(args, out);
         }
+        (ClusterCommand::Init(args), _) => return init::init(args, out),
+        (ClusterCommand::Rotate(args), _) => return init::rotate(args, out),
+        (ClusterCommand::Backup(args), _) => return backup::run(args, out),
+        (ClusterCommand::Recover(args), _) => return recover::run(args, out),
         (_, args) => cluster_config(args.unwrap_or(&ClusterArgs::default()))?,
     };
     with_cluster(config, async |cluster: Cluster| match command {
-        ClusterCommand::Certificates(args) => members::generate_certificates(&args, out),
+        ClusterCommand::Certificates(_)
+        | ClusterCommand::Init(_)
+        | ClusterCommand::Rotate(_)
+        | ClusterCommand::Backup(_)
+        | ClusterCommand::Recover(_) => unreachable!("these commands have returned above"),
         ClusterCommand::Describe(args) => describe::run(&cluster, args.json, out).await,
         ClusterCommand::Health(args) => health::run(&cluster, &args, out).await,
         ClusterCommand::Config(args) => config::run(&cluster, args, out).await,

@@ -15,6 +15,7 @@ use security::nodes::Node;
 use serde::Deserialize;
 
 use crate::support::error::CliError;
+use crate::support::logs::{self, LogArgs};
 use crate::support::members;
 use crate::support::ordinal::ordinal;
 use crate::support::serve::parse_io;
@@ -52,6 +53,8 @@ pub(crate) struct CoordinatorArgs {
     /// Read settings from this TOML file; unknown keys are errors.
     #[arg(long, value_name = "FILE", env = "CORELOG_COORDINATOR_CONFIG")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    log: LogArgs,
 }
 
 /// The contents of the `--config` file.
@@ -70,7 +73,8 @@ struct FileConfig {
 
 /// Runs the coordinator until it receives a stop signal.
 pub(crate) fn run(args: &CoordinatorArgs) -> Result<(), CliError> {
-    crate::support::logs::to_stderr("info");
+    args.log.start()?;
+    logs::starting("coordinator", args.id.into(), &args.dir);
     let file = args.config.as_deref().map(read_file).transpose()?.unwrap_or_default();
     let id = args.id;
     coordinator::run(config(args, file)?, move |address| {

@@ -9,6 +9,7 @@ use security::nodes::Node;
 
 use crate::support::error::CliError;
 use crate::support::serve::{self, ServeArgs, reachable, socket_addr};
+use crate::support::{advertised, logs};
 
 /// The id of both the broker and its embedded coordinator.
 const NODE_ID: u32 = 1;
@@ -41,15 +42,20 @@ pub(crate) struct DevArgs {
 
 /// Runs the coordinator and the broker until the process receives a stop signal.
 pub(crate) fn run(args: &DevArgs) -> Result<(), CliError> {
-    crate::support::logs::to_stderr("info");
+    args.serve.log.start()?;
     let file = args.serve.file()?;
     let named = args.coordinator.clone().or_else(|| file.coordinator.clone());
     let id = i32::try_from(NODE_ID).ok().and_then(BrokerId::new).expect("1 is a valid broker id");
     let membership =
         Membership { coordinators: Vec::new(), has_embedded_coordinator: true, cluster_tls: None };
+    if file.quorum.is_some() {
+        return Err(CliError::Usage("the file sets 'quorum'; run it with 'corelog server'".into()));
+    }
     let registry = file.registry.clone();
     let otlp = file.otlp.clone();
     let mut config = serve::merge(&args.serve, file, id, membership)?;
+    logs::starting("dev", NODE_ID.into(), &config.dir);
+    advertised::check(&config, named.is_some())?;
     let otlp = args.serve.otlp(otlp.as_ref(), &config)?;
     let registry = args.serve.bind_registry(&registry, &config, true)?;
     let companion = coordinator_config(&config, named.as_deref())?;

@@ -8,6 +8,7 @@ use clap::Args;
 use runtime::{IoBackend, ShardsConfig, run_shards};
 
 use crate::support::error::CliError;
+use crate::support::logs::LogArgs;
 use crate::support::registry::{DEFAULT_ADDRESS, Registry};
 use crate::support::serve::{parse_io, read_file, socket_addr, usage};
 
@@ -37,11 +38,14 @@ pub(crate) struct RegistryArgs {
     /// Read settings from this TOML file. Flags take precedence; unknown keys are errors.
     #[arg(long, value_name = "FILE", env = "CORELOG_CONFIG")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    log: LogArgs,
 }
 
 /// Runs the registry until it receives a stop signal.
 pub(crate) fn run(args: &RegistryArgs) -> Result<(), CliError> {
-    crate::support::logs::to_stderr("info");
+    args.log.start()?;
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), role = "registry", "starting Corelog");
     let file = args.config.as_deref().map_or_else(|| Ok(FileConfig::default()), read_file)?;
     let folder = args.config.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
     let io = args.io.map_or_else(|| parse_io(file.io.as_deref()), |io| Ok(Some(io)))?;

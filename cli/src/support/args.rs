@@ -39,8 +39,8 @@ pub(crate) struct ClusterArgs {
         env = "CORELOG_USER_PASSWORD_FILE"
     )]
     pub(crate) user_password_file: Option<PathBuf>,
-    /// Read bootstrap and protocol from this TOML file. Flags take precedence; unknown keys are
-    /// errors.
+    /// Read bootstrap, protocol, ca, user and user-password-file from this TOML file. Flags take
+    /// precedence; unknown keys are errors.
     #[arg(long, value_name = "FILE", env = "CORELOG_CLIENT_CONFIG")]
     pub(crate) config: Option<PathBuf>,
 }

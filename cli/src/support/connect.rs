@@ -33,7 +33,10 @@ pub(crate) fn cluster_config(args: &ClusterArgs) -> Result<ClusterConfig, CliErr
         Protocol::Kafka => ClusterConfig::kafka(bootstrap.unwrap_or("127.0.0.1:9092")),
         Protocol::Native => ClusterConfig::native(bootstrap.unwrap_or("127.0.0.1:9192")),
     };
-    let credentials = match (&args.user, &args.user_password_file) {
+    let from_file = (&settings.user, &settings.user_password_file);
+    let user = if args.user.is_some() { (&args.user, &args.user_password_file) } else { from_file };
+    let ca = args.ca.as_deref().or(settings.ca.as_deref());
+    let credentials = match user {
         (Some(user), Some(file)) => {
             Some(Credentials { user: user.clone(), password: password(file)? })
         }
@@ -41,7 +44,7 @@ pub(crate) fn cluster_config(args: &ClusterArgs) -> Result<ClusterConfig, CliErr
     };
     Ok(ClusterConfig {
         client_id: "corelog-cli".to_owned(),
-        trust: args.ca.as_deref().map(|ca| tls_config(ca, args)).transpose()?,
+        trust: ca.map(|ca| tls_config(ca, args)).transpose()?,
         credentials,
         ..config
     })

@@ -31,7 +31,7 @@ pub(crate) struct CertificatesArgs {
     dir: PathBuf,
 }
 
-/// Loads the files named in `[members]` and checks that the certificate is valid for `node`.
+/// Loads the files named in `[members]` and checks that the certificate is valid for `node` now.
 /// Relative paths are resolved against `folder`.
 pub(crate) fn load(
     file: &FileClusterTls,
@@ -46,6 +46,10 @@ pub(crate) fn load(
     let path = folder.join(&file.certificate);
     let members = InterBrokerTls::new(&ca, &certificate, &key);
     let members = members.and_then(|members| members.nodes.check(node).map(|()| members));
+    let members = members.and_then(|members| {
+        let checked = members.identity.validity().check(jiff::Timestamp::now().as_millisecond());
+        checked.map(|()| members).map_err(|error| error.to_string())
+    });
     members.map_err(|what| CliError::Config { path, what })
 }
 
@@ -76,7 +80,7 @@ pub(crate) fn generate_certificates(
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         params.not_after = date_time_ymd(2100, 1, 1);
         let signed = params.self_signed(&key).map_err(certificate_error)?;
-        write_secret(&ca_key, &key.serialize_pem()).map_err(failed(&ca_key))?;
+        write_secret(&ca_key, key.serialize_pem().as_bytes())?;
         fs::write(&ca, signed.pem()).map_err(failed(&ca))?;
         print_line(
             out,
@@ -104,7 +108,7 @@ pub(crate) fn generate_certificates(
         let signed = params.signed_by(&key, &issuer).map_err(certificate_error)?;
         let (at, key_at) =
             (args.dir.join(format!("{name}.pem")), args.dir.join(format!("{name}.key")));
-        write_secret(&key_at, &key.serialize_pem()).map_err(failed(&key_at))?;
+        write_secret(&key_at, key.serialize_pem().as_bytes())?;
         fs::write(&at, signed.pem()).map_err(failed(&at))?;
         let valid_for = if nodes.is_empty() { "every broker and coordinator" } else { name };
         print_line(out, &format!("{}: for {valid_for}", at.display()))?;
@@ -112,18 +116,32 @@ pub(crate) fn generate_certificates(
     Ok(())
 }
 
-fn new_key() -> Result<KeyPair, CliError> {
+pub(crate) fn new_key() -> Result<KeyPair, CliError> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(certificate_error)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
-fn certificate_error(error: rcgen::Error) -> CliError {
+pub(crate) fn certificate_error(error: rcgen::Error) -> CliError {
     CliError::Usage(error.to_string())
 }
 
-/// Writes a file that only its owner may read.
-fn write_secret(path: &Path, text: &str) -> std::io::Result<()> {
-    let mut options = fs::OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    file.write_all(text.as_bytes())
+/// Atomically and durably writes a file that only its owner may read.
+pub(crate) fn write_secret(path: &Path, contents: &[u8]) -> Result<(), CliError> {
+    let write = || {
+        if path.metadata().is_ok_and(|it| !it.is_file()) {
+            return Err(std::io::Error::other("it is not a regular file"));
+        }
+        let mut temporary = path.as_os_str().to_owned();
+        temporary.push(format!(".{}.tmp", std::process::id()));
+        let mut options = fs::OpenOptions::new();
+        let mut file = options.write(true).create_new(true).mode(0o600).open(&temporary)?;
+        let written = file.write_all(contents).and_then(|()| file.sync_all());
+        written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| {
+            // The write's error is the one to report.
+            drop(fs::remove_file(&temporary));
+        })?;
+        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+        fs::File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
+    };
+    write().map_err(|error| CliError::File { path: path.to_owned(), error })
 }

@@ -1,4 +1,4 @@
-//! Code shared by `corelog dev` and `corelog broker`: flags, the `--config` file and the `ready`
+//! Code shared by `corelog dev`, `broker` and `server`: flags, the `--config` file and the `ready`
 //! line.
 
 use std::collections::BTreeMap;
@@ -18,6 +18,7 @@ use runtime::{IoBackend, ResourceLimits, UnknownIoBackend};
 use security::nodes::Node;
 
 use crate::support::error::CliError;
+use crate::support::logs::{self, LogArgs};
 use crate::support::members;
 use crate::support::otlp::Otlp;
 use crate::support::password::password;
@@ -48,7 +49,8 @@ pub(crate) struct ServeArgs {
     /// Listen address of the schema registry [default: 127.0.0.1:8081 for dev, off for broker].
     #[arg(long, value_name = "HOST:PORT|off")]
     registry: Option<String>,
-    /// Address advertised to Kafka clients [default: same as --kafka].
+    /// Address advertised to Kafka clients [default: the --kafka address; in a cluster, required if
+    /// that is a wildcard address].
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
     /// Number of shards, each using one core [default: the CPUs available to this process].
@@ -72,6 +74,8 @@ pub(crate) struct ServeArgs {
     /// Read settings from this TOML file. Flags take precedence; unknown keys are errors.
     #[arg(long, value_name = "FILE", env = "CORELOG_CONFIG")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) log: LogArgs,
 }
 
 fn user_and_file(text: &str) -> Result<(String, PathBuf), &'static str> {
@@ -145,22 +149,29 @@ pub(crate) fn run(
         if let Some(otlp) = &otlp {
             otlp.exporter.start(or_local(&otlp.cluster));
         }
-        announce(serving);
+        // Scripts read the log after the `ready` line, and standard output may block.
+        let (serving, advertised) = (serving.clone(), advertised.clone());
+        logs::after_flush(move || announce(&serving, advertised.as_deref()));
     })?;
     Ok(())
 }
 
 /// Notifies systemd and prints the `ready` line that scripts wait for.
-fn announce(serving: &ServingInfo) {
+fn announce(serving: &ServingInfo, advertised: Option<&str>) {
     crate::support::notify::ready();
     let mut out = std::io::stdout().lock();
     let ServingInfo { kafka, native, admin, listeners, cluster_id, shards, io } = serving;
     let others: String =
         listeners.iter().map(|(name, address)| format!(", listener {name} {address}")).collect();
+    let advertised = match advertised {
+        Some(address) => format!(", advertised {address}"),
+        None if kafka.ip().is_unspecified() => format!(", advertised localhost:{}", kafka.port()),
+        None => String::new(),
+    };
     let io = io.map_or_else(|| "simulated".to_owned(), |io| io.to_string());
     let written = writeln!(
         out,
-        "ready: kafka {kafka}, native {native}, admin {admin}, cluster {cluster_id}, shards {shards}, io {io}{others}"
+        "ready: kafka {kafka}, native {native}, admin {admin}, cluster {cluster_id}, shards {shards}, io {io}{advertised}{others}"
     );
     if written.and_then(|()| out.flush()).is_err() {
         tracing::warn!("cannot write to standard output; continuing to serve");

@@ -1,7 +1,7 @@
 //! The TOML `--config` file of client commands. Flags take precedence, and unknown keys are errors.
 //! For the broker's file, see `broker::config::FileConfig`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
@@ -18,12 +18,18 @@ mod tests;
 /// protocol = "kafka"
 /// ```
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct Settings {
     /// Same as `--bootstrap`.
     pub(crate) bootstrap: Option<String>,
     /// Same as `--protocol`.
     pub(crate) protocol: Option<Protocol>,
+    /// Same as `--ca`, relative to the file.
+    pub(crate) ca: Option<PathBuf>,
+    /// Same as `--user`.
+    pub(crate) user: Option<String>,
+    /// Same as `--user-password-file`, relative to the file.
+    pub(crate) user_password_file: Option<PathBuf>,
 }
 
 impl Settings {
@@ -32,7 +38,14 @@ impl Settings {
         let Some(path) = path else { return Ok(Self::default()) };
         let named = |what: String| CliError::Config { path: path.to_owned(), what };
         let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
-        Self::parse(&text).map_err(named)
+        let mut settings = Self::parse(&text).map_err(named)?;
+        if settings.user.is_some() != settings.user_password_file.is_some() {
+            return Err(named("'user' and 'user-password-file' must be set together".to_owned()));
+        }
+        for file in [&mut settings.ca, &mut settings.user_password_file].into_iter().flatten() {
+            *file = path.parent().unwrap_or(Path::new("")).join(&file);
+        }
+        Ok(settings)
     }
 
     fn parse(text: &str) -> Result<Self, String> {

@@ -8,6 +8,7 @@ use protocol::error_code::ErrorCode;
 
 use super::Admin;
 use crate::error::ClientError;
+use crate::wire::Peer;
 
 impl Admin {
     /// Sends `query` to the broker with the id `broker` and returns its report (Inspect).
@@ -21,13 +22,20 @@ impl Admin {
         broker: i32,
         query: &Q,
     ) -> Result<Q::Report, ClientError> {
-        let invalid = |error: serde_json::Error| ClientError::Rejected {
-            code: ErrorCode::InvalidRequest,
-            message: Some(format!("query {} to broker {broker}: {error}", Q::NAME)),
-        };
-        let parameters = serde_json::to_vec(query).map_err(invalid)?;
-        let report = self.cluster.peer(broker).await?.inspect(Q::NAME, &parameters).await?;
-        serde_json::from_slice(&report).map_err(invalid)
+        send(&self.cluster.peer(broker).await?, &broker, query).await
+    }
+
+    /// Like [`Self::inspect`], for the broker at `address` (`host:port`). This also works with an
+    /// isolated broker, which rejects Metadata requests.
+    ///
+    /// # Errors
+    /// The same as [`Self::inspect`].
+    pub async fn inspect_at<Q: Query>(
+        &self,
+        address: &str,
+        query: &Q,
+    ) -> Result<Q::Report, ClientError> {
+        send(&self.cluster.peer_at(address).await?, &address, query).await
     }
 
     /// Sends `query` to every live broker concurrently, and returns each broker's id and result. A
@@ -51,4 +59,18 @@ impl Admin {
         };
         Ok(join_all(brokers.iter().map(|broker| one(broker.id))).await)
     }
+}
+
+async fn send<Q: Query>(
+    peer: &Peer,
+    broker: &dyn std::fmt::Display,
+    query: &Q,
+) -> Result<Q::Report, ClientError> {
+    let invalid = |error: serde_json::Error| ClientError::Rejected {
+        code: ErrorCode::InvalidRequest,
+        message: Some(format!("query {} to broker {broker}: {error}", Q::NAME)),
+    };
+    let parameters = serde_json::to_vec(query).map_err(invalid)?;
+    let report = peer.inspect(Q::NAME, &parameters).await?;
+    serde_json::from_slice(&report).map_err(invalid)
 }

@@ -80,6 +80,9 @@ fn next_step_matches_the_table() {
         ((three, "3b", "", ""), none(), None),
         // The new disk also disappears before it is promoted.
         ((three, "3b", "3a 3b", ""), applies("3c"), remove("3b")),
+        // After a recovery, the other coordinators are learners whose disks never respond.
+        (("1a", "2a 3a", "2a 3a", "2a 3a"), applies("2b"), listen("2b")),
+        (("1a", "2a 2b 3a", "2a 3a", "2a 3a"), none(), remove("2a")),
         // Address changes.
         ((three, "", "", ""), moves("2a"), moved("2a")),
         ((three, "", "", ""), applies("2a"), None),

@@ -125,5 +125,9 @@ impl Draft<'_> {
 }
 
 fn next_leader_epoch(record: &mut PartitionRecord) {
+    // After a quorum recovery, the unchanged epoch marks the partition for its first election.
+    if metadata::recovery::awaits_log_ends(&(&*record).into()) {
+        return;
+    }
     record.leader_epoch = record.leader_epoch.next().expect("leaders change less than 2^31 times");
 }

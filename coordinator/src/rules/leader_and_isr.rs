@@ -86,6 +86,9 @@ impl Draft<'_> {
     ) {
         let id = policy.id;
         let Some(partition) = self.image.partition(id.topic, id.index) else { return };
+        // After a quorum recovery, wait for the most complete log instead of electing any replica.
+        let unclean = policy.unclean && !metadata::recovery::awaits_log_ends(partition);
+        let policy = PartitionPolicy { unclean, ..policy };
         let before = partition.to_record(id.topic, id.index);
         let mut after = before.clone();
         change(&mut after);

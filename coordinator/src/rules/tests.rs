@@ -4,6 +4,7 @@ mod acls_and_quotas;
 mod cluster;
 mod configs;
 mod disks;
+mod recovery;
 mod schedule;
 mod scram;
 mod topics;

@@ -25,6 +25,20 @@ use crate::controller::BrokerHeartbeat;
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 impl Connection {
+    /// Sends a broker to another coordinator if its metadata `version` or broker epoch is from a
+    /// later recovery generation than this coordinator's metadata.
+    fn check_generation(&self, version: i64) -> Result<(), RequestError> {
+        self.server.controller()?;
+        if metadata::recovery::generation(version) <= self.server.me.generation.get() {
+            return Ok(());
+        }
+        tracing::warn!(
+            "rejected a broker that has joined a recovered quorum; this coordinator's directory is \
+             from before the recovery. See docs/user/runbooks/lost-quorum.md"
+        );
+        Err(RequestError::Rejected(ErrorCode::NotController, String::new()))
+    }
+
     pub(super) fn heartbeat(
         &self,
         frame: &Frame<'_>,
@@ -32,6 +46,7 @@ impl Connection {
     ) -> Result<Response, RequestError> {
         let beat = Heartbeat::read(frame)?;
         self.nodes.check(Node::Broker(beat.broker)).map_err(identity_mismatch)?;
+        self.check_generation(beat.version)?;
         let controller = self.server.controller()?;
         let result = controller.handle_heartbeat(BrokerHeartbeat {
             broker: broker(beat.broker)?,
@@ -54,6 +69,9 @@ impl Connection {
         })?;
         if let Some(broker) = command.sender() {
             self.nodes.check(Node::Broker(broker.get())).map_err(identity_mismatch)?;
+        }
+        if let Command::RegisterBroker(registration) = &command {
+            self.check_generation(registration.broker.epoch)?;
         }
         let controller = self.server.controller()?;
         let timeout = Duration::from_millis(request.timeout_ms.into());
@@ -83,6 +101,7 @@ impl Connection {
 
     pub(super) async fn follow(&self, frame: &Frame<'_>) -> Result<Response, RequestError> {
         let request = FollowRequest::read(frame)?;
+        self.check_generation(request.version)?;
         let controller = self.server.controller()?;
         let node = &controller.node;
         let version = Offset::new(request.version).ok_or(invalid_request("a negative version"))?;

@@ -45,7 +45,12 @@ impl Connection {
     pub(super) fn identify(&self, frame: &Frame<'_>) -> Result<Response, RequestError> {
         let identity = CoordinatorIdentity::read(frame)?;
         self.nodes.check(Node::Coordinator(identity.id)).map_err(identity_mismatch)?;
-        if let Some(controller) = &*self.server.controller.borrow() {
+        self.server.me.observe(&identity);
+        // A coordinator of an earlier recovery generation must empty its directory before it joins.
+        if let Some(controller) = &*self.server.controller.borrow()
+            && controller.node.check_generation()
+            && identity.generation == self.server.me.generation.get()
+        {
             let node = &controller.node;
             let member = Member { id: identity.id, address: identity.address.to_owned() };
             let known = node.state.borrow().members.known.get(&identity.disk).cloned();

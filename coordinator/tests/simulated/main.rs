@@ -3,6 +3,7 @@
 
 mod broker;
 mod quorum;
+mod recovery;
 mod scenarios;
 mod schedules;
 mod sessions;

@@ -20,7 +20,10 @@ pub(crate) fn leader(members: &[NodeStatus]) -> u32 {
 }
 
 /// Waits until exactly these coordinators are voters and all of them have caught up.
-async fn until_voters(client: &mut ControllerClient, numbers: &[u32]) -> Vec<NodeStatus> {
+pub(crate) async fn until_voters(
+    client: &mut ControllerClient,
+    numbers: &[u32],
+) -> Vec<NodeStatus> {
     loop {
         let members = client.quorum(QuorumRequest::default()).await;
         let mut caught_up: Vec<u32> =
@@ -34,7 +37,7 @@ async fn until_voters(client: &mut ControllerClient, numbers: &[u32]) -> Vec<Nod
 }
 
 /// The metadata that a new broker would fetch.
-async fn image(world: &World, coordinators: u32) -> Image {
+pub(crate) async fn image(world: &World, coordinators: u32) -> Image {
     let (mut client, mut image) = (ControllerClient::new(world, coordinators), Image::new());
     client.follow_all(&mut image, |_, _| {}).await;
     image

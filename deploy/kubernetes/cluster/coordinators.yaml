@@ -12,6 +12,18 @@ spec:
   ports:
     - {name: native, port: 9292}
 ---
+# New topics have three replicas, and accept acks=all writes while one broker is down.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: corelog-coordinator
+  labels: {app: corelog, part: coordinator}
+data:
+  coordinator.toml: |
+    [defaults]
+    "default.replication.factor" = 3
+    "min.insync.replicas" = 2
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -66,6 +78,7 @@ spec:
             - coordinator
             - --id=$(POD)
             - --dir=/var/lib/corelog
+            - --config=/etc/corelog-coordinator/coordinator.toml
             - --listen=0.0.0.0:9292
             - --quorum=1@corelog-coordinator-1.corelog-coordinators:9292,2@corelog-coordinator-2.corelog-coordinators:9292,3@corelog-coordinator-3.corelog-coordinators:9292
           env:
@@ -95,6 +108,10 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/corelog}
+            - {name: config, mountPath: /etc/corelog-coordinator, readOnly: true}
+      volumes:
+        - name: config
+          configMap: {name: corelog-coordinator}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

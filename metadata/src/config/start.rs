@@ -16,7 +16,7 @@ pub enum Role {
 }
 
 /// Settings that only the controller reads.
-const CONTROLLER_SETTINGS: &[&str] = &[
+pub const CONTROLLER_SETTINGS: &[&str] = &[
     "auto.leader.rebalance.enable",
     "default.replication.factor",
     "delete.topic.enable",

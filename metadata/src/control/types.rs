@@ -224,3 +224,20 @@ pub struct AlterScram {
     /// has no such key yet.
     pub decoy_key: SecretBytes,
 }
+
+/// Where the log of one replica ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogEnd {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The broker that stores the replica.
+    pub broker: BrokerId,
+    /// The broker epoch of that broker.
+    pub broker_epoch: i64,
+    /// The newest leader epoch that has begun in the log, even if it has no records.
+    pub leader_epoch: LeaderEpoch,
+    /// The log end offset.
+    pub end: i64,
+    /// Whether the log has lost no records.
+    pub is_intact: bool,
+}

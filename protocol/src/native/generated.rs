@@ -11434,6 +11434,7 @@ pub mod corelog {
             pub const VT_ADDRESS: ::flatbuffers::VOffsetT = 8;
             pub const VT_CLUSTER_ID: ::flatbuffers::VOffsetT = 10;
             pub const VT_QUORUM: ::flatbuffers::VOffsetT = 12;
+            pub const VT_GENERATION: ::flatbuffers::VOffsetT = 14;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -11451,6 +11452,7 @@ pub mod corelog {
             ) -> ::flatbuffers::WIPOffset<GreetRequest<'bldr>> {
                 let mut builder = GreetRequestBuilder::new(_fbb);
                 builder.add_disk(args.disk);
+                builder.add_generation(args.generation);
                 if let Some(x) = args.quorum {
                     builder.add_quorum(x);
                 }
@@ -11510,6 +11512,13 @@ pub mod corelog {
                         .get::<::flatbuffers::ForwardsUOffset<&str>>(GreetRequest::VT_QUORUM, None)
                 }
             }
+            #[inline]
+            pub fn generation(&self) -> u32 {
+                // Safety:
+                // Created from valid Table for this object
+                // which contains a valid value in this slot
+                unsafe { self._tab.get::<u32>(GreetRequest::VT_GENERATION, Some(0)).unwrap() }
+            }
         }
 
         impl ::flatbuffers::Verifiable for GreetRequest<'_> {
@@ -11536,6 +11545,7 @@ pub mod corelog {
                         Self::VT_QUORUM,
                         false,
                     )?
+                    .visit_field::<u32>("generation", Self::VT_GENERATION, false)?
                     .finish();
                 Ok(())
             }
@@ -11546,11 +11556,19 @@ pub mod corelog {
             pub address: Option<::flatbuffers::WIPOffset<&'a str>>,
             pub cluster_id: Option<::flatbuffers::WIPOffset<&'a str>>,
             pub quorum: Option<::flatbuffers::WIPOffset<&'a str>>,
+            pub generation: u32,
         }
         impl<'a> Default for GreetRequestArgs<'a> {
             #[inline]
             fn default() -> Self {
-                GreetRequestArgs { id: 0, disk: 0, address: None, cluster_id: None, quorum: None }
+                GreetRequestArgs {
+                    id: 0,
+                    disk: 0,
+                    address: None,
+                    cluster_id: None,
+                    quorum: None,
+                    generation: 0,
+                }
             }
         }
 
@@ -11589,6 +11607,10 @@ pub mod corelog {
                 );
             }
             #[inline]
+            pub fn add_generation(&mut self, generation: u32) {
+                self.fbb_.push_slot::<u32>(GreetRequest::VT_GENERATION, generation, 0);
+            }
+            #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             ) -> GreetRequestBuilder<'a, 'b, A> {
@@ -11610,6 +11632,7 @@ pub mod corelog {
                 ds.field("address", &self.address());
                 ds.field("cluster_id", &self.cluster_id());
                 ds.field("quorum", &self.quorum());
+                ds.field("generation", &self.generation());
                 ds.finish()
             }
         }
@@ -11634,6 +11657,7 @@ pub mod corelog {
             pub const VT_ADDRESS: ::flatbuffers::VOffsetT = 8;
             pub const VT_CLUSTER_ID: ::flatbuffers::VOffsetT = 10;
             pub const VT_QUORUM: ::flatbuffers::VOffsetT = 12;
+            pub const VT_GENERATION: ::flatbuffers::VOffsetT = 14;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -11651,6 +11675,7 @@ pub mod corelog {
             ) -> ::flatbuffers::WIPOffset<GreetResponse<'bldr>> {
                 let mut builder = GreetResponseBuilder::new(_fbb);
                 builder.add_disk(args.disk);
+                builder.add_generation(args.generation);
                 if let Some(x) = args.quorum {
                     builder.add_quorum(x);
                 }
@@ -11712,6 +11737,13 @@ pub mod corelog {
                         .get::<::flatbuffers::ForwardsUOffset<&str>>(GreetResponse::VT_QUORUM, None)
                 }
             }
+            #[inline]
+            pub fn generation(&self) -> u32 {
+                // Safety:
+                // Created from valid Table for this object
+                // which contains a valid value in this slot
+                unsafe { self._tab.get::<u32>(GreetResponse::VT_GENERATION, Some(0)).unwrap() }
+            }
         }
 
         impl ::flatbuffers::Verifiable for GreetResponse<'_> {
@@ -11738,6 +11770,7 @@ pub mod corelog {
                         Self::VT_QUORUM,
                         false,
                     )?
+                    .visit_field::<u32>("generation", Self::VT_GENERATION, false)?
                     .finish();
                 Ok(())
             }
@@ -11748,11 +11781,19 @@ pub mod corelog {
             pub address: Option<::flatbuffers::WIPOffset<&'a str>>,
             pub cluster_id: Option<::flatbuffers::WIPOffset<&'a str>>,
             pub quorum: Option<::flatbuffers::WIPOffset<&'a str>>,
+            pub generation: u32,
         }
         impl<'a> Default for GreetResponseArgs<'a> {
             #[inline]
             fn default() -> Self {
-                GreetResponseArgs { id: 0, disk: 0, address: None, cluster_id: None, quorum: None }
+                GreetResponseArgs {
+                    id: 0,
+                    disk: 0,
+                    address: None,
+                    cluster_id: None,
+                    quorum: None,
+                    generation: 0,
+                }
             }
         }
 
@@ -11791,6 +11832,10 @@ pub mod corelog {
                 );
             }
             #[inline]
+            pub fn add_generation(&mut self, generation: u32) {
+                self.fbb_.push_slot::<u32>(GreetResponse::VT_GENERATION, generation, 0);
+            }
+            #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             ) -> GreetResponseBuilder<'a, 'b, A> {
@@ -11812,6 +11857,7 @@ pub mod corelog {
                 ds.field("address", &self.address());
                 ds.field("cluster_id", &self.cluster_id());
                 ds.field("quorum", &self.quorum());
+                ds.field("generation", &self.generation());
                 ds.finish()
             }
         }

@@ -37,6 +37,8 @@ pub struct CoordinatorIdentity<'a> {
     pub cluster_id: Option<&'a str>,
     /// The configured initial quorum, sorted by id: `1@host:port,2@host:port`.
     pub quorum: &'a str,
+    /// The recovery generation of the coordinator's metadata; 0 if the quorum was never recovered.
+    pub generation: u32,
 }
 
 /// A request to describe the quorum and optionally add or remove a member.
@@ -160,6 +162,7 @@ impl<'a> CoordinatorIdentity<'a> {
                 address: Some(builder.create_string(self.address)),
                 cluster_id: self.cluster_id.map(|id| builder.create_string(id)),
                 quorum: Some(builder.create_string(self.quorum)),
+                generation: self.generation,
             };
             generated::GreetRequest::create(builder, &fields)
         })
@@ -181,6 +184,7 @@ impl<'a> CoordinatorIdentity<'a> {
                 address: Some(builder.create_string(self.address)),
                 cluster_id: self.cluster_id.map(|id| builder.create_string(id)),
                 quorum: Some(builder.create_string(self.quorum)),
+                generation: self.generation,
             };
             generated::GreetResponse::create(builder, &fields)
         })
@@ -199,6 +203,7 @@ impl<'a> CoordinatorIdentity<'a> {
             address: table.address().unwrap_or_default(),
             cluster_id: table.cluster_id(),
             quorum: table.quorum().unwrap_or_default(),
+            generation: table.generation(),
         })
     }
 
@@ -215,6 +220,7 @@ impl<'a> CoordinatorIdentity<'a> {
             address: table.address().unwrap_or_default(),
             cluster_id: table.cluster_id(),
             quorum: table.quorum().unwrap_or_default(),
+            generation: table.generation(),
         })
     }
 }

@@ -17,6 +17,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite};
 use webpki::{BorrowedCertRevocationList, CertRevocationList};
 
 use crate::nodes::AllowedNodes;
+use crate::validity::{Validity, ValidityError};
 use crate::{provider, store};
 
 /// The maximum size of a certificate file in bytes; larger than a system CA bundle.
@@ -137,17 +138,30 @@ pub enum FilesError {
         /// Why the contents are invalid.
         reason: String,
     },
+    /// The certificate has expired or is not valid yet.
+    #[error("{}: {error}", path.display())]
+    Validity {
+        /// The file's path.
+        path: PathBuf,
+        /// The end of the validity period that the current time is beyond.
+        error: ValidityError,
+    },
 }
 
 /// A listener's server-side TLS configuration. Handshakes in progress keep their copy across a
 /// reload.
 #[derive(Clone)]
-pub struct Identity(pub(super) Arc<ServerConfig>);
+pub struct Identity(pub(super) Arc<ServerConfig>, Validity);
 
 impl Identity {
     /// Returns the rustls configuration, for a server that does not run on a shard.
     pub fn server_config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.0)
+    }
+
+    /// The validity period of the server's own (leaf) certificate.
+    pub fn validity(&self) -> Validity {
+        self.1
     }
 }
 
@@ -206,16 +220,22 @@ impl TlsFiles {
     /// can take a second of CPU time.
     ///
     /// # Errors
-    /// Fails at the first file with invalid contents, or if the key does not match the certificate.
+    /// Fails at the first file with invalid contents, if the key does not match the certificate, or
+    /// if the certificate is not valid at the current time.
     pub async fn open(&self, world: &World, contents: Contents) -> Result<Identity, FilesError> {
         let files = self.clone();
         let opened = world.blocking(move || files.identity(&contents)).await;
-        opened.unwrap_or_else(|panicked| Err(invalid_file(self.source.files().0, panicked)))
+        let path = self.source.files().0;
+        let identity = opened.unwrap_or_else(|panicked| Err(invalid_file(path, panicked)))?;
+        let checked = identity.validity().check(world.wall_ms());
+        checked.map_err(|error| FilesError::Validity { path: path.to_owned(), error })?;
+        Ok(identity)
     }
 
     fn identity(&self, contents: &Contents) -> Result<Identity, FilesError> {
         let (certificate, key_file) = self.source.files();
         let (chain, key) = self.source.open(&contents.first, &contents.second)?;
+        let validity = leaf_validity(&chain).map_err(|error| invalid_file(certificate, error))?;
         let mut ciphers = Arc::unwrap_or_clone(provider());
         if !self.cipher_suites.is_empty() {
             ciphers.cipher_suites = self.cipher_suites.iter().map(|suite| suite.0).collect();
@@ -265,7 +285,7 @@ impl TlsFiles {
             config.send_tls13_tickets = 0;
         }
         // The secrets are passed to `record` and never leave the process.
-        Ok(Identity(Arc::new(config)))
+        Ok(Identity(Arc::new(config), validity))
     }
 }
 
@@ -347,7 +367,7 @@ impl InterBrokerTls {
         config.send_tls13_tickets = 0;
         let trust = Trust::new(authority, Some((chain, key)))?;
         Ok(Self {
-            identity: Identity(Arc::new(config)),
+            identity: Identity(Arc::new(config), leaf_validity(&certificates(chain)?)?),
             trust: Trust { name: Some(MEMBER), ..trust },
             nodes: AllowedNodes::of(certificates(chain)?.first()),
         })
@@ -366,6 +386,11 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
         Ok(_) => Err("the file contains no PEM certificate".to_owned()),
         Err(error) => Err(error.to_string()),
     }
+}
+
+fn leaf_validity(chain: &[CertificateDer<'_>]) -> Result<Validity, String> {
+    let validity = chain.first().and_then(|leaf| Validity::of(leaf));
+    validity.ok_or_else(|| "the certificate has no readable validity period".to_owned())
 }
 
 fn revocation_lists(pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {

@@ -3,8 +3,8 @@
 
 use std::cell::Cell;
 
-use metadata::Image;
 use metadata::record::BrokerRecord;
+use metadata::{Image, recovery};
 use protocol::BrokerId;
 use protocol::formats::{self, REGISTRATIONS};
 use storage::{Manifest, OpenError};
@@ -16,6 +16,9 @@ use crate::shard::Shard;
 pub(super) struct PersistedState {
     formats: Cell<i16>,
     registration: Cell<i64>,
+    /// The recovery generation of the first metadata that this process fetched. Not persisted: the
+    /// broker epoch in `registration` includes it.
+    generation: Cell<Option<u32>>,
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
@@ -28,7 +31,11 @@ impl PersistedState {
         let manifest =
             Manifest::read(&shard.world, &shard.config.dir).await.map_err(directory_error)?;
         let (formats, registration) = (manifest.formats, manifest.registration);
-        Ok(Self { formats: Cell::new(formats), registration: Cell::new(registration) })
+        Ok(Self {
+            formats: Cell::new(formats),
+            registration: Cell::new(registration),
+            generation: Cell::new(None),
+        })
     }
 
     /// The broker epoch of the last registration, or 0 if the manifest has none.
@@ -58,6 +65,15 @@ impl PersistedState {
         let level = image.formats();
         if let Some(why) = formats::too_new(level, formats::NEWEST) {
             return Err(ChangeError::Formats(why));
+        }
+        let generation = recovery::generation(image.version().get());
+        if generation < recovery::generation(self.registration.get()) {
+            return Err(ChangeError::SupersededController);
+        }
+        // Applying recovered metadata while running would delete the logs of the topics that it
+        // lacks. A start moves them to `.stray` instead.
+        if self.generation.replace(Some(generation)).is_some_and(|it| it != generation) {
+            return Err(ChangeError::QuorumRecovered);
         }
         let known = registered.and_then(|broker| image.broker(broker));
         let registration = match known {

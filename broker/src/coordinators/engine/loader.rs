@@ -41,7 +41,7 @@ pub(super) async fn load(
         let read = match log.read(from, limit).await {
             Ok(read) => read,
             Err(ReadError::Lost(lost)) if skip_lost => {
-                tracing::error!(partition = %log.partition(), ?lost, "internal topic has lost records; skipping them during load");
+                tracing::error!(partition = %log.partition(), first = lost.start, next = lost.end, "internal topic has lost records; skipping them during load");
                 from =
                     Offset::new(lost.end).ok_or("lost offset range has an invalid end offset")?;
                 continue;

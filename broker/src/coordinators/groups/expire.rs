@@ -54,7 +54,11 @@ fn delete_expired_offsets(context: &GroupPartition, shard: &Shard) {
         .filter(|(_, partitions)| !partitions.is_empty())
         .collect();
     for (id, partitions) in old {
-        tracing::info!(group = ?id, offsets = partitions.len(), "removed expired offsets");
+        tracing::info!(
+            group = id.to_string(),
+            offsets = partitions.len(),
+            "removed expired offsets"
+        );
         tombstone_offsets(context, shard, &id, partitions, None);
     }
 }

@@ -146,7 +146,7 @@ pub(crate) fn apply(
         | GroupKey::Unknown(_) => Ok(()),
     };
     if let Err(error) = outcome {
-        tracing::error!(?group_key, %error, "failed to decode group record value; record skipped");
+        tracing::error!(key = %key.escape_ascii(), %error, "failed to decode group record value; record skipped");
     }
 }
 
@@ -164,7 +164,7 @@ pub(crate) fn read_pending(
     match read {
         Ok(Some(read)) => Some(read),
         Ok(None) => {
-            tracing::error!(?key, "transactional record is not an offset commit; record skipped");
+            tracing::error!(key = %key.escape_ascii(), "transactional record is not an offset commit; record skipped");
             None
         }
         Err(error) => {

@@ -260,19 +260,32 @@ async fn deliver(
                 // The new topic appears in the local metadata shortly, so retry.
                 Ok(()) => Err(ErrorCode::LeaderNotAvailable),
                 Err(error) => {
-                    tracing::error!(queue = ?name, error = error.to_string(), "failed to create dead-letter queue topic");
+                    tracing::error!(
+                        queue = name.to_string(),
+                        error = error.to_string(),
+                        "failed to create dead-letter queue topic"
+                    );
                     Err(error.code)
                 }
             },
             Err(DlqError::Invalid(reason)) => {
-                tracing::error!(group = ?share.key.group, queue = ?name, reason, "dead-letter queue topic is missing or invalid");
+                tracing::error!(
+                    group = share.key.group.to_string(),
+                    queue = name.to_string(),
+                    reason,
+                    "dead-letter queue topic is missing or invalid"
+                );
                 return Ok(Err(ErrorCode::InvalidTopicException));
             }
         };
         let is_unavailable = written.is_err_and(ErrorCode::retriable);
         let is_overdue = is_unavailable && (tries >= TRIES_MAX || share.dlq_unavailable.get());
         if !share.dlq_unavailable.replace(is_overdue) && is_overdue {
-            tracing::warn!(group = ?share.key.group, queue = ?name, "dead-letter queue is unavailable; records stay pending up to the backlog limit");
+            tracing::warn!(
+                group = share.key.group.to_string(),
+                queue = name.to_string(),
+                "dead-letter queue is unavailable; records stay pending up to the backlog limit"
+            );
         }
         // Records stay pending while the backlog has capacity. Once it is full and the retries are
         // exhausted, drop them so that the group can make progress.
@@ -396,12 +409,12 @@ impl DlqWriter<'_> {
                 return Ok(false);
             }
             Ok(()) if encoding == Encoding::WithoutValue => {
-                tracing::warn!(?group, %partition, offset, queue, "dead-letter record written without its value: it exceeds the queue's max.message.bytes or is no longer readable");
+                tracing::warn!(group = group.to_string(), %partition, offset, queue, "dead-letter record written without its value: it exceeds the queue's max.message.bytes or is no longer readable");
                 shard.metrics.add(Count::ShareDeadLettersFailed, count);
             }
             Ok(()) => shard.metrics.add(Count::ShareDeadLetters, count),
             Err(code) => {
-                tracing::error!(?group, %partition, offset, count, queue, %code, "dead-letter write failed; records archived without a DLQ copy");
+                tracing::error!(group = group.to_string(), %partition, offset, count, queue, %code, "dead-letter write failed; records archived without a DLQ copy");
                 shard.metrics.add(Count::ShareDeadLettersFailed, count);
             }
         }

@@ -296,7 +296,7 @@ impl SharePartition {
             {
                 Ok(()) => self.written.set(changes),
                 Err(code) => {
-                    tracing::warn!(group = ?self.key.group, partition = %self.key.partition, %code,
+                    tracing::warn!(group = self.key.group.to_string(), partition = %self.key.partition, %code,
                         "failed to write share-partition state; it will be reloaded");
                     *self.phase.borrow_mut() = Phase::Failed(code);
                 }

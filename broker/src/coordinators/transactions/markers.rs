@@ -41,7 +41,7 @@ pub(super) async fn write_all(
         .zip(ProducerEpoch::new(txn_markers.producer.epoch));
     let Some((producer, epoch)) = producer else {
         return tracing::error!(
-            ?id,
+            id = id.to_string(),
             "transaction has no valid producer ID or epoch; markers not written"
         );
     };
@@ -81,7 +81,7 @@ pub(super) async fn write_all(
             return;
         }
         tracing::debug!(
-            ?id,
+            id = id.to_string(),
             partitions = to_retry.len(),
             "markers cannot be written yet; retrying"
         );

@@ -227,7 +227,7 @@ impl StateMachine for TransactionStateManager {
                 // With a producer ID supplied, `tick` cannot fail.
                 Ok(new_producer_id) => drop(context.tick(&owner_shard, &id, Some(new_producer_id.get()))),
                 Err(error) => {
-                    tracing::warn!(?id, %error, "failed to allocate a producer ID to abort a timed-out transaction; retrying");
+                    tracing::warn!(id = id.to_string(), %error, "failed to allocate a producer ID to abort a timed-out transaction; retrying");
                     let _found = context.with(&owner_shard, &id, |it, _| it.postpone(now));
                 }
             }
@@ -388,7 +388,7 @@ impl TransactionPartition {
         let now = shard.now();
         let ticked = self.with(shard, id, |it, out| it.tick(now, new_producer_id, out));
         if ticked.transpose()?.unwrap_or(false) {
-            tracing::info!(?id, "aborting a transaction that timed out");
+            tracing::info!(id = id.to_string(), "aborting a transaction that timed out");
             shard.metrics.add(Count::TransactionsTimedOut, 1);
         }
         Ok(())

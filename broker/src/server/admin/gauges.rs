@@ -1,7 +1,9 @@
 //! The per-shard metrics that are sampled from other modules at each scrape.
 
+use std::sync::atomic::Ordering;
+
 use exposition::Page;
-use runtime::IoBackend;
+use runtime::{IoBackend, ShardId, log_drops};
 
 use crate::shard::Shard;
 
@@ -10,6 +12,15 @@ pub(super) fn collect(shard: &Shard, page: &mut Page) {
     for (name, help, value) in sample(shard) {
         let add = if name.ends_with("_total") { Page::counter } else { Page::gauge };
         add(page, name, help, &[("shard", &shard.id)], value);
+    }
+    if shard.id == ShardId(0) {
+        for (reason, count) in
+            [("blocked", &log_drops::BLOCKED), ("repeated", &log_drops::REPEATED)]
+        {
+            let (name, help) =
+                ("corelog_log_lines_dropped_total", "Log lines that were not written.");
+            page.counter(name, help, &[("reason", &reason)], count.load(Ordering::Relaxed) as f64);
+        }
     }
 }
 

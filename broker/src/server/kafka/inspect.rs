@@ -3,6 +3,7 @@
 //! The `inspect` crate defines the queries, and one module here serves each of them. A query runs
 //! on a shard, so its report must be bounded in size and in the time that it takes to compute.
 
+mod backup;
 mod build;
 mod clients;
 mod cluster;
@@ -59,6 +60,7 @@ macro_rules! queries {
 }
 
 queries! {
+    inspect::backup::BackupQuery => backup::report;
     inspect::build::BuildQuery => build::report;
     inspect::clients::ClientsQuery => clients::report;
     inspect::cluster::ClusterQuery => cluster::report;

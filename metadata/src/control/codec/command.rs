@@ -2,14 +2,14 @@
 
 use super::super::{
     AddPartitions, AlterConfigs, AlterInSync, AlterQuotas, AlterScram, Command, ConfigOperation,
-    ConfigTarget, DeleteTopic, Election, FeatureUpdate, InSyncChange, Lost, Mode, NewTopic,
+    ConfigTarget, DeleteTopic, Election, FeatureUpdate, InSyncChange, LogEnd, Lost, Mode, NewTopic,
     OperationKind, Reassignment, Registration, UpgradeType,
 };
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 use crate::record::{BrokerRecord, MemberKey};
 
 /// The highest command kind.
-const NEWEST: u8 = 26;
+const NEWEST: u8 = 41;
 
 impl Command {
     /// Appends the encoded command to `out`.
@@ -50,6 +50,8 @@ variants! { Command:
     24 ReportDiskState { broker, epoch, state };
     25 RestoreTopic(topic, name);
     26 PurgeTopics(topics);
+    40 ReportLogEnds { broker, logs };
+    41 DescribeSettings;
 }
 
 variants! { Mode:
@@ -102,6 +104,7 @@ structs! {
     FeatureUpdate { name, level, kind }
     AlterScram { deletions, upsertions, decoy_key }
     AlterQuotas { entity, changes }
+    LogEnd { partition, broker, broker_epoch, leader_epoch, end, is_intact }
 }
 
 /// Encodes a registration request, which omits the controller-only `served` field.

@@ -6,7 +6,7 @@ use super::super::{CommandError, CreatedTopic, InSyncState, Reply};
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 
 /// The highest reply kind.
-const NEWEST: u8 = 23;
+const NEWEST: u8 = 40;
 
 impl Reply {
     /// Appends the encoded reply to `out`.
@@ -42,6 +42,7 @@ variants! { Reply:
     21 DeletedAcls(results);
     22 AlteredQuotas(results);
     23 RestoredTopic(result);
+    40 Settings(settings);
 }
 
 structs! {

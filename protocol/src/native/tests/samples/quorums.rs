@@ -33,6 +33,7 @@ pub(super) const IDENTITY: quorum::CoordinatorIdentity<'_> = quorum::Coordinator
     address: "c:9500",
     cluster_id: Some("here"),
     quorum: "1@a:9500,3@c:9500",
+    generation: 0,
 };
 pub(super) const QUORUM: quorum::QuorumRequest<'_> =
     quorum::QuorumRequest { add: Some("4@d:9500"), remove: Some(3) };

@@ -1,0 +1,89 @@
+//! Reports where this broker's logs end after a quorum recovery, so that the controller can elect
+//! the replica with the most complete log (`metadata::recovery`).
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use metadata::control::{Command, LogEnd};
+use metadata::recovery::{awaits_log_ends, generation};
+use protocol::LeaderEpoch;
+use runtime::ShardId;
+use storage::Log;
+
+use crate::shard::Shard;
+
+/// Reports are repeated, because a new controller has none of them.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Keeps a command far below `COMMAND_BYTES_MAX`.
+const LOGS_PER_COMMAND: usize = 10_000;
+/// Number of reports between two warnings.
+const WARNING_PERIOD: u32 = 30;
+
+/// Runs until no partition waits any more. A later recovery restarts the broker.
+pub(super) async fn report(shard: Rc<Shard>) {
+    let broker = shard.node.broker_id;
+    for round in 1_u32.. {
+        let image = shard.view.image();
+        if shard.is_stopping() || generation(image.version().get()) == 0 {
+            return;
+        }
+        let partitions = image.topics().flat_map(|topic| &topic.partitions);
+        let waiting = partitions.filter(|it| awaits_log_ends(it)).count();
+        if waiting == 0 {
+            // A deleted topic needs its first election when it is restored.
+            if !image.deleted_topics().flat_map(|it| &it.topic.partitions).any(awaits_log_ends) {
+                return;
+            }
+            shard.world.sleep(REPORT_INTERVAL).await;
+            continue;
+        }
+        if round.is_multiple_of(WARNING_PERIOD) {
+            tracing::warn!(
+                partitions = waiting,
+                "after a quorum recovery, partitions stay offline until all their brokers have \
+                 restarted; see docs/user/runbooks/lost-quorum.md"
+            );
+        }
+        for id in ShardId::all(shard.count()) {
+            let ends =
+                shard.on(id, |target_shard: Rc<Shard>| async move { log_ends(&target_shard) });
+            for logs in ends.await.unwrap_or_default().chunks(LOGS_PER_COMMAND) {
+                let command = Command::ReportLogEnds { broker, logs: logs.to_vec() };
+                if let Err(error) = shard.decide(command).await {
+                    tracing::warn!(%error, "failed to report log end offsets; retrying");
+                }
+            }
+        }
+        shard.world.sleep(REPORT_INTERVAL).await;
+    }
+}
+
+fn log_ends(shard: &Shard) -> Vec<LogEnd> {
+    let (image, broker) = (shard.view.image(), shard.node.broker_id);
+    let Some(registration) = image.broker(broker) else { return Vec::new() };
+    let is_waiting = |log: &Log| {
+        let id = log.partition();
+        image.partition(id.topic, id.index).is_some_and(awaits_log_ends)
+    };
+    let logs = shard.store.logs().into_iter().filter(is_waiting).map(|log| {
+        // An offline log cannot be read, so any other replica is a better leader.
+        let is_usable = !log.is_offline();
+        LogEnd {
+            partition: log.partition(),
+            broker,
+            broker_epoch: registration.epoch,
+            leader_epoch: newest_epoch(&log).filter(|_| is_usable).unwrap_or(LeaderEpoch::ZERO),
+            end: if is_usable { log.log_end_offset().get() } else { 0 },
+            is_intact: is_usable
+                && log.lost_ranges().is_empty()
+                && !shard.loss.doubtful.contains(&log.partition()),
+        }
+    });
+    logs.collect()
+}
+
+/// The newest epoch whose start is still in the log. An epoch without records counts, because its
+/// leader may have committed older records in it; an epoch that was truncated away does not.
+fn newest_epoch(log: &Log) -> Option<LeaderEpoch> {
+    log.leader_epoch().filter(|epoch| log.epoch_end(*epoch).is_some()).or(log.last_epoch())
+}

@@ -1,0 +1,288 @@
+//! `corelog cluster init`: writes the configuration and certificates of a secure cluster.
+//!
+//! ```text
+//! node-N/   server.toml and the certificates of one host
+//! admin/    what an administrator's client needs
+//! ca/       the CAs' keys and the list of hosts (`certificates.rs`)
+//! ```
+
+mod certificates;
+
+use std::io::Write;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+use serde_json::json;
+
+use self::certificates::ClusterFiles;
+use crate::support::error::CliError;
+use crate::support::members::write_secret;
+use crate::support::print::print_line;
+
+/// The first hosts also run a coordinator.
+const QUORUM_SIZE: usize = 3;
+const KAFKA_PORT: u16 = 9092;
+const CLIENT_PORT: u16 = 9093;
+const NATIVE_PORT: u16 = 9192;
+const COORDINATOR_PORT: u16 = 9292;
+const ADMIN_PORT: u16 = 9644;
+const METRICS_PORT: u16 = 9646;
+
+/// Arguments of `corelog cluster init`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The cluster uses TLS, SCRAM and ACLs for clients, mutual TLS between nodes, three replicas and min.insync.replicas=2.
+Copy each node-N directory to its host and run 'corelog server --config server.toml' there. The first three hosts
+form the quorum. See docs/user/production-cluster.md.
+
+Examples:
+  corelog cluster init h1.example.com h2.example.com h3.example.com
+  corelog cluster init 127.0.0.1 127.0.0.2 127.0.0.3 --data-dir data    a trial on one machine")]
+pub(crate) struct InitArgs {
+    /// Host names or IP addresses by which clients and the other nodes reach each node.
+    #[arg(value_name = "HOST", required = true, value_delimiter = ',')]
+    hosts: Vec<String>,
+    /// The directory to create.
+    #[arg(long, value_name = "DIR", default_value = "cluster")]
+    out: PathBuf,
+    /// The data directory on each host. Nodes on loopback addresses each get a subdirectory.
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/corelog")]
+    data_dir: PathBuf,
+    /// Add this number to every default port.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    #[arg(value_parser = clap::value_parser!(u16).range(..=i64::from(u16::MAX - METRICS_PORT)))]
+    port_offset: u16,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Arguments of `corelog cluster rotate`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+After each step, copy the node-N directories to their hosts and restart one node at a time. To replace the CAs, run
+add-ca, certificates and remove-ca in that order. See docs/user/runbooks/rotate-certificates.md.
+
+Examples:
+  corelog cluster rotate certificates")]
+pub(crate) struct RotateArgs {
+    /// What to change.
+    #[arg(value_enum)]
+    step: RotationStep,
+    /// The directory that 'corelog cluster init' created.
+    #[arg(long, value_name = "DIR", default_value = "cluster")]
+    dir: PathBuf,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Debug, Args)]
+struct CommonArgs {
+    /// How long the nodes' new certificates are valid.
+    #[arg(long, value_name = "DAYS", default_value_t = 730)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=3650))]
+    days: u16,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum RotationStep {
+    /// Issue new certificates and keys for all nodes, signed by the newest CAs.
+    Certificates,
+    /// Create new CAs, which are trusted in addition to the current ones.
+    AddCa,
+    /// Trust only the newest CAs.
+    RemoveCa,
+}
+
+pub(super) fn init(args: &InitArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    check_hosts(&args.hosts).map_err(CliError::Usage)?;
+    if args.out.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(CliError::Usage(format!(
+            "{} is not empty; choose another --out, or see 'corelog cluster rotate'",
+            args.out.display()
+        )));
+    }
+    let files = ClusterFiles::create(&args.out, &args.hosts)?;
+    files.add_ca()?;
+    let expires = files.issue(args.common.days)?;
+    let password = security::base64::encode(&security::scram::random::<24>());
+    // Only one node creates the first user, so that the nodes do not overwrite each other.
+    for dir in [files.admin_dir(), files.node_dir(1)] {
+        write_secret(&dir.join("admin.password"), format!("{password}\n").as_bytes())?;
+    }
+    for (id, host) in (1..).zip(&args.hosts) {
+        write_secret(
+            &files.node_dir(id).join("server.toml"),
+            args.server_toml(id, host).as_bytes(),
+        )?;
+    }
+    let bootstrap = args.hosts.iter().map(|host| args.address(host, CLIENT_PORT));
+    let bootstrap = bootstrap.collect::<Vec<_>>().join(",");
+    let client_config = write_client_files(&files.admin_dir(), &bootstrap, &password)?;
+    let nodes = (1..).zip(&args.hosts).map(|(id, host)| (id, host, files.node_dir(id)));
+    if args.common.json {
+        let nodes = nodes.map(|(id, host, dir)| {
+            let (dir, is_coordinator) = (dir.to_string_lossy(), id <= QUORUM_SIZE);
+            json!({"id": id, "host": host, "dir": dir, "coordinator": is_coordinator})
+        });
+        let report = json!({
+            "nodes": nodes.collect::<Vec<_>>(), "bootstrap": bootstrap, "certificates_expire": expires,
+            "client_config": client_config.to_string_lossy(),
+        });
+        return print_line(out, &report.to_string());
+    }
+    let mut lines: Vec<String> = nodes
+        .map(|(_, host, dir)| {
+            format!("{}: copy its files to /etc/corelog on {host}", dir.display())
+        })
+        .collect();
+    let ca = args.out.join("ca");
+    lines.extend([
+        format!("{}: the keys of the CAs; keep them off the hosts", ca.display()),
+        format!("the certificates expire on {expires}"),
+        "on each host, run: corelog server --config /etc/corelog/server.toml".to_owned(),
+        format!("then connect with: corelog cluster health --config {}", client_config.display()),
+    ]);
+    print_line(out, &lines.join("\n"))
+}
+
+pub(super) fn rotate(args: &RotateArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    let files = ClusterFiles::open(&args.dir)?;
+    let mut expires = None;
+    let done = match args.step {
+        RotationStep::Certificates => {
+            let date = expires.insert(files.issue(args.common.days)?);
+            format!("issued certificates that expire on {date}")
+        }
+        RotationStep::AddCa => {
+            files.add_ca()?;
+            "added new CAs; give admin/ca.pem to every client before you issue certificates".into()
+        }
+        RotationStep::RemoveCa => {
+            files.remove_old_cas()?;
+            "removed the old CAs".to_owned()
+        }
+    };
+    if args.common.json {
+        return print_line(out, &json!({"done": done, "certificates_expire": expires}).to_string());
+    }
+    let next = "copy the node-N directories to their hosts, and restart one node at a time";
+    print_line(out, &format!("{done}\n{next}"))
+}
+
+fn check_hosts(hosts: &[String]) -> Result<(), String> {
+    if hosts.len() < QUORUM_SIZE {
+        return Err("three replicas need at least three hosts; for one, use 'corelog dev'".into());
+    }
+    for (position, host) in hosts.iter().enumerate() {
+        let is_label = |label: &str| {
+            !label.is_empty() && label.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-')
+        };
+        let is_name = host.len() <= 253 && host.split('.').all(is_label);
+        if !host.parse().map_or(is_name, |ip: IpAddr| !ip.is_unspecified()) {
+            return Err(format!(
+                "{host:?} is not a host name or IP address; write it without a port"
+            ));
+        }
+        if hosts[..position].iter().any(|other| other.eq_ignore_ascii_case(host)) {
+            return Err(format!("{host} is listed twice"));
+        }
+    }
+    Ok(())
+}
+
+impl InitArgs {
+    fn address(&self, host: &str, default_port: u16) -> String {
+        let port = default_port + self.port_offset;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+
+    fn server_toml(&self, id: usize, host: &str) -> String {
+        let (local, public, dir) = match host.parse::<IpAddr>() {
+            Ok(ip) if ip.is_loopback() => (host, host, self.data_dir.join(format!("node-{id}"))),
+            Ok(IpAddr::V6(_)) => ("127.0.0.1", "::", self.data_dir.clone()),
+            Ok(IpAddr::V4(_)) | Err(_) => ("127.0.0.1", "0.0.0.0", self.data_dir.clone()),
+        };
+        let dir = toml::Value::from(dir.to_string_lossy().as_ref());
+        let quorum = (1..=QUORUM_SIZE).zip(&self.hosts);
+        let quorum =
+            quorum.map(|(id, host)| format!("{id}@{}", self.address(host, COORDINATOR_PORT)));
+        let quorum = quorum.collect::<Vec<_>>().join(",");
+        let [kafka, admin] = [KAFKA_PORT, ADMIN_PORT].map(|port| self.address(local, port));
+        let [clients, native, coordinator, metrics] =
+            [CLIENT_PORT, NATIVE_PORT, COORDINATOR_PORT, METRICS_PORT]
+                .map(|port| self.address(public, port));
+        let advertise = self.address(host, KAFKA_PORT);
+        let mut text = format!(
+            r#"# Node {id}, on {host}. Written by 'corelog cluster init' for 'corelog server'.
+id = {id}
+dir = {dir}
+quorum = "{quorum}"
+# Every listener is advertised under this host name.
+advertise = "{advertise}"
+
+# For other nodes, protected by [members].
+native = "{native}"
+coordinator = "{coordinator}"
+# Without authentication, so on loopback only. Kafka clients here are User:ANONYMOUS.
+kafka = "{kafka}"
+admin = "{admin}"
+
+authorization = "acl"
+super-users = ["User:admin"]
+
+[[listeners]]
+name = "CLIENTS"
+address = "{clients}"
+protocol = "SASL_SSL"
+certificate = "server.pem"
+key = "server.key"
+
+[[listeners]]
+name = "METRICS"
+address = "{metrics}"
+wire-protocol = "admin"
+protocol = "SASL_SSL"
+certificate = "server.pem"
+key = "server.key"
+
+[members]
+ca = "members-ca.pem"
+certificate = "member.pem"
+key = "member.key"
+"#
+        );
+        if id <= QUORUM_SIZE {
+            text +=
+                "\n[defaults]\n\"default.replication.factor\" = 3\n\"min.insync.replicas\" = 2\n";
+        }
+        if id == 1 {
+            text += "\n# Created when the cluster first starts.\n[users.admin]\npassword-file = \"admin.password\"\n";
+        }
+        text
+    }
+}
+
+/// Writes the settings of Corelog's commands and of Java clients. Returns the path of the former.
+fn write_client_files(dir: &Path, bootstrap: &str, password: &str) -> Result<PathBuf, CliError> {
+    let ca = std::path::absolute(dir.join("ca.pem"));
+    let ca = ca.map_err(|error| CliError::File { path: dir.to_owned(), error })?;
+    let properties = format!(
+        "bootstrap.servers={bootstrap}\nsecurity.protocol=SASL_SSL\nssl.truststore.type=PEM\n\
+         ssl.truststore.location={}\nsasl.mechanism=SCRAM-SHA-512\n\
+         sasl.jaas.config={SCRAM_MODULE} required username=\"admin\" password=\"{password}\";\n",
+        ca.display()
+    );
+    write_secret(&dir.join("client.properties"), properties.as_bytes())?;
+    let settings = format!(
+        "bootstrap = \"{bootstrap}\"\nca = \"ca.pem\"\nuser = \"admin\"\n\
+         user-password-file = \"admin.password\"\n"
+    );
+    let path = dir.join("client.toml");
+    write_secret(&path, settings.as_bytes()).map(|()| path)
+}
+
+const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";

@@ -1,0 +1,88 @@
+//! `corelog server`: runs a broker and, if its id is in the quorum, a coordinator in one process,
+//! like KRaft's combined mode.
+
+use broker::config::BrokerConfig;
+use clap::Args;
+use coordinator::{CoordinatorConfig, EmbeddedCoordinator, Quorum};
+use metadata::config::{Role, validate_startup_settings};
+use security::nodes::Node;
+
+use crate::commands::broker::{self as broker_command, NodeArgs};
+use crate::support::error::CliError;
+use crate::support::serve::socket_addr;
+
+/// The coordinator's directory within the data directory.
+pub(crate) const COORDINATOR_DIR: &str = "coordinator";
+
+/// Arguments of `corelog server`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A new cluster forms once every node in the quorum has started. The process prints a line starting with 'ready' once
+it is serving. A node whose id is not in the quorum runs only a broker.
+
+Examples:
+  corelog cluster init h1 h2 h3          writes the configuration and certificates of each host
+  corelog server --config /etc/corelog/server.toml
+  corelog server --id 1 --dir /data --quorum 1@h1:9292,2@h2:9292,3@h3:9292 \\
+      --kafka 0.0.0.0:9092 --native 0.0.0.0:9192 --advertise h1:9092
+
+The --config file is that of 'corelog broker', with 'quorum' instead of 'coordinators'. In a quorum of three or more,
+default.replication.factor is 3 and min.insync.replicas is 2 unless [defaults] sets either.")]
+pub(crate) struct ServerArgs {
+    /// Ids and advertised addresses of the nodes that run a coordinator.
+    #[arg(long, value_name = "N@HOST:PORT,...")]
+    quorum: Option<String>,
+    /// Listen address of the coordinator [default: this node's address in the quorum].
+    #[arg(long, value_name = "HOST:PORT")]
+    coordinator: Option<String>,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// Runs the node until it receives a stop signal.
+pub(crate) fn run(args: &ServerArgs) -> Result<(), CliError> {
+    args.node.serve.log.start()?;
+    let mut file = args.node.serve.file()?;
+    let quorum = args.quorum.as_ref().or(file.quorum.as_ref());
+    let quorum = quorum.ok_or_else(|| CliError::Usage("--quorum is missing".to_owned()))?;
+    let quorum = Quorum::parse(quorum).map_err(|error| CliError::Usage(error.to_string()))?;
+    file.coordinators = quorum.addresses().map(str::to_owned).collect();
+    let listen = args.coordinator.clone().or_else(|| file.coordinator.clone());
+    let mut embedded = None;
+    let served = broker_command::serve(&args.node, file, "server", |config| {
+        let id = config.broker_id.get().unsigned_abs();
+        let Some(address) = quorum.address(id) else { return Ok(()) };
+        let listen = socket_addr(listen.as_deref().unwrap_or(address))?;
+        let dir = config.dir.join(COORDINATOR_DIR);
+        let coordinator =
+            configure(CoordinatorConfig::new(id, dir, listen, quorum.clone()), config)?;
+        config.membership.has_embedded_coordinator = true;
+        embedded = Some(EmbeddedCoordinator::start(coordinator).map_err(CliError::Coordinator)?);
+        Ok(())
+    });
+    // Stop the coordinator last: the broker needs the quorum during shutdown.
+    let stopped = embedded.map_or(Ok(()), EmbeddedCoordinator::stop);
+    served.and(stopped.map_err(CliError::Coordinator))
+}
+
+/// Gives the coordinator the settings and the certificate of the broker in the same process.
+fn configure(
+    mut coordinator: CoordinatorConfig,
+    broker: &BrokerConfig,
+) -> Result<CoordinatorConfig, CliError> {
+    let validated = validate_startup_settings(&broker.kafka_settings, Role::Both);
+    coordinator.settings = validated.map_err(CliError::Usage)?.settings;
+    let safe = [("default.replication.factor", "3"), ("min.insync.replicas", "2")];
+    let is_unset = safe.iter().all(|(name, _)| !coordinator.settings.contains_key(*name));
+    if coordinator.quorum.len() >= 3 && is_unset {
+        coordinator.settings.extend(safe.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    }
+    coordinator.io = broker.io;
+    coordinator.any_file_system = broker.any_file_system;
+    coordinator.initial_state.cluster_id.clone_from(&broker.cluster_id);
+    coordinator.members.clone_from(&broker.membership.cluster_tls);
+    if let Some(members) = &coordinator.members {
+        members.nodes.check(Node::Coordinator(coordinator.id)).map_err(CliError::Usage)?;
+    }
+    Ok(coordinator)
+}

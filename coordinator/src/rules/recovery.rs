@@ -1,0 +1,63 @@
+//! Elects the first leaders after a quorum recovery from the replicas' logs, like the unclean
+//! recovery of KIP-966. The recovered ISRs may be outdated, so they are not used.
+
+use std::collections::BTreeMap;
+
+use metadata::control::LogEnd;
+use metadata::record::{PartitionRecord, Record};
+use metadata::recovery::awaits_log_ends;
+use protocol::{LeaderEpoch, TopicPartition};
+
+use super::Draft;
+
+/// Clients cache leader epochs, and an epoch without a leader is in no log. The new epoch skips
+/// this many beyond the newest in any log.
+const EPOCH_MARGIN: i32 = 1_000;
+
+impl Draft<'_> {
+    /// Elects a leader for each waiting partition whose registered replicas are all in `reports`.
+    pub(super) fn elect_from_log_ends(&mut self, reports: &[LogEnd]) {
+        let mut by_partition: BTreeMap<TopicPartition, Vec<&LogEnd>> = BTreeMap::new();
+        for report in reports {
+            by_partition.entry(report.partition).or_default().push(report);
+        }
+        for (id, reports) in by_partition {
+            if let Some(record) = self.elect_most_complete(id, &reports) {
+                self.add_record(Record::Partition(record));
+            }
+        }
+    }
+
+    /// A leader had every record that was committed before its epoch, and logs with the same newest
+    /// epoch are prefixes of one another. The longest log of the newest epoch therefore has every
+    /// committed record that any of the logs has.
+    fn elect_most_complete(
+        &self,
+        id: TopicPartition,
+        reports: &[&LogEnd],
+    ) -> Option<PartitionRecord> {
+        let partition =
+            self.image.partition(id.topic, id.index).filter(|it| awaits_log_ends(it))?;
+        let registered = partition.replicas.iter().filter_map(|it| self.image.broker(*it));
+        // A report from before a broker's restart may describe a disk that it no longer has.
+        let current = registered.map(|broker| {
+            reports.iter().find(|it| (it.broker, it.broker_epoch) == (broker.broker, broker.epoch))
+        });
+        let current: Vec<_> = current.collect::<Option<_>>()?;
+        // `max_by_key` returns the last maximum; reversed, a tie goes to the preferred replica.
+        let best = current.into_iter().rev();
+        let best = best.max_by_key(|it| (it.leader_epoch, it.end, it.is_intact))?;
+        if !self.is_active(best.broker) {
+            return None;
+        }
+        let epoch =
+            best.leader_epoch.max(partition.leader_epoch).get().checked_add(EPOCH_MARGIN)?;
+        Some(PartitionRecord {
+            leader: Some(best.broker),
+            in_sync: vec![best.broker],
+            leader_epoch: LeaderEpoch::new(epoch)?,
+            partition_epoch: partition.partition_epoch.checked_add(1)?,
+            ..partition.to_record(id.topic, id.index)
+        })
+    }
+}

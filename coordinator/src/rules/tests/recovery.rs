@@ -1,0 +1,99 @@
+//! The first elections after a quorum recovery, and the log's description of leader changes.
+
+use metadata::events::{administrative_events, partition_events};
+use metadata::recovery::{first_image, generation, next_generation};
+use protocol::{LeaderEpoch, PartitionIndex};
+
+use super::*;
+
+/// Three brokers that have restarted after a recovery, and a partition that allows unclean
+/// elections.
+fn recovered(lost: &[BrokerId]) -> (Cluster, TopicPartition) {
+    let mut cluster = Cluster::of(3);
+    let configs = vec![("unclean.leader.election.enable".to_owned(), Some("true".to_owned()))];
+    let created =
+        cluster.create(NewTopic { configs, ..manually_assigned("t", &[(0, &[1, 2, 3])]) });
+    let id = TopicPartition { topic: created.unwrap().id, index: PartitionIndex::new(0).unwrap() };
+    let (version, records) = first_image(&cluster.image, 7, lost).unwrap();
+    cluster.image = Image::restore(version, &records).unwrap();
+    for id in (1..=3).filter(|id| !lost.contains(&broker(*id))) {
+        cluster.join(id);
+    }
+    (cluster, id)
+}
+
+/// Reports (broker, leader epoch, log end offset), and returns the partition's leader and epoch.
+fn report(
+    cluster: &mut Cluster,
+    id: TopicPartition,
+    ends: &[(i32, i32, i64)],
+) -> Option<(i32, i32)> {
+    let logs = ends.iter().map(|&(number, epoch, end)| LogEnd {
+        partition: id,
+        broker: broker(number.abs()),
+        // A negative number stands for a report from before the broker's last restart.
+        broker_epoch: cluster.image.broker(broker(number.abs())).unwrap().epoch
+            + i64::from(number.min(0)),
+        leader_epoch: LeaderEpoch::new(epoch).unwrap(),
+        end,
+        is_intact: true,
+    });
+    cluster.run(Command::ReportLogEnds { broker: broker(1), logs: logs.collect() });
+    let partition = cluster.image.partition(id.topic, id.index).unwrap();
+    partition.leader.map(|leader| (leader.get(), partition.leader_epoch.get()))
+}
+
+#[test]
+fn the_longest_log_of_the_newest_epoch_leads_once_all_replicas_have_reported() {
+    let (mut cluster, id) = recovered(&[]);
+    assert_eq!(report(&mut cluster, id, &[(1, 0, 900), (2, 4, 70)]), None);
+    assert_eq!(report(&mut cluster, id, &[(1, 0, 900), (2, 4, 70), (-3, 4, 80)]), None);
+    let elected = report(&mut cluster, id, &[(1, 0, 900), (2, 4, 70), (3, 4, 80)]);
+    assert_eq!(elected, Some((3, 2_001_000)));
+    // A late report changes nothing.
+    assert_eq!(report(&mut cluster, id, &[(1, 9, 1), (2, 4, 70), (3, 4, 80)]), elected);
+}
+
+#[test]
+fn a_lost_broker_is_not_awaited_and_the_epoch_exceeds_that_of_every_log() {
+    let (mut cluster, id) = recovered(&[broker(1)]);
+    let elected = report(&mut cluster, id, &[(2, 6_000_000, 5), (3, 6_000_000, 5)]);
+    assert_eq!(elected, Some((2, 6_001_000)));
+}
+
+#[test]
+fn two_recoveries_from_one_backup_share_no_version_or_producer_id() {
+    let (image, now_ms) = (Cluster::of(1).image, 1_800_000_000_000);
+    let [first, second] = [now_ms, now_ms + 60_000].map(|at| {
+        let (version, records) = first_image(&image, next_generation(0, at), &[]).unwrap();
+        Image::restore(version, &records).unwrap()
+    });
+    let newest = generation(second.version().get());
+    assert!(newest > generation(first.version().get() + 1_000_000_000));
+    assert!(second.next_producer_id() > first.next_producer_id() + 100_000_000);
+    assert!(next_generation(newest, 0) > newest, "a clock that was set back");
+}
+
+#[test]
+fn events_group_partitions_and_hide_secrets() {
+    let mut cluster = Cluster::of(2);
+    let assignments: [(i32, &[i32]); 4] = [(0, &[1, 2]), (1, &[1, 2]), (2, &[2]), (3, &[2, 1])];
+    cluster.create(manually_assigned("t", &assignments)).unwrap();
+    let epoch = cluster.image.broker(broker(2)).unwrap().epoch;
+    let fence = Command::SetBrokerState { broker: broker(2), epoch, state: BrokerState::Fenced };
+    let records = cluster.controller.step(fence, &cluster.image, 0).records;
+    let events = partition_events(&cluster.image, &records, |_| true).into_iter();
+    let lines =
+        events.map(|it| format!("{} | {} | {}", it.message, it.partitions.unwrap(), it.change));
+    let expected = [
+        "ISR shrank | 0-1 | ISR 1,2 -> 1",
+        "leader changed | 3 | leader 2 -> 1; ISR 2,1 -> 1",
+        "partitions are offline: no replica can lead | 2 | leader 2 -> none",
+    ];
+    assert_eq!(lines.collect::<Vec<_>>(), expected);
+
+    let (resource, key) = (Resource::BrokerDefault, "ssl.key.password".to_owned());
+    let secret = [Record::ConfigSet { resource, key, value: "secret".to_owned() }];
+    let events = administrative_events(&cluster.image, &cluster.image, &secret);
+    assert_eq!(events[0].change, "all brokers: ssl.key.password (unset) -> (hidden)");
+}

@@ -1,0 +1,88 @@
+//! The metadata with which a new quorum starts after the old one was lost
+//! (`docs/decisions/0012-quorum-recovery.md`).
+//!
+//! The surviving metadata may be older than what brokers and clients have used. Every counter
+//! therefore skips past the values that the lost metadata can have reached, and no leader or ISR is
+//! trusted: each partition waits until its replicas have reported where their logs end.
+
+use protocol::{BrokerId, LeaderEpoch, Offset};
+
+use crate::record::{BrokerRecord, BrokerState, PartitionRecord};
+use crate::{Image, Partition, Record};
+
+/// The low bits of a metadata version count records; the others are the recovery generation.
+const RECORD_BITS: u32 = 36;
+/// Each generation starts its producer ids at `generation << PRODUCER_ID_BITS` or above.
+const PRODUCER_ID_BITS: u32 = 28;
+/// 2020-01-01, from which generations count minutes.
+const GENERATION_ZERO_MS: i64 = 1_577_836_800_000;
+/// How long after a recovery a deleted topic stays restorable, at least.
+const RESTORABLE_MS: i64 = 7 * 24 * 3_600_000;
+/// A recovery raises each leader epoch to a multiple of this.
+const LEADER_EPOCH_STEP: i32 = 1_000_000;
+
+/// The recovery generation of a metadata version or broker epoch: 0 until the first recovery, and
+/// higher after each one.
+pub fn generation(version: i64) -> u32 {
+    u32::try_from(version >> RECORD_BITS).unwrap_or(0)
+}
+
+/// The generation for a recovery at `now_ms` (milliseconds since the Unix epoch), above `newest`.
+/// It follows the clock, so that two recoveries from the same backup get different generations.
+pub fn next_generation(newest: u32, now_ms: i64) -> u32 {
+    let minutes = u32::try_from(now_ms.saturating_sub(GENERATION_ZERO_MS) / 60_000);
+    minutes.unwrap_or(0).max(newest.saturating_add(1))
+}
+
+/// Whether a partition has had no leader since a recovery, and waits for its replicas' reports.
+pub fn awaits_log_ends(partition: &Partition) -> bool {
+    let epoch = partition.leader_epoch.get();
+    partition.leader.is_none()
+        && partition.in_sync.is_empty()
+        && epoch > 0
+        && epoch % LEADER_EPOCH_STEP == 0
+}
+
+/// Returns the version and the records with which `generation` starts, given the surviving `image`.
+/// `lost_brokers` are unregistered, so that no partition waits for their reports.
+///
+/// Returns `None` if the version, a leader epoch or the producer ids would overflow.
+pub fn first_image(
+    image: &Image,
+    generation: u32,
+    lost_brokers: &[BrokerId],
+) -> Option<(Offset, Vec<Record>)> {
+    let mut records = Vec::new();
+    for record in image.snapshot() {
+        records.push(match record {
+            Record::BrokerRegistered(it) if lost_brokers.contains(&it.broker) => continue,
+            Record::BrokerRegistered(it) => {
+                Record::BrokerRegistered(BrokerRecord { state: BrokerState::Fenced, ..it })
+            }
+            // Brokers report their disks again when they start.
+            Record::DiskStateChanged { .. } => continue,
+            // The lost metadata may have restored the topic, so leave time to do that again.
+            Record::TopicSoftDeleted { topic, deleted_ms, expires_ms } => {
+                let now_ms = GENERATION_ZERO_MS + i64::from(generation) * 60_000;
+                let expires_ms = expires_ms.max(now_ms + RESTORABLE_MS);
+                Record::TopicSoftDeleted { topic, deleted_ms, expires_ms }
+            }
+            Record::Partition(it) => {
+                // Skip a whole step even if the epoch is just below a multiple.
+                let steps = it.leader_epoch.get() / LEADER_EPOCH_STEP + 2;
+                Record::Partition(PartitionRecord {
+                    leader: None,
+                    in_sync: Vec::new(),
+                    eligible: Vec::new(),
+                    leader_epoch: LeaderEpoch::new(steps.checked_mul(LEADER_EPOCH_STEP)?)?,
+                    ..it
+                })
+            }
+            other => other,
+        });
+    }
+    let after_known = image.next_producer_id().checked_add(1 << PRODUCER_ID_BITS)?;
+    let next = after_known.max(i64::from(generation) << PRODUCER_ID_BITS);
+    records.push(Record::ProducerIdsAllocated { broker: BrokerId::new(0)?, next });
+    Some((Offset::new(i64::from(generation).checked_mul(1 << RECORD_BITS)?)?, records))
+}
