@@ -236,6 +236,10 @@ pub struct Limits {
     pub partitions_max: usize,
     /// Maximum number of consumer groups on this broker, across all shards.
     pub groups_max: usize,
+    /// Maximum number of topics with series in `/metrics`, across all shards.
+    pub metrics_topics_max: usize,
+    /// Maximum number of pairs of group and topic with series in `/metrics`, across all shards.
+    pub metrics_group_topics_max: usize,
     /// Maximum number of transactional ids that this broker coordinates, across all shards.
     pub transactional_ids_max: usize,
     /// Maximum number of open transactions.
@@ -271,6 +275,8 @@ impl Default for Limits {
             waiting_fetches_max: 10_000,
             partitions_max: 20_000,
             groups_max: 10_000,
+            metrics_topics_max: 2_000,
+            metrics_group_topics_max: 5_000,
             transactional_ids_max: 100_000,
             open_transactions_max: 10_000,
             open_transactions_per_user_max: 5_000,

@@ -32,6 +32,7 @@ mod server {
     pub(crate) mod pending;
     pub(crate) mod sasl_session;
     pub(crate) mod schema_validation;
+    pub(crate) mod stats;
 }
 
 /// Cluster membership: fetches metadata from the controller and applies it on this broker.

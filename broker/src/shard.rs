@@ -435,6 +435,7 @@ impl Shard {
     pub(crate) fn insert_partition(&self, partition: Rc<Partition>) {
         let epoch = partition.epoch();
         let previous = self.partitions.borrow_mut().insert(partition.id, partition);
+        previous.iter().for_each(|it| self.metrics.topics.transfer(it.id.topic, &it.traffic));
         debug_assert!(
             previous.is_none_or(|previous| previous.epoch() <= epoch),
             "the leader epoch must not decrease"
@@ -446,6 +447,7 @@ impl Shard {
     pub(crate) fn remove_partition(&self, id: TopicPartition) -> Option<Rc<Partition>> {
         let partition = self.partitions.borrow_mut().remove(&id)?;
         partition.resign();
+        self.metrics.topics.transfer(id.topic, &partition.traffic);
         Some(partition)
     }
 

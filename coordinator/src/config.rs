@@ -23,6 +23,8 @@ pub struct CoordinatorConfig {
     pub dir: PathBuf,
     /// The address to listen on for brokers and other coordinators.
     pub listen: SocketAddr,
+    /// The address of the HTTP listener for `/metrics` and `/health`. There is none by default.
+    pub admin: Option<SocketAddr>,
     /// The initial voters, including this coordinator, each with its advertised `host:port`. Once
     /// the cluster exists, the Raft log defines the membership and these serve only as bootstrap
     /// addresses.
@@ -75,6 +77,7 @@ impl CoordinatorConfig {
             id,
             dir: dir.into(),
             listen,
+            admin: None,
             quorum,
             settings: BTreeMap::new(),
             io: None,

@@ -11,6 +11,7 @@
 //! [`rules`].
 
 mod advertised;
+mod admin;
 mod ballot;
 mod bootstrap;
 mod change_log;

@@ -141,6 +141,10 @@ async fn serve_disk(
     };
     let mut directory = Directory::lock(world, config).await?;
     let listener = Rc::new(listen(world, config.listen).await?);
+    let admin = match config.admin {
+        Some(address) => Some(Rc::new(listen(world, address).await?)),
+        None => None,
+    };
     let address = with_port(named, listener.local_addr().port());
     let me = Rc::new(LocalIdentity {
         id: config.id,
@@ -155,6 +159,9 @@ async fn serve_disk(
     let gate = Gate::new();
     let server = Server::new(world, &me, &gate);
     world.spawn(TaskClass::Serve, Rc::clone(&server).accept_all(Rc::clone(&listener)));
+    if let Some(admin) = &admin {
+        world.spawn(TaskClass::Serve, crate::admin::serve(Rc::clone(&server), Rc::clone(admin)));
+    }
     on_event(Event::Listening(listener.local_addr()));
     let links = Rc::new(Links::new(world, &me, &gate));
     directory.quorum().0.values().for_each(|address| links.maintain(address));
@@ -173,6 +180,7 @@ async fn serve_disk(
         }
     };
     listener.close();
+    admin.iter().for_each(|admin| admin.close());
     gate.begin_close();
     if let Ok(End::LostEntries) = outcome {
         directory.mark_damaged().await?;

@@ -1,4 +1,4 @@
-//! The `/metrics` page of brokers, coordinators and services. No I/O.
+//! The `/metrics` page of brokers, coordinators and services.
 //!
 //! Shards count in plain cells, without atomics, so no metric is kept in a shared registry. A
 //! scrape copies the values into a [`Page`], and `prometheus-client` encodes the page in chunks,
@@ -9,6 +9,7 @@ use std::collections::btree_map::Entry;
 use std::fmt::Display;
 
 mod encode;
+mod process;
 #[cfg(test)]
 mod tests;
 

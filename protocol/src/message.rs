@@ -137,6 +137,10 @@ macro_rules! message {
                     Ok(())
                 }
                 #[inline]
+                fn each_error_code(&self, _visit: &mut dyn FnMut($crate::ErrorCode)) {
+                    $( self.$field.each_error_code(_visit); )*
+                }
+                #[inline]
                 fn begins_with_throttle_time(version: Version) -> bool {
                     let carried = [$( (stringify!($field), RangeBounds::contains(&$versions, &version.number)) ),*];
                     let first: Option<&(&str, bool)> = carried.iter().find(|(_, is_tunneled)| *is_tunneled);

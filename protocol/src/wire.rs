@@ -70,6 +70,10 @@ pub trait Wire<'a>: Sized {
         false
     }
 
+    /// Calls `visit` with every error code in the value, including `NONE`.
+    #[inline]
+    fn each_error_code(&self, _visit: &mut dyn FnMut(ErrorCode)) {}
+
     /// Returns the minimum encoded size in this version, used to bound array counts.
     fn min_bytes(version: Version) -> usize;
 
@@ -187,6 +191,10 @@ impl Wire<'_> for TopicId {
 
 /// Unknown codes decode as [`ErrorCode::UnknownServerError`].
 impl Wire<'_> for ErrorCode {
+    #[inline]
+    fn each_error_code(&self, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(*self);
+    }
     #[inline]
     fn decode(from: &mut Reader<'_>, version: Version) -> Result<Self, DecodeError> {
         Ok(Self::from_wire(i16::decode(from, version)?))
@@ -309,6 +317,9 @@ impl<'a> Wire<'a> for &'a [u8] {
 }
 
 impl<'a, T: Wire<'a>> Wire<'a> for Option<Vec<T>> {
+    fn each_error_code(&self, visit: &mut dyn FnMut(ErrorCode)) {
+        self.iter().for_each(|items| items.each_error_code(visit));
+    }
     #[inline]
     fn decode(from: &mut Reader<'a>, version: Version) -> Result<Self, DecodeError> {
         let Some(count) = array_count(from, version)? else {
@@ -343,6 +354,9 @@ impl<'a, T: Wire<'a>> Wire<'a> for Option<Vec<T>> {
 }
 
 impl<'a, T: Wire<'a>> Wire<'a> for Vec<T> {
+    fn each_error_code(&self, visit: &mut dyn FnMut(ErrorCode)) {
+        self.iter().for_each(|item| item.each_error_code(visit));
+    }
     #[inline]
     fn decode(from: &mut Reader<'a>, version: Version) -> Result<Self, DecodeError> {
         Option::<Self>::decode(from, version)?.ok_or(DecodeError::UnexpectedNull)

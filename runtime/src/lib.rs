@@ -31,6 +31,7 @@ pub use net::{Closer, ListenOptions, Listener, PortClaim, Receiver, Sender, Stre
 pub use real::machine::raise_open_files;
 pub use real::resource_limits::ResourceLimits;
 pub use real::signal::{block_stop_signals, send_stop_signal};
+pub use real::usage::ProcessUsage;
 pub use shard::{
     IoBackend, RunningShards, ShardContext, ShardsConfig, StopHandle, UnknownIoBackend, block_on,
     block_on_with, run_shards, start_shards,

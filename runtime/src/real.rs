@@ -28,6 +28,7 @@ pub(crate) mod task;
 mod tests;
 mod threads;
 mod timer;
+pub(crate) mod usage;
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};

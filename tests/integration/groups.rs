@@ -39,6 +39,7 @@ use member::{
 
 pub(crate) mod member;
 mod stale_offsets;
+mod statistics;
 
 /// No initial rebalance delay, and short sessions allowed.
 const FAST_REBALANCE: &str = "[defaults]\n\"group.initial.rebalance.delay.ms\" = 0\n\

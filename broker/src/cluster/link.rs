@@ -414,6 +414,11 @@ impl ControllerLink {
         }
     }
 
+    /// Whether the controller has responded to a recent heartbeat.
+    pub(crate) fn is_controller_reachable(&self, shard: &Shard) -> bool {
+        shard.world.now().since(self.last_heartbeat_response.get()) < ISOLATED_AFTER
+    }
+
     /// Sends heartbeats until the broker stops.
     async fn heartbeat_loop(&self, shard: &Rc<Shard>) {
         let mut due = shard.world.now();

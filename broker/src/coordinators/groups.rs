@@ -35,6 +35,8 @@ mod members;
 mod migration;
 mod offset_requests;
 mod offsets;
+mod positions;
+mod rebalances;
 pub(crate) mod settings;
 mod share_members;
 mod state;
@@ -54,6 +56,7 @@ pub(crate) use offset_requests::{
     CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, TopicOffsets, commit,
     delete_offsets, fetch,
 };
+pub(crate) use positions::{GroupPositions, for_each, rebalances};
 pub(crate) use settings::MEMBER_BYTES_MAX;
 pub(crate) use share::ShareMemberDescription;
 pub(crate) use share_members::{

@@ -429,6 +429,7 @@ async fn start_broker(shard: &Rc<Shard>, shared: &Shared) -> Result<(), String> 
             .map_err(|gone| gone.to_string())??;
     }
     shard.listen_admin(shared.serving.admin).await?;
+    crate::server::stats::start(shard);
     listeners::watch(shard, &shared.listeners);
     jwks::watch(shard, &shared.listeners).await;
     link.watch_disk(shard).await;

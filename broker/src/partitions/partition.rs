@@ -26,6 +26,7 @@ use crate::partitions::read::visible::VisibleLog;
 use crate::partitions::recompress::recompress;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
+use crate::shard::metrics::traffic::PartitionTraffic;
 use crate::shard::{disk, settings};
 
 use rejections::RecentRejections;
@@ -125,6 +126,7 @@ pub(crate) struct Partition {
     pub(crate) log: Log,
     /// Whether only the broker itself may append to and trim this partition.
     pub(crate) is_internal: bool,
+    pub(crate) traffic: PartitionTraffic,
     epoch: LeaderEpoch,
     config: RefCell<Rc<TopicConfig>>,
     /// Replication state; unset while the partition has only one replica.
@@ -160,6 +162,7 @@ impl Partition {
             id,
             log,
             is_internal,
+            traffic: PartitionTraffic::default(),
             epoch,
             config: RefCell::new(config),
             replicas: OnceCell::new(),
@@ -320,6 +323,7 @@ impl Partition {
             shard.metrics.add(Count::ProduceBatches, 1);
             shard.metrics.add(Count::ProduceRecords, u64::from(batch.record_count()));
             shard.metrics.add(Count::ProduceBytes, batch.bytes().len() as u64);
+            self.traffic.appended(batch.bytes().len(), batch.record_count());
         }
         let info = LogAppendInfo {
             base_offset: appended.base_offset.get(),

@@ -125,10 +125,12 @@ pub(crate) async fn read(
         let is_over = now >= deadline || shard.is_stopping() || client.is_cancelled();
         if failed || bytes >= bounds.min_bytes as usize || is_over {
             permit.release(permit.units().saturating_sub(bytes as u64));
+            count_sent(shard, fetches, &results);
             return (results, Some(permit));
         }
         drop(permit);
         if shard.reads.waiting_fetches.get() >= shard.config.limits.waiting_fetches_max {
+            count_sent(shard, fetches, &results);
             return (results, None);
         }
         if !waited {
@@ -139,6 +141,12 @@ pub(crate) async fn read(
         wait(shard, fetches, &results, (deadline, client)).await;
         debug_assert!(shard.reads.waiting_fetches.get() > 0, "a waiting fetch was not counted");
         shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() - 1);
+    }
+}
+
+fn count_sent(shard: &Shard, fetches: &[PartitionFetch], results: &[PartitionFetchResult]) {
+    for (fetch, result) in fetches.iter().zip(results) {
+        shard.metrics.topics.sent(fetch.partition.topic, result.bytes);
     }
 }
 
@@ -234,6 +242,7 @@ async fn read_local(
     };
     let visible = partition.visible(fetch.committed);
     let mut result = visible.read(shard, fetch.offset, max_bytes, first).await;
+    partition.traffic.read(result.bytes);
     result.preferred = preferred.filter(|_| result.error == ErrorCode::None);
     result
 }

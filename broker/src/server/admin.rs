@@ -25,11 +25,13 @@ use crate::server::client_quotas::may_connect;
 use crate::server::connection::handshake::{self, OpenConnection};
 use crate::server::connection::stats::ConnectionStats;
 use crate::server::sasl_session;
+use crate::server::stats::timed;
 use crate::shard::Shard;
 use crate::shard::listener::ListenerState as ListenerSettings;
 use crate::shard::metrics::Count;
 use health::Probe;
 
+mod cluster;
 mod gauges;
 mod health;
 pub(crate) mod otlp;
@@ -126,7 +128,8 @@ async fn handle_request(
                 if let Some((status, text)) = rejection {
                     break response(status, "text/plain", text);
                 }
-                let body = scrape::run(shard, format).await;
+                let _permit = shard.metrics.scrapes.acquire(1).await;
+                let body = timed(shard, scrape::run(shard, format)).await;
                 let head =
                     head("200 OK", format.content_type(), body.iter().map(String::len).sum());
                 for part in std::iter::once(head).chain(body) {

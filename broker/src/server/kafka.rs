@@ -29,6 +29,7 @@ use crate::server::connection::{Connection, RequestOutcome};
 use crate::server::pending::PendingResponse;
 use crate::server::sasl_session::{self, SaslSession};
 use crate::shard::Shard;
+use crate::shard::metrics::apis::AnyApi;
 use crate::shard::metrics::{Count, Stage};
 
 // One module per API; [`serve`] below maps API keys to modules.
@@ -240,11 +241,17 @@ impl Request {
         let mut bytes = self.response_header();
         let body_at = bytes.len();
         body.encode(&mut bytes, self.version)?;
+        body.each_error_code(&mut |code| self.count_outcome(code));
         i32::try_from(bytes.len()).map_err(|_overflow| RequestError::TooLarge(bytes.len()))?;
         if self.client_quotas.is_some() && T::begins_with_throttle_time(self.version) {
             self.patch_throttle_time(&mut bytes[body_at..]);
         }
         Ok(EncodedResponse::new(with_length(bytes, 0)))
+    }
+
+    /// Counts an error code of the response. [`Self::encode_response`] does this for its body.
+    fn count_outcome(&self, code: ErrorCode) {
+        self.shard.metrics.apis.outcome(AnyApi::Kafka(self.api), code);
     }
 
     /// Raises the `throttle_time_ms` at the start of `body` to the client's current throttle time.
@@ -310,6 +317,7 @@ pub(crate) async fn handle(
         Ok(header) => {
             let RequestHeader { api, version, correlation_id, client_id } = header;
             connection.stats().on_header(api, version.number, client_id.unwrap_or_default());
+            shard.metrics.apis.request(AnyApi::Kafka(api));
             let client_quotas = connection.client_quotas(client_id.unwrap_or_default());
             if let Some(client_quotas) = &client_quotas {
                 client_quotas.begin(arrived);
@@ -415,6 +423,7 @@ pub(in crate::server) async fn serve_tunneled(
         client: Rc::clone(&connection.client),
         client_quotas: connection.native_client_quotas(),
     };
+    request.shard.metrics.apis.request(AnyApi::Kafka(api));
     let authorizer = request.authorizer();
     let response = match api {
         Api::InitProducerId => init_producer_id::handle(&request, &authorizer).await,

@@ -25,6 +25,7 @@ use crate::server::pending::PendingResponse;
 use crate::shard::Shard;
 use crate::shard::listener::NATIVE_LISTENER;
 use crate::shard::metrics::Stage;
+use crate::shard::metrics::apis::AnyApi;
 
 mod configs;
 mod fetch;
@@ -70,6 +71,13 @@ enum NativeError {
 }
 
 impl NativeError {
+    fn code(&self) -> ErrorCode {
+        match self {
+            Self::Frame(error) => error.code(),
+            Self::Rejected(error) => error.code,
+        }
+    }
+
     /// Creates an error that rejects the whole request.
     fn rejected(code: ErrorCode, message: impl Into<String>) -> Self {
         Self::Rejected(control::CommandError { code, message: message.into() })
@@ -91,6 +99,12 @@ impl Request<'_> {
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
     ) -> Result<EncodedResponse, NativeError> {
         Ok(EncodedResponse::new(self.encode(encode)?))
+    }
+
+    /// Counts the error codes of the response.
+    fn count_outcomes(&self, codes: impl IntoIterator<Item = ErrorCode>) {
+        let api = AnyApi::Native(self.frame.kind());
+        codes.into_iter().for_each(|code| self.shard.metrics.apis.outcome(api, code));
     }
 
     /// Writes the requested changes and their results to the audit log.
@@ -150,6 +164,7 @@ pub(crate) async fn handle(
     if frame.is_response() {
         return RequestOutcome::Close("unexpected response frame");
     }
+    shard.metrics.apis.request(AnyApi::Native(frame.kind()));
     if let Some(sasl_session) =
         connection.sasl_session.as_ref().filter(|_| connection.has_handshake.get())
     {
@@ -177,7 +192,10 @@ pub(crate) async fn handle(
     match serve(&request).await {
         Ok(handled) => handled,
         Err(NativeError::Frame(error)) if error.is_fatal() => close(connection, &error),
-        Err(fault) => reject(shard, frame.correlation(), &fault),
+        Err(fault) => {
+            request.count_outcomes([fault.code()]);
+            reject(shard, frame.correlation(), &fault)
+        }
     }
 }
 

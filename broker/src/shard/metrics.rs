@@ -4,11 +4,17 @@
 use std::cell::Cell;
 
 use exposition::Page;
+use runtime::sync::Semaphore;
 
 use crate::shard::Shard;
 use crate::shard::limits::ShardLimits;
 
+pub(crate) mod apis;
+pub(crate) mod history;
+pub(crate) mod samples;
 pub(crate) mod stages;
+pub(crate) mod timeline;
+pub(crate) mod traffic;
 
 pub(crate) use stages::Stage;
 
@@ -81,6 +87,12 @@ counters! {
         "Message sets of formats 0 and 1 that were converted to record batches.";
     AcksZeroFailed "corelog_produce_acks_zero_failed_total"
         "Produce requests with acks=0 that failed, each of which closed its connection.";
+    IsrShrinks "corelog_isr_shrinks_total"
+        "Times the ISR of a partition led by this broker became smaller.";
+    IsrExpansions "corelog_isr_expansions_total"
+        "Times the ISR of a partition led by this broker became larger.";
+    Leaderships "corelog_leader_elections_total"
+        "Times this broker began to lead a partition in a new leader epoch.";
     FetchRequests "corelog_fetch_requests_total"
         "Fetch requests.";
     FetchBytes "corelog_fetch_bytes_total"
@@ -124,10 +136,16 @@ counters! {
 }
 
 const COUNT: usize = COUNTERS.len();
+const SCRAPES_MAX: u64 = 4;
 
 /// One shard's counters and latency histograms.
 pub(crate) struct ShardMetrics {
     pub(crate) limits: ShardLimits,
+    pub(crate) apis: apis::ApiCounts,
+    pub(crate) topics: traffic::TopicTraffics,
+    pub(crate) samples: samples::Samples,
+    /// Bounds the memory of pages that are being collected or sent.
+    pub(crate) scrapes: Semaphore,
     counts: [Cell<u64>; COUNT],
     stages: stages::Stages,
 }
@@ -137,9 +155,18 @@ impl ShardMetrics {
     pub(crate) fn new() -> Self {
         Self {
             limits: ShardLimits::default(),
+            apis: apis::ApiCounts::default(),
+            topics: traffic::TopicTraffics::default(),
+            samples: samples::Samples::default(),
+            scrapes: Semaphore::new(SCRAPES_MAX),
             counts: std::array::from_fn(|_| Cell::default()),
             stages: stages::Stages::default(),
         }
+    }
+
+    /// Returns a counter's value.
+    pub(crate) fn get(&self, what: Count) -> u64 {
+        self.counts[what as usize].get()
     }
 
     /// Adds to a counter.

@@ -18,7 +18,7 @@ use crate::support::error::CliError;
 use crate::support::logs::{self, LogArgs};
 use crate::support::members;
 use crate::support::ordinal::ordinal;
-use crate::support::serve::parse_io;
+use crate::support::serve::{parse_io, socket_addr};
 use crate::support::settings::format_toml_error;
 
 /// Arguments of `corelog coordinator`.
@@ -44,6 +44,9 @@ pub(crate) struct CoordinatorArgs {
     /// Address to listen on for brokers and other coordinators.
     #[arg(long, value_name = "HOST:PORT")]
     listen: String,
+    /// Listen address for metrics and health checks, such as 127.0.0.1:9645 [default: none].
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
     /// Ids and advertised addresses of all coordinators, including this one.
     #[arg(long, value_name = "N@HOST:PORT,...")]
     quorum: String,
@@ -99,6 +102,7 @@ fn config(args: &CoordinatorArgs, file: FileConfig) -> Result<CoordinatorConfig,
     let mut config = CoordinatorConfig::new(args.id, &args.dir, listen, quorum);
     let time = |millis: Option<u64>, default| millis.map_or(default, Duration::from_millis);
     config.io = args.io.map_or_else(|| parse_io(file.io.as_deref()), |io| Ok(Some(io)))?;
+    config.admin = args.admin.as_deref().map(socket_addr).transpose()?;
     config.session_timeout = time(file.session_ms, config.session_timeout);
     config.reconnect_timeout = time(file.reconnect_ms, config.reconnect_timeout);
     config.balance_interval = time(file.balance_ms, config.balance_interval);

@@ -19,7 +19,7 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// Arguments of `corelog health`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Prints the broker's response. The exit code is 0 only if the check passes. To check the whole
+Prints the node's response. The exit code is 0 only if the check passes. To check the whole
 cluster, use 'corelog cluster health'.
 
 Examples:
@@ -29,7 +29,7 @@ pub(crate) struct HealthArgs {
     /// Which check to run.
     #[arg(value_enum, default_value = "ready")]
     probe: Probe,
-    /// Address of the broker's admin listener, which serves metrics and health checks.
+    /// The admin address of a broker or coordinator, which serves metrics and health checks.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9644")]
     admin: String,
 }

@@ -176,6 +176,16 @@ impl ClassicGroup {
         self.protocol_type.as_deref()
     }
 
+    /// Returns the generation.
+    pub const fn epoch(&self) -> i32 {
+        self.generation
+    }
+
+    /// Iterates over the member id and the client id of each member.
+    pub fn client_ids(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
+        self.members.iter().map(|(id, member)| (&**id, &*member.client_id))
+    }
+
     /// Whether the group has no members, no pending members and no writes in progress.
     pub fn is_idle(&self) -> bool {
         self.state == ClassicGroupState::Empty

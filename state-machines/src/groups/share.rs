@@ -316,6 +316,16 @@ impl ShareGroup {
         }
     }
 
+    /// Returns the group epoch.
+    pub const fn epoch(&self) -> i32 {
+        self.epoch
+    }
+
+    /// Iterates over the member id and the client id of each member.
+    pub fn client_ids(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
+        self.members.iter().map(|(id, member)| (&**id, &*member.client_id))
+    }
+
     /// Whether the group has no members and no pending responses.
     pub fn is_idle(&self) -> bool {
         self.members.is_empty() && self.waiting.is_empty()

@@ -233,6 +233,16 @@ impl StreamsGroup {
         self.empty_since_ms
     }
 
+    /// Returns the group epoch.
+    pub const fn epoch(&self) -> i32 {
+        self.epoch
+    }
+
+    /// Iterates over the member id and the client id of each member.
+    pub fn client_ids(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
+        self.members.iter().map(|(id, member)| (&**id, &*member.profile.client_id))
+    }
+
     /// Whether the group has no members and no pending writes or responses, so that it can be
     /// deleted.
     pub fn is_idle(&self) -> bool {

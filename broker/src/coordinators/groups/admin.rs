@@ -40,32 +40,12 @@ pub(crate) async fn list(shard: &Rc<Shard>) -> Result<Vec<GroupListing>, ErrorCo
         let groups = context.machine.groups.borrow();
         let to_listing = |(id, group): (&Rc<str>, &super::Group)| {
             let id = id.as_ref().to_owned();
-            match &group.kind {
-                GroupKind::Classic(classic) => GroupListing {
-                    id,
-                    protocol_type: classic.protocol_type().unwrap_or_default().to_owned(),
-                    state: classic.state().name(),
-                    kind: "classic",
-                },
-                GroupKind::Consumer(consumer) => GroupListing {
-                    id,
-                    protocol_type: "consumer".to_owned(),
-                    state: consumer.state().name(),
-                    kind: "consumer",
-                },
-                GroupKind::Share(share) => GroupListing {
-                    id,
-                    protocol_type: "share".to_owned(),
-                    state: share.state(),
-                    kind: "share",
-                },
-                GroupKind::Streams(streams) => GroupListing {
-                    id,
-                    protocol_type: "streams".to_owned(),
-                    state: streams.state(),
-                    kind: "streams",
-                },
-            }
+            let (kind, state) = (group.kind.name(), group.kind.state());
+            let protocol_type = match &group.kind {
+                GroupKind::Classic(classic) => classic.protocol_type().unwrap_or_default(),
+                GroupKind::Consumer(_) | GroupKind::Share(_) | GroupKind::Streams(_) => kind,
+            };
+            GroupListing { id, protocol_type: protocol_type.to_owned(), state, kind }
         };
         groups.iter().map(to_listing).collect::<Vec<_>>()
     });

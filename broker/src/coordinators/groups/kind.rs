@@ -38,4 +38,54 @@ impl GroupKind {
             Self::Streams(streams) => streams.wake_at(),
         }
     }
+
+    /// The group type as ListGroups names it.
+    pub(super) const fn name(&self) -> &'static str {
+        match self {
+            Self::Classic(_) => "classic",
+            Self::Consumer(_) => "consumer",
+            Self::Share(_) => "share",
+            Self::Streams(_) => "streams",
+        }
+    }
+
+    /// The state as ListGroups names it.
+    pub(super) fn state(&self) -> &'static str {
+        match self {
+            Self::Classic(group) => group.state().name(),
+            Self::Consumer(group) => group.state().name(),
+            Self::Share(group) => group.state(),
+            Self::Streams(group) => group.state(),
+        }
+    }
+
+    /// The generation or group epoch.
+    pub(super) fn epoch(&self) -> i32 {
+        match self {
+            Self::Classic(group) => group.epoch(),
+            Self::Consumer(group) => group.epoch(),
+            Self::Share(group) => group.epoch(),
+            Self::Streams(group) => group.epoch(),
+        }
+    }
+
+    /// The number of members.
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Self::Classic(group) => group.client_ids().len(),
+            Self::Consumer(group) => group.client_ids().len(),
+            Self::Share(group) => group.client_ids().len(),
+            Self::Streams(group) => group.client_ids().len(),
+        }
+    }
+
+    /// The member id and the client id of each member.
+    pub(super) fn client_ids(&self) -> Vec<(&str, &str)> {
+        match self {
+            Self::Classic(group) => group.client_ids().collect(),
+            Self::Consumer(group) => group.client_ids().collect(),
+            Self::Share(group) => group.client_ids().collect(),
+            Self::Streams(group) => group.client_ids().collect(),
+        }
+    }
 }

@@ -19,6 +19,7 @@ use super::classic::{self, ClassicGroup, JoinResult, SyncResult, WaiterId};
 use super::consumer::{self, ConsumerGroup, ConsumerHeartbeatResult, Reply};
 pub(crate) use super::kind::GroupKind;
 use super::offsets::{NamedPartition, OffsetAndMetadata, Offsets};
+use super::rebalances::RebalanceLog;
 use super::settings::Settings;
 use super::share::ShareGroup;
 use super::streams::{self, StreamsGroup};
@@ -66,6 +67,7 @@ pub(crate) struct Group {
     timer: Timer,
     /// The group's offset commit rate quota, created at the first commit.
     pub(crate) commit_quota: Option<Quota>,
+    pub(super) rebalances: RebalanceLog,
 }
 
 impl Group {
@@ -77,6 +79,7 @@ impl Group {
             recorded: false,
             timer: Timer::NONE,
             commit_quota: None,
+            rebalances: RebalanceLog::default(),
         }
     }
 
@@ -178,6 +181,7 @@ impl StateMachine for GroupMetadataManager {
     fn on_timer(context: &Rc<GroupPartition>, shard: &Rc<Shard>, id: &Rc<str>) {
         if let Some(group) = context.machine.groups.borrow_mut().get_mut(id) {
             group.timer = Timer::NONE;
+            group.rebalances.is_timer_due = true;
         }
         // Ignore the timer if the group has been deleted.
         let ticked = context.with_classic(shard, id, ClassicGroup::tick);
@@ -287,7 +291,7 @@ impl GroupPartition {
         work: impl FnOnce(&mut ClassicGroup, Now, &mut Vec<classic::Action>) -> T,
     ) -> Result<T, ErrorCode> {
         let mut actions = Vec::new();
-        let (id, output) = self.with_group(id, |group| match &mut group.kind {
+        let (id, output) = self.with_group(shard, id, |group| match &mut group.kind {
             GroupKind::Classic(classic) => Some(work(classic, shard.now(), &mut actions)),
             GroupKind::Consumer(_) | GroupKind::Share(_) | GroupKind::Streams(_) => None,
         })?;
@@ -306,7 +310,7 @@ impl GroupPartition {
         work: impl FnOnce(&mut ConsumerGroup, Now, &mut Vec<consumer::Action>) -> T,
     ) -> Result<T, ErrorCode> {
         let mut actions = Vec::new();
-        let (id, output) = self.with_group(id, |group| match &mut group.kind {
+        let (id, output) = self.with_group(shard, id, |group| match &mut group.kind {
             GroupKind::Consumer(consumer) => Some(work(consumer, shard.now(), &mut actions)),
             GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => None,
         })?;
@@ -326,7 +330,7 @@ impl GroupPartition {
         work: impl FnOnce(&mut ShareGroup, Now, &mut Vec<consumer::Action>) -> T,
     ) -> Result<T, ErrorCode> {
         let mut actions = Vec::new();
-        let (id, output) = self.with_group(id, |group| match &mut group.kind {
+        let (id, output) = self.with_group(shard, id, |group| match &mut group.kind {
             GroupKind::Share(share) => Some(work(share, shard.now(), &mut actions)),
             GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => None,
         })?;
@@ -345,7 +349,7 @@ impl GroupPartition {
         work: impl FnOnce(&mut StreamsGroup, Now, &mut Vec<consumer::Action>) -> T,
     ) -> Result<T, ErrorCode> {
         let mut actions = Vec::new();
-        let (id, output) = self.with_group(id, |group| match &mut group.kind {
+        let (id, output) = self.with_group(shard, id, |group| match &mut group.kind {
             GroupKind::Streams(streams) => Some(work(streams, shard.now(), &mut actions)),
             GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Share(_) => None,
         })?;
@@ -414,6 +418,7 @@ impl GroupPartition {
 
     fn with_group<T>(
         &self,
+        shard: &Shard,
         id: &str,
         work: impl FnOnce(&mut Group) -> Option<T>,
     ) -> Result<(Rc<str>, T), ErrorCode> {
@@ -421,7 +426,9 @@ impl GroupPartition {
         let id = groups.get_key_value(id).map(|(id, _)| Rc::clone(id));
         let id = id.ok_or(ErrorCode::GroupIdNotFound)?;
         let group = groups.get_mut(&id).ok_or(ErrorCode::GroupIdNotFound)?;
+        let phase = group.rebalances.before(&group.kind);
         let output = work(group).ok_or(ErrorCode::GroupIdNotFound)?;
+        group.rebalances.after(phase, &group.kind, shard.world.wall_ms());
         self.schedule_group(&id, group);
         Ok((id, output))
     }

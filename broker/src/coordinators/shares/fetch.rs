@@ -498,6 +498,8 @@ async fn acquire_from_partition(
             positions.last().map_or(0, |one| one.bytes.end) / read.sum::<usize>().max(1);
         let part = FetchedSharePartition { error: ErrorCode::None, pieces, bytes, acquired, seen };
         share.record_bytes.set(record_bytes + 1);
+        share.partition.traffic.read(bytes);
+        shard.metrics.topics.sent(share.partition.id.topic, bytes);
         shard.metrics.add(Count::ShareRecords, u64::try_from(part.records()).unwrap_or(0));
         return Ok(part);
     }

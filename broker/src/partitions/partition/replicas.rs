@@ -20,6 +20,7 @@ use crate::partitions::replicate::feed::Feed;
 use crate::partitions::replicate::leader::{CommittedIsr, IsrRequest, Leader, PeerIdentity};
 use crate::partitions::replicate::log_bounds::{FollowerPosition, LogMatch};
 use crate::shard::Shard;
+use crate::shard::metrics::Count;
 
 pub(super) struct ReplicationState {
     leader: RefCell<Leader>,
@@ -55,6 +56,12 @@ impl Partition {
         shard: &Shard,
         assignment: &PartitionMetadata,
     ) {
+        match (self.traffic.isr_size.replace(assignment.in_sync.len()), assignment.in_sync.len()) {
+            (0, _) => shard.metrics.add(Count::Leaderships, 1),
+            (before, now) if now < before => shard.metrics.add(Count::IsrShrinks, 1),
+            (before, now) if now > before => shard.metrics.add(Count::IsrExpansions, 1),
+            _ => {}
+        }
         if assignment.replicas.len() <= 1 && self.replicas.get().is_none() {
             return;
         }

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use exposition::Page;
 use runtime::{IoBackend, ShardId, log_drops};
+use exposition::{Labels, Page};
 
 use crate::shard::Shard;
 
@@ -22,6 +22,12 @@ pub(super) fn collect(shard: &Shard, page: &mut Page) {
             page.counter(name, help, &[("reason", &reason)], count.load(Ordering::Relaxed) as f64);
         }
     }
+    let labels: Labels<'_> = &[("shard", &shard.id)];
+    let (used, step) = (shard.world.cpu_time(), shard.metrics.samples.step_max.get());
+    let help = "CPU time of the shard's thread.";
+    page.counter("corelog_shard_cpu_seconds_total", help, labels, used.as_secs_f64());
+    let help = "The most CPU time that collecting metrics has used without yielding.";
+    page.gauge("corelog_metrics_step_max_seconds", help, labels, step.as_secs_f64());
 }
 
 /// Samples the shard's current values, each with its name and help text.

@@ -8,7 +8,8 @@ use std::rc::Rc;
 use exposition::{Format, Page};
 use runtime::ShardId;
 
-use super::gauges;
+use super::{cluster, gauges};
+use crate::server::stats::timed;
 use crate::shard::limits::{self, ShardLimits};
 use crate::shard::{Shard, metrics};
 
@@ -17,6 +18,8 @@ const COLLECTORS: &[fn(&Shard, &mut Page)] = &[
     // One line each.
     metrics::collect,
     metrics::stages::collect,
+    metrics::apis::collect,
+    cluster::collect_first_shard,
     gauges::collect,
     super::otlp::collect,
     crate::shard::disk::collect,
@@ -27,12 +30,14 @@ pub(in crate::server) async fn run(shard: &Rc<Shard>, format: Format) -> Vec<Str
     let (mut page, mut usages) = (Page::default(), Vec::new());
     for id in ShardId::all(shard.count()) {
         // A shard stops only during shutdown, and the page is then incomplete.
-        let collected = shard.on(id, move |shard| collect(shard, page)).await.ok();
+        let collected =
+            shard.on(id, |it| async move { timed(&it, collect(&it, page)).await }).await.ok();
         let (filled, usage) = collected.unzip();
         page = filled.unwrap_or_default();
         usages.extend(usage);
     }
     limits::collect(&usages, &mut page);
+    cluster::collect(shard, &mut page).await;
     let mut body = Vec::new();
     for chunk in page.into_chunks(format) {
         body.push(chunk);
@@ -41,10 +46,10 @@ pub(in crate::server) async fn run(shard: &Rc<Shard>, format: Format) -> Vec<Str
     body
 }
 
-async fn collect(shard: Rc<Shard>, mut page: Page) -> (Page, ShardLimits) {
-    crate::server::limits::sample(&shard);
+async fn collect(shard: &Shard, mut page: Page) -> (Page, ShardLimits) {
+    crate::server::limits::sample(shard);
     for collector in COLLECTORS {
-        collector(&shard, &mut page);
+        collector(shard, &mut page);
         shard.world.yield_if_needed().await;
     }
     (page, shard.metrics.limits.clone())

@@ -143,6 +143,7 @@ fn respond(
     records: Records,
 ) -> Result<EncodedResponse, RequestError> {
     let topics = if session_error == ErrorCode::None { &body.topics[..] } else { &[] };
+    request.count_outcome(session_error);
     let mut bytes = request.response_header();
     let head = FetchHead {
         throttle_time_ms: request.throttle_time_ms(ClientQuotas::throttle_time),
@@ -172,6 +173,7 @@ fn respond(
             };
             slot += 1;
             request.caller.stats.on_result(part.error);
+            request.count_outcome(part.error);
             let leader = if part.error == ErrorCode::None {
                 None
             } else {

@@ -9,6 +9,7 @@ mod clients;
 mod cluster;
 mod diagnostics;
 mod disk;
+mod stats;
 
 use inspect::Query;
 use metadata::acl::{CLUSTER, Operation, ResourceType};
@@ -68,6 +69,12 @@ queries! {
     inspect::diagnostics::SettingsQuery => diagnostics::settings;
     inspect::disk::DiskQuery => disk::report;
     inspect::disk::DeletedTopicsQuery => disk::deleted_topics;
+    inspect::topics::TopicsQuery => stats::topics;
+    inspect::topics::PartitionsQuery => stats::partitions;
+    inspect::groups::GroupsQuery => stats::groups;
+    inspect::groups::RebalancesQuery => stats::rebalances;
+    inspect::history::HistoryQuery => stats::history;
+    inspect::shards::ShardsQuery => stats::shards;
 }
 
 fn parse<Q: Query>(body: &InspectRequest<'_>) -> Result<Q, CommandError> {

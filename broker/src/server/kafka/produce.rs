@@ -378,6 +378,7 @@ impl AppendReply for Reply {
                     {
                         response.error_code = ErrorCode::NotLeaderOrFollower;
                     }
+                    self.request.count_outcome(response.error_code);
                     let partition = scatter::find(&image, &topic.name, *index);
                     if let Some(hint) = hints.leader(shard, partition, api_error.code) {
                         let (leader_id, leader_epoch) = hint;

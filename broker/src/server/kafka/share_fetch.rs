@@ -11,6 +11,7 @@ use metadata::Image;
 use metadata::acl::Operation;
 use protocol::kafka::share_fetch::head::{self, ShareFetchHead, TopicParts};
 use protocol::kafka::share_fetch::{AcquiredRecords, ShareFetchRequest, SharePartitionData};
+use protocol::wire::Wire;
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use runtime::TaskClass;
 use runtime::sync::Permit;
@@ -62,6 +63,7 @@ pub(super) async fn handle(
     match serve(request, authorizer, &body).await {
         Ok((member_key, result)) => respond(request, &member_key, result),
         Err(rejected) => {
+            request.count_outcome(rejected.code);
             let head = ShareFetchHead {
                 throttle_time_ms: request.throttle_time_ms(ClientQuotas::throttle_time),
                 error_code: rejected.code,
@@ -275,6 +277,9 @@ fn respond(
         topics.entry(topic).or_default().push((data, 0));
     }
     let topics: Vec<TopicParts<'_>> = topics.into_iter().collect();
+    for (data, _) in topics.iter().flat_map(|(_, all)| all) {
+        data.each_error_code(&mut |code| request.count_outcome(code));
+    }
     let endpoints: Vec<_> = hints.endpoints().map(share_acknowledge::endpoint).collect();
     let lock_ms = share_acknowledge::lock_ms(shard, member_key);
     // A muted connection cannot send acknowledgements, so throttle for at most half the lock

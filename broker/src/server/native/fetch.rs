@@ -80,6 +80,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, Nat
         request.connection.stats().on_fetched(fetch.partition.topic);
         request.connection.stats().on_result(fetched.error);
     }
+    request.count_outcomes(fetched.iter().map(|it| it.error));
     let at = head.len();
     let pieces = fetched.into_iter().flat_map(|fetched| fetched.pieces).map(|piece| (at, piece));
     Ok(EncodedResponse::with_pieces(head, pieces.collect(), permit))

@@ -44,6 +44,7 @@ pub(super) async fn list(request: &Request<'_>) -> Result<EncodedResponse, Nativ
             }
         })
         .collect();
+    request.count_outcomes(outcomes.iter().map(|it| it.error));
     let body = Body { outcomes: &outcomes };
     request.encode_response(|correlation, encoder| body.encode(correlation, encoder))
 }
@@ -92,6 +93,7 @@ pub(super) async fn delete_records(request: &Request<'_>) -> Result<EncodedRespo
         .collect();
     let named = |topic| image.topic(topic).map_or("an unknown topic", |it| &it.name);
     request.audit(body.entries().map(|entry| named(entry.partition.topic)), &outcomes);
+    request.count_outcomes(outcomes.iter().map(|it| it.error));
     let body = outcomes::AdminResponse { kind: Kind::DeleteRecords, outcomes: &outcomes };
     request.encode_response(|correlation, encoder| body.encode(correlation, encoder))
 }

@@ -11,7 +11,9 @@ use protocol::native::produce::{
 };
 use protocol::{ErrorCode, TopicPartition};
 
-use super::{NativeError, Request, encode_head, error_response, not_found, truncate_message};
+use super::{
+    AnyApi, Kind, NativeError, Request, encode_head, error_response, not_found, truncate_message,
+};
 use crate::partitions::append::PendingProduce;
 use crate::partitions::partition::{Acks, BatchOrigin, ProduceError};
 use crate::partitions::response::EncodedResponse;
@@ -175,9 +177,11 @@ impl AppendReply for Reply {
                             },
                         ));
                     }
+                    let error = not_found(&image, *partition, api_error.code);
+                    self.shard.metrics.apis.outcome(AnyApi::Native(Kind::Produce), error);
                     ProduceOutcome {
                         partition: *partition,
-                        error: not_found(&image, *partition, api_error.code),
+                        error,
                         base_offset: -1,
                         log_append_time_ms: -1,
                         log_start_offset: -1,

@@ -148,6 +148,7 @@ pub(super) fn admin_response<'n>(
     if mode == Mode::Apply {
         request.audit(names, outcomes);
     }
+    request.count_outcomes(outcomes.iter().map(|it| it.error));
     let kind: Kind = request.frame.kind();
     let body = Body { kind, outcomes };
     request.encode_response(|correlation, encoder| body.encode(correlation, encoder))
