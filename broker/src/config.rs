@@ -333,6 +333,8 @@ pub struct FileConfig {
     /// Listen address of the coordinator embedded in `corelog dev` or `corelog server`, as
     /// `HOST:PORT`.
     pub coordinator: Option<String>,
+    /// Address of the metrics and health endpoints of the coordinator in `corelog server`.
+    pub coordinator_admin: Option<String>,
     /// The data directory.
     pub dir: Option<PathBuf>,
     /// Accept a non-durable file system such as tmpfs.

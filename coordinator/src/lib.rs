@@ -10,8 +10,8 @@
 //! `docs/internals/replication.md` explains what the controller decides and why; see also
 //! [`rules`].
 
-mod advertised;
 mod admin;
+mod advertised;
 mod ballot;
 mod bootstrap;
 mod change_log;

@@ -35,6 +35,9 @@ pub(crate) struct ServerArgs {
     /// Listen address of the coordinator [default: this node's address in the quorum].
     #[arg(long, value_name = "HOST:PORT")]
     coordinator: Option<String>,
+    /// Listen address for the coordinator's metrics and health checks [default: none].
+    #[arg(long, value_name = "HOST:PORT")]
+    coordinator_admin: Option<String>,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -48,14 +51,17 @@ pub(crate) fn run(args: &ServerArgs) -> Result<(), CliError> {
     let quorum = Quorum::parse(quorum).map_err(|error| CliError::Usage(error.to_string()))?;
     file.coordinators = quorum.addresses().map(str::to_owned).collect();
     let listen = args.coordinator.clone().or_else(|| file.coordinator.clone());
+    let admin = args.coordinator_admin.as_deref().or(file.coordinator_admin.as_deref());
+    let admin = admin.map(socket_addr).transpose()?;
     let mut embedded = None;
     let served = broker_command::serve(&args.node, file, "server", |config| {
         let id = config.broker_id.get().unsigned_abs();
         let Some(address) = quorum.address(id) else { return Ok(()) };
         let listen = socket_addr(listen.as_deref().unwrap_or(address))?;
         let dir = config.dir.join(COORDINATOR_DIR);
-        let coordinator =
+        let mut coordinator =
             configure(CoordinatorConfig::new(id, dir, listen, quorum.clone()), config)?;
+        coordinator.admin = admin;
         config.membership.has_embedded_coordinator = true;
         embedded = Some(EmbeddedCoordinator::start(coordinator).map_err(CliError::Coordinator)?);
         Ok(())

@@ -80,12 +80,14 @@ spec:
             - --dir=/var/lib/corelog
             - --config=/etc/corelog-coordinator/coordinator.toml
             - --listen=0.0.0.0:9292
+            - --admin=0.0.0.0:9645
             - --quorum=1@corelog-coordinator-1.corelog-coordinators:9292,2@corelog-coordinator-2.corelog-coordinators:9292,3@corelog-coordinator-3.corelog-coordinators:9292
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
           ports:
             - {name: native, containerPort: 9292}
+            - {name: admin, containerPort: 9645}
           # The port is open with or without a quorum, so a network partition causes no restarts.
           startupProbe:
             tcpSocket: {port: native}

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use runtime::{IoBackend, ShardId, log_drops};
 use exposition::{Labels, Page};
+use runtime::{IoBackend, ShardId, log_drops};
 
 use crate::shard::Shard;
 

@@ -27,6 +27,7 @@ const CLIENT_PORT: u16 = 9093;
 const NATIVE_PORT: u16 = 9192;
 const COORDINATOR_PORT: u16 = 9292;
 const ADMIN_PORT: u16 = 9644;
+const COORDINATOR_ADMIN_PORT: u16 = 9645;
 const METRICS_PORT: u16 = 9646;
 
 /// Arguments of `corelog cluster init`.
@@ -211,7 +212,8 @@ impl InitArgs {
         let quorum =
             quorum.map(|(id, host)| format!("{id}@{}", self.address(host, COORDINATOR_PORT)));
         let quorum = quorum.collect::<Vec<_>>().join(",");
-        let [kafka, admin] = [KAFKA_PORT, ADMIN_PORT].map(|port| self.address(local, port));
+        let [kafka, admin, coordinator_admin] =
+            [KAFKA_PORT, ADMIN_PORT, COORDINATOR_ADMIN_PORT].map(|port| self.address(local, port));
         let [clients, native, coordinator, metrics] =
             [CLIENT_PORT, NATIVE_PORT, COORDINATOR_PORT, METRICS_PORT]
                 .map(|port| self.address(public, port));
@@ -230,6 +232,7 @@ coordinator = "{coordinator}"
 # Without authentication, so on loopback only. Kafka clients here are User:ANONYMOUS.
 kafka = "{kafka}"
 admin = "{admin}"
+coordinator-admin = "{coordinator_admin}"
 
 authorization = "acl"
 super-users = ["User:admin"]
