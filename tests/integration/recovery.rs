@@ -1,4 +1,4 @@
-//! `corelog cluster init`, `corelog server`, and the recovery of a lost quorum, with real processes.
+//! `corelog cluster init`, `corelog server` and quorum recovery, with real processes.
 
 use std::fs::{self, File};
 use std::io::Write;
