@@ -75,6 +75,21 @@ END
     export CORELOG_BOOTSTRAP=host-1:9092,host-2:9092,host-3:9092
 }
 
+# start_production_cluster [COUNT]: sets up host-1 to host-COUNT (default: 3) as
+# docs/user/production-cluster.md does, with one shard each, and sets CORELOG_CLIENT_CONFIG.
+start_production_cluster() {
+    local n
+    corelog cluster init $(seq -f host-%g "${1:-3}")
+    export CORELOG_CLIENT_CONFIG=$PWD/cluster/admin/client.toml
+    for n in $(seq "${1:-3}"); do
+        sed -i '1i shards = 1' cluster/node-$n/server.toml
+        tar -cC cluster/node-$n . | ssh host-$n 'tar -xC /etc/corelog
+            id corelog || useradd --system corelog; systemctl start --no-block corelog-server'
+    done
+    for n in $(seq "${1:-3}"); do eventually ssh host-$n corelog health; done
+    eventually corelog cluster health
+}
+
 # write_orders: creates the topic `orders` with three replicas and writes 1,000 records to it.
 write_orders() {
     corelog topic create orders --partitions 6 --replication-factor 3 --set min.insync.replicas=2
@@ -83,3 +98,20 @@ write_orders() {
 
 # check_orders: succeeds if `orders` has exactly the records of `write_orders`.
 check_orders() { corelog consume orders --exit | sort -n | cmp - <(seq 1000); }
+
+# start_writer: writes a record to the topic `events` every 50 ms until `check_writer`, which
+# succeeds if no write has failed and every record is in the topic exactly once.
+start_writer() {
+    corelog topic create events --partitions 3 --replication-factor 3 --set min.insync.replicas=2
+    for ((n = 1; ; n++)); do
+        [ ! -e "$WORK/stop-writer" ] || break
+        echo "$n:$n"
+        sleep 0.05
+    done | tee "$WORK/written" | corelog produce events --key-separator : --quiet &
+    writer=$!
+}
+check_writer() {
+    touch "$WORK/stop-writer"
+    wait $writer
+    corelog consume events --exit | sort -n | cmp - <(cut -d : -f 1 "$WORK/written")
+}

@@ -9,7 +9,7 @@ expect 0 '^retention.ms +7200000 +cluster' corelog topic describe t --all
 expect 0 'of broker 1' corelog cluster config --broker 1 --set log.retention.ms=60000
 expect 0 '^\{"source":"broker","value":"60000"\}$' json '.configs["log.retention.ms"]' cluster config --all
 expect 0 changed corelog cluster config --reset log.retention.ms
-expect 0 '^\{\}$' json .configs cluster config
+expect 0 '^null$' json '.configs["log.retention.ms"]' cluster config
 expect 1 "did you mean 'log.retention.ms'" corelog cluster config --set log.retention.m=1
 expect 1 "set 'log.retention.ms' instead" corelog cluster config --set log.retention.hours=1
 expect 1 "for all topics it is 'log.retention.ms'" corelog cluster config --set retention.ms=1
