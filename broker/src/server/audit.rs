@@ -127,14 +127,21 @@ pub(crate) fn changed<'a>(
         let principal = principal.to_string();
         json!({ "principal": principal, "host": host, "api": what, "names": names, "dropped": dropped })
     };
+    let is_about_topics = matches!(what, "CreateTopics" | "DeleteTopics" | "CreatePartitions");
+    let log = |event: &str, names: &str, dropped: Option<u64>| {
+        let (topics, names) =
+            if is_about_topics { (Some(names), None) } else { (None, Some(names)) };
+        let principal = principal.to_string();
+        tracing::info!(target: "audit", principal, %host, api = what, topics, names, dropped, "{event}");
+    };
     for names in done {
-        tracing::info!(target: "audit", principal = principal.to_string(), %host, what, names, "changed");
+        log("changed", &names, None);
         topic::record(shard, "changed", || fields(&names, 0));
     }
     let Some(names) = failed else { return };
     match shard.audit.denials.admit(shard.world.now()) {
         Some(dropped) => {
-            tracing::info!(target: "audit", principal = principal.to_string(), %host, what, names, dropped, "failed");
+            log("failed", &names, Some(dropped));
             topic::record(shard, "change-failed", || fields(&names, dropped));
         }
         None => shard.metrics.add(Count::AuditDropped, 1),

@@ -4,9 +4,13 @@ mod report;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
+use futures_util::future::join;
 use inspect::cluster::{
     BrokerStatus, ClusterReport, CoordinatorStatus, PartitionSet, PartitionSummary,
 };
+use inspect::disk::{DiskQuery, DiskReport};
 use serde::Serialize;
 
 use super::Admin;
@@ -26,6 +30,8 @@ pub struct ClusterHealth {
     pub brokers: Vec<BrokerStatus>,
     /// The ids of the brokers that are up according to the metadata but did not respond.
     pub unreachable_brokers: Vec<i32>,
+    /// The disks of the brokers that reported them, by broker id.
+    pub disks: BTreeMap<i32, DiskReport>,
     /// The state of the partitions.
     pub partitions: PartitionSummary,
     /// The problems, the most severe first.
@@ -85,8 +91,17 @@ impl Admin {
     /// # Errors
     /// As [`Self::cluster_report`].
     pub async fn cluster_health(&self) -> Result<ClusterHealth, ClientError> {
-        let (report, responding) = self.newest_report().await?;
+        let disks = self.inspect_all(&DiskQuery {}, report::QUERY_TIMEOUT);
+        let (newest, disks) = join(self.newest_report(), disks).await;
+        let (report, responding) = newest?;
         let mut health = ClusterHealth::new(report, &responding);
+        // A broker without a report is unreachable, which is a problem already, or runs a release
+        // that does not report its disk.
+        for (id, disk) in disks? {
+            if let Ok(disk) = disk {
+                health.add_disk(id, disk);
+            }
+        }
         health.cluster_id = self.cluster.view().cluster_id;
         Ok(health)
     }
@@ -99,6 +114,7 @@ impl ClusterHealth {
         let silent = brokers.iter().filter(|it| it.is_up && !responding.contains(&it.id));
         let mut health = Self {
             cluster_id: None,
+            disks: BTreeMap::new(),
             unreachable_brokers: silent.map(|it| it.id).collect(),
             coordinators,
             brokers,
@@ -153,6 +169,11 @@ impl ClusterHealth {
         // The ISRs may still include a broker that has just failed.
         let silent = self.unreachable_brokers.iter().filter(|other| **other != id);
         blockers.extend(silent.map(|other| format!("broker {other} does not respond")));
+        // A replica on such a disk can still be in the ISR, but cannot take over.
+        let failing = self.disks.iter().filter(|(other, it)| **other != id && !it.is_writable);
+        blockers.extend(
+            failing.map(|(other, _)| format!("the disk of broker {other} accepts no writes")),
+        );
         blockers.extend(describe(&broker.offline_if_stopped, "would have no leader", None));
         let below = "would fall below min.insync.replicas";
         blockers.extend(describe(&broker.under_min_isr_if_stopped, below, None));
@@ -211,6 +232,18 @@ impl ClusterHealth {
                 self.add(Severity::Notice, "cordoned", message, &remedy);
             }
         }
+    }
+
+    fn add_disk(&mut self, id: i32, disk: DiskReport) {
+        if let Some(reason) = &disk.reason {
+            let severity = if disk.is_writable { Severity::Warning } else { Severity::Critical };
+            let remedy = match disk.state.as_str() {
+                "low" | "full" => "shorten a topic's retention, delete topics, or grow the volume",
+                _ => "check the device, and replace it if necessary",
+            };
+            self.add(severity, "disk", format!("broker {id}: {reason}"), remedy);
+        }
+        self.disks.insert(id, disk);
     }
 
     fn check_partitions(&mut self) {

@@ -113,11 +113,10 @@ impl RecoveryReport {
 
 impl fmt::Display for RecoveryReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let how = match (self.fresh, self.clean) {
-            (true, _) => "new journal",
-            (false, true) => "clean start",
-            (false, false) => "unclean start",
-        };
+        if self.fresh {
+            return write!(f, "created an empty journal in {} ms", self.took_ms);
+        }
+        let how = if self.clean { "clean start" } else { "unclean start" };
         write!(
             f,
             "{how}, run {}: {} logs, {} groups replayed, {} discarded, {} lost ranges, {} ms",

@@ -147,9 +147,8 @@ fn s29_changes_and_denials_are_in_the_audit_log() {
     while Instant::now() < deadline {
         let log = fs::read_to_string(&server.plan.log).unwrap();
         let audit: Vec<&str> = log.lines().filter(|line| line.contains("audit")).collect();
-        let count = |api: Api| {
-            audit.iter().filter(|line| line.contains(&format!("what=\"{api}\""))).count()
-        };
+        let count =
+            |api: Api| audit.iter().filter(|line| line.contains(&format!("api=\"{api}\""))).count();
         missing = CHANGES.to_vec();
         missing.retain(|api| count(*api) == 0);
         written = audit.iter().filter(|line| line.contains("127.0.0.2")).count();
@@ -162,7 +161,7 @@ fn s29_changes_and_denials_are_in_the_audit_log() {
                     "{api} must be logged once, not for its dry run:\n{log}"
                 );
             }
-            assert!(!log.contains("names=\"new\""), "a topic that was never made:\n{log}");
+            assert!(!log.contains("topics=\"new\""), "a topic that was never made:\n{log}");
             return;
         }
         std::thread::sleep(Duration::from_millis(50));

@@ -98,3 +98,27 @@ fn single_replicas_and_reassignments_are_healthy_but_can_block_a_stop() {
     let offline = "2 partitions would have no leader: solo:0 and 1 more";
     assert_eq!(health.stop_blockers(ClusterNode::Broker(2)), [offline]);
 }
+
+#[test]
+fn disk_problems_make_the_cluster_unhealthy() {
+    let disk = |state: &str, is_writable| DiskReport {
+        state: state.to_owned(),
+        is_writable,
+        reason: (state != "healthy").then(|| "details".to_owned()),
+        free_bytes: 1,
+        total_bytes: 100,
+    };
+    let mut health = ClusterHealth::new(report(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3]);
+    health.add_disk(1, disk("healthy", true));
+    assert!(health.is_healthy());
+    health.add_disk(2, disk("low", true));
+    assert!(!health.is_healthy() && health.stop_blockers(ClusterNode::Both(1)).is_empty());
+    health.add_disk(3, disk("stalled", false));
+    let severities: Vec<Severity> = health.problems.iter().map(|it| it.severity).collect();
+    assert_eq!(severities, [Severity::Critical, Severity::Warning]);
+    assert_eq!(
+        health.stop_blockers(ClusterNode::Both(1)),
+        ["the disk of broker 3 accepts no writes"]
+    );
+    assert!(health.stop_blockers(ClusterNode::Both(3)).is_empty());
+}
