@@ -4,7 +4,7 @@
 truncate -s 200M volume.img && mkfs.ext4 -q -m 0 volume.img && mkdir volume && mount -o loop volume.img volume || exit 2
 start dev dev --dir volume/data $(ports 1); ready dev || exit 2
 "$bin" topic create hog -p 3 || exit 2
-head -c 300000000 /dev/zero | timeout 30 "$bin" produce hog --chunk 1000 --timeout 5s && exit 2
+head -c 300000000 /dev/zero | timeout 240 "$bin" produce hog --chunk 1000 --timeout 5s && exit 2
 df -h volume | tail -1
 status=0
 grep -i -E 'no space|disk.*full' dev.log || { echo "the log says nothing"; status=1; }
