@@ -97,8 +97,8 @@ fn a_blocked_standard_error_drops_lines_instead_of_blocking_requests() {
     // Each ACL is logged with its long name, and nothing reads the pipe yet.
     for round in 0..5 {
         let mut add = Command::new(paths::corelog().unwrap());
-        add.args(["acl", "add", "--operation", "read", "--group", &"g".repeat(30_000)]);
-        for number in 0..40 {
+        add.args(["acl", "add", "--operation", "read", "--group", &"g".repeat(1_000)]);
+        for number in 0..1_000 {
             add.args(["--allow", &format!("User:{round}-{number}")]);
         }
         let added = add.args(["-b", &fixture.plan.bootstrap()]).output().unwrap();
