@@ -38,13 +38,13 @@ def free_port():
     for port in range(12_000 + os.getpid() * 7 % 9_000, 32_000):
         if port in _allocated_ports:
             continue
+        _allocated_ports.add(port)
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
                 probe.bind(("127.0.0.1", port))
             except OSError:
                 continue
-        _allocated_ports.add(port)
         return port
     sys.exit("no free port")
 

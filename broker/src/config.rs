@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use protocol::BrokerId;
-use runtime::IoBackend;
+use runtime::{IoBackend, ObjectStore};
 use security::secret::Secret;
 use security::tls::{InterBrokerTls, Trust};
 use serde::Deserialize;
@@ -104,6 +104,8 @@ pub struct BrokerConfig {
     pub any_file_system: bool,
     /// If `None`, the broker does not request metrics from clients.
     pub client_metrics_decoder: Option<ClientMetricsDecoder>,
+    /// The object store for tiered topics, if any.
+    pub object_storage: Option<ObjectStore>,
     /// Broker-wide settings under their Kafka names, e.g. `log.retention.ms`.
     pub kafka_settings: BTreeMap<String, String>,
     /// ACL authorization settings. If `None`, every operation is allowed.
@@ -349,6 +351,8 @@ pub struct FileConfig {
     pub advertise: Option<String>,
     /// The broker's rack, as in Kafka's `broker.rack`.
     pub rack: Option<String>,
+    /// The URL of the object store for tiered topics: `s3://BUCKET/PREFIX` or `file:///PATH`.
+    pub object_storage: Option<String>,
     /// Additional client listeners and their security settings.
     pub listeners: Vec<FileListener>,
     /// The schema registry that runs in this process.

@@ -45,6 +45,8 @@ mod cluster {
     pub(crate) mod quorum;
 }
 
+mod tiering;
+
 /// State machines stored in partitions of internal topics: Kafka's group, share and transaction
 /// coordinators. The Raft coordinators that manage the cluster are in a separate crate.
 mod coordinators {
@@ -61,6 +63,7 @@ mod controller_client {
     pub(crate) mod configs;
     pub(crate) mod decide;
     pub(crate) mod producer_ids;
+    pub(crate) mod tiering;
     pub(crate) mod topics;
 }
 
@@ -77,6 +80,7 @@ mod partitions {
     pub(crate) mod response;
     pub(crate) mod scatter;
     pub(crate) mod scrub;
+    pub(crate) mod tiered;
 }
 
 mod shard;

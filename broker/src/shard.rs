@@ -11,6 +11,7 @@ use std::ops::Deref;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use protocol::native::Encoder;
@@ -36,6 +37,7 @@ use crate::shard::auth_throttle::AuthThrottle;
 use crate::shard::budgets::QuotaBudgets;
 use crate::shard::metrics::ShardMetrics;
 use crate::shard::peers::Peers;
+use crate::shard::tiering::Tiering;
 use crate::shard::view::{NodeInfo, View};
 
 pub(crate) mod acl_subject;
@@ -51,6 +53,7 @@ pub(crate) mod peers;
 pub(crate) mod quota;
 pub(crate) mod schema_ids;
 pub(crate) mod settings;
+pub(crate) mod tiering;
 pub(crate) mod view;
 
 pub(crate) type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
@@ -108,6 +111,7 @@ pub(crate) struct Shard {
     partitions: RefCell<Map<TopicPartition, Rc<Partition>>>,
     /// Leader-side and follower-side replication state.
     pub(crate) replication: Replication,
+    pub(crate) tiering: Rc<Tiering>,
     link: RefCell<Option<Rc<ControllerLink>>>,
 }
 
@@ -230,6 +234,8 @@ pub(crate) struct ShardParts {
     pub(crate) loss: DataLoss,
     pub(crate) connections: ConnectionRegistry,
     pub(crate) followers: Arc<Followers>,
+    /// The size of all shards' caches of remote data, in bytes.
+    pub(crate) remote_cache_bytes: Arc<AtomicU64>,
     pub(crate) budgets: Arc<QuotaBudgets>,
 }
 
@@ -276,6 +282,11 @@ impl Shard {
             producer_ids: ProducerIds::new(&parts.config),
             partitions: RefCell::new(Map::default()),
             replication: Replication::new(parts.followers),
+            tiering: Tiering::new(
+                parts.world.clone(),
+                parts.config.object_storage.clone(),
+                parts.remote_cache_bytes,
+            ),
             store: parts.store,
             loss: parts.loss,
             link: RefCell::default(),

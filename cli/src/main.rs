@@ -23,6 +23,7 @@ mod commands {
     pub(crate) mod registry;
     pub(crate) mod schema;
     pub(crate) mod server;
+    pub(crate) mod tier;
     pub(crate) mod topic;
     pub(crate) mod transaction;
     pub(crate) mod user;
@@ -42,6 +43,7 @@ mod support {
     pub(crate) mod logs;
     pub(crate) mod members;
     pub(crate) mod notify;
+    pub(crate) mod object_storage;
     pub(crate) mod ordinal;
     pub(crate) mod otlp;
     pub(crate) mod output;
@@ -85,6 +87,7 @@ use crate::commands::quota::{self, QuotaCommand};
 use crate::commands::registry::{self, RegistryArgs};
 use crate::commands::schema::{self, SchemaArgs};
 use crate::commands::server::{self, ServerArgs};
+use crate::commands::tier::{self, TierCommand};
 use crate::commands::topic::{self, TopicCommand};
 use crate::commands::transaction::{self, TransactionCommand};
 use crate::commands::user::{self, UserCommand};
@@ -164,6 +167,9 @@ enum Command {
     /// Inspect a data directory offline.
     #[command(subcommand, arg_required_else_help = true)]
     Log(LogCommand),
+    /// Restore a lost cluster from its object store, and find missing or orphaned objects.
+    #[command(subcommand, arg_required_else_help = true)]
+    Tier(TierCommand),
     /// Generate load and measure throughput and latency.
     #[command(subcommand, arg_required_else_help = true)]
     Bench(BenchCommand),
@@ -213,6 +219,7 @@ fn run(command: Command) -> Result<ExitCode, CliError> {
         Command::Schema(args) => return schema::run(args, &mut std::io::stdout().lock()),
         Command::Produce(args) => produce::run(&args)?,
         Command::Consume(args) => consume::run(&args)?,
+        Command::Tier(command) => return tier::run(&command, &mut std::io::stdout().lock()),
         Command::Log(command) => return log::run(&command),
         Command::Bench(command) => bench::run(command, &mut std::io::stdout().lock())?,
     }

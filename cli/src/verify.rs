@@ -13,6 +13,7 @@ pub(crate) mod dump;
 mod entry;
 mod index;
 mod manifest;
+pub(crate) mod objects;
 mod overlay;
 mod replay;
 mod ring;

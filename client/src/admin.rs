@@ -16,6 +16,7 @@ pub(crate) mod placement;
 pub(crate) mod quotas;
 pub(crate) mod reassignment;
 pub(crate) mod shares;
+mod tiering;
 pub(crate) mod transactions;
 pub(crate) mod users;
 

@@ -30,6 +30,7 @@ mod reassign;
 mod recovery;
 mod scram;
 mod seed;
+mod tiering;
 mod topics;
 
 pub use acls::{ACLS_MAX, ACLS_PER_REQUEST};
@@ -117,6 +118,12 @@ impl Controller {
             Command::UpdateFeatures(updates, mode) => {
                 Reply::UpdatedFeatures(draft.update_features(&updates, mode))
             }
+            Command::ChangeRemoteLog(change) => Reply::Tiered(draft.change_remote_log(&change)),
+            Command::RemoveRemoteLogs(topic) => {
+                draft.remove_remote_logs(topic);
+                Reply::Tiered(Ok(()))
+            }
+            Command::RestoreTieredTopic(topic) => Reply::Tiered(draft.restore_tiered_topic(&topic)),
             Command::CreateAcls(acls) => Reply::CreatedAcls(draft.create_acls(&acls)),
             Command::DeleteAcls(filters) => Reply::DeletedAcls(draft.delete_acls(&filters)),
             Command::AlterQuotas(entries, mode) => {

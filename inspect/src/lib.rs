@@ -15,6 +15,7 @@ pub mod groups;
 pub mod history;
 pub mod latency;
 pub mod shards;
+pub mod tiering;
 pub mod topics;
 
 use serde::Serialize;

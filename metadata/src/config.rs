@@ -52,6 +52,7 @@ mod layers;
 mod number;
 mod offset_reset;
 mod start;
+mod tiering;
 mod topic_config;
 mod topic_table;
 mod unused_table;
@@ -62,6 +63,9 @@ pub use group_table::GROUP_CONFIGS;
 pub use layers::{DescribedConfig, DescribedSynonym, Layers};
 pub use offset_reset::offset_reset_back_ms;
 pub use start::{CONTROLLER_SETTINGS, Role, StartupSettings, validate_startup_settings};
+pub use tiering::{
+    REMOTE_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, TieringConfig, check_tiering, is_set,
+};
 pub use topic_config::{Cleanup, CompressionType, ThrottledReplicas, TimestampType, TopicConfig};
 pub use topic_table::TOPIC_CONFIGS;
 pub use unused_table::UNUSED_BROKER_CONFIGS;

@@ -7,6 +7,7 @@ use protocol::{BrokerId, ErrorCode, TopicId, TopicPartition};
 use super::acl::{Acl, AclFilter};
 use super::image::ConfigMap;
 use super::record::{BrokerState, DiskState, MemberKey};
+use super::remote::{RemoteLogChange, RestoredTopic};
 
 mod codec;
 mod features;
@@ -88,6 +89,12 @@ pub enum Command {
     PurgeTopics(Vec<TopicId>),
     /// Change feature levels atomically (UpdateFeatures, KIP-584).
     UpdateFeatures(Vec<FeatureUpdate>, Mode),
+    /// Add a segment to a remote log or advance its start, at the leader's request.
+    ChangeRemoteLog(RemoteLogChange),
+    /// Forget the remote logs of a deleted topic, whose objects are now deleted.
+    RemoveRemoteLogs(TopicId),
+    /// Create a topic of a lost cluster with its remote segments.
+    RestoreTieredTopic(RestoredTopic),
     /// Create ACLs (CreateAcls).
     CreateAcls(Vec<Acl>),
     /// Delete the ACLs that match these filters (DeleteAcls).
@@ -138,6 +145,8 @@ impl Command {
             Self::SetFeature(..)
             | Self::PurgeTopics(_)
             | Self::UpdateFeatures(..)
+            | Self::ChangeRemoteLog(_)
+            | Self::RemoveRemoteLogs(_)
             | Self::CreateAcls(_)
             | Self::AlterQuotas(..)
             | Self::DescribeSettings
@@ -189,6 +198,9 @@ pub enum Reply {
     UpdatedFeatures(Result<(), CommandError>),
     /// The reply to [`Command::AlterQuotas`].
     CreatedAcls(Vec<Result<(), CommandError>>),
+    /// The reply to [`Command::ChangeRemoteLog`], [`Command::RemoveRemoteLogs`] or
+    /// [`Command::RestoreTieredTopic`].
+    Tiered(Result<(), CommandError>),
     /// The reply to [`Command::DeleteAcls`]: the ACLs that each filter deleted.
     DeletedAcls(Vec<Result<Vec<Acl>, CommandError>>),
     /// The reply to [`Command::AlterQuotas`].

@@ -113,7 +113,7 @@ macro_rules! numbers {
     )*};
 }
 
-numbers! { u8 i8 i16 u16 i32 i64 }
+numbers! { u8 i8 i16 u16 i32 u32 i64 u64 }
 
 /// Implements `Field` for id types whose `new` validates the number.
 macro_rules! ids {

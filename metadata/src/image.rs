@@ -18,13 +18,14 @@ use super::scram::{ScramCredential, ScramMechanism, SecretBytes};
 mod apply;
 mod changes;
 mod deleted;
+mod remote_logs;
 mod snapshot;
 mod sorted;
 
 pub use apply::{ApplyError, ApplyReason};
 pub use changes::Changes;
 pub use deleted::DeletedTopic;
-use sorted::SortedMap;
+pub(crate) use sorted::SortedMap;
 
 /// The config overrides of one resource, by name.
 pub type ConfigMap = BTreeMap<String, String>;
@@ -46,6 +47,8 @@ pub struct Image {
     features: Rc<BTreeMap<String, i16>>,
     acls: Rc<Acls>,
     quotas: Rc<Quotas>,
+    /// The remote logs. A deleted topic's remain until its objects are deleted.
+    remote_logs: remote_logs::RemoteLogs,
     member_key: Option<MemberKey>,
     scram: Rc<ScramCredentials>,
     decoy_key: Option<Rc<SecretBytes>>,

@@ -16,6 +16,7 @@ pub mod log;
 pub mod quota;
 pub mod record;
 pub mod recovery;
+pub mod remote;
 pub mod scram;
 pub mod snapshot;
 pub mod suggest;

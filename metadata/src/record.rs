@@ -9,12 +9,13 @@
 //! An unknown kind or version is an error and is never skipped, because an image that missed a
 //! record would diverge from the cluster's.
 
-use protocol::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, formats};
+use protocol::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicPartition, formats};
 
-use crate::config::{KEY_SCHEMA_VALIDATION, VALUE_SCHEMA_VALIDATION};
+use crate::config::{KEY_SCHEMA_VALIDATION, REMOTE_STORAGE_ENABLE, VALUE_SCHEMA_VALIDATION};
 
 use super::acl::Acl;
 use super::quota::{Amount, QuotaEntity, QuotaKey};
+use super::remote::RemoteSegment;
 
 mod decode;
 mod disk_state;
@@ -147,6 +148,27 @@ pub enum Record {
     },
     /// The shared secret with which brokers authenticate each other was set.
     MemberKey(MemberKey),
+    /// A segment was uploaded to the object store.
+    RemoteSegmentAdded {
+        /// The partition.
+        partition: TopicPartition,
+        /// The segment.
+        segment: RemoteSegment,
+    },
+    /// A partition's remote log was created, or some or all of its segments were deleted.
+    RemoteLogAdvanced {
+        /// The partition.
+        partition: TopicPartition,
+        /// A higher generation than before deletes all segments.
+        generation: u32,
+        /// The records below this offset are deleted.
+        start: i64,
+    },
+    /// The objects of a deleted topic were deleted.
+    RemoteLogsRemoved {
+        /// The topic id.
+        topic: TopicId,
+    },
 }
 
 impl Record {
@@ -163,6 +185,14 @@ impl Record {
             {
                 formats::SCHEMA_VALIDATION
             }
+            Self::ConfigSet { resource: Resource::Topic(_), key, value }
+                if key == REMOTE_STORAGE_ENABLE && value == "true" =>
+            {
+                formats::TIERED_STORAGE
+            }
+            Self::RemoteSegmentAdded { .. }
+            | Self::RemoteLogAdvanced { .. }
+            | Self::RemoteLogsRemoved { .. } => formats::TIERED_STORAGE,
             Self::TopicCreated { .. }
             | Self::Partition(_)
             | Self::TopicDeleted { .. }

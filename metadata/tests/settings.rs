@@ -168,7 +168,7 @@ fn settings_are_read_exactly_if_declared_to_have_an_effect() {
         let same = |((_, it), key): (&(&str, &str), &&ConfigKey)| {
             *it == name && key.effect == Effect::Full
         };
-        name == "remote.storage.enable" || ours.iter().any(same)
+        ours.iter().any(same)
     };
     let is_wrong = |name: &str, effect| match effect {
         Effect::Full => !is_read(name) && !is_inherited(name),

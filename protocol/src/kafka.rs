@@ -64,6 +64,7 @@ pub mod purge_topic;
 pub mod push_telemetry;
 pub mod read_share_group_state;
 pub mod remove_raft_voter;
+pub mod restore_tiered_topic;
 pub mod restore_topic;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;

@@ -59,6 +59,16 @@ bugs! {
     RecycledGroupsAccepted,
     /// A Raft node loses its vote when it restarts.
     VoteNotPersisted,
+    /// Size retention counts a segment that is in both tiers twice (KAFKA-20732).
+    BothTiersCounted,
+    /// Local retention deletes segments that are not yet uploaded.
+    UnuploadedSegmentDeleted,
+    /// A segment is committed although the upload of one of its objects failed.
+    FailedUploadCommitted,
+    /// The objects of an upload that is not yet committed are deleted as orphans.
+    PendingUploadSwept,
+    /// A block from the object store is served without checking its checksum.
+    RemoteChecksumIgnored,
     /// Every produced batch is copied once more. Only `ci/instructions` detects this.
     ExtraRecordCopy,
 }

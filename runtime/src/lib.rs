@@ -12,6 +12,7 @@ pub mod log_drops;
 mod map;
 mod mesh;
 mod net;
+mod objects;
 mod random;
 mod real;
 mod shard;
@@ -28,6 +29,9 @@ pub use lag::LoopLag;
 pub use map::{Map, Set};
 pub use mesh::{Mesh, MeshBuilder, MeshFull};
 pub use net::{Closer, ListenOptions, Listener, PortClaim, Receiver, Sender, Stream};
+pub use objects::{
+    LIST_PAGE_OBJECTS, ObjectBackend, ObjectError, ObjectFuture, ObjectInfo, ObjectStore,
+};
 pub use real::machine::raise_open_files;
 pub use real::resource_limits::ResourceLimits;
 pub use real::signal::{block_stop_signals, send_stop_signal};

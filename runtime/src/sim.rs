@@ -11,6 +11,7 @@ pub(crate) mod apart;
 pub(crate) mod disk;
 pub(crate) mod mesh;
 pub(crate) mod net;
+mod objects;
 pub(crate) mod task;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ use std::time::Duration;
 
 pub use disk::{CrashPlan, DiskFaults, DiskOp, Latency, SimDisk};
 pub use net::{LinkFaults, SimNet};
+pub use objects::{ObjectFaults, SimObjects};
 
 use crate::chunk::{Paging, Pool};
 use crate::lag::LagHistogram;

@@ -146,6 +146,9 @@ pub struct LogConfig {
     pub segment_ms: i64,
     /// `segment.jitter.ms`.
     pub segment_jitter_ms: i64,
+    /// The active segment is sealed once its newest record is this old, in milliseconds, so that an
+    /// idle partition's last records can be uploaded. `None` unless the topic is tiered.
+    pub idle_roll_ms: Option<i64>,
     /// `max.message.bytes`: the maximum size of a batch as it was sent.
     pub max_message_bytes: usize,
     /// `message.timestamp.type`.
@@ -194,6 +197,7 @@ impl Default for LogConfig {
             segment_bytes: 1 << 30,
             segment_ms: 7 * 24 * 60 * 60 * 1000,
             segment_jitter_ms: 0,
+            idle_roll_ms: None,
             max_message_bytes: 1_048_588,
             timestamp_type: TimestampType::Create,
             timestamp_before_max_ms: i64::MAX,

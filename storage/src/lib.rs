@@ -32,6 +32,7 @@ pub use config::{
     Tuning,
 };
 pub use error::{AppendError, FenceReason, Fenced, OpenError, ReadError, StoreError};
+pub use log::{AbortedSpan, SegmentSummary, first_record_at_or_after};
 pub use log::{
     AbortedTransaction, ActiveProducer, AppendContext, AppendInfo, AppendOrigin, Log, LogObserver,
     ReadLimit, ReadOutcome, TimestampedOffset, TransactionEnd,

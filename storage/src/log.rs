@@ -6,6 +6,7 @@
 mod append;
 pub(crate) mod disk;
 pub(crate) mod epochs;
+mod export;
 mod leadership;
 pub(crate) mod producers;
 mod read;
@@ -19,8 +20,9 @@ mod verify;
 mod watch;
 
 pub use append::{AppendContext, AppendInfo, AppendOrigin};
+pub use export::{AbortedSpan, SegmentSummary};
 pub use producers::ActiveProducer;
-pub use read::{ReadLimit, ReadOutcome, TimestampedOffset};
+pub use read::{ReadLimit, ReadOutcome, TimestampedOffset, first_record_at_or_after};
 pub use transactions::{AbortedTransaction, TransactionEnd};
 pub use watch::LogObserver;
 

@@ -166,8 +166,8 @@ pub(crate) struct Health {
     pub(crate) flushes_use_reserve: Cell<bool>,
     /// [`Store::open`] has not returned yet.
     pub(crate) is_opening: Cell<bool>,
-    /// Retention is waiting for the journal before it deletes segments.
-    pub(crate) is_trimming: Cell<bool>,
+    /// How many tasks are waiting for the journal before they delete segments.
+    pub(crate) trimming: Cell<usize>,
     pub(crate) closing: Cell<bool>,
     /// Set when the background tasks must exit.
     pub(crate) stopped: Cell<bool>,

@@ -190,6 +190,8 @@ fn expected(api: Api) -> ([i16; 4], Option<i16>) {
         AlterReplicaLogDirs => ([C; 4], Some(57)),
         // There is no such user.
         AlterUserScramCredentials => ([C; 4], Some(91)),
+        // The request holds no topic.
+        RestoreTieredTopic => ([C; 4], Some(42)),
         UnregisterBroker => ([C; 4], Some(102)),
         UnregisterController => ([C; 4], Some(136)),
         UpdateFeatures | AddRaftVoter | RemoveRaftVoter => ([C; 4], None),
@@ -280,6 +282,7 @@ fn s24_each_cluster_operation_authorizes_only_its_apis() {
         WriteTxnMarkers,
         AlterReplicaLogDirs,
         AlterUserScramCredentials,
+        RestoreTieredTopic,
         UnregisterBroker,
         UnregisterController,
         UpdateFeatures,

@@ -58,6 +58,7 @@ fn serving() -> &'static ServingInfo {
             scrub_interval: None,
             any_file_system: true,
             client_metrics_decoder: None,
+            object_storage: None,
             kafka_settings: BTreeMap::new(),
             authorization: None,
             limits: Limits::default(),

@@ -90,12 +90,18 @@ pub(crate) async fn connect_to(world: &World, base: ClusterConfig) -> Cluster {
 }
 
 /// Creates a topic with replication factor 3 and `min.insync.replicas=2`.
-pub(crate) async fn create_topic(cluster: &Cluster, name: &str, partitions: i32) {
+pub(crate) async fn create_topic(
+    cluster: &Cluster,
+    name: &str,
+    partitions: i32,
+    configs: &[(&str, &str)],
+) {
     let topic = NewTopic::named(name)
         .partitions(partitions)
         .replication_factor(3)
         .config("min.insync.replicas", "2")
         .config("segment.ms", "3000");
+    let topic = configs.iter().fold(topic, |topic, (name, value)| topic.config(name, value));
     loop {
         match Admin::new(cluster).create_topic(&topic).await {
             Ok(())

@@ -12,7 +12,7 @@ use metadata::Record;
 use protocol::formats::{DISK_STATES, FORMATS};
 use protocol::{BrokerId, Offset};
 use runtime::TaskClass;
-use runtime::sim::{NodeId, Sim};
+use runtime::sim::{NodeId, Sim, SimObjects};
 use runtime::sync::Notify;
 
 pub(crate) const COORDINATORS: u8 = 3;
@@ -80,6 +80,8 @@ pub(crate) struct Machines {
     pub(crate) without_capacity: Option<ClusterNode>,
     /// Whether the cluster is at the last format level without disk states and restorable topics.
     pub(crate) is_before_disk_states: bool,
+    /// The brokers' object store, if they have one.
+    pub(crate) objects: Option<SimObjects>,
     /// Each broker's start count and most recent shard count.
     starts: Rc<RefCell<BTreeMap<u8, (usize, usize)>>>,
     /// The results of nodes that exited without being killed.
@@ -96,6 +98,7 @@ impl Machines {
             starts: Rc::default(),
             without_capacity: None,
             is_before_disk_states: false,
+            objects: None,
             ended: Rc::default(),
             ends: Rc::default(),
         }
@@ -137,6 +140,8 @@ impl Machines {
                     let count = machines.next_shards(id);
                     let shards = machines.sim.shards(member.machine(), count);
                     let mut config = broker_config(id, count);
+                    config.object_storage =
+                        machines.objects.as_ref().map(runtime::ObjectStore::simulated);
                     if machines.without_capacity == Some(member) {
                         config.limits.partitions_max = 0;
                     }
@@ -216,8 +221,11 @@ fn broker_config(id: u8, shards: usize) -> BrokerConfig {
     let coordinators = coordinators().map(|it| it.address(QUORUM).to_string()).collect();
     // Use a short lag time so that a partially isolated follower leaves the ISR within a short
     // schedule.
-    let settings =
-        [("replica.lag.time.max.ms", "5000"), ("transaction.state.log.num.partitions", "2")];
+    let settings = [
+        ("replica.lag.time.max.ms", "5000"),
+        ("transaction.state.log.num.partitions", "2"),
+        ("remote.log.manager.task.interval.ms", "800"),
+    ];
     let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
     BrokerConfig {
         broker_id: BrokerId::new(id.into()).expect("a small number"),
@@ -239,6 +247,7 @@ fn broker_config(id: u8, shards: usize) -> BrokerConfig {
         scrub_interval: Some(Duration::from_secs(1)),
         any_file_system: false,
         client_metrics_decoder: None,
+        object_storage: None,
         kafka_settings: settings.into(),
         authorization: None,
         limits: Limits::default(),

@@ -20,6 +20,7 @@ mod machines;
 mod renewal;
 mod replicas;
 mod script;
+mod tiering;
 mod witness;
 
 use std::cell::RefCell;
@@ -260,12 +261,17 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     let shards = 1 + usize::from(seeded.chance(30));
     let mut machines = Machines::new(&sim, shards);
     machines.is_before_disk_states = sim.seed() % 8 == 5;
+    let is_tiered = tiering::is_tiered(sim.seed()) && !machines.is_before_disk_states;
+    machines.objects = is_tiered.then(Default::default);
+    let store_faults =
+        machines.objects.as_ref().map(|it| tiering::StoreFaults::start(&world, it, sim.seed()));
+    let configs = if store_faults.is_some() { tiering::CONFIGS } else { &[] };
     all_nodes().for_each(|member| machines.start(member));
     let cluster = connect(&world, false).await;
-    create_topic(&cluster, TOPIC, load::PARTITIONS).await;
+    create_topic(&cluster, TOPIC, load::PARTITIONS, configs).await;
     let ledger = has_transactions(sim.seed()).then(Ledger::new);
     if let Some(ledger) = &ledger {
-        create_topic(&cluster, LEDGER, ledger::PARTITIONS).await;
+        create_topic(&cluster, LEDGER, ledger::PARTITIONS, configs).await;
         for id in 1..=2 {
             ledger.write(
                 &sim.world(runtime::sim::NodeId(50 + id)),
@@ -307,6 +313,12 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
         let topic = Admin::new(&connect(&world, false).await).describe_topic(TOPIC).await;
         panic!("a partition accepts no records {PROGRESS:?} after healing: {topic:#?}");
     }
+    if let Some(faults) = store_faults {
+        drop(faults);
+        injector.mark("", "the object store stalls, fails, corrupts reads and loses responses");
+        // Gives the records time to leave the disks, so that the last consumer reads both tiers.
+        world.sleep(Duration::from_secs(6)).await;
+    }
     let acknowledged = load.acknowledged();
     let history = load.finish(&world).await;
     let mut transactions = 0;
@@ -319,6 +331,12 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
         transactions = report.committed as u64;
     }
     injector.recover_fully().await;
+    if injector.machines.objects.is_some() {
+        let partitions = tiering::until_uploaded(&connect(&world, false).await).await;
+        if partitions.iter().any(|it| it.local_start_offset > it.start_offset) {
+            injector.mark("", "records are only in the object store");
+        }
+    }
     replicas::compare(&injector, &world).await;
     let report = checker::check(&history, Rules { acknowledged_min: 3 });
     assert!(report.passed(), "{report}");

@@ -62,7 +62,10 @@ pub(crate) async fn compare(injector: &FaultInjector, world: &World) {
         }
     }
     for (partition, wanted) in &assigned {
-        let copies = copies.get(partition).map_or(&[][..], Vec::as_slice);
+        let copies = copies.entry(*partition).or_default();
+        if machines.objects.is_some() {
+            crate::tiering::align(copies);
+        }
         let found = compare_copies(wanted, copies);
         assert!(found.is_empty(), "{partition}: {found:?}");
     }

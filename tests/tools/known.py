@@ -132,7 +132,7 @@ ABSENT = [
         sasl.oauthbearer.scope sasl.oauthbearer.scope.claim.name sasl.oauthbearer.sub.claim.name
         sasl.oauthbearer.token.endpoint.url sasl.server.callback.handler.class sasl.server.max.receive.size
         security.providers ssl.allow.dn.changes ssl.allow.san.changes ssl.principal.mapping.rules"""),
-    ("no tiered storage", """
+    ("tiered storage is built in, and its static settings are listed only if set", """
         remote.log.manager.copy.quota.window.num remote.log.manager.copy.quota.window.size.seconds
         remote.log.manager.fetch.quota.window.num remote.log.manager.fetch.quota.window.size.seconds
         remote.log.manager.task.interval.ms remote.log.manager.thread.pool.size

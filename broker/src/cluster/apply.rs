@@ -256,13 +256,17 @@ impl Shard {
             return;
         };
         let own_id = self.node.broker_id;
-        if self.defer_if_truncating(id) {
+        if self.defer_if_truncating(id) || self.tiering.restarting.borrow().contains(&id) {
             return;
         }
         let Some(log) = self.store.log(id) else {
             return tracing::error!(partition = %id, "a partition owned by this shard has no log");
         };
         let config = self.config_of(image, topic, configs);
+        if self.partition(id).is_none() {
+            // A log that is neither led nor followed must not keep the default retention.
+            log.configure(settings::log_config(&config));
+        }
         match assignment.leader {
             Some(leader) if leader == own_id => {
                 self.unfollow(id);
@@ -272,6 +276,9 @@ impl Shard {
                 }
                 // This broker may have been the leader in an older epoch.
                 self.partition(id).iter().for_each(|before| before.resign());
+                if self.restart_after_remote_tier(&log) {
+                    return self.resign(topic, id);
+                }
                 // The new leader epoch must reach the disk before any record appended in it.
                 if let Err(error) = log.start_epoch(assignment.leader_epoch) {
                     tracing::error!(partition = %id, %error, "failed to start a leader epoch; not leading the partition");
@@ -349,9 +356,9 @@ impl Shard {
                 partition.configure(self.config_of(image, topic, &mut configs));
                 // `min.insync.replicas` may have changed as well.
                 partition.update_assignment(self, assignment);
-            } else if let Some(copy) = self.follower_log(id) {
+            } else if let Some(log) = self.store.log(id) {
                 let config = self.config_of(image, topic, &mut configs);
-                copy.log.configure(settings::log_config(&config));
+                log.configure(settings::log_config(&config));
             }
         }
     }

@@ -57,6 +57,7 @@ pub(crate) async fn alter(
     mode: Mode,
 ) -> Vec<Result<(), CommandError>> {
     let requests = requests.into_iter().map(audit_topic::check_change);
+    let requests = requests.map(|request| super::tiering::check_change(shard, request?));
     run_valid(requests, async |requests| alter_unchecked(shard, requests, mode).await).await
 }
 

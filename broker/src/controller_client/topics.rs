@@ -25,6 +25,7 @@ pub(crate) async fn create(
     mode: Mode,
 ) -> Vec<Result<CreatedTopic, CommandError>> {
     let requests = requests.into_iter().map(audit_topic::check_creation);
+    let requests = requests.map(|request| super::tiering::check_creation(shard, request?));
     run_valid(requests, async |requests| create_unchecked(shard, requests, mode).await).await
 }
 

@@ -27,6 +27,7 @@ use settings::Settings;
 use state::{Group, GroupMetadataManager, GroupPartition};
 
 mod admin;
+mod backup;
 mod consumers;
 mod expire;
 mod kind;
@@ -45,6 +46,7 @@ mod streams_members;
 pub(crate) use admin::{
     ClassicGroupDescription, GroupListing, delete, describe, describe_consumer, list,
 };
+pub(crate) use backup::back_up;
 pub(crate) use consumer::{
     Assignor, ConsumerGroupDescription, ConsumerHeartbeatResult, ConsumerMemberDescription,
     GroupError, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_EPOCH, Partitions, by_topic,

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -77,6 +77,7 @@ struct Shared {
     listeners: Arc<[PreparedListener]>,
     connections: Arc<ConnectionCounts>,
     followers: Arc<Followers>,
+    remote_cache_bytes: Arc<AtomicU64>,
     budgets: Arc<QuotaBudgets>,
     mesh: MeshBuilder<ShardMessage>,
     on_ready: OnReady,
@@ -114,6 +115,7 @@ impl Shared {
             listeners,
             connections: Arc::new(ConnectionCounts::new()),
             followers: Arc::default(),
+            remote_cache_bytes: Arc::default(),
             budgets: Arc::default(),
             mesh: MeshBuilder::new(config.shards, SHARD_QUEUE_CAPACITY),
             on_ready,
@@ -295,6 +297,7 @@ async fn shard_main(context: ShardContext, shared: &Shared) -> Result<(), String
         node: Rc::new(node(shared)),
         connections: ConnectionRegistry::new(Arc::clone(&shared.connections)),
         followers: Arc::clone(&shared.followers),
+        remote_cache_bytes: Arc::clone(&shared.remote_cache_bytes),
         budgets: Arc::clone(&shared.budgets),
         world: world.clone(),
         store,
@@ -480,6 +483,7 @@ impl Shard {
         self.world.spawn(TaskClass::Serve, scrub::report(Rc::clone(&self)));
         self.world.spawn(TaskClass::Serve, audit::topic::write_all(Rc::clone(&self)));
         self.world.spawn(TaskClass::Serve, IsrManager::run(Rc::clone(&self)));
+        crate::tiering::start(&self);
         Ok(())
     }
 

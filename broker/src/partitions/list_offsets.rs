@@ -6,6 +6,7 @@ use std::rc::Rc;
 use protocol::{ErrorCode, Offset};
 
 use crate::partitions::partition::Partition;
+use crate::partitions::tiered;
 use crate::shard::Shard;
 
 /// The offset to look up in a partition.
@@ -21,8 +22,12 @@ pub(crate) enum OffsetSpec {
     From(i64),
     /// Like [`Self::From`], but the end if there is no such record (ListOffsets version 0).
     FromOrLatest(i64),
-    /// An offset in tiered storage. Corelog has no tiered storage, so the lookup finds nothing.
-    Remote,
+    /// The first offset on the leader's disk (KIP-405).
+    EarliestLocal,
+    /// The last offset in the object store (KIP-1005).
+    LatestTiered,
+    /// The first offset of a tiered partition that is not in the object store (KIP-1023).
+    EarliestPendingUpload,
 }
 
 /// An offset with its timestamp and leader epoch. Each is -1 if unknown.
@@ -64,7 +69,13 @@ pub(crate) async fn look_up(
     let epoch = partition.epoch().get();
     let at = |offset| OffsetAndTimestamp { offset, timestamp: -1, epoch };
     let spec = spec?;
-    let depends_on_end = !matches!(spec, OffsetSpec::Earliest | OffsetSpec::Remote);
+    let depends_on_end = !matches!(
+        spec,
+        OffsetSpec::Earliest
+            | OffsetSpec::EarliestLocal
+            | OffsetSpec::LatestTiered
+            | OffsetSpec::EarliestPendingUpload
+    );
     if depends_on_end && !partition.is_current() {
         // A previous leader may have exposed a higher offset than this broker's high watermark
         // (KIP-207).
@@ -74,13 +85,24 @@ pub(crate) async fn look_up(
         // A newer leader may have exposed a higher offset, too.
         return Err(ErrorCode::NotLeaderOrFollower);
     }
+    let local_start =
+        || partition.log.log_start_offset().get().max(tiered::log_start(&shard, &partition.log));
     let found = match spec {
         OffsetSpec::Latest => return Ok(at(end)),
-        OffsetSpec::Earliest => return Ok(at(partition.log.log_start_offset().get())),
-        OffsetSpec::Remote => return Ok(OffsetAndTimestamp::NONE),
-        OffsetSpec::LargestTimestamp => partition.max_timestamp().await?,
+        OffsetSpec::Earliest => return Ok(at(tiered::log_start(&shard, &partition.log))),
+        OffsetSpec::EarliestLocal => return Ok(at(local_start())),
+        OffsetSpec::LatestTiered => {
+            let end = tiered::remote_log(&shard, partition.id).and_then(|it| it.end());
+            return Ok(end.map_or(OffsetAndTimestamp::NONE, |end| at(end - 1)));
+        }
+        OffsetSpec::EarliestPendingUpload if partition.config().tiering.is_some() => {
+            let next = tiered::remote_log(&shard, partition.id).map_or(0, |it| it.next());
+            return Ok(at(next.max(local_start())));
+        }
+        OffsetSpec::EarliestPendingUpload => None,
+        OffsetSpec::LargestTimestamp => partition.max_timestamp(&shard).await?,
         OffsetSpec::From(timestamp) | OffsetSpec::FromOrLatest(timestamp) => {
-            partition.offset_for_time(timestamp).await?
+            partition.offset_for_time(&shard, timestamp).await?
         }
     };
     // Ignore records that consumers cannot read yet.
@@ -104,8 +126,8 @@ const ALL: i64 = -1;
 /// start offset; for use with [`crate::partitions::scatter::each`].
 ///
 /// # Errors
-/// Fails if the topic is internal or compact-only, `offset` is beyond the high watermark, or the
-/// store is fenced.
+/// Fails if the topic is internal or compact-only, `offset` is beyond the high watermark, the store
+/// is fenced, or the controller cannot commit a tiered partition's new start.
 pub(crate) async fn trim(
     shard: Rc<Shard>,
     partition: Rc<Partition>,
@@ -121,10 +143,21 @@ pub(crate) async fn trim(
     let to = if offset == ALL { high_watermark } else { offset };
     let to = Offset::new(to).filter(|to| to.get() <= high_watermark);
     let to = to.ok_or(ErrorCode::OffsetOutOfRange)?;
+    if partition.config().tiering.is_some() && to.get() > tiered::log_start(&shard, &partition.log)
+    {
+        let committed = tiered::commit(&shard, &partition, to.get(), None).await;
+        committed.map_err(|error| match error.code {
+            ErrorCode::RequestTimedOut => error.code,
+            _ => ErrorCode::NotLeaderOrFollower,
+        })?;
+        if partition.has_resigned() {
+            return Ok(to.get());
+        }
+    }
     if to > partition.log.log_start_offset() {
         let ticket = partition.log.trim(to).map_err(|_fenced| ErrorCode::KafkaStorageError)?;
         shard.store.durable(ticket).await.map_err(|_fenced| ErrorCode::KafkaStorageError)?;
         partition.was_trimmed();
     }
-    Ok(partition.log.log_start_offset().get())
+    Ok(tiered::log_start(&shard, &partition.log))
 }

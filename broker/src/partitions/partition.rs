@@ -328,7 +328,10 @@ impl Partition {
         let info = LogAppendInfo {
             base_offset: appended.base_offset.get(),
             log_append_time_ms: appended.log_append_time_ms.unwrap_or(-1),
-            log_start_offset: self.log.log_start_offset().get(),
+            log_start_offset: match config.tiering {
+                Some(_) => super::tiered::log_start(shard, &self.log),
+                None => self.log.log_start_offset().get(),
+            },
         };
         let waits = acks == Acks::InSync && self.is_replicated();
         let commits_at = waits.then(|| appended.next_offset.get());

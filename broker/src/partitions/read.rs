@@ -14,6 +14,7 @@ use storage::AbortedTransaction;
 
 use crate::partitions::closest_replica::ReadSource;
 use crate::partitions::response::RecordSlice;
+use crate::partitions::tiered;
 use crate::shard::metrics::{Count, Stage};
 use crate::shard::{LocalFuture, Shard};
 
@@ -52,6 +53,17 @@ pub(crate) struct FetchLimits {
     pub(crate) max_wait: Duration,
 }
 
+/// Where the records at a fetch offset are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tier {
+    Local,
+    /// The result holds records from the object store. More are available, so the fetch does not
+    /// wait for its minimum size.
+    Remote,
+    /// The result is empty, because the records are being loaded from the object store.
+    Loading,
+}
+
 /// The result of fetching one partition.
 #[derive(Debug)]
 pub(crate) struct PartitionFetchResult {
@@ -65,6 +77,7 @@ pub(crate) struct PartitionFetchResult {
     pub(crate) aborted: Vec<AbortedTransaction>,
     /// The preferred read replica: see [`ReadSource::Preferred`].
     pub(crate) preferred: Option<BrokerId>,
+    pub(crate) tier: Tier,
 }
 
 impl PartitionFetchResult {
@@ -79,6 +92,7 @@ impl PartitionFetchResult {
             bytes: 0,
             aborted: Vec::new(),
             preferred: None,
+            tier: Tier::Local,
         }
     }
 
@@ -99,6 +113,7 @@ struct SendableResult {
     bytes: usize,
     aborted: Vec<AbortedTransaction>,
     preferred: Option<BrokerId>,
+    tier: Tier,
 }
 
 /// Reads the requested partitions, waiting up to `max_wait` for `min_bytes` of records. An error on
@@ -121,9 +136,10 @@ pub(crate) async fn read(
         shard.metrics.time(Stage::FetchRead, now.since(began));
 
         let bytes: usize = results.iter().map(|result| result.bytes).sum();
-        let failed = results.iter().any(|result| result.error != ErrorCode::None);
+        let is_final =
+            results.iter().any(|it| it.error != ErrorCode::None || it.tier == Tier::Remote);
         let is_over = now >= deadline || shard.is_stopping() || client.is_cancelled();
-        if failed || bytes >= bounds.min_bytes as usize || is_over {
+        if is_final || bytes >= bounds.min_bytes as usize || is_over {
             permit.release(permit.units().saturating_sub(bytes as u64));
             count_sent(shard, fetches, &results);
             return (results, Some(permit));
@@ -269,6 +285,7 @@ impl PartitionFetchResult {
             bytes: self.bytes,
             aborted: self.aborted,
             preferred: self.preferred,
+            tier: self.tier,
         }
     }
 }
@@ -285,6 +302,7 @@ impl SendableResult {
             bytes: self.bytes,
             aborted: self.aborted,
             preferred: self.preferred,
+            tier: self.tier,
         }
     }
 }
@@ -301,7 +319,10 @@ async fn wait(
     let mut remote: Map<ShardId, Vec<Awaited>> = Map::default();
     for (fetch, result) in fetches.iter().zip(results) {
         let seen = if fetch.committed { result.last_stable_offset } else { result.high_watermark };
-        let awaited = (fetch.partition, seen, fetch.committed);
+        let awaited = match result.tier {
+            Tier::Loading => Awaited::Loaded(fetch.partition, fetch.offset),
+            Tier::Local | Tier::Remote => Awaited::Records(fetch.partition, seen, fetch.committed),
+        };
         match shard.view.owner(fetch.partition) {
             Some(owner) if owner == shard.id => wakeups.push(on_new_records(shard, awaited)),
             Some(owner) => remote.entry(owner).or_default().push(awaited),
@@ -330,12 +351,24 @@ pub(crate) async fn wait_for_any(
     first_of(wakeups).await;
 }
 
-/// A partition, the offset up to which the consumer has seen it, and whether the consumer uses
-/// `read_committed`.
-type Awaited = (TopicPartition, i64, bool);
+/// What a fetch waits for in one partition.
+#[derive(Clone, Copy)]
+enum Awaited {
+    /// Records after this offset; the flag is set if the consumer uses `read_committed`.
+    Records(TopicPartition, i64, bool),
+    /// The download of the records at this offset.
+    Loaded(TopicPartition, i64),
+}
 
 /// Completes when the consumer can read further, or when this shard no longer serves the partition.
-fn on_new_records(shard: &Shard, (id, seen, committed): Awaited) -> LocalFuture<()> {
+fn on_new_records(shard: &Rc<Shard>, awaited: Awaited) -> LocalFuture<()> {
+    let (id, seen, committed) = match awaited {
+        Awaited::Records(id, seen, committed) => (id, seen, committed),
+        Awaited::Loaded(id, offset) => {
+            let shard = Rc::clone(shard);
+            return Box::pin(async move { tiered::until_loaded(&shard, id, offset).await });
+        }
+    };
     let (partition, copy) = (shard.partition(id), shard.follower_log(id));
     Box::pin(async move {
         if let Some(partition) = partition.as_ref().filter(|_| committed) {

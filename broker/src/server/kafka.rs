@@ -91,6 +91,7 @@ pub(in crate::server) mod produce;
 mod purge_topic;
 mod push_telemetry;
 mod remove_raft_voter;
+mod restore_tiered_topic;
 mod restore_topic;
 mod sasl_authenticate;
 mod sasl_handshake;
@@ -557,6 +558,7 @@ serve! {
     Inspect => inspect;
     RestoreTopic => restore_topic;
     PurgeTopic => purge_topic;
+    RestoreTieredTopic => restore_tiered_topic;
 }
 
 fn respond(api: Api, response: Result<EncodedResponse, RequestError>) -> RequestOutcome {

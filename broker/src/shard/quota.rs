@@ -150,6 +150,9 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::RestoreTopic(..)
         | Command::PurgeTopics(_)
         | Command::AlterInSync(_)
+        | Command::ChangeRemoteLog(_)
+        | Command::RemoveRemoteLogs(_)
+        | Command::RestoreTieredTopic(_)
         | Command::Elect { .. }
         | Command::Reassign(_)
         | Command::RemoveBroker(_)

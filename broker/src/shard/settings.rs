@@ -16,6 +16,7 @@ use crate::config::{BrokerConfig, ServingInfo};
 use crate::shard::Shard;
 use crate::shard::listener::KAFKA_LISTENER;
 
+const TIERING_ENABLE: &str = "remote.log.storage.system.enable";
 const MAX_CONNECTIONS: &str = "max.connections";
 const MAX_CONNECTIONS_PER_IP: &str = "max.connections.per.ip";
 const MAX_CONNECTIONS_PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
@@ -40,6 +41,20 @@ pub(crate) fn check(config: &mut BrokerConfig) -> Result<(), String> {
         tracing::warn!("{note}");
     }
     config.kafka_settings = checked.settings;
+    match (config.kafka_settings.get(TIERING_ENABLE).map(String::as_str), &config.object_storage) {
+        (Some("true"), None) => {
+            return Err(format!(
+                "setting '{TIERING_ENABLE}' needs the key or flag 'object-storage'"
+            ));
+        }
+        (Some("false"), Some(_)) => {
+            return Err(format!(
+                "setting '{TIERING_ENABLE}' is false, but 'object-storage' is set"
+            ));
+        }
+        (_, Some(_)) => drop(config.kafka_settings.insert(TIERING_ENABLE.into(), "true".into())),
+        (_, None) => {}
+    }
     let number = |name: &str| {
         let text = config.kafka_settings.get(name)?;
         // A negative number means unlimited.
@@ -126,14 +141,17 @@ pub(crate) fn topic_config(shard: &Shard, image: &Image, topic: &Topic) -> Topic
 /// Converts a topic configuration to the storage layer's log configuration.
 pub(crate) fn log_config(config: &TopicConfig) -> LogConfig {
     let or_unlimited = |limit: Option<u64>| limit.map_or(-1, capped);
-    // Without the `delete` cleanup policy, time and size retention do not apply.
-    let retention = |limit| if config.cleanup.delete { or_unlimited(limit) } else { -1 };
+    // Without the `delete` cleanup policy, time and size retention do not apply. A tiered
+    // partition's leader applies retention to both tiers itself.
+    let deletes = config.cleanup.delete && config.tiering.is_none();
+    let retention = |limit| if deletes { or_unlimited(limit) } else { -1 };
     LogConfig {
         retention_ms: retention(config.retention_ms),
         retention_bytes: retention(config.retention_bytes),
         segment_bytes: config.segment_bytes,
         segment_ms: capped(config.segment_ms),
         segment_jitter_ms: capped(config.segment_jitter_ms),
+        idle_roll_ms: config.tiering.and_then(|it| it.local_retention_ms).map(capped),
         max_message_bytes: config.max_message_bytes as usize
             + usize::from(config.dlq_enabled) * DEAD_LETTER_HEADER_BYTES,
         timestamp_type: match config.timestamp_type {
@@ -142,11 +160,13 @@ pub(crate) fn log_config(config: &TopicConfig) -> LogConfig {
         },
         timestamp_before_max_ms: capped(config.timestamp_before_max_ms),
         timestamp_after_max_ms: capped(config.timestamp_after_max_ms),
-        compaction: config.cleanup.compact.then(|| CompactionConfig {
-            dirty_ratio_min: config.min_cleanable_dirty_ratio,
-            lag_min_ms: capped(config.min_compaction_lag_ms),
-            lag_max_ms: capped(config.max_compaction_lag_ms),
-            delete_retention_ms: capped(config.delete_retention_ms),
+        compaction: (config.cleanup.compact && config.tiering.is_none()).then(|| {
+            CompactionConfig {
+                dirty_ratio_min: config.min_cleanable_dirty_ratio,
+                lag_min_ms: capped(config.min_compaction_lag_ms),
+                lag_max_ms: capped(config.max_compaction_lag_ms),
+                delete_retention_ms: capped(config.delete_retention_ms),
+            }
         }),
         ..LogConfig::default()
     }

@@ -11,6 +11,7 @@ use crate::support::print::{new_table, print_line};
 
 mod disk;
 mod machine;
+mod object_storage;
 
 /// Arguments of `corelog doctor`.
 #[derive(Debug, Args)]
@@ -25,6 +26,9 @@ pub(crate) struct DoctorArgs {
     /// The data directory; it need not exist yet.
     #[arg(long, value_name = "DIR", default_value = "./corelog-data")]
     dir: PathBuf,
+    /// Also test this object store, by writing, reading, listing and deleting a small object.
+    #[arg(long, value_name = "URL", env = "CORELOG_OBJECT_STORAGE")]
+    object_storage: Option<String>,
     /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
@@ -82,6 +86,7 @@ pub(crate) fn run(args: &DoctorArgs, out: &mut dyn Write) -> Result<ExitCode, Cl
     crate::support::logs::to_stderr("off");
     let mut findings = machine::check();
     findings.extend(disk::check(&args.dir));
+    findings.extend(args.object_storage.as_deref().map(object_storage::check));
     if args.json {
         for Finding { check, state, found, advice } in &findings {
             let line = serde_json::json!({

@@ -1,7 +1,7 @@
 //! `corelog log`: inspects a data directory that no broker is using.
 
 use std::io::{BufWriter, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
@@ -19,7 +19,7 @@ const CANNOT_CHECK: u8 = 2;
 /// Subcommands of `corelog log`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LogCommand {
-    /// Check a data directory against the on-disk format specification.
+    /// Check a data directory or an object store against the on-disk format specification.
     #[command(after_help = "\
 Checks the manifest, journal, checkpoints, segments and indexes without modifying them, including all
 checksums, offsets and epochs. The check shares no code with the broker's recovery.
@@ -28,7 +28,8 @@ Exit code: 0 nothing found, 1 findings, 2 the directory could not be read.
 
 Examples:
   corelog log verify ./corelog-data
-  corelog log verify ./corelog-data --json")]
+  corelog log verify ./corelog-data --json
+  corelog log verify s3://bucket/prefix")]
     Verify(VerifyArgs),
     /// Print the contents of a file in a data directory.
     #[command(after_help = "\
@@ -42,7 +43,7 @@ Examples:
 /// Arguments of `corelog log verify`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
-    /// The data directory.
+    /// The data directory, or the URL of an object store.
     dir: PathBuf,
     /// Print one JSON object per finding, then a summary.
     #[arg(long)]
@@ -63,7 +64,7 @@ pub(crate) struct DumpArgs {
 pub(crate) fn run(command: &LogCommand) -> Result<ExitCode, CliError> {
     let mut out = BufWriter::new(std::io::stdout().lock());
     let code = match command {
-        LogCommand::Verify(args) => match verify::check(&args.dir) {
+        LogCommand::Verify(args) => match check(&args.dir) {
             Ok(report) => {
                 let written = if args.json {
                     print_report_json(&report, &mut out)
@@ -87,6 +88,13 @@ pub(crate) fn run(command: &LogCommand) -> Result<ExitCode, CliError> {
     };
     out.flush().map_err(CliError::Stdout)?;
     Ok(code)
+}
+
+fn check(target: &Path) -> Result<Report, String> {
+    match target.to_str().filter(|text| text.contains("://")) {
+        Some(url) => verify::objects::check(url).map_err(|error| error.to_string()),
+        None => verify::check(target).map_err(|error| error.to_string()),
+    }
 }
 
 fn print_report(report: &Report, out: &mut impl Write) -> std::io::Result<()> {

@@ -22,6 +22,8 @@ use crate::support::print::{counted, new_table, print_json, print_line, text_out
 use crate::support::reassignment::{Reassignment, moves_json};
 use crate::support::size::Size;
 
+mod tiers;
+
 /// Subcommands of `corelog topic`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
@@ -276,11 +278,16 @@ async fn describe(
             ends.push(admin.offset_range(name, partition.index).await);
         }
         let mut configs = admin.describe_configs(name).await?;
+        let tiers = tiers::of(&admin, name, &configs).await;
         configs.retain(|config| args.all || config.source == ConfigSource::Topic);
         if args.json {
-            print_line(out, &describe_json(&view, &ends, &configs).to_string())?;
+            let mut json = describe_json(&view, &ends, &configs);
+            if !tiers.is_empty() {
+                json["tiers"] = serde_json::json!(tiers);
+            }
+            print_line(out, &json.to_string())?;
         } else {
-            print_line(out, &describe_text(&view, &ends, &configs))?;
+            print_line(out, &(describe_text(&view, &ends, &configs) + &tiers::text(&tiers)))?;
         }
     }
     Ok(())

@@ -20,6 +20,7 @@ use security::nodes::Node;
 use crate::support::error::CliError;
 use crate::support::logs::{self, LogArgs};
 use crate::support::members;
+use crate::support::object_storage::open_for_broker;
 use crate::support::otlp::Otlp;
 use crate::support::password::password;
 use crate::support::registry::Registry;
@@ -67,6 +68,10 @@ pub(crate) struct ServeArgs {
     /// acknowledgements by up to this long [default: 0].
     #[arg(long, value_name = "MS", env = "CORELOG_JOURNAL_INTERVAL_MS")]
     journal_interval_ms: Option<u8>,
+    /// Enable tiered storage with this object store: s3://BUCKET/PREFIX, configured by the AWS_*
+    /// environment variables, or file:///PATH. All brokers of a cluster must use the same one.
+    #[arg(long, value_name = "URL", env = "CORELOG_OBJECT_STORAGE")]
+    object_storage: Option<String>,
     /// Create this SCRAM user, unless it exists, before accepting clients. Use it for the first
     /// user of a new cluster.
     #[arg(long, value_name = "NAME=PASSWORD_FILE", value_parser = user_and_file)]
@@ -231,10 +236,14 @@ pub(crate) fn merge(
         tracing::warn!("{advice}");
     }
     let interval_ms = args.journal_interval_ms.or(file.journal_interval_ms).unwrap_or(0);
+    let dir = args.dir.clone().or(file.dir).unwrap_or_else(|| PathBuf::from("./corelog-data"));
+    let url = args.object_storage.as_ref().or(file.object_storage.as_ref());
+    let object_storage = url.map(|url| open_for_broker(url, &dir)).transpose()?;
     Ok(BrokerConfig {
         broker_id,
         membership,
-        dir: args.dir.clone().or(file.dir).unwrap_or_else(|| PathBuf::from("./corelog-data")),
+        dir,
+        object_storage,
         kafka: address(&args.kafka, file.kafka, "127.0.0.1:9092")?,
         native: address(&args.native, file.native, "127.0.0.1:9192")?,
         admin: address(&args.admin, file.admin, "127.0.0.1:9644")?,

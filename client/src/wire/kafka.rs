@@ -13,6 +13,7 @@ mod placement;
 mod quotas;
 mod shares;
 mod streams;
+mod tiering;
 mod transactions;
 mod users;
 

@@ -53,6 +53,7 @@ impl Draft<'_> {
         }
         self.check_outcome(&resource, &before, &after)?;
         self.check_min_isr_change(&resource, &before, &after)?;
+        self.alter_tiering(&resource, &before, &after)?;
         for (key, value) in &mut after {
             *value = canonical(key_of(&resource, key), value);
         }

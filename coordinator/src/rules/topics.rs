@@ -12,9 +12,9 @@ use protocol::{BrokerId, ErrorCode, TopicId};
 use super::{CommandError, Draft, Mode, count_occurrences};
 
 /// A topic that passed every check.
-struct PlannedTopic {
-    assignments: Vec<Vec<BrokerId>>,
-    configs: ConfigMap,
+pub(super) struct PlannedTopic {
+    pub(super) assignments: Vec<Vec<BrokerId>>,
+    pub(super) configs: ConfigMap,
     replication_factor: i16,
 }
 
@@ -64,13 +64,14 @@ impl Draft<'_> {
         }
     }
 
-    fn plan_topic(
+    pub(super) fn plan_topic(
         &mut self,
         topic: &NewTopic,
         in_request: usize,
     ) -> Result<PlannedTopic, CommandError> {
         self.check_name(&topic.name)?;
         let configs = self.check_configs(&topic.configs)?;
+        self.check_tiering(&topic.name, &ConfigMap::new(), &configs)?;
         let assignments = if topic.assignments.is_empty() {
             self.plan_automatic_assignment(topic, in_request)?
         } else {

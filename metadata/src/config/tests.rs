@@ -92,7 +92,6 @@ fn invalid_values_get_kafka_error_messages() {
          leader.replication.throttled.replicas must be the literal '*' or a list of replicas in the \
          following format: [partitionId]:[brokerId],[partitionId]:[brokerId],..."
     );
-    assert!(message("remote.storage.enable", "TRUE").contains("Tiered Storage"));
     assert!(message("retention.ms", &"1".repeat(32_768)).contains("32767 bytes"));
 }
 

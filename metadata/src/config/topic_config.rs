@@ -2,7 +2,7 @@
 
 use protocol::{BrokerId, PartitionIndex};
 
-use super::{ConfigKey, Layers, list_items, topic_key};
+use super::{ConfigKey, Layers, TieringConfig, list_items, topic_key};
 use crate::image::ConfigMap;
 
 /// The maximum and default value of `max.decompressed.message.bytes`. No record can be larger.
@@ -18,6 +18,8 @@ pub struct TopicConfig {
     pub retention_ms: Option<u64>,
     /// The partition size above which the oldest segments are deleted; `None` for no limit.
     pub retention_bytes: Option<u64>,
+    /// The settings of tiered storage; `None` unless `remote.storage.enable` is set.
+    pub tiering: Option<TieringConfig>,
     /// The size at which a segment is rolled.
     pub segment_bytes: u32,
     /// The age at which a segment is rolled.
@@ -136,6 +138,7 @@ impl TopicConfig {
             cleanup: values.cleanup(),
             retention_ms: values.limit("retention.ms"),
             retention_bytes: values.limit("retention.bytes"),
+            tiering: own.and_then(|own| TieringConfig::resolve(own, |name| values.get(name))),
             segment_bytes: values.get("segment.bytes"),
             segment_ms: values.get("segment.ms"),
             segment_jitter_ms: values.get("segment.jitter.ms"),

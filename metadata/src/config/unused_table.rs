@@ -53,9 +53,6 @@ unused! {
     default_only "inter-broker traffic uses the `native` listener, with TLS if `[members]` is configured" {
         "security.inter.broker.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Static, WhenSet;
     }
-    default_only "there is no tiered storage" {
-        "remote.log.storage.system.enable": Boolean = "false", Any, Static, WhenSet;
-    }
     ignored "each of `[[listeners]]` in the configuration file has its own certificate" {
         "security.providers": String = null, Any, Static, WhenSet;
         "ssl.allow.dn.changes": Boolean = "false", Any, Static, WhenSet;
@@ -142,25 +139,17 @@ unused! {
     ignored "inter-broker traffic uses the native listener" {
         "inter.broker.listener.name": String = null, Any, Static, WhenSet;
     }
-    ignored "there is no tiered storage" {
+    ignored "tiered storage is built in and has no plug-ins, thread pools or metadata topic" {
         "follower.fetch.last.tiered.offset.enable": Boolean = "false", Any, Dynamic, Always;
-        "log.local.retention.bytes": Long = "-2", AtLeast(-2), Dynamic, Always;
-        "log.local.retention.ms": Long = "-2", AtLeast(-2), Dynamic, Always;
-        "log.remote.copy.lag.bytes": Long = "-1", AtLeast(-1), Dynamic, Always;
-        "log.remote.copy.lag.ms": Long = "0", AtLeast(-1), Dynamic, Always;
         "remote.fetch.max.wait.ms": Int = "500", AtLeast(1), Dynamic, Always;
-        "remote.list.offsets.request.timeout.ms": Long = "30000", AtLeast(1), Dynamic, Always;
         "remote.log.index.file.cache.total.size.bytes": Long = "1073741824", AtLeast(1), Dynamic, Always;
         "remote.log.manager.copier.thread.pool.size": Int = "10", AtLeast(1), Dynamic, Always;
-        "remote.log.manager.copy.max.bytes.per.second": Long = "9223372036854775807", AtLeast(1), Dynamic, Always;
         "remote.log.manager.copy.quota.window.num": Int = "11", AtLeast(1), Static, WhenSet;
         "remote.log.manager.copy.quota.window.size.seconds": Int = "1", AtLeast(1), Static, WhenSet;
         "remote.log.manager.expiration.thread.pool.size": Int = "10", AtLeast(1), Dynamic, Always;
-        "remote.log.manager.fetch.max.bytes.per.second": Long = "9223372036854775807", AtLeast(1), Dynamic, Always;
         "remote.log.manager.fetch.quota.window.num": Int = "11", AtLeast(1), Static, WhenSet;
         "remote.log.manager.fetch.quota.window.size.seconds": Int = "1", AtLeast(1), Static, WhenSet;
         "remote.log.manager.follower.thread.pool.size": Int = "2", AtLeast(1), Dynamic, Always;
-        "remote.log.manager.task.interval.ms": Long = "30000", AtLeast(1), Static, WhenSet;
         "remote.log.manager.thread.pool.size": Int = "2", AtLeast(1), Static, WhenSet;
         "remote.log.metadata.custom.metadata.max.bytes": Int = "128", AtLeast(0), Static, WhenSet;
         "remote.log.metadata.manager.class.name": String = "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager", Any, Static, WhenSet;

@@ -71,9 +71,6 @@ pub enum InvalidValue {
          property is set."
     )]
     NoConnections,
-    /// The value enables a feature that the broker does not support.
-    #[error("{0}")]
-    Unsupported(&'static str),
 }
 
 /// Validates one topic config.
@@ -82,11 +79,6 @@ pub enum InvalidValue {
 /// Fails if the name is unknown, or the value is invalid or unsupported.
 pub fn check_topic_value(name: &str, value: &str) -> Result<(), InvalidValue> {
     let key = topic_key(name).ok_or_else(|| InvalidValue::UnknownTopicConfig(name.to_owned()))?;
-    if name == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true") {
-        return Err(InvalidValue::Unsupported(
-            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.",
-        ));
-    }
     check_value(key, value)
 }
 

@@ -67,6 +67,9 @@ pub enum ApplyReason {
     /// The user has no credential for the mechanism.
     #[error("user {0:?} has no credential for this mechanism")]
     UnknownCredential(String),
+    /// A remote log would get overlapping segments, or its start or generation would decrease.
+    #[error("the remote log of partition {0} cannot be changed in this way")]
+    InvalidRemoteLog(protocol::TopicPartition),
     /// Producer ids would be allocated twice.
     #[error("producer ids would go back from {from} to {to}")]
     ProducerIdsGoBack {
@@ -145,6 +148,16 @@ impl Image {
             }
             Record::DecoyKey { key } => {
                 self.decoy_key = Some(Rc::new(key.clone()));
+                Ok(())
+            }
+            Record::RemoteSegmentAdded { partition, segment } => {
+                self.change_remote_log(*partition, |log| log.add(*segment))
+            }
+            Record::RemoteLogAdvanced { partition, generation, start } => {
+                self.change_remote_log(*partition, |log| log.advance(*generation, *start))
+            }
+            Record::RemoteLogsRemoved { topic } => {
+                self.remove_remote_logs(*topic);
                 Ok(())
             }
             Record::AclAdded(acl) => {

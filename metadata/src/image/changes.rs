@@ -88,6 +88,9 @@ impl Changes {
             | Record::ScramRemoved { .. }
             | Record::DecoyKey { .. }
             | Record::FeatureLevel { .. }
+            | Record::RemoteSegmentAdded { .. }
+            | Record::RemoteLogAdvanced { .. }
+            | Record::RemoteLogsRemoved { .. }
             | Record::AclAdded(_)
             | Record::AclRemoved(_)
             | Record::QuotaChanged { .. }

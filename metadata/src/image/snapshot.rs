@@ -39,6 +39,9 @@ impl Image {
         for (resource, configs) in self.configs.iter() {
             push_configs(&mut records, resource, configs);
         }
+        for (partition, log) in self.remote_logs() {
+            records.extend(log.records(partition, i64::MIN));
+        }
         // Deleted topics come first, because an existing topic may have the same name.
         for deleted in self.deleted_topics() {
             push_topic(&mut records, &deleted.topic);

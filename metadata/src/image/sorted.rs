@@ -130,6 +130,18 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
             .map(|(key, value)| (key, value))
     }
 
+    /// The entries with a key above `start`, in order.
+    pub(crate) fn iter_after(&self, start: K) -> impl Iterator<Item = (&K, &V)>
+    where
+        K: Copy,
+    {
+        let first_chunk = self.chunk_of(&start).unwrap_or(0);
+        let below = |chunk: &Chunk<K, V>| chunk.partition_point(|(key, _)| *key <= start);
+        let skipped = self.chunks.get(first_chunk).map_or(0, below);
+        let entries = self.chunks[first_chunk..].iter().flat_map(|chunk| chunk.iter());
+        entries.skip(skipped).map(|(key, value)| (key, value))
+    }
+
     /// Returns the index of the chunk for `key`: the last chunk that starts at or before it, or
     /// else the first chunk.
     fn chunk_of<Q: Ord + ?Sized>(&self, key: &Q) -> Option<usize>

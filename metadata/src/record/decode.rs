@@ -9,6 +9,7 @@ use super::encode::{
     RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC, SCRAM_REMOVED, SCRAM_SET,
     TOPIC_CREATED, TOPIC_DELETED, TOPIC_RESTORED, TOPIC_SOFT_DELETED, WITH_SERVED_EPOCH,
 };
+use super::encode::{REMOTE_LOG_ADVANCED, REMOTE_LOGS_REMOVED, REMOTE_SEGMENT_ADDED};
 use super::{
     BrokerRecord, BrokerState, DecodeError, MemberKey, PartitionRecord, RECORD_BYTES_MAX, Record,
     Resource,
@@ -30,7 +31,7 @@ impl Record {
         let known = match kind {
             BROKER_REGISTERED => WITH_SERVED_EPOCH,
             PARTITION => CLUSTERED,
-            TOPIC_CREATED..=TOPIC_RESTORED => FIRST,
+            TOPIC_CREATED..=TOPIC_RESTORED | REMOTE_SEGMENT_ADDED..=REMOTE_LOGS_REMOVED => FIRST,
             unknown => return Err(DecodeError::UnknownKind(unknown)),
         };
         if version > known {
@@ -83,6 +84,16 @@ impl Record {
                 mechanism: fields.take("mechanism")?,
             },
             DECOY_KEY => Self::DecoyKey { key: fields.take("decoy key")? },
+            REMOTE_SEGMENT_ADDED => Self::RemoteSegmentAdded {
+                partition: fields.take("partition")?,
+                segment: fields.take("segment")?,
+            },
+            REMOTE_LOG_ADVANCED => Self::RemoteLogAdvanced {
+                partition: fields.take("partition")?,
+                generation: fields.take("generation")?,
+                start: fields.take("start offset")?,
+            },
+            REMOTE_LOGS_REMOVED => Self::RemoteLogsRemoved { topic: topic(&mut fields)? },
             ACL_ADDED => Self::AclAdded(fields.take("rule")?),
             ACL_REMOVED => Self::AclRemoved(fields.take("rule")?),
             QUOTA_CHANGED => Self::QuotaChanged {

@@ -25,6 +25,9 @@ pub(super) const MEMBER_KEY: u8 = 16;
 pub(super) const DISK_STATE_CHANGED: u8 = 17;
 pub(super) const TOPIC_SOFT_DELETED: u8 = 18;
 pub(super) const TOPIC_RESTORED: u8 = 19;
+pub(super) const REMOTE_SEGMENT_ADDED: u8 = 22;
+pub(super) const REMOTE_LOG_ADVANCED: u8 = 23;
+pub(super) const REMOTE_LOGS_REMOVED: u8 = 24;
 
 pub(super) const RESOURCE_TOPIC: u8 = 1;
 pub(super) const RESOURCE_BROKER: u8 = 2;
@@ -111,6 +114,18 @@ impl Record {
             Self::DecoyKey { key } => {
                 out.extend([DECOY_KEY, FIRST]);
                 key.put(out);
+            }
+            Self::RemoteSegmentAdded { partition, segment } => {
+                out.extend([REMOTE_SEGMENT_ADDED, FIRST]);
+                (*partition, *segment).put(out);
+            }
+            Self::RemoteLogAdvanced { partition, generation, start } => {
+                out.extend([REMOTE_LOG_ADVANCED, FIRST]);
+                (*partition, *generation, *start).put(out);
+            }
+            Self::RemoteLogsRemoved { topic } => {
+                out.extend([REMOTE_LOGS_REMOVED, FIRST]);
+                topic.put(out);
             }
             Self::AclAdded(acl) => {
                 out.extend([ACL_ADDED, FIRST]);

@@ -349,7 +349,7 @@ const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 /// The first record of a batch whose timestamp is at least `timestamp` and whose offset is at least
 /// `from`.
-fn first_record_at_or_after(
+pub fn first_record_at_or_after(
     batch: &CheckedBatch<'_>,
     timestamp: i64,
     from: i64,

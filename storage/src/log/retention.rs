@@ -35,7 +35,11 @@ impl Log {
                     && config.retention_ms >= 0
                     && active.max_timestamp >= 0
                     && now_ms.saturating_sub(active.max_timestamp) > config.retention_ms;
-                active.length > 0 && (aged || expired)
+                // A segment that is younger than the limit stays open, so that records with old
+                // timestamps do not cause a segment for each call.
+                let idle_ms = now_ms.saturating_sub(active.max_timestamp.max(active.created_ms));
+                let idle = config.idle_roll_ms.is_some_and(|limit| idle_ms > limit);
+                active.length > 0 && (aged || expired || idle)
             })
         };
         if old {

@@ -21,6 +21,7 @@ use protocol::ids::ProducerId;
 use protocol::offset::Offset;
 
 use crate::error::{AppendError, ReadError};
+use crate::log::export::AbortedSpan;
 use crate::log::{AppendContext, AppendInfo, AppendOrigin, Log, ReadLimit, ReadOutcome, offset};
 
 /// Maximum number of tracked transaction markers that may still be truncated. This is far more than
@@ -211,6 +212,17 @@ impl Transactions {
             }
         }
         found.sort_unstable();
+        found
+    }
+
+    /// Like [`Self::aborted`], with the offset of each marker.
+    pub(crate) fn aborted_spans(&self, range: Range<i64>) -> Vec<AbortedSpan> {
+        let from = self.aborted.partition_point(|it| it.marker < range.start);
+        let overlapping = self.aborted.range(from..).filter(|it| it.first < range.end);
+        let mut found: Vec<_> = overlapping
+            .map(|it| AbortedSpan { producer: it.producer, first: it.first, marker: it.marker })
+            .collect();
+        found.sort_unstable_by_key(|it| it.first);
         found
     }
 

@@ -57,18 +57,33 @@ impl StoreInner {
             }
             if !log.is_being_deleted() && !log.is_offline() {
                 self.expire_producers(&log, now_ms);
-                let expired = log.apply_retention(self, now_ms, scope);
-                if !expired.is_empty() {
-                    self.health.is_trimming.set(true);
-                    self.durable(log.last_ticket().0).await?;
-                    self.confirm_durable().await?;
-                    self.health.is_trimming.set(false);
-                    self.remove_segments(&log, &expired).await;
-                }
+                self.enforce_retention(&log, now_ms, scope).await?;
             }
             self.world.yield_if_needed().await;
         }
         self.evict(usize::MAX);
+        Ok(())
+    }
+
+    /// Applies retention to one log and deletes the segments below its log start offset.
+    pub(crate) async fn enforce_retention(
+        self: &Rc<Self>,
+        log: &Log,
+        now_ms: i64,
+        scope: RetentionScope,
+    ) -> Result<(), Fenced> {
+        let expired = log.apply_retention(self, now_ms, scope);
+        if !expired.is_empty() {
+            let truncations = log.truncations();
+            self.health.trimming.update(|tasks| tasks + 1);
+            self.durable(log.last_ticket().0).await?;
+            self.confirm_durable().await?;
+            self.health.trimming.update(|tasks| tasks - 1);
+            // After a truncation, a new segment may have the name of an expired one.
+            if log.truncations() == truncations {
+                self.remove_segments(log, &expired).await;
+            }
+        }
         Ok(())
     }
 

@@ -422,7 +422,7 @@ fn make_inner(
             out_of_space: Cell::new(false),
             flushes_use_reserve: Cell::new(false),
             is_opening: Cell::new(true),
-            is_trimming: Cell::new(false),
+            trimming: Cell::new(0),
             closing: Cell::new(false),
             stopped: Cell::new(false),
             rules: Cell::new([0; RecoveryRule::ALL.len()]),

@@ -57,7 +57,7 @@ impl StoreInner {
     pub(crate) async fn release_reserve_for_flush(&self) -> bool {
         let health = &self.health;
         let is_awaited = health.is_opening.get()
-            || health.is_trimming.get()
+            || health.trimming.get() > 0
             || !self.deleting.borrow().is_empty();
         let is_needed =
             health.flushes_use_reserve.get() || is_awaited && self.journal.is_ring_full.get();

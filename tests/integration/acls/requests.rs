@@ -538,7 +538,8 @@ pub(crate) fn code(client: &mut Client, api: Api) -> i16 {
         Api::GetTelemetrySubscriptions | Api::PushTelemetry | Api::Inspect => {
             telemetry::code(client, api)
         }
-        Api::UnregisterBroker
+        Api::RestoreTieredTopic
+        | Api::UnregisterBroker
         | Api::UnregisterController
         | Api::AddRaftVoter
         | Api::RemoveRaftVoter => nodes::code(client, api),

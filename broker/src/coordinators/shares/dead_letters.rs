@@ -34,6 +34,8 @@ use super::records::{DecodedBatch, joined};
 use super::window::{ArchivingRange, Window};
 use crate::controller_client::topics;
 use crate::partitions::append::append_internal;
+use crate::partitions::read::Tier;
+use crate::partitions::tiered;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 use crate::shard::settings;
@@ -189,7 +191,7 @@ async fn copy(
     if !is_active_leader(shard, share) {
         return Err(Interrupted);
     }
-    let log_start = share.partition.log.log_start_offset().get();
+    let log_start = tiered::log_start(shard, &share.partition.log);
     let last = match &source {
         Some(source) => source.last.max(first),
         None if !dlq_config.copy_record => i64::MAX,
@@ -320,7 +322,12 @@ async fn read_source_batch(
     offset: i64,
 ) -> Option<DecodedBatch<'static>> {
     for _ in 0..TRIES_MAX {
-        let found = share.partition.visible(false).read(shard, offset, 1, true).await;
+        let read = || share.partition.visible(false).read(shard, offset, 1, true);
+        let mut found = read().await;
+        while found.tier == Tier::Loading && is_active_leader(shard, share) {
+            shard.world.sleep(super::fetch::REMOTE_POLL_INTERVAL).await;
+            found = read().await;
+        }
         if found.error != ErrorCode::KafkaStorageError {
             return DecodedBatch::of(Cow::Owned(joined(&found.pieces).into_owned()));
         }

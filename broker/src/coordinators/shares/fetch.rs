@@ -21,15 +21,19 @@ use super::sessions::ShareMemberKey;
 use super::states::SharePartitionKey;
 use super::wakeup::{ObservedState, PendingAcks, wakeups};
 use super::window::{AcquireRequest, AcquiredRecords, Batch, Window};
+use crate::partitions::read::Tier;
 use crate::partitions::read::cancellation::CancellationToken;
 use crate::partitions::read::wait_for_any;
 use crate::partitions::read::walk::{BatchIter, BatchPosition};
 use crate::partitions::response::RecordSlice;
+use crate::partitions::tiered;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 
 /// The minimum and maximum size of one read from a partition.
 const READ_BYTES: Range<usize> = 16 * 1024..1024 * 1024;
+/// How often a read is repeated while its records are loaded from the object store.
+pub(super) const REMOTE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of consecutive reads of one partition that yield no acquirable records.
 const ROUNDS_MAX: usize = 100;
 /// The delay before reading again after [`ROUNDS_MAX`] such reads.
@@ -387,7 +391,7 @@ async fn acquire_from_partition(
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let log = &partition.log;
-        let bounds = (log.log_start_offset().get(), log.log_end_offset().get());
+        let bounds = (tiered::log_start(shard, log), log.log_end_offset().get());
         let (next, availability_version) = share.update(shard, |window| {
             window.clamp_to_log(bounds.0, bounds.1);
             (window.next_fetch_offset(&settings.window_config), window.availability_version())
@@ -443,6 +447,10 @@ async fn acquire_from_partition(
         }
         if found.error != ErrorCode::None {
             return Err(found.error);
+        }
+        if found.tier == Tier::Loading {
+            (seen.end, seen.retry_at) = (None, Some(shard.world.now() + REMOTE_POLL_INTERVAL));
+            break;
         }
         if found.bytes == 0 {
             seen.is_too_large = !params.at_least_one;

@@ -25,6 +25,7 @@ use super::window::{AcknowledgeError, Acknowledged, Window};
 use super::{InFlightStats, dead_letters, persister};
 use crate::coordinators::engine::timers::Timer;
 use crate::partitions::partition::Partition;
+use crate::partitions::tiered;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 
@@ -168,13 +169,13 @@ impl SharePartition {
     /// Returns the start offset for a group that has never consumed the partition.
     async fn first_offset(&self, reset: &OffsetReset, shard: &Shard) -> Result<i64, ErrorCode> {
         let (log_start, end) =
-            (self.partition.log.log_start_offset().get(), self.partition.high_watermark());
+            (tiered::log_start(shard, &self.partition.log), self.partition.high_watermark());
         match reset {
             OffsetReset::Earliest => Ok(log_start),
             OffsetReset::Latest => Ok(end),
             OffsetReset::ByDuration(back_ms) => {
                 let from_ms = shard.world.wall_ms().saturating_sub(*back_ms);
-                let found = self.partition.offset_for_time(from_ms).await?;
+                let found = self.partition.offset_for_time(shard, from_ms).await?;
                 Ok(found.map_or(end, |(offset, _)| offset.get().min(end)))
             }
         }

@@ -5,6 +5,8 @@ use storage::ReadError;
 
 use super::Partition;
 use crate::partitions::read::visible::read_code;
+use crate::partitions::tiered;
+use crate::shard::Shard;
 
 impl Partition {
     /// Returns the offset and timestamp of the first record with a timestamp at or after
@@ -14,20 +16,38 @@ impl Partition {
     /// Fails if the log cannot be read.
     pub(crate) async fn offset_for_time(
         &self,
+        shard: &Shard,
         timestamp: i64,
     ) -> Result<Option<(Offset, i64)>, ErrorCode> {
-        let found = self.log.offset_for_time(timestamp).await;
-        let found = found.map_err(|error: ReadError| read_code(&error))?;
-        Ok(found.map(|found| (found.offset, found.timestamp)))
+        loop {
+            let local_start = self.log.log_start_offset();
+            if let Some(found) = tiered::offset_for_time(shard, &self.log, timestamp).await? {
+                return Ok(Some(found));
+            }
+            let found = self.log.offset_for_time(timestamp).await;
+            let is_tiered = self.config().tiering.is_some();
+            // Records that left the disk during the search may have been missed in both tiers.
+            if is_tiered && self.log.log_start_offset() != local_start {
+                continue;
+            }
+            let found = found.map_err(|error: ReadError| read_code(&error))?;
+            let start = Offset::new(tiered::log_start(shard, &self.log)).filter(|_| is_tiered);
+            return Ok(found.map(|it| (it.offset.max(start.unwrap_or_default()), it.timestamp)));
+        }
     }
 
     /// Returns the offset and timestamp of the first record with the largest timestamp.
     ///
     /// # Errors
     /// Fails if the log cannot be read.
-    pub(crate) async fn max_timestamp(&self) -> Result<Option<(Offset, i64)>, ErrorCode> {
-        match self.log.max_timestamp() {
-            Some((timestamp, _batch)) => self.offset_for_time(timestamp).await,
+    pub(crate) async fn max_timestamp(
+        &self,
+        shard: &Shard,
+    ) -> Result<Option<(Offset, i64)>, ErrorCode> {
+        let remote = tiered::remote_log(shard, self.id).unwrap_or_default();
+        let remote = remote.segments_from(0).map(|it| it.max_timestamp).filter(|it| *it >= 0).max();
+        match remote.max(self.log.max_timestamp().map(|(timestamp, _batch)| timestamp)) {
+            Some(timestamp) => self.offset_for_time(shard, timestamp).await,
             None => Ok(None),
         }
     }

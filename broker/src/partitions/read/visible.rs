@@ -3,8 +3,10 @@
 use protocol::{ErrorCode, Offset};
 use storage::{Log, ReadError, ReadLimit};
 
-use super::PartitionFetchResult;
+use super::{PartitionFetchResult, Tier};
 use crate::partitions::response::RecordSlice;
+use crate::partitions::tiered::load::Unavailable;
+use crate::partitions::tiered::{self, RemoteRead};
 use crate::shard::Shard;
 
 /// A log up to its high watermark.
@@ -39,11 +41,12 @@ impl VisibleLog<'_> {
             error: ErrorCode::None,
             high_watermark: reported,
             last_stable_offset: stable,
-            log_start_offset: log.log_start_offset().get(),
+            log_start_offset: tiered::log_start(shard, log),
             pieces: Vec::new(),
             bytes: 0,
             aborted: Vec::new(),
             preferred: None,
+            tier: Tier::Local,
         };
         if offset < result.log_start_offset || offset > log.log_end_offset().get() {
             result.error = ErrorCode::OffsetOutOfRange;
@@ -52,16 +55,38 @@ impl VisibleLog<'_> {
         if offset >= visible || (max_bytes == 0 && !first) {
             return result;
         }
-        let (Some(from), Some(end)) = (Offset::new(offset), Offset::new(visible)) else {
+        let (Some(mut from), Some(end)) = (Offset::new(offset), Offset::new(visible)) else {
             result.error = ErrorCode::OffsetOutOfRange;
             return result;
         };
         let limit = ReadLimit { max_bytes, end, at_least_one: first };
+        while from < log.log_start_offset() {
+            match tiered::read(shard, log.partition(), from.get(), limit) {
+                Ok(RemoteRead::Skip(next)) => {
+                    from = Offset::new(next).unwrap_or(end);
+                    continue;
+                }
+                Ok(RemoteRead::Records(records, _)) if records.is_empty() => {}
+                Ok(RemoteRead::Records(records, aborted)) => {
+                    (result.tier, result.bytes) = (Tier::Remote, records.len());
+                    result.pieces.push(RecordSlice::Bytes(records));
+                    result.aborted = if committed { aborted } else { Vec::new() };
+                }
+                Err(Unavailable::Loading) => result.tier = Tier::Loading,
+                Err(Unavailable::Failed) => result.error = ErrorCode::KafkaStorageError,
+            }
+            return result;
+        }
         let read = if committed {
             log.read_committed(from, limit).await
         } else {
             log.read(from, limit).await.map(|outcome| (outcome, Vec::new()))
         };
+        if from < log.log_start_offset() && offset >= tiered::log_start(shard, log) {
+            // The records left the disk during the read, and their aborted transactions with them.
+            result.tier = Tier::Loading;
+            return result;
+        }
         match read {
             Ok((outcome, aborted)) => {
                 result.aborted = aborted;

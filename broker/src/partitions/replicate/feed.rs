@@ -93,7 +93,11 @@ impl Feed {
         let partition = shard.partition(entry.partition);
         let log_match = match &partition {
             Some(partition) => {
-                partition.on_follower_fetch(shard.world.now(), self.peer, &position, self)
+                let found =
+                    partition.on_follower_fetch(shard.world.now(), self.peer, &position, self);
+                let must_restart =
+                    wants_records && partition.is_before_local_epochs(entry.last_epoch);
+                found.map(|found| if must_restart { LogMatch::OutOfRange } else { found })
             }
             None => Err(ErrorCode::NotLeaderOrFollower),
         };

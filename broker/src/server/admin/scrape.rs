@@ -23,6 +23,7 @@ const COLLECTORS: &[fn(&Shard, &mut Page)] = &[
     gauges::collect,
     super::otlp::collect,
     crate::shard::disk::collect,
+    crate::tiering::metrics::collect,
 ];
 
 /// Returns the response body in parts.

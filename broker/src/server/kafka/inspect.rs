@@ -10,6 +10,7 @@ mod cluster;
 mod diagnostics;
 mod disk;
 mod stats;
+mod tiering;
 
 use inspect::Query;
 use metadata::acl::{CLUSTER, Operation, ResourceType};
@@ -75,6 +76,8 @@ queries! {
     inspect::groups::RebalancesQuery => stats::rebalances;
     inspect::history::HistoryQuery => stats::history;
     inspect::shards::ShardsQuery => stats::shards;
+    inspect::tiering::TieringQuery => tiering::report;
+    inspect::tiering::RemoteLogsQuery => tiering::remote_logs;
 }
 
 fn parse<Q: Query>(body: &InspectRequest<'_>) -> Result<Q, CommandError> {

@@ -152,13 +152,12 @@ fn offset_spec(timestamp: i64, version: i16) -> Result<OffsetSpec, ErrorCode> {
         LATEST => (0, OffsetSpec::Latest),
         EARLIEST => (0, OffsetSpec::Earliest),
         MAX_TIMESTAMP => (7, OffsetSpec::LargestTimestamp),
-        // Without tiered storage, the whole log is local.
-        EARLIEST_LOCAL => (8, OffsetSpec::Earliest),
-        LATEST_TIERED => (9, OffsetSpec::Remote),
-        EARLIEST_PENDING_UPLOAD => (11, OffsetSpec::Remote),
+        EARLIEST_LOCAL => (8, OffsetSpec::EarliestLocal),
+        LATEST_TIERED => (9, OffsetSpec::LatestTiered),
+        EARLIEST_PENDING_UPLOAD => (11, OffsetSpec::EarliestPendingUpload),
         timestamp if timestamp >= 0 && version == 0 => (0, OffsetSpec::FromOrLatest(timestamp)),
         timestamp if timestamp >= 0 => (1, OffsetSpec::From(timestamp)),
-        _ => (i16::MAX, OffsetSpec::Remote),
+        _ => (i16::MAX, OffsetSpec::Latest),
     };
     if version >= since { Ok(spec) } else { Err(ErrorCode::UnsupportedVersion) }
 }

@@ -11,6 +11,7 @@ use runtime::ShardId;
 
 use super::timed;
 use crate::partitions::partition::Partition;
+use crate::partitions::tiered;
 use crate::shard::Shard;
 use crate::shard::metrics::traffic::Totals;
 
@@ -71,7 +72,7 @@ async fn add_shard(shard: Rc<Shard>, mut usage: Usage) -> Usage {
     for partition in shard.partitions() {
         shard.metrics.topics.transfer(partition.id.topic, &partition.traffic);
         let topic = usage.topics.entry(partition.id.topic).or_default();
-        let offsets = partition.high_watermark() - partition.log.log_start_offset().get();
+        let offsets = partition.high_watermark() - tiered::log_start(&shard, &partition.log);
         topic.size_bytes += partition.log.size_bytes();
         topic.offsets = topic.offsets.saturating_add(offsets.try_into().unwrap_or(0));
         usage.replication.add(&image, &partition);
@@ -141,7 +142,7 @@ pub(crate) fn partition_stats(shard: &Shard, partition: &Partition) -> Partition
         partition: partition.id.index.get(),
         shard: shard.id.index(),
         size_bytes: partition.log.size_bytes(),
-        start_offset: partition.log.log_start_offset().get(),
+        start_offset: tiered::log_start(shard, &partition.log),
         end_offset: partition.high_watermark(),
         rates: partition.traffic.rates.get(),
     }

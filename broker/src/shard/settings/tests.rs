@@ -33,6 +33,7 @@ fn configured(settings: &[(&str, &str)]) -> BrokerConfig {
         scrub_interval: None,
         any_file_system: false,
         client_metrics_decoder: None,
+        object_storage: None,
         kafka_settings: settings.collect(),
         authorization: None,
         limits: crate::config::Limits::default(),

@@ -50,6 +50,9 @@ variants! { Command:
     24 ReportDiskState { broker, epoch, state };
     25 RestoreTopic(topic, name);
     26 PurgeTopics(topics);
+    30 ChangeRemoteLog(change);
+    31 RemoveRemoteLogs(topic);
+    32 RestoreTieredTopic(topic);
     40 ReportLogEnds { broker, logs };
     41 DescribeSettings;
 }

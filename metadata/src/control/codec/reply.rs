@@ -42,6 +42,7 @@ variants! { Reply:
     21 DeletedAcls(results);
     22 AlteredQuotas(results);
     23 RestoredTopic(result);
+    30 Tiered(result);
     40 Settings(settings);
 }
 

@@ -335,8 +335,7 @@ fn declared() -> Vec<Declaration> {
     let both = |&api: &Api| {
         [(api, "Request", AnyRequest::shape(api)), (api, "Response", AnyResponse::shape(api))]
     };
-    let own_apis = [Api::Inspect, Api::RestoreTopic, Api::PurgeTopic];
-    let kafka_apis = Api::ALL.iter().filter(|api| !own_apis.contains(api));
+    let kafka_apis = Api::ALL.iter().filter(|api| api.key() < Api::Inspect.key());
     let mut all: Vec<Declaration> = kafka_apis.flat_map(both).map(api).collect();
     all.extend([
         Declaration::other::<ConsumerProtocolSubscription<'_>>(

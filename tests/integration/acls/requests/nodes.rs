@@ -1,9 +1,12 @@
-//! One request for each API that adds or removes a node.
+//! One request for each API that adds or removes a node, or restores a lost cluster.
 
 use protocol::ErrorCode;
 use protocol::kafka::Api;
 use protocol::kafka::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 use protocol::kafka::remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use protocol::kafka::restore_tiered_topic::{
+    RestoreTieredTopicRequest, RestoreTieredTopicResponse,
+};
 use protocol::kafka::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use protocol::kafka::unregister_controller::{
     UnregisterControllerRequest, UnregisterControllerResponse,
@@ -15,6 +18,10 @@ use crate::wire::Client;
 /// Sends a typical request for `api` and returns its error code.
 pub(super) fn code(client: &mut Client, api: Api) -> ErrorCode {
     match api {
+        Api::RestoreTieredTopic => {
+            let request = RestoreTieredTopicRequest { command: &[] };
+            call(client, 0, &request).read::<RestoreTieredTopicResponse<'_>>().error_code
+        }
         Api::UnregisterBroker => {
             let request = UnregisterBrokerRequest { broker_id: 999 };
             call(client, 0, &request).read::<UnregisterBrokerResponse<'_>>().error_code

@@ -1,0 +1,213 @@
+//! A shard's state for tiered topics, and its metered access to the object store.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::TopicPartition;
+use runtime::{Nanos, ObjectError, ObjectInfo, ObjectStore, World};
+
+pub(crate) mod cache;
+
+use cache::RemoteCache;
+
+/// The work on a partition's remote tier that can fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Activity {
+    Upload,
+    Read,
+    Retention,
+    Deletion,
+}
+
+impl Activity {
+    /// The event and its consequence, for the log.
+    const fn failure(self) -> &'static str {
+        match self {
+            Self::Upload => "failed to upload a segment; it stays on the local disk; retrying",
+            Self::Read => "failed to read from the object store; consumers of those offsets wait",
+            Self::Retention => "failed to apply retention to a tiered partition; retrying",
+            Self::Deletion => "failed to delete unused objects from the object store; retrying",
+        }
+    }
+}
+
+/// Totals since the broker started.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct TieringCounts {
+    pub(crate) requests: u64,
+    pub(crate) failed_requests: u64,
+    pub(crate) uploaded_bytes: u64,
+    pub(crate) downloaded_bytes: u64,
+    pub(crate) failures: u64,
+    pub(crate) damaged_objects: u64,
+}
+
+/// Limits a transfer rate by delaying each transfer until the earlier ones are paid for.
+#[derive(Default)]
+pub(crate) struct RateLimit {
+    /// The limit in bytes per second; `None` for no limit.
+    pub(crate) rate: Cell<Option<u64>>,
+    free_at: Cell<Nanos>,
+}
+
+impl RateLimit {
+    async fn wait(&self, world: &World, bytes: u64) {
+        let Some(rate) = self.rate.get() else { return };
+        let begins = self.free_at.get().max(world.now());
+        let micros = bytes.saturating_mul(1_000_000) / rate.max(1);
+        self.free_at.set(begins + Duration::from_micros(micros));
+        // A raised limit also ends the waits that the old limit caused.
+        while world.now() < begins && self.rate.get() == Some(rate) {
+            world.sleep((begins - world.now()).min(Duration::from_secs(1))).await;
+        }
+        if self.rate.get() != Some(rate) {
+            self.free_at.set(world.now());
+        }
+    }
+}
+
+/// Where the uploads and deletions of a partition that this shard leads have got to.
+#[derive(Debug, Default)]
+pub(crate) struct LeaderProgress {
+    /// Whether an upload task is running.
+    pub(crate) is_uploading: Cell<bool>,
+    /// Whether the store was searched for segments between the remote log and the local one.
+    pub(crate) is_gap_searched: Cell<bool>,
+    /// Since when an upload has been due without any being committed.
+    pub(crate) lagging_since: Cell<Option<Nanos>>,
+    /// Whether this leader has committed an upload since its last failed one.
+    pub(crate) is_upload_clean: Cell<bool>,
+    /// The generation and start offset up to which expired objects are deleted.
+    pub(crate) swept: Cell<(u32, i64)>,
+    /// When all objects of the partition were last checked for orphans; `None` if a check is due.
+    pub(crate) checked_at: Cell<Option<Nanos>>,
+}
+
+/// One shard's state for tiered topics. It allocates nothing more until a topic is tiered.
+pub(crate) struct Tiering {
+    pub(crate) world: World,
+    store: Option<ObjectStore>,
+    pub(crate) cache: RemoteCache,
+    pub(crate) upload_limit: RateLimit,
+    pub(crate) download_limit: RateLimit,
+    /// The logs that are being restarted at the end of their remote tier.
+    pub(crate) restarting: RefCell<BTreeSet<TopicPartition>>,
+    /// By partition and leader epoch.
+    pub(crate) progress: RefCell<BTreeMap<(TopicPartition, i32), Rc<LeaderProgress>>>,
+    pub(crate) errors: RefCell<BTreeMap<(TopicPartition, Activity), String>>,
+    counts: Cell<TieringCounts>,
+}
+
+impl Tiering {
+    /// `cache_bytes` is the size of all shards' caches together.
+    pub(crate) fn new(
+        world: World,
+        store: Option<ObjectStore>,
+        cache_bytes: Arc<AtomicU64>,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            world,
+            store,
+            cache: RemoteCache::new(cache_bytes),
+            upload_limit: RateLimit::default(),
+            download_limit: RateLimit::default(),
+            restarting: RefCell::default(),
+            progress: RefCell::default(),
+            errors: RefCell::default(),
+            counts: Cell::default(),
+        })
+    }
+
+    pub(crate) fn counts(&self) -> TieringCounts {
+        self.counts.get()
+    }
+
+    pub(crate) fn count(&self, change: impl FnOnce(&mut TieringCounts)) {
+        let mut counts = self.counts.get();
+        change(&mut counts);
+        self.counts.set(counts);
+    }
+
+    /// Records the outcome of an activity. Only the first of consecutive failures is logged.
+    pub(crate) fn note(
+        &self,
+        partition: TopicPartition,
+        activity: Activity,
+        error: Option<String>,
+    ) {
+        let mut errors = self.errors.borrow_mut();
+        let Some(error) = error else {
+            if errors.remove(&(partition, activity)).is_some() {
+                tracing::info!(%partition, ?activity, "tiered storage works again");
+            }
+            return;
+        };
+        self.count(|it| it.failures += 1);
+        if !errors.contains_key(&(partition, activity)) {
+            tracing::error!(%partition, error, "{}", activity.failure());
+        }
+        errors.insert((partition, activity), error);
+    }
+
+    /// The error of a partition's most important activity that is failing.
+    pub(crate) fn last_error(&self, partition: TopicPartition) -> Option<String> {
+        if let Err(error) = self.store() {
+            return Some(error.to_string());
+        }
+        let all = (partition, Activity::Upload)..=(partition, Activity::Deletion);
+        self.errors.borrow().range(all).next().map(|(_, error)| error.clone())
+    }
+
+    fn store(&self) -> Result<&ObjectStore, ObjectError> {
+        let missing = "this broker has no object store: start it with --object-storage";
+        self.store.as_ref().ok_or_else(|| ObjectError::Permanent(missing.to_owned()))
+    }
+
+    fn metered<T>(&self, outcome: Result<T, ObjectError>) -> Result<T, ObjectError> {
+        self.count(|it| {
+            it.requests += 1;
+            it.failed_requests += u64::from(outcome.is_err());
+        });
+        outcome
+    }
+
+    /// See [`ObjectStore::put`].
+    pub(crate) async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
+        let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
+        self.upload_limit.wait(&self.world, bytes).await;
+        self.metered(self.store()?.put(&self.world, key, pieces).await)?;
+        self.count(|it| it.uploaded_bytes += bytes);
+        Ok(())
+    }
+
+    /// See [`ObjectStore::get_range`].
+    pub(crate) async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let bytes = self.metered(self.store()?.get_range(&self.world, key, range).await)?;
+        self.count(|it| it.downloaded_bytes += bytes.len() as u64);
+        self.download_limit.wait(&self.world, bytes.len() as u64).await;
+        Ok(bytes)
+    }
+
+    /// See [`ObjectStore::list`].
+    pub(crate) async fn list(
+        &self,
+        directory: &str,
+        after: Option<&str>,
+    ) -> Result<Vec<ObjectInfo>, ObjectError> {
+        self.metered(self.store()?.list(&self.world, directory, after).await)
+    }
+
+    /// See [`ObjectStore::delete`].
+    pub(crate) async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        self.metered(self.store()?.delete(&self.world, keys).await)
+    }
+}

@@ -1,0 +1,73 @@
+//! Opens, tests and lists object stores.
+
+use std::path::Path;
+use std::time::Duration;
+
+use runtime::{LIST_PAGE_OBJECTS, ObjectError, ObjectInfo, ObjectStore, World};
+
+use crate::support::error::CliError;
+
+/// How long a starting broker waits for its object store.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Opens the store at `url` without contacting it.
+pub(crate) fn open(url: &str) -> Result<ObjectStore, CliError> {
+    service_object_store::open(url).map_err(|error| CliError::Usage(error.to_string()))
+}
+
+/// Describes a failed request.
+pub(crate) fn failed(store: &ObjectStore, error: &ObjectError) -> CliError {
+    CliError::Unfinished(format!("object storage {}: {error}", store.url()))
+}
+
+/// Opens the store of the broker with the data directory `dir`, and tests it.
+///
+/// Only a permanent error at the first start is fatal. A broker that has data must be able to
+/// restart while its object store is unusable.
+pub(crate) fn open_for_broker(url: &str, dir: &Path) -> Result<ObjectStore, CliError> {
+    let store = open(url)?;
+    let test = async |world: World| world.timeout(START_TIMEOUT, probe(&world, &store)).await;
+    match client::block_on(test).map_err(CliError::Runtime)?.unwrap_or(Err(ObjectError::Timeout)) {
+        Ok(()) => {}
+        Err(error @ ObjectError::Permanent(_)) if !dir.join("manifest").exists() => {
+            return Err(failed(&store, &error));
+        }
+        Err(error) => {
+            let url = store.url();
+            tracing::error!(url, %error, "cannot use the object store; tiered topics keep their data on the local disk until it works");
+        }
+    }
+    Ok(store)
+}
+
+/// Writes, reads, lists and deletes a small object, as a broker must be able to.
+pub(crate) async fn probe(world: &World, store: &ObjectStore) -> Result<(), ObjectError> {
+    let key = format!("probe/{:016x}", world.random());
+    store.put(world, &key, vec![key.clone().into()]).await?;
+    let read = store.get_range(world, &key, 1..1_000).await;
+    let listed = store.list(world, "probe", None).await;
+    store.delete(world, vec![key.clone()]).await?;
+    listed?;
+    if read? != key.as_bytes()[1..] {
+        return Err(ObjectError::Permanent("a ranged read returned the wrong bytes".to_owned()));
+    }
+    Ok(())
+}
+
+/// Lists all objects below `directory`.
+pub(crate) async fn list_all(
+    world: &World,
+    store: &ObjectStore,
+    directory: &str,
+) -> Result<Vec<ObjectInfo>, CliError> {
+    let mut all: Vec<ObjectInfo> = Vec::new();
+    loop {
+        let page = store.list(world, directory, all.last().map(|it| it.key.as_str())).await;
+        let page = page.map_err(|error| failed(store, &error))?;
+        let is_last = page.len() < LIST_PAGE_OBJECTS;
+        all.extend(page);
+        if is_last {
+            return Ok(all);
+        }
+    }
+}

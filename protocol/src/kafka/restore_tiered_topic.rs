@@ -1,0 +1,23 @@
+//! RestoreTieredTopic (key 10110): creates a topic of a lost cluster from its object store.
+//!
+//! This API is Corelog's own. Supports version 0, which is flexible.
+
+use crate::error_code::ErrorCode;
+
+crate::message! {
+    /// One topic to restore.
+    struct RestoreTieredTopicRequest<'a> {
+        /// The controller command `RestoreTieredTopic`, encoded as between nodes.
+        command: &'a [u8], in 0..;
+    }
+
+    /// The result.
+    struct RestoreTieredTopicResponse<'a> {
+        /// How long the client is throttled, in milliseconds.
+        throttle_time_ms: i32, in 0..;
+        /// The error, if any.
+        error_code: ErrorCode, in 0..;
+        /// A description of the error.
+        error_message: Option<&'a str>, in 0..;
+    }
+}

@@ -1,0 +1,166 @@
+//! Object storage, real or simulated.
+//!
+//! The interface needs only what every S3-compatible store provides: a write replaces a whole
+//! object, and a successful write is durable. It uses no conditional writes and no checksums of the
+//! store. A write or deletion that fails or times out may still take effect later.
+
+use std::fmt;
+use std::future::Future;
+use std::ops::Range;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::World;
+use crate::sim::SimObjects;
+
+/// A listing returns this many objects unless it is the last page.
+pub const LIST_PAGE_OBJECTS: usize = 1_000;
+/// How long one request may take, including the retries of the backend.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Why a request to an object store failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ObjectError {
+    /// The object does not exist.
+    NotFound,
+    /// The store did not respond in time.
+    Timeout,
+    /// The store is unreachable or reported a temporary error.
+    Retriable(String),
+    /// The request fails until an operator acts, as with wrong credentials or a missing bucket.
+    Permanent(String),
+}
+
+impl fmt::Display for ObjectError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotFound => f.write_str("the object does not exist"),
+            Self::Timeout => f.write_str("the object store did not respond in time"),
+            Self::Retriable(why) => write!(f, "the object store is unavailable: {why}"),
+            Self::Permanent(why) => f.write_str(why),
+        }
+    }
+}
+
+impl std::error::Error for ObjectError {}
+
+/// An object in a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ObjectInfo {
+    /// The key, relative to the store's URL.
+    pub key: String,
+    /// The object's size in bytes.
+    pub bytes: u64,
+}
+
+/// The pending result of a request. The request may continue after the future is dropped.
+pub type ObjectFuture<T> = Pin<Box<dyn Future<Output = Result<T, ObjectError>> + Send>>;
+
+/// A real object store. No method may block: the work runs on threads of the backend. The methods
+/// of [`ObjectStore`] describe the operations.
+pub trait ObjectBackend: Send + Sync {
+    /// See [`ObjectStore::put`].
+    fn put(&self, key: String, pieces: Vec<Bytes>) -> ObjectFuture<()>;
+    /// See [`ObjectStore::get_range`].
+    fn get_range(&self, key: String, range: Range<u64>) -> ObjectFuture<Bytes>;
+    /// See [`ObjectStore::list`].
+    fn list(&self, directory: String, after: Option<String>) -> ObjectFuture<Vec<ObjectInfo>>;
+    /// See [`ObjectStore::delete`].
+    fn delete(&self, keys: Vec<String>) -> ObjectFuture<()>;
+}
+
+/// A handle to an object store. Cheap to clone, and usable from every shard.
+///
+/// Keys are paths separated by `/`. Every method fails with an [`ObjectError`].
+#[derive(Clone)]
+pub struct ObjectStore {
+    url: Arc<str>,
+    kind: Kind,
+}
+
+#[derive(Clone)]
+enum Kind {
+    Real(Arc<dyn ObjectBackend>),
+    Sim(SimObjects),
+}
+
+impl fmt::Debug for ObjectStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ObjectStore({})", self.url)
+    }
+}
+
+impl ObjectStore {
+    /// Wraps a real store. `url` is shown to operators, so it must hold no credentials.
+    pub fn real(url: &str, backend: Arc<dyn ObjectBackend>) -> Self {
+        Self { url: url.into(), kind: Kind::Real(backend) }
+    }
+
+    /// Wraps a simulated store.
+    pub fn simulated(objects: &SimObjects) -> Self {
+        Self { url: "sim://".into(), kind: Kind::Sim(objects.clone()) }
+    }
+
+    /// The store's URL.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Stores the concatenation of `pieces` under `key`. The object is durable on success.
+    pub async fn put(
+        &self,
+        world: &World,
+        key: &str,
+        pieces: Vec<Bytes>,
+    ) -> Result<(), ObjectError> {
+        match &self.kind {
+            Kind::Real(backend) => in_time(world, backend.put(key.to_owned(), pieces)).await,
+            Kind::Sim(objects) => objects.put(world, key, &pieces).await,
+        }
+    }
+
+    /// Reads a non-empty range of bytes, or less if the object ends inside the range. The bytes may
+    /// be corrupt, so the caller must verify them.
+    pub async fn get_range(
+        &self,
+        world: &World,
+        key: &str,
+        range: Range<u64>,
+    ) -> Result<Bytes, ObjectError> {
+        match &self.kind {
+            Kind::Real(backend) => in_time(world, backend.get_range(key.to_owned(), range)).await,
+            Kind::Sim(objects) => objects.get_range(world, key, range).await,
+        }
+    }
+
+    /// Lists up to [`LIST_PAGE_OBJECTS`] objects at any depth below `directory`, in key order,
+    /// starting after the key `after`. The listing may be stale.
+    pub async fn list(
+        &self,
+        world: &World,
+        directory: &str,
+        after: Option<&str>,
+    ) -> Result<Vec<ObjectInfo>, ObjectError> {
+        match &self.kind {
+            Kind::Real(backend) => {
+                in_time(world, backend.list(directory.to_owned(), after.map(str::to_owned))).await
+            }
+            Kind::Sim(objects) => objects.list(world, directory, after).await,
+        }
+    }
+
+    /// Deletes objects. A key that does not exist is not an error.
+    pub async fn delete(&self, world: &World, keys: Vec<String>) -> Result<(), ObjectError> {
+        match &self.kind {
+            Kind::Real(backend) => in_time(world, backend.delete(keys)).await,
+            Kind::Sim(objects) => objects.delete(world, keys).await,
+        }
+    }
+}
+
+async fn in_time<T>(world: &World, request: ObjectFuture<T>) -> Result<T, ObjectError> {
+    world.timeout(REQUEST_TIMEOUT, request).await.unwrap_or(Err(ObjectError::Timeout))
+}

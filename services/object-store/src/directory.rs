@@ -1,0 +1,143 @@
+//! A directory as an object store. Each object is a file whose path is the key.
+//!
+//! An object is written under a temporary name, synced and renamed, and then every directory above
+//! it is synced. The root is never created: it may be a mount point that is not mounted.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use runtime::{LIST_PAGE_OBJECTS, ObjectBackend, ObjectError, ObjectFuture, ObjectInfo};
+
+use crate::Executor;
+
+/// The suffix of a file that is being written. A listing shows such a file as an empty object, so
+/// that the leftovers of a crash are deleted like other orphans.
+const TEMPORARY: &str = ".tmp";
+
+pub(crate) struct Directory {
+    executor: Executor,
+    root: PathBuf,
+}
+
+impl Directory {
+    pub(crate) const fn new(executor: Executor, root: PathBuf) -> Self {
+        Self { executor, root }
+    }
+
+    fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> ObjectFuture<T> {
+        let root = self.root.clone();
+        let checked = move || {
+            let permanent = |why| ObjectError::Permanent(format!("{}: {why}", root.display()));
+            if !root.is_dir() {
+                return Err(permanent("the directory does not exist: create or mount it".into()));
+            }
+            work(&root).map_err(|error| match error.kind() {
+                io::ErrorKind::NotFound => ObjectError::NotFound,
+                io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
+                    permanent(error.to_string())
+                }
+                _ => ObjectError::Retriable(format!("{}: {error}", root.display())),
+            })
+        };
+        // Started from the executor's thread, so that the pool inherits its CPUs and signal mask.
+        self.executor.run(async {
+            let outcome = tokio::task::spawn_blocking(checked).await;
+            outcome.map_err(|error| ObjectError::Retriable(error.to_string()))?
+        })
+    }
+}
+
+impl ObjectBackend for Directory {
+    fn put(&self, key: String, pieces: Vec<Bytes>) -> ObjectFuture<()> {
+        self.run(move |root| {
+            let (path, temporary) = (root.join(&key), root.join(format!("{key}{TEMPORARY}")));
+            fs::create_dir_all(path.parent().unwrap_or(root))?;
+            let mut file = File::create(&temporary)?;
+            pieces.iter().try_for_each(|piece| file.write_all(piece))?;
+            file.sync_all()?;
+            fs::rename(&temporary, &path)?;
+            // Another thread may have created a directory and not yet synced its parent.
+            let mut parents = path.ancestors().skip(1).take_while(|it| it.starts_with(root));
+            parents.try_for_each(|directory| File::open(directory)?.sync_all())
+        })
+    }
+
+    fn get_range(&self, key: String, range: Range<u64>) -> ObjectFuture<Bytes> {
+        self.run(move |root| {
+            let mut file = File::open(root.join(key))?;
+            let length = range.end.min(file.metadata()?.len()).saturating_sub(range.start);
+            let mut bytes = Vec::with_capacity(length as usize);
+            file.seek(SeekFrom::Start(range.start))?;
+            file.take(length).read_to_end(&mut bytes)?;
+            Ok(bytes.into())
+        })
+    }
+
+    fn list(&self, directory: String, after: Option<String>) -> ObjectFuture<Vec<ObjectInfo>> {
+        self.run(move |root| {
+            let mut page = Vec::new();
+            walk(root, &format!("{directory}/"), &after.unwrap_or_default(), &mut page)?;
+            Ok(page)
+        })
+    }
+
+    fn delete(&self, keys: Vec<String>) -> ObjectFuture<()> {
+        self.run(move |root| {
+            for key in keys {
+                unless_missing(fs::remove_file(root.join(format!("{key}{TEMPORARY}"))))?;
+                let path = root.join(key);
+                unless_missing(fs::remove_file(&path))?;
+                // Removing a directory fails unless it is empty. The top-level ones stay.
+                let parents = path.ancestors().skip(1);
+                for directory in parents.take_while(|it| it.parent() != Some(root) && *it != root) {
+                    if fs::remove_dir(directory).is_err() {
+                        break;
+                    }
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+fn unless_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
+    match outcome {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+/// Adds the objects below `directory`, which ends with a slash, until the page is full.
+fn walk(root: &Path, directory: &str, after: &str, page: &mut Vec<ObjectInfo>) -> io::Result<()> {
+    let Some(entries) = unless_missing(fs::read_dir(root.join(directory)))? else { return Ok(()) };
+    let mut keys = BTreeMap::new();
+    for entry in entries {
+        let entry = entry?;
+        let Ok(name) = entry.file_name().into_string() else { continue };
+        let is_directory = entry.file_type()?.is_dir();
+        let name = if is_directory { &name } else { name.strip_suffix(TEMPORARY).unwrap_or(&name) };
+        keys.insert(
+            format!("{directory}{name}{}", if is_directory { "/" } else { "" }),
+            is_directory,
+        );
+    }
+    for (key, is_directory) in keys {
+        if page.len() == LIST_PAGE_OBJECTS {
+            break;
+        }
+        if is_directory && (*key > *after || after.starts_with(&key)) {
+            walk(root, &key, after, page)?;
+        } else if !is_directory && *key > *after {
+            let bytes = unless_missing(fs::metadata(root.join(&key)))?.map_or(0, |it| it.len());
+            page.push(ObjectInfo { key, bytes });
+        }
+    }
+    Ok(())
+}
