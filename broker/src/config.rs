@@ -17,10 +17,12 @@ use security::tls::{InterBrokerTls, Trust};
 use serde::Deserialize;
 pub use storage::Tuning;
 
+mod console;
 mod listeners;
 mod otlp;
 mod registry;
 
+pub use console::FileConsole;
 pub use listeners::{
     FileListener, JwksSource, ListenerConfig, ListenerError, Mechanism, OauthConfig,
     SecurityProtocol, WireProtocol,
@@ -357,6 +359,8 @@ pub struct FileConfig {
     pub listeners: Vec<FileListener>,
     /// The schema registry that runs in this process.
     pub registry: FileRegistry,
+    /// The web console that runs in this process.
+    pub console: FileConsole,
     /// Users whose SCRAM credentials are created at startup if they have none, keyed by user name.
     pub users: BTreeMap<String, FileUser>,
     /// Mutual TLS between the nodes of the cluster.

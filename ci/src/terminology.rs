@@ -62,6 +62,7 @@ const ALLOWED: &[&str] = &[
     "dead letters",
     "letters and digits",
     "letters digits",
+    "letter spacing",
     "login module",
     "sasl login",
     "scm rights",
@@ -69,8 +70,13 @@ const ALLOWED: &[&str] = &[
 ];
 
 /// Path prefixes and suffixes of files that record history or hold data from elsewhere.
-const EXEMPT_PREFIXES: &[&str] =
-    &["ci/src/terminology.rs", "CHANGELOG.md", "LICENSE", "protocol/fuzz/seeds/"];
+const EXEMPT_PREFIXES: &[&str] = &[
+    "ci/src/terminology.rs",
+    "CHANGELOG.md",
+    "LICENSE",
+    "protocol/fuzz/seeds/",
+    "services/console/web/dist/",
+];
 const EXEMPT_SUFFIXES: &[&str] = &["generated.rs", ".jsonl", ".json", ".lock", ".sum", ".tsv"];
 
 /// Returns one message for each violation in the repository.

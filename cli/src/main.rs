@@ -36,6 +36,8 @@ mod support {
     pub(crate) mod client_summary;
     pub(crate) mod configs;
     pub(crate) mod connect;
+    pub(crate) mod console;
+    pub(crate) mod demo;
     pub(crate) mod error;
     pub(crate) mod input;
     pub(crate) mod instant;

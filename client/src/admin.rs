@@ -3,6 +3,7 @@
 
 pub(crate) mod acl_explanation;
 mod acls;
+mod browse;
 mod cluster_configs;
 mod deleted_topics;
 pub(crate) mod formats;
@@ -25,6 +26,7 @@ use std::rc::Rc;
 use protocol::error_code::ErrorCode;
 use protocol::native::configs::Resource;
 
+pub use self::browse::{AuthorizedResource, BatchFetch, FetchedBatches};
 pub use self::formats::FormatLevels;
 pub use self::groups::{GroupKind, GroupListing, GroupMember, GroupOffset, GroupView};
 pub use self::model::{

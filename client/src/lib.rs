@@ -64,6 +64,7 @@ pub use admin::{
     OpenTransaction, PartitionReassignment, QuorumMember, ShareOffset, TopicListing,
     TransactionListing, TransactionView,
 };
+pub use admin::{AuthorizedResource, BatchFetch, FetchedBatches};
 pub use cluster::Cluster;
 pub use config::{
     Acks, ClusterConfig, Compression, ConsumerConfig, Credentials, Isolation, ProducerConfig,

@@ -462,6 +462,14 @@ impl Peer {
         self.kafka()?.elect(partitions).await
     }
 
+    /// Returns the bit field of the operations that the principal may perform on `resource`.
+    pub(crate) async fn authorized_operations(
+        &self,
+        resource: crate::admin::AuthorizedResource<'_>,
+    ) -> Result<i32, ClientError> {
+        self.kafka()?.authorized_operations(resource).await
+    }
+
     /// Lists the ACLs that match `filter`.
     pub(crate) async fn list_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         self.kafka()?.list_acls(filter).await

@@ -75,13 +75,11 @@ pub(crate) fn serve(
     let coordinators = std::mem::take(&mut file.coordinators);
     let membership =
         Membership { coordinators, has_embedded_coordinator: false, cluster_tls: None };
-    let registry = file.registry.clone();
-    let otlp = file.otlp.clone();
+    let sections = (file.registry.clone(), file.console.clone(), file.otlp.clone());
     let mut config = serve::merge(&args.serve, file, id, membership)?;
     logs::starting(role, id.get().into(), &config.dir);
     advertised::check(&config, true)?;
-    let otlp = args.serve.otlp(otlp.as_ref(), &config)?;
-    let registry = args.serve.bind_registry(&registry, &config, false)?;
+    let services = args.serve.bind_services(&sections, &config, false)?;
     before_start(&mut config)?;
-    serve::run(config, registry, otlp)
+    serve::run(config, services)
 }

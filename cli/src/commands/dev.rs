@@ -7,6 +7,7 @@ use metadata::config::{Role, validate_startup_settings};
 use protocol::BrokerId;
 use security::nodes::Node;
 
+use crate::support::demo::Demo;
 use crate::support::error::CliError;
 use crate::support::serve::{self, ServeArgs, reachable, socket_addr};
 use crate::support::{advertised, logs};
@@ -25,6 +26,7 @@ an address that they can reach, and see 'From one broker to a cluster' in docs/u
 
 Examples:
   corelog dev
+  corelog dev --demo      then open the console at the address in the ready line
   corelog dev --dir /data/corelog --memory 4GiB
   corelog dev --kafka 0.0.0.0:9092 --advertise broker.example.com:9092
   corelog dev --config corelog.toml
@@ -36,6 +38,10 @@ pub(crate) struct DevArgs {
     /// free port].
     #[arg(long, value_name = "HOST:PORT")]
     coordinator: Option<String>,
+    /// Run a small sample workload, so that the console has something to show. It creates topics
+    /// whose names start with shop. and dlq.shop.
+    #[arg(long)]
+    demo: bool,
     #[command(flatten)]
     serve: ServeArgs,
 }
@@ -51,18 +57,19 @@ pub(crate) fn run(args: &DevArgs) -> Result<(), CliError> {
     if file.quorum.is_some() {
         return Err(CliError::Usage("the file sets 'quorum'; run it with 'corelog server'".into()));
     }
-    let registry = file.registry.clone();
-    let otlp = file.otlp.clone();
+    let sections = (file.registry.clone(), file.console.clone(), file.otlp.clone());
     let mut config = serve::merge(&args.serve, file, id, membership)?;
     logs::starting("dev", NODE_ID.into(), &config.dir);
     advertised::check(&config, named.is_some())?;
-    let otlp = args.serve.otlp(otlp.as_ref(), &config)?;
-    let registry = args.serve.bind_registry(&registry, &config, true)?;
+    let mut services = args.serve.bind_services(&sections, &config, true)?;
+    if args.demo {
+        services.demo = Some(Demo::new(services.registry.as_ref(), config.io)?);
+    }
     let companion = coordinator_config(&config, named.as_deref())?;
     let companion = EmbeddedCoordinator::start(companion).map_err(CliError::Coordinator)?;
     config.membership.coordinators = vec![reachable(companion.address).to_string()];
     config.cluster_id.get_or_insert_with(|| companion.cluster_id.clone());
-    let served = serve::run(config, registry, otlp);
+    let served = serve::run(config, services);
     // Stop the coordinator last: the broker needs it during shutdown.
     let stopped = companion.stop().map_err(CliError::Coordinator);
     served.and(stopped)

@@ -19,6 +19,9 @@ pub(crate) enum CliError {
     /// The schema registry failed to start.
     #[error("schema registry: {0}")]
     Registry(service_http::StartError),
+    /// The console failed to start.
+    #[error("console: {0}")]
+    Console(service_http::StartError),
     /// A request to a schema registry failed.
     #[error(transparent)]
     Schema(#[from] RegistryError),

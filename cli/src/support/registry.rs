@@ -1,7 +1,7 @@
 //! Starts the schema registry from the `[registry]` section, in a broker or in its own process.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use broker::config::{Authorization, FileRegistry, HttpScheme};
@@ -77,6 +77,11 @@ impl Registry {
         Ok(Self { server, cluster, default_address_error })
     }
 
+    /// The URL under which this process reaches the registry.
+    pub(crate) fn local_url(&self) -> String {
+        self.server.url().replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
+    }
+
     /// Starts to serve requests from `cluster`. The address is logged only now, so that a process
     /// that fails to start prints nothing but its error.
     pub(crate) fn serve(&self, cluster: ClusterConfig) {
@@ -96,12 +101,7 @@ fn cluster_config(file: &FileRegistry, folder: &Path) -> Result<ClusterConfig, C
         (None, None) => None,
         _ => return Err(invalid("`user` and `password-file` require each other")),
     };
-    let trust = file.ca.as_ref().map(|ca| {
-        let path = folder.join(ca);
-        let pem =
-            std::fs::read(&path).map_err(|error| CliError::File { path: path.clone(), error })?;
-        Trust::new(&pem, None).map_err(|what| CliError::Config { path, what })
-    });
+    let trust = file.ca.as_ref().map(|ca| read_trust(folder.join(ca)));
     let cluster = ClusterConfig {
         client_id: "corelog-schema-registry".to_owned(),
         connect_timeout: CONNECT_TIMEOUT,
@@ -117,15 +117,26 @@ fn cluster_config(file: &FileRegistry, folder: &Path) -> Result<ClusterConfig, C
     Ok(cluster)
 }
 
+/// Reads the CA certificates of the brokers.
+pub(crate) fn read_trust(path: PathBuf) -> Result<Trust, CliError> {
+    let pem = std::fs::read(&path).map_err(|error| CliError::File { path: path.clone(), error })?;
+    Trust::new(&pem, None).map_err(|what| CliError::Config { path, what })
+}
+
+/// The files of an HTTPS listener that does not request client certificates.
+pub(crate) fn pem_files(folder: &Path, certificate: &Path, key: &Path) -> TlsFiles {
+    TlsFiles {
+        source: KeySource::Pem { certificate: folder.join(certificate), key: folder.join(key) },
+        client_auth: ClientAuth::None,
+        client_ca: None,
+        client_crl: None,
+        cipher_suites: Vec::new(),
+    }
+}
+
 fn tls_files(file: &FileRegistry, folder: &Path) -> Result<Option<TlsFiles>, CliError> {
     match (&file.certificate, &file.key) {
-        (Some(certificate), Some(key)) => Ok(Some(TlsFiles {
-            source: KeySource::Pem { certificate: folder.join(certificate), key: folder.join(key) },
-            client_auth: ClientAuth::None,
-            client_ca: None,
-            client_crl: None,
-            cipher_suites: Vec::new(),
-        })),
+        (Some(certificate), Some(key)) => Ok(Some(pem_files(folder, certificate, key))),
         (None, None) => Ok(None),
         _ => Err(invalid("`certificate` and `key` require each other")),
     }

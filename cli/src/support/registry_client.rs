@@ -149,12 +149,34 @@ pub(crate) struct RegistryClient {
     agent: ureq::Agent,
     url: String,
     authorization: Option<client::Secret>,
+    /// Whether the registry uses HTTPS or runs on this machine.
+    is_confidential: bool,
 }
 
 impl RegistryClient {
     /// Reads the credentials but does not connect. `cluster` supplies the default CA and user.
     pub(crate) fn new(args: &RegistryClientArgs, cluster: &ClusterArgs) -> Result<Self, CliError> {
-        let url = args.registry.as_deref().unwrap_or(DEFAULT_URL).trim_end_matches('/');
+        let ca = args.registry_ca.as_deref().or(cluster.ca.as_deref());
+        let client = Self::at(args.registry.as_deref().unwrap_or(DEFAULT_URL), ca)?;
+        // The cluster's password must not cross a network unencrypted.
+        let cluster_user = cluster.user.as_ref().zip(cluster.user_password_file.as_ref());
+        let cluster_user = cluster_user.filter(|_| client.is_confidential);
+        let user = args.registry_user.as_ref().zip(args.registry_password_file.as_ref());
+        let authorization = match (&args.registry_token_file, user.or(cluster_user)) {
+            (Some(file), _) => {
+                let token = std::fs::read_to_string(file).map_err(file_error(file))?;
+                Some(format!("Bearer {}", token.trim()))
+            }
+            (None, Some((user, file))) => Some(basic(user, &password(file)?)),
+            (None, None) => None,
+        };
+        let authorization = authorization.map(client::Secret::new);
+        Ok(Self { authorization, ..client })
+    }
+
+    /// A client without credentials. The default for `ca` is the system's trust store.
+    pub(crate) fn at(url: &str, ca: Option<&Path>) -> Result<Self, CliError> {
+        let url = url.trim_end_matches('/');
         let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
         let uri = url.parse::<Uri>().ok().filter(|uri| {
             matches!(uri.scheme_str(), Some("http" | "https")) && !url.contains(['@', '?', '#'])
@@ -165,7 +187,6 @@ impl RegistryClient {
             CliError::Usage(usage.to_owned())
         })?;
         let is_https = uri.scheme_str() == Some("https");
-        let ca = args.registry_ca.as_deref().or(cluster.ca.as_deref());
         let roots = if is_https { root_certificates(ca)? } else { Vec::new() };
         let tls = TlsConfig::builder()
             .unversioned_rustls_crypto_provider(security::provider())
@@ -178,24 +199,16 @@ impl RegistryClient {
             .max_redirects(0)
             .timeout_connect(Some(CONNECT_TIMEOUT))
             .timeout_global(Some(REQUEST_TIMEOUT));
+        let is_confidential = is_https || is_local;
+        Ok(Self { agent: config.build().into(), url, authorization: None, is_confidential })
+    }
 
-        // The cluster's password must not cross a network unencrypted.
-        let cluster_user = cluster.user.as_ref().zip(cluster.user_password_file.as_ref());
-        let cluster_user = cluster_user.filter(|_| is_https || is_local);
-        let user = args.registry_user.as_ref().zip(args.registry_password_file.as_ref());
-        let authorization = match (&args.registry_token_file, user.or(cluster_user)) {
-            (Some(file), _) => {
-                let token = std::fs::read_to_string(file).map_err(file_error(file))?;
-                Some(format!("Bearer {}", token.trim()))
-            }
-            (None, Some((user, file))) => {
-                let pair = format!("{user}:{}", password(file)?.reveal());
-                Some(format!("Basic {}", base64::encode(pair.as_bytes())))
-            }
-            (None, None) => None,
-        };
-        let authorization = authorization.map(client::Secret::new);
-        Ok(Self { agent: config.build().into(), url, authorization })
+    /// A client that authenticates as `user`, unless the password would cross a network
+    /// unencrypted.
+    pub(crate) fn as_user(&self, user: Option<&client::Credentials>) -> Self {
+        let user = user.filter(|_| self.is_confidential);
+        let authorization = user.map(|it| client::Secret::new(basic(&it.user, &it.password)));
+        Self { authorization, ..self.clone() }
     }
 
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, RegistryError> {
@@ -299,6 +312,11 @@ impl RegistryClient {
         }
         Ok(())
     }
+}
+
+fn basic(user: &str, password: &client::Secret) -> String {
+    let pair = client::Secret::new(format!("{user}:{}", password.reveal()));
+    format!("Basic {}", base64::encode(pair.reveal().as_bytes()))
 }
 
 /// Escapes a subject for a path or a query.

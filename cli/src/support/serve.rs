@@ -9,14 +9,17 @@ use std::time::Duration;
 
 use broker::ServingInfo;
 use broker::config::{
-    BrokerConfig, ConfigError, FileConfig, FileOtlp, FileRegistry, Membership, Tuning,
+    BrokerConfig, ConfigError, FileConfig, FileConsole, FileOtlp, FileRegistry, Membership, Tuning,
     parse_advertised, parse_size,
 };
 use clap::Args;
+use client::ClusterConfig;
 use protocol::BrokerId;
 use runtime::{IoBackend, ResourceLimits, UnknownIoBackend};
 use security::nodes::Node;
 
+use crate::support::console::{Console, ConsoleArgs};
+use crate::support::demo::Demo;
 use crate::support::error::CliError;
 use crate::support::logs::{self, LogArgs};
 use crate::support::members;
@@ -50,6 +53,8 @@ pub(crate) struct ServeArgs {
     /// Listen address of the schema registry [default: 127.0.0.1:8081 for dev, off for broker].
     #[arg(long, value_name = "HOST:PORT|off")]
     registry: Option<String>,
+    #[command(flatten)]
+    console: ConsoleArgs,
     /// Address advertised to Kafka clients [default: the --kafka address; in a cluster, required if
     /// that is a wildcard address].
     #[arg(long, value_name = "HOST:PORT")]
@@ -95,8 +100,24 @@ impl ServeArgs {
         self.config.as_deref().map_or_else(|| Ok(FileConfig::default()), read_file)
     }
 
-    /// Binds the schema registry of `broker`, unless it is off.
-    pub(crate) fn bind_registry(
+    /// Prepares the services of `broker` that are not off, and binds their addresses.
+    pub(crate) fn bind_services(
+        &self,
+        (registry, console, otlp): &(FileRegistry, FileConsole, Option<FileOtlp>),
+        broker: &BrokerConfig,
+        is_on_by_default: bool,
+    ) -> Result<Services, CliError> {
+        let otlp = self.otlp(otlp.as_ref(), broker)?;
+        let registry = self.bind_registry(registry, broker, is_on_by_default)?;
+        let registry_url = registry.as_ref().map(Registry::local_url);
+        let console = self.console.merge(console, is_on_by_default);
+        let console = console.map(|file| {
+            Console::bind(&file, &self.console, self.folder(), broker, registry_url.as_deref())
+        });
+        Ok(Services { registry, console: console.transpose()?, otlp, demo: None })
+    }
+
+    fn bind_registry(
         &self,
         file: &FileRegistry,
         broker: &BrokerConfig,
@@ -114,7 +135,7 @@ impl ServeArgs {
     }
 
     /// Prepares the OTLP exporter of `broker`, if the configuration file has a section for it.
-    pub(crate) fn otlp(
+    fn otlp(
         &self,
         file: Option<&FileOtlp>,
         broker: &BrokerConfig,
@@ -128,17 +149,21 @@ impl ServeArgs {
     }
 }
 
-/// Runs a broker and its schema registry until the process receives a stop signal.
-pub(crate) fn run(
-    config: BrokerConfig,
-    registry: Option<Registry>,
+/// The clients of the cluster that run in a broker's process.
+pub(crate) struct Services {
+    pub(crate) registry: Option<Registry>,
+    console: Option<Console>,
     otlp: Option<Otlp>,
-) -> Result<(), CliError> {
+    pub(crate) demo: Option<Demo>,
+}
+
+/// Runs a broker and its services until the process receives a stop signal.
+pub(crate) fn run(config: BrokerConfig, services: Services) -> Result<(), CliError> {
     let advertised = config.advertise.clone().map(|(host, port)| {
         client::Broker { id: config.broker_id.get(), host, port, rack: None }.address()
     });
     broker::run(config, move |serving| {
-        let or_local = |cluster: &client::ClusterConfig| {
+        let or_local = |cluster: &ClusterConfig| {
             let mut cluster = cluster.clone();
             if cluster.bootstrap.is_empty() {
                 // The advertised address may be unreachable from here, as in a container.
@@ -148,21 +173,28 @@ pub(crate) fn run(
             }
             cluster
         };
-        if let Some(registry) = &registry {
+        if let Some(registry) = &services.registry {
             registry.serve(or_local(&registry.cluster));
         }
-        if let Some(otlp) = &otlp {
+        if let Some(console) = &services.console {
+            console.serve(or_local(&console.cluster));
+        }
+        if let Some(otlp) = &services.otlp {
             otlp.exporter.start(or_local(&otlp.cluster));
         }
+        if let Some(demo) = &services.demo {
+            demo.start(or_local(&ClusterConfig::kafka("")));
+        }
+        let console = services.console.as_ref().map(|it| it.url().to_owned());
         // Scripts read the log after the `ready` line, and standard output may block.
         let (serving, advertised) = (serving.clone(), advertised.clone());
-        logs::after_flush(move || announce(&serving, advertised.as_deref()));
+        logs::after_flush(move || announce(&serving, advertised.as_deref(), console.as_deref()));
     })?;
     Ok(())
 }
 
 /// Notifies systemd and prints the `ready` line that scripts wait for.
-fn announce(serving: &ServingInfo, advertised: Option<&str>) {
+fn announce(serving: &ServingInfo, advertised: Option<&str>, console: Option<&str>) {
     crate::support::notify::ready();
     let mut out = std::io::stdout().lock();
     let ServingInfo { kafka, native, admin, listeners, cluster_id, shards, io } = serving;
@@ -174,9 +206,10 @@ fn announce(serving: &ServingInfo, advertised: Option<&str>) {
         None => String::new(),
     };
     let io = io.map_or_else(|| "simulated".to_owned(), |io| io.to_string());
+    let console = console.map(|url| format!(", console {url}")).unwrap_or_default();
     let written = writeln!(
         out,
-        "ready: kafka {kafka}, native {native}, admin {admin}, cluster {cluster_id}, shards {shards}, io {io}{advertised}{others}"
+        "ready: kafka {kafka}, native {native}, admin {admin}, cluster {cluster_id}, shards {shards}, io {io}{advertised}{others}{console}"
     );
     if written.and_then(|()| out.flush()).is_err() {
         tracing::warn!("cannot write to standard output; continuing to serve");

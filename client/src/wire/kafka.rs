@@ -3,6 +3,7 @@
 
 mod acls;
 mod admin;
+mod authorized;
 mod data;
 mod deleted_topics;
 mod formats;

@@ -46,6 +46,8 @@ const BODY_MEMORY_BYTES: usize = 64 << 20;
 const SMALL_BODY_BYTES: u32 = 64 << 10;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
+type BuildRouter = Box<dyn FnOnce(Context) -> Router + Send>;
+
 /// The settings of a listener.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
@@ -98,7 +100,14 @@ impl Server {
     ///
     /// # Errors
     /// The address cannot be bound, the certificate cannot be loaded, or no thread can be started.
-    pub fn bind(config: ServerConfig, service: fn(Context) -> Router) -> Result<Self, StartError> {
+    pub fn bind(
+        config: ServerConfig,
+        service: impl FnOnce(Context) -> Router + Send + 'static,
+    ) -> Result<Self, StartError> {
+        Self::bind_boxed(config, Box::new(service))
+    }
+
+    fn bind_boxed(config: ServerConfig, service: BuildRouter) -> Result<Self, StartError> {
         let address = config.address;
         let listener = std::net::TcpListener::bind(address)
             .map_err(|error| StartError::Bind { address, error })?;
@@ -144,7 +153,7 @@ async fn run(
     certificate: Option<(TlsAcceptor, FilesDigest)>,
     config: ServerConfig,
     cluster: ClusterConfig,
-    service: fn(Context) -> Router,
+    service: BuildRouter,
 ) {
     let (bridge, metrics) = (Bridge::new(cluster, config.io), Metrics::default());
     let mut acceptor = None;
@@ -254,7 +263,7 @@ impl Shared {
         };
         if response.status() == StatusCode::UNAUTHORIZED {
             let challenge = HeaderValue::from_static(self.authenticator.challenge());
-            response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+            response.headers_mut().entry(WWW_AUTHENTICATE).or_insert(challenge);
         }
         self.metrics.count("requests");
         if let Some(ApiError { code, message }) = response.extensions().get() {

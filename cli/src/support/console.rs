@@ -1,0 +1,219 @@
+//! Starts the web console from the flags and the `[console]` section.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker::config::{BrokerConfig, FileConsole, parse_size};
+use clap::Args;
+use client::{ClusterConfig, Credentials};
+use protocol::schema_id::SchemaId;
+use schemas::Schema;
+use serde_json::Value;
+use service_console::{ConsoleConfig, ReadAsset, RegistryRequest, SchemaRegistry};
+use service_http::{ApiError, AuthenticationConfig, Server, ServerConfig, StartError};
+
+use crate::support::error::CliError;
+use crate::support::registry::{pem_files, read_trust};
+use crate::support::registry_client::{RegistryClient, RegistryError};
+use crate::support::serve::{socket_addr, usage};
+
+const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
+const DEFAULT_SCAN_BYTES_PER_SECOND: u64 = 50_000_000;
+const MAX_CONNECTIONS: usize = 256;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Short, so that pages load while a broker is down.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than the delay of a failed authentication, and shorter than an HTTP request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The console's flags of `dev`, `broker` and `server`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ConsoleArgs {
+    /// Listen address of the web console [default: 127.0.0.1:8080 for dev, otherwise off].
+    #[arg(long, value_name = "HOST:PORT|off")]
+    console: Option<String>,
+    /// Allow a console on a non-loopback address without sign-in. Every client that can reach it
+    /// acts as User:ANONYMOUS.
+    #[arg(long)]
+    console_allow_anonymous: bool,
+    /// Reject all changes through the console.
+    #[arg(long)]
+    console_read_only: bool,
+    /// Serve the console's front end from this directory, for its development.
+    #[arg(long, value_name = "DIR", hide_short_help = true)]
+    console_dir: Option<PathBuf>,
+}
+
+impl ConsoleArgs {
+    /// Applies the flags to the section. Returns `None` if the console is off.
+    pub(crate) fn merge(&self, file: &FileConsole, is_on_by_default: bool) -> Option<FileConsole> {
+        let address = self.console.clone().or_else(|| file.address.clone());
+        address.as_deref().map_or(is_on_by_default, |it| it != "off").then(|| FileConsole {
+            address,
+            allow_anonymous: file.allow_anonymous || self.console_allow_anonymous,
+            read_only: file.read_only || self.console_read_only,
+            ..file.clone()
+        })
+    }
+}
+
+/// A console that is bound to its address and does not serve yet.
+pub(crate) struct Console {
+    server: Server,
+    /// Its `bootstrap` is empty if the section has none.
+    pub(crate) cluster: ClusterConfig,
+    /// Why the default address could not be bound, if a free port was used instead.
+    default_address_error: Option<std::io::Error>,
+}
+
+impl Console {
+    /// Validates `file` and binds its address. Without one, it binds the default address or, if
+    /// that is in use, a free port. `local_registry` is the URL of this process's registry.
+    pub(crate) fn bind(
+        file: &FileConsole,
+        args: &ConsoleArgs,
+        folder: &Path,
+        broker: &BrokerConfig,
+        local_registry: Option<&str>,
+    ) -> Result<Self, CliError> {
+        let address = file.address.as_deref().map_or(Ok(DEFAULT_ADDRESS), socket_addr)?;
+        let tls = match (&file.certificate, &file.key) {
+            (Some(certificate), Some(key)) => Some(pem_files(folder, certificate, key)),
+            (None, None) => None,
+            _ => return Err(invalid("`certificate` and `key` require each other")),
+        };
+        let bootstrap = ClusterConfig::kafka(file.bootstrap.as_deref().unwrap_or_default());
+        let requires_authentication = !bootstrap.bootstrap.is_empty();
+        if !address.ip().is_loopback() {
+            check_remote_access(file, address, requires_authentication)?;
+        }
+        let ca = file.ca.as_ref().map(|ca| folder.join(ca));
+        let cluster = ClusterConfig {
+            client_id: "corelog-console".to_owned(),
+            connect_timeout: CONNECT_TIMEOUT,
+            request_timeout: REQUEST_TIMEOUT,
+            metadata_timeout: CONNECT_TIMEOUT,
+            trust: ca.clone().filter(|_| requires_authentication).map(read_trust).transpose()?,
+            ..bootstrap
+        };
+        let registry = file.registry.as_deref().or(local_registry);
+        let registry = registry.map(|url| RegistryClient::at(url, ca.as_deref())).transpose()?;
+        let scan_rate = file.scan_rate.as_deref().map(parse_size).transpose().map_err(usage)?;
+        if scan_rate == Some(0) {
+            return Err(invalid("`scan-rate` must be more than 0"));
+        }
+        let config = ConsoleConfig {
+            broker_id: broker.broker_id.get(),
+            requires_authentication,
+            is_https: tls.is_some(),
+            is_read_only: file.read_only,
+            hosts: file.hosts.clone(),
+            scan_bytes_per_second: scan_rate.unwrap_or(DEFAULT_SCAN_BYTES_PER_SECOND),
+            registry: registry.map(|it| Arc::new(it) as Arc<dyn SchemaRegistry>),
+            read_asset: args
+                .console_dir
+                .clone()
+                .map(|dir| -> ReadAsset { Arc::new(move |name| std::fs::read(dir.join(name))) }),
+        };
+        let bind = |address| {
+            let server = ServerConfig {
+                name: "console",
+                address,
+                tls: tls.clone(),
+                authentication: AuthenticationConfig::default(),
+                authorization: None,
+                max_connections: MAX_CONNECTIONS,
+                idle_timeout: IDLE_TIMEOUT,
+                io: broker.io,
+            };
+            let config = config.clone();
+            Server::bind(server, move |context| service_console::service(config, context))
+        };
+        let (server, default_address_error) = match bind(address) {
+            Err(StartError::Bind { error, .. }) if file.address.is_none() => {
+                (bind(SocketAddr::new(address.ip(), 0)), Some(error))
+            }
+            bound => (bound, None),
+        };
+        Ok(Self { server: server.map_err(CliError::Console)?, cluster, default_address_error })
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        self.server.url()
+    }
+
+    /// Starts to serve requests as a client of `cluster`.
+    pub(crate) fn serve(&self, cluster: ClusterConfig) {
+        if let Some(error) = &self.default_address_error {
+            tracing::info!(%error, "{DEFAULT_ADDRESS} is unavailable; the console uses a free port");
+        }
+        tracing::info!("console listening on {}", self.url());
+        self.server.serve(cluster);
+    }
+}
+
+fn check_remote_access(
+    file: &FileConsole,
+    address: SocketAddr,
+    requires_authentication: bool,
+) -> Result<(), CliError> {
+    if requires_authentication {
+        if file.certificate.is_none() {
+            tracing::warn!("the console accepts remote passwords without TLS");
+        }
+    } else if file.allow_anonymous {
+        tracing::warn!("the console accepts remote clients without authentication");
+    } else {
+        return Err(CliError::Usage(format!(
+            "a console on {address} would expose every record to the network; set [console] bootstrap to a listener with SCRAM so that users sign in, or pass --console-allow-anonymous"
+        )));
+    }
+    Ok(())
+}
+
+fn invalid(reason: &str) -> CliError {
+    CliError::Usage(format!("[console]: {reason}"))
+}
+
+impl SchemaRegistry for RegistryClient {
+    fn call(
+        &self,
+        user: Option<&Credentials>,
+        request: RegistryRequest,
+    ) -> Result<Value, ApiError> {
+        let client = self.as_user(user);
+        let response = match request {
+            RegistryRequest::Get(path) => client.get(&path),
+            RegistryRequest::Delete(path) => client.delete(&path),
+            RegistryRequest::Post(path, body) => {
+                let definition = serde_json::from_value(body);
+                client.post(&path, &definition.map_err(|error| ApiError::new(400, error))?)
+            }
+        };
+        response.map_err(api_error)
+    }
+
+    fn schema(
+        &self,
+        user: Option<&Credentials>,
+        id: SchemaId,
+        subject: &str,
+    ) -> Result<Schema, ApiError> {
+        self.as_user(user).schema(id, subject).map_err(api_error)
+    }
+}
+
+fn api_error(error: RegistryError) -> ApiError {
+    match error {
+        RegistryError::Rejected { code, message } => {
+            ApiError::new(code.try_into().unwrap_or(502), message)
+        }
+        RegistryError::Unreachable { url, error } => {
+            ApiError::new(503, format_args!("cannot reach the schema registry at {url}: {error}"))
+        }
+        RegistryError::Response(_) => ApiError::new(502, error),
+        RegistryError::Schema(_) => ApiError::new(422, error),
+    }
+}

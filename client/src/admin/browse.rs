@@ -1,0 +1,133 @@
+//! Read-only operations for tools that display a cluster: the offsets of a whole topic,
+//! undecoded batches, and the caller's own permissions.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use metadata::acl::Operation;
+
+use super::{Admin, ApiStatus, GroupKind, OffsetQuery, check_topic_status};
+use crate::call::{EARLIEST, FetchLimits, FetchPart, LATEST, MAX_TIMESTAMP, OffsetPart};
+use crate::config::Isolation;
+use crate::error::ClientError;
+use crate::view::TopicView;
+
+/// The position and size of an [`Admin::fetch_batches`] call.
+#[derive(Debug, Clone, Copy)]
+pub struct BatchFetch {
+    /// The partition index.
+    pub partition: i32,
+    /// The first batch of the result contains this offset, or follows it.
+    pub offset: i64,
+    /// With [`Isolation::Committed`], the result ends at the last stable offset.
+    pub isolation: Isolation,
+    /// The approximate maximum size of the result. A larger first batch is returned whole.
+    pub bytes_max: i32,
+}
+
+/// Record batches as the broker sent them, including markers and aborted transactions.
+#[derive(Debug, Clone)]
+pub struct FetchedBatches {
+    /// The batches. The last one may be truncated.
+    pub batches: Bytes,
+    /// The producer id and first offset of each aborted transaction that overlaps the batches.
+    /// Empty with [`Isolation::Uncommitted`].
+    pub aborted: Vec<(i64, i64)>,
+}
+
+/// The subject of [`Admin::authorized_operations`].
+#[derive(Debug, Clone, Copy)]
+pub enum AuthorizedResource<'a> {
+    /// The cluster.
+    Cluster,
+    /// An existing topic.
+    Topic(&'a str),
+    /// An existing group of the given kind.
+    Group(&'a str, GroupKind),
+}
+
+impl Admin {
+    /// Looks up an offset in every partition of `topic`, with one request to each leader
+    /// (ListOffsets). The result maps a partition index to its offset, or to `None` if no record
+    /// matches. It omits a partition whose leader is missing, unreachable or returns an error.
+    pub async fn topic_offsets(
+        &self,
+        topic: &TopicView,
+        query: OffsetQuery,
+    ) -> BTreeMap<i32, Option<i64>> {
+        let (timestamp, isolation) = match query {
+            OffsetQuery::Earliest => (EARLIEST, Isolation::Uncommitted),
+            OffsetQuery::Latest => (LATEST, Isolation::Uncommitted),
+            OffsetQuery::LatestCommitted => (LATEST, Isolation::Committed),
+            OffsetQuery::MaxTimestamp => (MAX_TIMESTAMP, Isolation::Uncommitted),
+            OffsetQuery::Timestamp(timestamp) => (timestamp.max(0), Isolation::Uncommitted),
+        };
+        let mut by_leader: BTreeMap<i32, Vec<OffsetPart>> = BTreeMap::new();
+        for view in &topic.partitions {
+            let Some(leader) = view.leader else { continue };
+            let (topic, partition) = (Rc::clone(&topic.topic), view.index);
+            by_leader.entry(leader).or_default().push(OffsetPart { topic, partition, timestamp });
+        }
+        let responses = join_all(by_leader.iter().map(async |(leader, parts)| {
+            self.cluster.peer(*leader).await?.list_offsets(isolation, parts).await
+        }));
+        let mut offsets = BTreeMap::new();
+        for (response, parts) in responses.await.into_iter().zip(by_leader.values()) {
+            for (found, part) in response.into_iter().flatten().zip(parts) {
+                if let Some(found) = found.filter(|found| !found.error.is_error()) {
+                    offsets.insert(part.partition, Some(found.offset).filter(|it| *it >= 0));
+                }
+            }
+        }
+        offsets
+    }
+
+    /// Reads batches from a partition's leader without waiting for new records (Fetch).
+    ///
+    /// # Errors
+    /// [`ClientError::NoLeader`] or [`ClientError::Channel`] if the leader is missing or
+    /// unreachable; [`ClientError::Rejected`] if the offset is out of range or the principal may
+    /// not read the topic.
+    pub async fn fetch_batches(
+        &self,
+        topic: &TopicView,
+        fetch: BatchFetch,
+    ) -> Result<FetchedBatches, ClientError> {
+        let BatchFetch { partition, offset, isolation, bytes_max } = fetch;
+        let no_leader = || ClientError::NoLeader { topic: topic.name().to_owned(), partition };
+        let leader = topic.partition(partition).and_then(|it| it.leader).ok_or_else(no_leader)?;
+        let limits = FetchLimits {
+            isolation,
+            wait_ms: 0,
+            bytes_min: 0,
+            bytes_max,
+            partition_bytes_max: bytes_max,
+        };
+        let part =
+            FetchPart { topic: Rc::clone(&topic.topic), partition, offset, leader_epoch: -1 };
+        let mut parts = self.cluster.peer(leader).await?.fetch(limits, &[part]).await?;
+        let part = parts.pop().flatten().ok_or_else(no_leader)?;
+        check_topic_status(topic.name(), ApiStatus { error: part.error, message: None })?;
+        let aborted = part.aborted.iter().map(|it| (it.producer_id, it.first_offset)).collect();
+        Ok(FetchedBatches { batches: part.records, aborted })
+    }
+
+    /// Returns the operations that the principal may perform on `resource` (KIP-430). The list is
+    /// empty if the resource does not exist or the principal may not describe it.
+    ///
+    /// # Errors
+    /// [`ClientError::Channel`] if no broker responds.
+    pub async fn authorized_operations(
+        &self,
+        resource: AuthorizedResource<'_>,
+    ) -> Result<Vec<Operation>, ClientError> {
+        let peer = match resource {
+            AuthorizedResource::Group(group, _) => self.group_coordinator(group).await?,
+            AuthorizedResource::Cluster | AuthorizedResource::Topic(_) => self.peer().await?,
+        };
+        let bits = peer.authorized_operations(resource).await?;
+        Ok(Operation::ALL.iter().copied().filter(|it| bits & (1 << it.code()) != 0).collect())
+    }
+}

@@ -1,0 +1,69 @@
+//! The handlers of `/api/v1`, one module for each page. `routes.rs` lists them.
+#![expect(unused_qualifications, reason = "utoipa expands `params` to qualified paths")]
+
+pub(crate) mod access;
+pub(crate) mod brokers;
+pub(crate) mod clients;
+pub(crate) mod deleted;
+pub(crate) mod diagnostics;
+pub(crate) mod groups;
+pub(crate) mod latency;
+pub(crate) mod overview;
+pub(crate) mod produce;
+pub(crate) mod records;
+pub(crate) mod session;
+pub(crate) mod subjects;
+pub(crate) mod topics;
+pub(crate) mod transactions;
+
+use std::collections::BTreeMap;
+
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::response::{IntoResponse, Response};
+use client::{ConfigChange, ConfigEntry};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// The response to a change that has no result.
+#[derive(ToSchema)]
+struct Done {}
+
+/// A setting of a topic or group.
+#[derive(Serialize, ToSchema)]
+struct Setting {
+    name: String,
+    value: Option<String>,
+    /// Where the value comes from, such as `topic`, `cluster` or `default`.
+    source: &'static str,
+    is_read_only: bool,
+}
+
+fn settings(entries: Vec<ConfigEntry>) -> Vec<Setting> {
+    let settings = entries.into_iter().map(|it| Setting {
+        name: it.name,
+        value: it.value,
+        source: it.source.name(),
+        is_read_only: it.is_read_only,
+    });
+    settings.collect()
+}
+
+fn setting<'a>(entries: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
+    entries.iter().find(|it| it.name == name)?.value.as_deref()
+}
+
+fn config_changes(configs: BTreeMap<String, Option<String>>) -> Vec<ConfigChange> {
+    let changes = configs.into_iter().map(|(name, value)| match value {
+        Some(value) => ConfigChange::Set(name, value),
+        None => ConfigChange::Reset(name),
+    });
+    changes.collect()
+}
+
+/// A response that a browser saves and never renders.
+fn download(file_name: &str, bytes: Vec<u8>) -> Response {
+    let name = file_name.replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "-");
+    let disposition = format!("attachment; filename=\"{name}\"");
+    ([(CONTENT_TYPE, "application/octet-stream"), (CONTENT_DISPOSITION, &disposition)], bytes)
+        .into_response()
+}

@@ -1,0 +1,102 @@
+//! Signing in and out, and what the current user may do.
+
+use std::rc::Rc;
+
+use axum::http::header::SET_COOKIE;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use client::{AuthorizedResource, Credentials, Secret};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::Done;
+use crate::Console;
+use crate::error::{Error, Result};
+use crate::guard::header;
+use crate::request::{Request, host, json_response, parse_body};
+use crate::sessions::{SESSION_LIFETIME, session_key};
+
+#[derive(Serialize, ToSchema)]
+struct SessionInfo {
+    /// The principal, such as `User:alice`.
+    principal: String,
+    requires_authentication: bool,
+    is_read_only: bool,
+    has_registry: bool,
+    cluster_id: Option<String>,
+    /// The release of the broker that serves the console.
+    version: &'static str,
+    /// The address of a broker, for the commands that the console suggests.
+    bootstrap: Option<String>,
+    /// What the user may do on the cluster.
+    operations: Vec<&'static str>,
+    /// The registered brokers that are down. Empty unless the user may describe the cluster.
+    brokers_down: Vec<i32>,
+}
+
+/// Returns the current user and the console's settings.
+#[utoipa::path(get, path = "/session", responses((status = 200, body = SessionInfo)))]
+pub(crate) async fn get_session(request: &Request) -> Result<Response> {
+    let operations = request.operations(AuthorizedResource::Cluster).await?;
+    let mut brokers_down = Vec::new();
+    if operations.contains(&"describe") {
+        let report = request.admin.cluster_report().await.unwrap_or_default();
+        brokers_down.extend(report.brokers.iter().filter(|it| !it.is_up).map(|it| it.id));
+    }
+    let (config, cluster) = (&request.console.config, request.identity.queries.view());
+    let own = cluster.brokers.iter().find(|it| it.id == config.broker_id);
+    request.reply(&SessionInfo {
+        principal: format!("User:{}", request.identity.user()),
+        requires_authentication: config.requires_authentication,
+        is_read_only: config.is_read_only,
+        has_registry: config.registry.is_some(),
+        version: env!("CARGO_PKG_VERSION"),
+        bootstrap: own.or(cluster.brokers.first()).map(client::Broker::address),
+        cluster_id: cluster.cluster_id,
+        operations,
+        brokers_down,
+    })
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SignIn {
+    user: String,
+    password: String,
+}
+
+/// Signs in with SCRAM credentials and sets a session cookie. Scripts use Basic authentication.
+#[utoipa::path(post, path = "/session", request_body = SignIn,
+    responses((status = 200, body = Done)))]
+pub(crate) async fn sign_in(console: &Rc<Console>, head: &Parts, body: &[u8]) -> Result<Response> {
+    let SignIn { user, password } = parse_body(body)?;
+    let credentials = Credentials { user, password: Secret::new(password) };
+    if !console.config.requires_authentication {
+        return Err(Error::invalid("this console has no authentication; send the request itself"));
+    }
+    let random = console.world.secret().map_err(|error| Error::new(500, error))?;
+    let token: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+    let (key, host) = (session_key("cookie", &token), host(head));
+    let identity = console.sign_in(key, Some(credentials), SESSION_LIFETIME, host).await?;
+    tracing::info!(target: "audit", %host, user = identity.user(), "signed in to the console");
+    let cookie = (console.cookie_name(&identity), token, SESSION_LIFETIME.as_secs());
+    Ok(with_cookie(console, head, cookie))
+}
+
+/// Ends the session.
+#[utoipa::path(delete, path = "/session", responses((status = 200, body = Done)))]
+pub(crate) async fn sign_out(request: &Request) -> Result<Response> {
+    let Request { console, identity, head, .. } = request;
+    console.sessions.end(&identity.key);
+    Ok(with_cookie(console, head, (console.cookie_name(identity), String::new(), 0)))
+}
+
+/// Without `Path`, the cookie applies to `/api/v1` under whatever prefix a proxy adds.
+fn with_cookie(console: &Console, head: &Parts, cookie: (String, String, u64)) -> Response {
+    let (name, token, seconds) = cookie;
+    let is_https = console.config.is_https
+        || header(head, "origin").is_some_and(|origin| origin.starts_with("https:"));
+    let secure = if is_https { "; Secure" } else { "" };
+    let cookie = format!("{name}={token}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
+    ([(SET_COOKIE, cookie)], json_response("{\"warnings\":[]}\n")).into_response()
+}

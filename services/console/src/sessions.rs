@@ -1,0 +1,193 @@
+//! Signed-in users and their connections to the cluster.
+//!
+//! Credentials exist only in memory, in the client configuration of an [`Identity`], and are wiped
+//! when it is dropped. Brokers close a user's connections when the password changes. The next
+//! request then fails to authenticate, which ends the session.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use axum::http::request::Parts;
+use client::{Cluster, ClusterConfig, Credentials, Secret};
+use ring::digest::{SHA256, digest};
+use runtime::{Nanos, TaskClass};
+use tokio::sync::Semaphore;
+
+use crate::Console;
+use crate::api::overview::ProblemCache;
+use crate::error::{Error, Result};
+use crate::guard::header;
+use crate::registry::SchemaCache;
+
+pub(crate) const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+/// How long the connections of a script or of the anonymous user are reused.
+const REUSE_LIFETIME: Duration = Duration::from_secs(300);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+const MAX_SESSIONS: usize = 1024;
+const MAX_SESSIONS_PER_USER: usize = 32;
+const MAX_CREDENTIAL_BYTES: usize = 1024;
+/// Pages must load while a broker is unresponsive, so their requests time out early.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Authentications in progress. Brokers delay the ones that fail.
+static SIGN_INS: Semaphore = Semaphore::const_new(64);
+
+/// The SHA-256 digest of a cookie or of an `Authorization` header.
+pub(crate) type SessionKey = Vec<u8>;
+
+/// A user and the connections that are authenticated as that user.
+pub(crate) struct Identity {
+    pub(crate) key: SessionKey,
+    pub(crate) credentials: Option<Credentials>,
+    /// For the requests that pages poll.
+    pub(crate) queries: Cluster,
+    /// For changes and records. Brokers respond in order, so these must not delay `queries`.
+    pub(crate) data: Cluster,
+    pub(crate) schemas: SchemaCache,
+    pub(crate) problems: ProblemCache,
+    /// The last audited read, as its action and topic, and its time.
+    pub(crate) last_read: RefCell<Option<(String, Nanos)>>,
+    expires_at: Nanos,
+}
+
+impl Identity {
+    pub(crate) fn user(&self) -> &str {
+        self.credentials.as_ref().map_or("ANONYMOUS", |it| &it.user)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Sessions {
+    by_key: RefCell<BTreeMap<SessionKey, Rc<Identity>>>,
+    is_sweeping: std::cell::Cell<bool>,
+}
+
+impl Sessions {
+    pub(crate) fn end(&self, key: &SessionKey) {
+        self.by_key.borrow_mut().remove(key);
+    }
+
+    pub(crate) fn end_user(&self, user: &str) {
+        self.by_key.borrow_mut().retain(|_, it| it.user() != user);
+    }
+}
+
+pub(crate) fn session_key(kind: &str, secret: &str) -> SessionKey {
+    [kind.as_bytes(), digest(&SHA256, secret.as_bytes()).as_ref()].concat()
+}
+
+impl Console {
+    /// Cookies ignore ports, so the name separates the consoles on one host.
+    pub(crate) fn cookie_name(&self, identity: &Identity) -> String {
+        let mut cluster = identity.queries.view().cluster_id.unwrap_or_default();
+        cluster.retain(|it| it.is_ascii_alphanumeric());
+        format!("corelog_{cluster}_{}", self.config.broker_id)
+    }
+
+    /// Identifies the caller by Basic authentication (RFC 7617) or by a session cookie.
+    pub(crate) async fn identify(self: &Rc<Self>, head: &Parts) -> Result<Rc<Identity>> {
+        let (key, credentials) = match header(head, "authorization") {
+            _ if !self.config.requires_authentication => (SessionKey::new(), None),
+            Some(value) => (session_key("basic", value), Some(parse_basic(value)?)),
+            None => {
+                let cookies = header(head, "cookie").unwrap_or_default().split(';');
+                let mut cookies = cookies.filter_map(|it| it.trim().split_once('='));
+                let found = cookies.find_map(|(_, token)| self.find(&session_key("cookie", token)));
+                return found
+                    .ok_or_else(|| Error::new(401, "sign in, or use Basic authentication"));
+            }
+        };
+        match self.find(&key) {
+            Some(identity) => Ok(identity),
+            None => {
+                self.sign_in(key, credentials, REUSE_LIFETIME, crate::request::host(head)).await
+            }
+        }
+    }
+
+    fn find(&self, key: &SessionKey) -> Option<Rc<Identity>> {
+        let sessions = self.sessions.by_key.borrow();
+        sessions.get(key).filter(|it| self.world.now() < it.expires_at).cloned()
+    }
+
+    /// Authenticates to the cluster, and keeps the connections under `key` for `lifetime`.
+    pub(crate) async fn sign_in(
+        self: &Rc<Self>,
+        key: SessionKey,
+        credentials: Option<Credentials>,
+        lifetime: Duration,
+        host: IpAddr,
+    ) -> Result<Rc<Identity>> {
+        if credentials.as_ref().is_some_and(|Credentials { user, password }| {
+            let bytes = user.len() + password.reveal().len();
+            user.is_empty() || user.contains(char::is_control) || bytes > MAX_CREDENTIAL_BYTES
+        }) {
+            return Err(Error::new(401, "the user name or the password is not valid"));
+        }
+        let Ok(_permit) = SIGN_INS.try_acquire() else {
+            return Err(Error::new(429, "too many sign-ins are in progress; try again"));
+        };
+        let config = ClusterConfig { credentials: credentials.clone(), ..self.cluster.clone() };
+        let user = credentials.as_ref().map(|it| it.user.as_str());
+        let data = Cluster::connect(&self.world, config.clone()).await.map_err(Error::from);
+        let data = data.inspect_err(|error| {
+            if error.status() == 401 && self.metrics.count("authentication_failures") {
+                tracing::warn!(target: "audit", %host, user, "console authentication failed");
+            }
+        })?;
+        let config = ClusterConfig { request_timeout: QUERY_TIMEOUT, ..config };
+        let identity = Rc::new(Identity {
+            key,
+            credentials,
+            queries: Cluster::connect(&self.world, config).await?,
+            data,
+            schemas: SchemaCache::default(),
+            problems: ProblemCache::default(),
+            last_read: RefCell::default(),
+            expires_at: self.world.now() + lifetime,
+        });
+        self.insert(&identity)?;
+        if !self.sessions.is_sweeping.replace(true) {
+            self.world.spawn(TaskClass::Serve, Rc::clone(self).sweep());
+        }
+        Ok(identity)
+    }
+
+    fn insert(&self, identity: &Rc<Identity>) -> Result<()> {
+        let mut sessions = self.sessions.by_key.borrow_mut();
+        let own = || sessions.values().filter(|it| it.user() == identity.user());
+        if own().count() >= MAX_SESSIONS_PER_USER
+            && let Some(oldest) = own().min_by_key(|it| it.expires_at).map(|it| it.key.clone())
+        {
+            sessions.remove(&oldest);
+        }
+        if sessions.len() >= MAX_SESSIONS {
+            return Err(Error::new(429, format_args!("the console has {MAX_SESSIONS} sessions")));
+        }
+        sessions.insert(identity.key.clone(), Rc::clone(identity));
+        Ok(())
+    }
+
+    /// Drops expired sessions. Ends with the last one, so that an unused console has no timer.
+    async fn sweep(self: Rc<Self>) {
+        while !self.sessions.by_key.borrow().is_empty() {
+            self.world.sleep(SWEEP_INTERVAL).await;
+            self.sessions.by_key.borrow_mut().retain(|_, it| self.world.now() < it.expires_at);
+        }
+        self.sessions.is_sweeping.set(false);
+    }
+}
+
+fn parse_basic(header: &str) -> Result<Credentials> {
+    let parse = || {
+        let (_, encoded) =
+            header.split_once(' ').filter(|it| it.0.eq_ignore_ascii_case("basic"))?;
+        let pair = Secret::new(String::from_utf8(security::base64::decode(encoded.trim())?).ok()?);
+        let (user, password) = pair.reveal().split_once(':')?;
+        Some(Credentials { user: user.to_owned(), password: Secret::new(password.to_owned()) })
+    };
+    parse().ok_or_else(|| Error::new(401, "the Authorization header must use the Basic scheme"))
+}

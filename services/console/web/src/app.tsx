@@ -1,0 +1,217 @@
+// The frame around the pages: sign-in, navigation and notifications.
+
+import { type ComponentChildren, Fragment, render } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { call, refresh, usePoll } from "./api";
+import type { SessionInfo } from "./api-types";
+import { Field, useForm } from "./components/forms";
+import { Icon, type IconName } from "./components/icon";
+import { Badge, Card, Empty, Loaded, NeedsDescribe, Notice, PageHeader } from "./components/layout";
+import { Palette } from "./components/palette";
+import { plural, sentence, visible } from "./format";
+import { Access } from "./pages/access";
+import { Broker, Brokers } from "./pages/brokers";
+import { Client, Clients } from "./pages/clients";
+import { Group, Groups } from "./pages/groups";
+import { Latency } from "./pages/latency";
+import { Overview } from "./pages/overview";
+import { Queue, Queues } from "./pages/queues";
+import { Records } from "./pages/records";
+import { Schemas, Subject } from "./pages/schemas";
+import { Topic, Topics } from "./pages/topics";
+import { Transactions } from "./pages/transactions";
+import { useRoute } from "./router";
+import { Session, useSession } from "./session";
+
+interface Page {
+  id: IconName;
+  title: string;
+  /** The heading above this page in the navigation. */
+  section?: string;
+  list: () => ComponentChildren;
+  detail?: (props: { name: string }) => ComponentChildren;
+  needsDescribe?: boolean;
+}
+
+const PAGES: Page[] = [
+  { id: "overview", title: "Overview", list: Overview, needsDescribe: true },
+  { id: "topics", title: "Topics", section: "Data", list: Topics, detail: Topic },
+  { id: "records", title: "Records", list: Records },
+  { id: "schemas", title: "Schemas", list: Schemas, detail: Subject },
+  { id: "groups", title: "Groups", section: "Applications", list: Groups, detail: Group },
+  { id: "queues", title: "Queues", list: Queues, detail: Queue },
+  { id: "clients", title: "Clients", list: Clients, detail: Client, needsDescribe: true },
+  { id: "transactions", title: "Transactions", list: Transactions },
+  { id: "latency", title: "Latency", section: "Cluster", list: Latency, needsDescribe: true },
+  { id: "brokers", title: "Brokers", list: Brokers, detail: Broker, needsDescribe: true },
+  { id: "access", title: "Access", list: Access },
+];
+
+function useEvent<T extends Event>(name: string, handle: (event: T) => void) {
+  useEffect(() => {
+    addEventListener(name, handle as EventListener);
+    return () => removeEventListener(name, handle as EventListener);
+  }, []);
+}
+
+const Brand = () => (
+  <a class="brand" href="#/">
+    <img src="icon.svg" alt="" width={24} height={24} />
+    Corelog
+  </a>
+);
+
+function Frame() {
+  const session = useSession();
+  const [id, name] = useRoute();
+  const [isSearching, setSearching] = useState(false);
+  useEvent("keydown", (event: KeyboardEvent) => {
+    if (event.key !== "k" || !(event.ctrlKey || event.metaKey)) return;
+    event.preventDefault();
+    setSearching(true);
+  });
+  useEffect(() => scrollTo(0, 0), [id, name]);
+  const down = session.brokers_down.length;
+  const page = PAGES.find((it) => it.id === (id || "overview"));
+  const view = !page ? (
+    <Unknown />
+  ) : name !== undefined && page.detail ? (
+    <page.detail name={name} />
+  ) : (
+    <page.list />
+  );
+  return (
+    <>
+      <aside class="sidebar">
+        <Brand />
+        <button class="find" onClick={() => setSearching(true)}>
+          <Icon name="search" />
+          Search<kbd>Ctrl K</kbd>
+        </button>
+        <nav aria-label="Pages">
+          {PAGES.map((it) => (
+            <Fragment key={it.id}>
+              {it.section && <p>{it.section}</p>}
+              <a href={`#/${it.id}`} aria-current={it === page ? "page" : undefined}>
+                <Icon name={it.id} />
+                {it.title}
+              </a>
+            </Fragment>
+          ))}
+        </nav>
+        <footer>
+          {down > 0 && (
+            <a href="#/brokers">
+              <Badge tone="critical">
+                {plural(down, "broker")} {down > 1 ? "are" : "is"} down
+              </Badge>
+            </a>
+          )}
+          {session.is_read_only && (
+            <span>
+              <Badge>Read-only</Badge>
+            </span>
+          )}
+          {session.requires_authentication && (
+            <span class="row">
+              <span class="grow">{visible(session.principal.slice(5))}</span>
+              <button
+                class="quiet"
+                onClick={() => call("DELETE", "/session").finally(() => location.reload())}
+              >
+                Sign out
+              </button>
+            </span>
+          )}
+          <span title={`Cluster ${session.cluster_id}`}>{session.bootstrap}</span>
+          <span>
+            v{session.version} · <a href="api/v1/openapi.json">API</a> ·{" "}
+            <a href="licenses.txt">Licenses</a>
+          </span>
+        </footer>
+      </aside>
+      <main key={`${id}/${name}`}>
+        {page?.needsDescribe ? <NeedsDescribe title={page.title}>{view}</NeedsDescribe> : view}
+      </main>
+      {isSearching && <Palette pages={PAGES} close={() => setSearching(false)} />}
+      <Toast />
+    </>
+  );
+}
+
+function Unknown() {
+  return (
+    <>
+      <PageHeader title="Not found" />
+      <Card>
+        <Empty icon="search" title="There is no such page">
+          <a href="#/">Go to the overview</a>
+        </Empty>
+      </Card>
+    </>
+  );
+}
+
+function Toast() {
+  const [toast, setToast] = useState<CustomEvent<string>>();
+  useEvent<CustomEvent<string>>("toast", setToast);
+  useEffect(() => {
+    const timer = toast && setTimeout(() => setToast(undefined), 5000);
+    return () => clearTimeout(timer);
+  }, [toast]);
+  return (
+    <div class="toast" role="status">
+      {toast?.detail}
+    </div>
+  );
+}
+
+function SignIn() {
+  const [credentials, bind] = useForm({ user: "", password: "" });
+  const [status, setStatus] = useState<{ isBusy?: boolean; error?: string }>({});
+  const submit = (event: Event) => {
+    event.preventDefault();
+    setStatus({ isBusy: true });
+    call("POST", "/session", credentials).then(refresh, (error) =>
+      setStatus({ error: error.message }),
+    );
+  };
+  return (
+    <main class="sign-in">
+      <form class="card stack" onSubmit={submit}>
+        <Brand />
+        <div>
+          <h1>Sign in</h1>
+          <p class="muted">Use the credentials of a SCRAM user of this cluster.</p>
+        </div>
+        <Field label="User" required {...bind("user")} />
+        <Field label="Password" type="password" required {...bind("password")} />
+        {status.error && <Notice tone="critical">{sentence(status.error)}</Notice>}
+        <button class="primary" disabled={status.isBusy}>
+          Sign in
+        </button>
+      </form>
+    </main>
+  );
+}
+
+function App() {
+  const [isSignedOut, setSignedOut] = useState(false);
+  useEvent("signed-out", () => setSignedOut(true));
+  useEvent("refresh", () => setSignedOut(false));
+  const poll = usePoll<SessionInfo>(isSignedOut ? null : "/session", 10_000);
+  if (isSignedOut) return <SignIn />;
+  if (!poll.data)
+    return (
+      <main class="sign-in">
+        <Loaded poll={poll}>{() => null}</Loaded>
+      </main>
+    );
+  return (
+    <Session.Provider value={poll.data}>
+      <Frame />
+    </Session.Provider>
+  );
+}
+
+render(<App />, document.getElementById("app")!);

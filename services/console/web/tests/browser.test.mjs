@@ -1,0 +1,208 @@
+// The main path in Chromium, with real clicks and without an error in the browser's log.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { test } from "node:test";
+import { PAGES, eventually, kill, openPage, startCluster, startDev, visit } from "./harness.mjs";
+
+const dev = await startDev();
+const page = await openPage(dev.url);
+const stat = (name) => page.locator(".stats > div", { hasText: name }).locator("dd").innerText();
+
+test("create a topic, produce, find the record, edit it and export it", async () => {
+  await page.sees("Send your first record");
+  await page.button("Create topic").click();
+  await page.field("Name").fill("orders");
+  await page.sees("corelog topic create orders");
+  await page.button("Create").click();
+  await page.sees("No records yet");
+  await page.button("Produce").click();
+  await page.field("Key").fill("customer-7");
+  await page.field("Value").fill('{"id":9007199254740993,"state":"new"}');
+  await page.button("Produce").click();
+  await page.sees("Produced to partition");
+  await dev.cli(["produce", "orders", "--key-separator", ":"], "other:value\n".repeat(200));
+
+  await page.field("Search by").selectOption("key");
+  await page.field("Search records").fill("customer-7");
+  await page.keyboard.press("Enter");
+  await page.sees("1 found in 201 records");
+  await page.reload();
+  await page.getByRole("cell", { name: "customer-7" }).click();
+  await page.sees('"id": 9007199254740993');
+  await page.button("Edit and produce").click();
+  await page
+    .field("Value")
+    .fill((await page.field("Value").inputValue()).replace('"new"', "9223372036854775807"));
+  await page.button("Produce").click();
+  await page.sees("2 found in 202 records");
+  await page.button("Close").click();
+
+  await page.button("Export").click();
+  const [download] = await Promise.all([
+    page.waitForEvent("download"),
+    page.button("Export").click(),
+  ]);
+  const values = readFileSync(await download.path(), "utf8")
+    .trim()
+    .split("\n")
+    .map((it) => JSON.parse(it).value);
+  assert.deepEqual(values, [
+    '{"id":9007199254740993,"state":"new"}',
+    '{"id":9007199254740993,"state":9223372036854775807}',
+  ]);
+  await page.button("Import").click();
+  await page.field("File").setInputFiles(await download.path());
+  await page.button("Import").click();
+  await page.sees("4 found in 204 records");
+  assert.deepEqual(page.errors, []);
+});
+
+test("watch a stopped group fall behind, reset it, and watch it drain", async () => {
+  await dev.cli(["consume", "orders", "--group", "billing", "--exit"]);
+  await dev.cli(["produce", "orders"], "late\n".repeat(5));
+  await page.keyboard.press("Control+k");
+  await page.keyboard.type("billing");
+  await page.getByRole("option", { name: "billing" }).waitFor();
+  await page.keyboard.press("Enter");
+  await page.sees("No consumer is running");
+  const behind = async () => {
+    const [, minutes, seconds] = (await stat("Time behind")).match(
+      /^(?:(\d+) min ?)?(?:(\d+) s)?$/,
+    );
+    return 60 * (minutes ?? 0) + Number(seconds ?? 0);
+  };
+  const first = await behind();
+  await eventually(async () => assert.ok((await behind()) > first));
+  assert.equal(await stat("Lag"), "5");
+
+  await page.button("Reset offsets").click();
+  await page.sees(/reads \d+ again/);
+  await page.button("Reset").click();
+  await eventually(async () => assert.equal(await stat("Lag"), "209"));
+  await dev.cli(["consume", "orders", "--group", "billing", "--exit"]);
+  await eventually(async () => assert.equal(await stat("Time behind"), "caught up"));
+  assert.deepEqual(page.errors, []);
+});
+
+test("redrive a dead letter", async () => {
+  await dev.api("POST", "/topics", { name: "jobs", partitions: 1 });
+  await dev.api("POST", "/topics", {
+    name: "dlq.jobs",
+    configs: { "errors.deadletterqueue.group.enable": "true" },
+  });
+  const configs = {
+    "share.auto.offset.reset": "earliest",
+    "errors.deadletterqueue.topic.name": "dlq.jobs",
+    "errors.deadletterqueue.copy.record.enable": "true",
+  };
+  await dev.api("PATCH", "/groups/workers", { configs });
+  await dev.cli(["produce", "jobs", "--header", "attempt=first"], "resize image 7\n");
+  await dev.cli(["consume", "jobs", "--share", "workers", "--count", "1", "--reject"]);
+  await page.link("Queues").click();
+  await page.link("workers").click();
+  await page.sees("Offset rejected by client");
+  await page.field("Select all").check();
+  await page.button("Redrive").click();
+  await page.sees("jobs, partition 0");
+  await page.button("Redrive").click();
+  await page.sees("Wrote 1 of 1 record");
+  const again = JSON.parse(
+    await dev.cli(["consume", "jobs", "--share", "workers", "--count", "1", "--format", "json"]),
+  );
+  assert.deepEqual(
+    [again.offset, again.value, again.headers],
+    [1, "resize image 7", [{ key: "attempt", value: "first" }]],
+  );
+  assert.deepEqual(page.errors, []);
+});
+
+test("markup in names, client ids, headers and values stays text", async () => {
+  const markup = "<b id=injected>x</b>";
+  const name = encodeURIComponent(markup);
+  await dev.api("POST", "/topics/jobs/records", {
+    records: [{ key: markup, value: `${markup}\u202e`, headers: [{ key: markup, value: markup }] }],
+  });
+  await dev.api("PUT", `/users/${name}`, { password: "password" });
+  await dev.api("POST", `/subjects/${name}/versions`, {
+    schema: JSON.stringify({ type: "enum", name: "E", doc: markup, symbols: ["A"] }),
+  });
+  const consumer = dev.start("kcat", [
+    "-b",
+    dev.kafka,
+    "-X",
+    `client.id=${markup}`,
+    "-G",
+    markup,
+    "jobs",
+  ]);
+  await eventually(async () =>
+    assert.equal((await dev.api("GET", `/groups/${name}`)).group.members, 1),
+  );
+  for (const route of [
+    "topics/jobs",
+    "topics/jobs?record=0/2",
+    "groups",
+    `groups/${name}?tab=members`,
+    "clients",
+    `clients/${name}`,
+    "schemas",
+    `schemas/${name}`,
+    "access",
+  ]) {
+    await visit(page, dev.url, route);
+    await page.sees(route.includes("record") ? `${markup}‹U+202E›` : markup);
+    assert.equal(await page.locator("#injected").count(), 0, route);
+  }
+  await kill(consumer);
+  assert.deepEqual(page.errors, []);
+});
+
+test("a page of another origin changes nothing", async () => {
+  const site = createServer((_, response) => response.end("<!doctype html>"))
+    .listen(0, "127.0.0.1")
+    .unref();
+  await once(site, "listening");
+  const other = await openPage(`http://127.0.0.1:${site.address().port}`);
+  await other.evaluate(async (url) => {
+    const [body, headers] = ['{"name":"forged"}', { "Content-Type": "application/json" }];
+    await Promise.allSettled([
+      fetch(`${url}/topics`, { method: "POST", mode: "no-cors", body }),
+      fetch(`${url}/topics`, { method: "POST", headers, body }),
+      fetch(`${url}/topics/jobs`, { method: "DELETE" }),
+    ]);
+  }, `${dev.url}/api/v1`);
+  await other.close();
+  assert.deepEqual(
+    (await dev.api("GET", "/topics")).topics.map((it) => it.name),
+    ["dlq.jobs", "jobs", "orders"],
+  );
+  assert.match(dev.child.log, /console request rejected/);
+  await page.close();
+  await kill(dev.child);
+});
+
+test("a killed follower is two clicks from the overview, and every page still loads", async () => {
+  const [first, ...others] = await startCluster();
+  await eventually(() =>
+    first.api("POST", "/topics", { name: "replicated", partitions: 1, replication_factor: 3 }),
+  );
+  await first.api("POST", "/topics/replicated/records", { records: [{ value: "kept" }] });
+  const [{ leader }] = (await first.api("GET", "/topics/replicated")).partitions;
+  const follower = leader === 2 ? 3 : 2;
+  const page = await openPage(first.url);
+  await page.sees("The cluster is healthy");
+  await kill(others[follower - 2].child);
+  await page.sees(new RegExp(`Broker ${follower} .*down`));
+  await page.link("View brokers").click();
+  await page.link(`Broker ${follower}`).click();
+  await page.sees(new RegExp(`Broker ${follower} at .* is down`));
+  for (const route of PAGES) {
+    await visit(page, first.url, route);
+    assert.doesNotMatch(await page.locator("main").innerText(), /could not be loaded/, route);
+    await page.sees("1 broker is down");
+  }
+  assert.deepEqual(page.errors, []);
+});
