@@ -20,6 +20,7 @@ pub use storage::Tuning;
 mod console;
 mod listeners;
 mod otlp;
+mod recorder;
 mod registry;
 
 pub use console::FileConsole;
@@ -28,6 +29,7 @@ pub use listeners::{
     SecurityProtocol, WireProtocol,
 };
 pub use otlp::FileOtlp;
+pub use recorder::RecorderConfig;
 pub use registry::{FileRegistry, HttpScheme};
 
 const KIB: u64 = 1024;
@@ -57,6 +59,9 @@ pub enum ConfigError {
     /// An address such as `127.0.0.1:9092` could not be parsed.
     #[error("'{value}' is not an address of the form HOST:PORT: {reason}")]
     Address { value: String, reason: String },
+    /// `slow-request-ms` is zero, negative or not finite.
+    #[error("slow-request-ms must be a positive number of milliseconds, not {0}")]
+    SlowRequest(f64),
     /// The authorization settings are invalid or inconsistent.
     #[error("{0}")]
     Authorization(String),
@@ -114,6 +119,8 @@ pub struct BrokerConfig {
     pub authorization: Option<Authorization>,
     /// Limits on the resources that clients can consume.
     pub limits: Limits,
+    /// The flight recorder, which explains slow requests.
+    pub recorder: RecorderConfig,
     /// Internal sizes of the store; simulations set them very small.
     pub tuning: Tuning,
 }
@@ -382,6 +389,10 @@ pub struct FileConfig {
     pub otlp: Option<FileOtlp>,
     /// Whether clients are requested to push their own metrics (KIP-714). Default: true.
     pub client_telemetry: Option<bool>,
+    /// Whether the flight recorder explains slow requests. Default: true.
+    pub recorder: Option<bool>,
+    /// The time above which a request is slow, in milliseconds. Default: relative to the median.
+    pub slow_request_ms: Option<f64>,
     /// Broker-wide settings under their Kafka names.
     pub defaults: BTreeMap<String, toml::Value>,
     /// Set to `acl` to enforce ACLs. If unset, every operation is allowed.

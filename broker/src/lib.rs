@@ -27,6 +27,7 @@ mod server {
     pub(crate) mod connection;
     pub(crate) mod endpoints;
     pub(crate) mod kafka;
+    pub(crate) mod latency;
     pub(crate) mod limits;
     pub(crate) mod native;
     pub(crate) mod pending;
@@ -91,3 +92,4 @@ pub use config::{ServingInfo, StartError};
 pub use lifecycle::broker::{run, serve};
 pub use lifecycle::upgrade::{LegacyMetadata, read_legacy_metadata};
 pub use server::admin::otlp::{OTLP_COUNTERS, OtlpCounters};
+pub use shard::latency::finding::unavailable_causes;

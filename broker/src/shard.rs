@@ -35,6 +35,8 @@ use crate::server::connection::registry::ConnectionRegistry;
 use crate::shard::append_queue::AppendQueue;
 use crate::shard::auth_throttle::AuthThrottle;
 use crate::shard::budgets::QuotaBudgets;
+use crate::shard::latency::Latency;
+use crate::shard::latency::trace::WaitReason;
 use crate::shard::metrics::ShardMetrics;
 use crate::shard::peers::Peers;
 use crate::shard::tiering::Tiering;
@@ -45,6 +47,7 @@ mod append_queue;
 pub(crate) mod auth_throttle;
 pub(crate) mod budgets;
 pub(crate) mod disk;
+pub(crate) mod latency;
 pub(crate) mod limits;
 pub(crate) mod listener;
 pub(crate) mod membership;
@@ -133,6 +136,7 @@ pub(crate) struct ShardCore {
     pub(crate) view: View,
     pub(crate) disk: Cell<disk::DiskStatus>,
     pub(crate) metrics: ShardMetrics,
+    pub(crate) latency: Latency,
 }
 
 impl ShardCore {
@@ -293,6 +297,7 @@ impl Shard {
             core: ShardCore {
                 id: parts.id,
                 world: parts.world,
+                latency: Latency::new(&parts.config.recorder),
                 config: parts.config,
                 node: parts.node,
                 view: View::new(),
@@ -416,6 +421,7 @@ impl Shard {
         if self.store.has_capacity() {
             return;
         }
+        let _timer = self.time_wait(WaitReason::StoreMemory);
         let deadline = self.world.now() + CAPACITY_TIMEOUT + CAPACITY_TIMEOUT_SLOW_DISK;
         let is_redirecting = self.disk.get().is_redirecting;
         let step = if is_redirecting { CAPACITY_TIMEOUT_REDIRECTING } else { CAPACITY_TIMEOUT };

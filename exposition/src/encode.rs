@@ -94,7 +94,7 @@ impl Iterator for Chunks {
         {
             lines += match &value {
                 Value::Histogram(histogram) => histogram.counts.len(),
-                Value::Counter(_) | Value::Gauge(_) => 1,
+                Value::Counter(..) | Value::Gauge(_) => 1,
             };
             series.push((labels, value));
         }
@@ -125,18 +125,22 @@ impl Chunk {
         };
         written.expect("writing to a String cannot fail");
         // The library accepts exemplars only from its own histogram type, which cannot be filled
-        // from counts, so they are appended to the bucket lines here.
-        let bucket_prefix = format!("{}_bucket{{", chunk.name);
+        // from counts, so they are appended to the lines of buckets and counters here.
+        let prefix = match chunk.series.first() {
+            Some((_, Value::Histogram(_))) => format!("{}_bucket{{", chunk.name),
+            _ => chunk.name.clone(),
+        };
         let mut exemplars = chunk.series.iter().flat_map(|(_, value)| match value {
             Value::Histogram(histogram) => exemplars_by_bucket(histogram),
-            Value::Counter(_) | Value::Gauge(_) => Vec::new(),
+            Value::Counter(_, exemplar) => vec![exemplar.as_deref()],
+            Value::Gauge(_) => Vec::new(),
         });
         let mut text = String::with_capacity(encoded.len());
         for line in encoded.split_terminator('\n').skip(if with_header { 0 } else { HEADER_LINES })
         {
             text.push_str(line);
             if format == Format::OpenMetrics
-                && line.starts_with(&bucket_prefix)
+                && line.starts_with(&prefix)
                 && let Some(Some(exemplar)) = exemplars.next()
             {
                 text.push_str(&exemplar.to_string());
@@ -151,7 +155,7 @@ impl Collector for Chunk {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let (name, kind) = match self.series.first() {
             // The library appends the suffix.
-            Some((_, Value::Counter(_))) => {
+            Some((_, Value::Counter(..))) => {
                 (self.name.strip_suffix("_total").unwrap_or(&self.name), MetricType::Counter)
             }
             Some((_, Value::Histogram(_))) => (&*self.name, MetricType::Histogram),
@@ -161,7 +165,7 @@ impl Collector for Chunk {
         for (labels, value) in &self.series {
             let mut series = family.encode_family(labels)?;
             match value {
-                Value::Counter(value) => match whole(*value) {
+                Value::Counter(value, _) => match whole(*value) {
                     Some(value) => series.encode_counter::<NoLabelSet, _, f64>(&value, None),
                     None => series.encode_counter::<NoLabelSet, _, f64>(value, None),
                 },

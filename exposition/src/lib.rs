@@ -34,7 +34,7 @@ struct Family {
 
 #[derive(Debug)]
 enum Value {
-    Counter(f64),
+    Counter(f64, Option<Box<Exemplar>>),
     Gauge(f64),
     Histogram(Box<Histogram>),
 }
@@ -52,7 +52,7 @@ pub struct Histogram {
     pub exemplars: Vec<Exemplar>,
 }
 
-/// An observation that links a histogram bucket to a trace.
+/// An observation that links a counter or a histogram bucket to a trace.
 #[derive(Debug, Clone)]
 pub struct Exemplar {
     /// The name and value of the label that identifies the trace. Characters of the value other
@@ -67,8 +67,20 @@ pub struct Exemplar {
 impl Page {
     /// Adds a sample of a counter. `name` must end in `_total`.
     pub fn counter(&mut self, name: &str, help: &'static str, labels: Labels<'_>, value: f64) {
+        self.counter_with_exemplar(name, help, labels, value, None);
+    }
+
+    /// Like [`Self::counter`]. OpenMetrics shows the newest exemplar of a series.
+    pub fn counter_with_exemplar(
+        &mut self,
+        name: &str,
+        help: &'static str,
+        labels: Labels<'_>,
+        value: f64,
+        exemplar: Option<Exemplar>,
+    ) {
         debug_assert!(name.ends_with("_total"), "the name of counter {name} lacks _total");
-        self.add(name, help, labels, Value::Counter(value));
+        self.add(name, help, labels, Value::Counter(value, exemplar.map(Box::new)));
     }
 
     /// Adds a sample of a gauge.
@@ -110,9 +122,11 @@ impl Page {
 impl Value {
     fn add(&mut self, other: Self) {
         match (self, other) {
-            (Self::Counter(sum), Self::Counter(more)) | (Self::Gauge(sum), Self::Gauge(more)) => {
+            (Self::Counter(sum, exemplar), Self::Counter(more, other)) => {
                 *sum += more;
+                *exemplar = exemplar.take().into_iter().chain(other).max_by_key(|it| it.wall_ms);
             }
+            (Self::Gauge(sum), Self::Gauge(more)) => *sum += more,
             (Self::Histogram(all), Self::Histogram(more)) => {
                 all.counts.iter_mut().zip(&more.counts).for_each(|(sum, count)| *sum += count);
                 all.sum += more.sum;

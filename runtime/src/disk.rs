@@ -6,12 +6,14 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use crate::chunk::{BLOCK_BYTES, Chunk, ReadBlock};
+use crate::recorder::{IoInFlight, IoKind};
 use crate::sim::apart::uncounted;
-use crate::{real, sim};
+use crate::world::WorldKind;
+use crate::{World, real, sim};
 
 /// A shard's handle to the file system. Cheap to clone.
 #[derive(Clone)]
-pub struct Disk(DiskKind);
+pub struct Disk(DiskKind, World);
 
 #[derive(Clone)]
 enum DiskKind {
@@ -22,7 +24,7 @@ enum DiskKind {
 /// An open file using direct I/O. Writes must be whole blocks; reads may cover any range.
 ///
 /// Prefer [`File::close`]. Dropping the file closes it in the background and ignores errors.
-pub struct File(FileKind);
+pub struct File(FileKind, World);
 
 enum FileKind {
     Real(real::disk::File),
@@ -74,21 +76,22 @@ enum LockKind {
 
 impl Disk {
     pub(crate) fn real(world: real::World) -> Self {
-        Self(DiskKind::Real(real::disk::Disk::new(world)))
+        Self(DiskKind::Real(real::disk::Disk::new(world.clone())), World(WorldKind::Real(world)))
     }
     pub(crate) fn sim(world: sim::World) -> Self {
-        Self(DiskKind::Sim(world))
+        Self(DiskKind::Sim(world.clone()), World(WorldKind::Sim(world)))
     }
 
     /// Opens a file.
     pub async fn open(&self, path: impl AsRef<Path>, options: OpenOptions) -> io::Result<File> {
         match &self.0 {
             DiskKind::Real(disk) => {
-                disk.open(path.as_ref(), options).await.map(|file| File(FileKind::Real(file)))
+                let file = disk.open(path.as_ref(), options).await?;
+                Ok(File(FileKind::Real(file), self.1.clone()))
             }
             DiskKind::Sim(world) => {
                 let file = world.disk().open(world, path.as_ref(), options).await?;
-                Ok(File(FileKind::Sim(file)))
+                Ok(File(FileKind::Sim(file), self.1.clone()))
             }
         }
     }
@@ -104,6 +107,7 @@ impl Disk {
 
     /// Fsyncs a directory, making creations, renames and removals in it durable.
     pub async fn sync_dir(&self, path: impl AsRef<Path>) -> io::Result<()> {
+        let _io = IoInFlight::begin(&self.1, IoKind::Sync, 0);
         match &self.0 {
             DiskKind::Real(disk) => disk.sync_dir(path.as_ref()).await,
             DiskKind::Sim(world) => world.disk().sync_dir(world, path.as_ref()).await,
@@ -126,6 +130,7 @@ impl Disk {
     /// Syncs files and directories concurrently, so that the device can merge the flushes into one
     /// or two. Errors have the same meaning as for [`File::sync`].
     pub async fn sync_all(&self, files: &[Rc<File>], dirs: Vec<PathBuf>) -> io::Result<()> {
+        let _io = IoInFlight::begin(&self.1, IoKind::Sync, 0);
         match (&self.0, files) {
             (_, [file]) if dirs.is_empty() => file.sync().await,
             (DiskKind::Real(disk), _) => {
@@ -165,6 +170,7 @@ impl Disk {
 
     /// Removes a file.
     pub async fn remove_file(&self, path: impl AsRef<Path>) -> io::Result<()> {
+        let _io = IoInFlight::begin(&self.1, IoKind::Metadata, 0);
         match &self.0 {
             DiskKind::Real(disk) => disk.remove_file(path.as_ref()).await,
             DiskKind::Sim(world) => world.disk().remove_file(world, path.as_ref()).await,
@@ -173,6 +179,7 @@ impl Disk {
 
     /// Removes a directory and everything in it.
     pub async fn remove_dir_all(&self, path: impl AsRef<Path>) -> io::Result<()> {
+        let _io = IoInFlight::begin(&self.1, IoKind::Metadata, 0);
         match &self.0 {
             DiskKind::Real(disk) => disk.remove_dir_all(path.as_ref()).await,
             DiskKind::Sim(world) => world.disk().remove_dir_all(world, path.as_ref()).await,
@@ -230,6 +237,7 @@ impl Disk {
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".tmp");
         let temporary = PathBuf::from(temporary);
+        let _io = IoInFlight::begin(&self.1, IoKind::Write, bytes.len() as u64);
         match &self.0 {
             DiskKind::Real(disk) => disk.replace(path, &temporary, bytes).await,
             DiskKind::Sim(world) => world.disk().replace(world, path, &temporary, bytes).await,
@@ -257,6 +265,7 @@ impl Disk {
 impl File {
     /// Reads `count` bytes from `position`; fewer only at the end of the file.
     pub async fn read_at(&self, position: u64, count: usize) -> io::Result<ReadBlock> {
+        let _io = IoInFlight::begin(&self.1, IoKind::Read, count as u64);
         match &self.0 {
             FileKind::Real(file) => file.read_at(position, count).await,
             FileKind::Sim(file) => uncounted(file.read_at(position, count)).await,
@@ -276,6 +285,7 @@ impl File {
             let message = "read must be block-aligned and fit into an unshared chunk";
             return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
+        let _io = IoInFlight::begin(&self.1, IoKind::Read, count as u64);
         match &self.0 {
             FileKind::Real(file) => file.read_into(chunk, position, count).await,
             FileKind::Sim(file) => {
@@ -304,6 +314,7 @@ impl File {
         if range.is_empty() {
             return Ok(());
         }
+        let _io = IoInFlight::begin(&self.1, IoKind::Write, range.len() as u64);
         match &self.0 {
             FileKind::Real(file) => file.write_chunk(chunk, range, position).await,
             FileKind::Sim(file) => uncounted(file.write_chunk(chunk, range, position)).await,
@@ -326,6 +337,7 @@ impl File {
         if at == position {
             return Ok(());
         }
+        let _io = IoInFlight::begin(&self.1, IoKind::Write, at - position);
         match &self.0 {
             FileKind::Real(file) => file.write_durable(parts, position).await,
             FileKind::Sim(file) => uncounted(file.write_durable(parts, position)).await,
@@ -338,6 +350,7 @@ impl File {
     /// If the sync fails, data may be lost. Do not retry: a second sync can succeed without having
     /// written it.
     pub async fn sync(&self) -> io::Result<()> {
+        let _io = IoInFlight::begin(&self.1, IoKind::Sync, 0);
         match &self.0 {
             FileKind::Real(file) => file.sync().await,
             FileKind::Sim(file) => uncounted(file.sync()).await,
@@ -349,6 +362,7 @@ impl File {
     /// # Errors
     /// `StorageFull` if there is not enough free space, or any I/O error.
     pub async fn allocate(&self, count: u64) -> io::Result<()> {
+        let _io = IoInFlight::begin(&self.1, IoKind::Metadata, 0);
         match &self.0 {
             FileKind::Real(file) => file.allocate(count).await,
             FileKind::Sim(file) => file.allocate(count).await,
@@ -358,6 +372,7 @@ impl File {
     /// Writes zeros over a range of whole blocks, so that later synchronous writes there change no
     /// file-system metadata.
     pub async fn zero(&self, range: Range<u64>) -> io::Result<()> {
+        let _io = IoInFlight::begin(&self.1, IoKind::Write, range.end.saturating_sub(range.start));
         match &self.0 {
             FileKind::Real(file) => file.zero(range).await,
             FileKind::Sim(file) => file.zero(range).await,
@@ -366,6 +381,7 @@ impl File {
 
     /// Sets the file's length.
     pub async fn truncate(&self, count: u64) -> io::Result<()> {
+        let _io = IoInFlight::begin(&self.1, IoKind::Metadata, 0);
         match &self.0 {
             FileKind::Real(file) => file.truncate(count).await,
             FileKind::Sim(file) => file.truncate(count).await,

@@ -15,6 +15,7 @@ mod net;
 mod objects;
 mod random;
 mod real;
+pub mod recorder;
 mod shard;
 pub mod sim;
 pub mod sync;
@@ -28,7 +29,9 @@ pub use disk::{DirectoryLock, Disk, DiskSpace, File, FileSystem, OpenOptions};
 pub use lag::LoopLag;
 pub use map::{Map, Set};
 pub use mesh::{Mesh, MeshBuilder, MeshFull};
-pub use net::{Closer, ListenOptions, Listener, PortClaim, Receiver, Sender, Stream};
+pub use net::{
+    Closer, ListenOptions, Listener, PathStats, PortClaim, Receiver, Sender, SocketProbe, Stream,
+};
 pub use objects::{
     LIST_PAGE_OBJECTS, ObjectBackend, ObjectError, ObjectFuture, ObjectInfo, ObjectStore,
 };

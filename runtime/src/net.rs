@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use crate::sim::apart::uncounted;
-use crate::{real, sim};
+use crate::{Nanos, real, sim};
 
 /// Options for a listening socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +59,40 @@ impl Closer {
         match &self.0 {
             CloserKind::Real(closer) => closer.shutdown(how),
             CloserKind::Sim(closer) => closer.shutdown(how),
+        }
+    }
+}
+
+/// Reads what the kernel has measured on a connection. Does not keep the connection open.
+pub struct SocketProbe(CloserKind);
+
+/// The state of a connection's network path, from `TCP_INFO`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PathStats {
+    /// The shortest round trip, in microseconds.
+    pub round_trip_us: u32,
+    /// Segments that were retransmitted or that arrived out of order. The count wraps around.
+    pub losses: u32,
+    /// Microseconds for which sending waited for the peer's receive window. The time wraps around.
+    pub window_limited_us: u32,
+}
+
+impl SocketProbe {
+    /// When the kernel received the newest bytes of the last read. TCP keeps one time for data that
+    /// waits together, so earlier bytes may have waited longer. `None` without a timestamp; see
+    /// [`crate::World::start_recorder`].
+    pub fn received_at(&self) -> Option<Nanos> {
+        match &self.0 {
+            CloserKind::Real(socket) => socket.received_at(),
+            CloserKind::Sim(socket) => socket.received_at(),
+        }
+    }
+
+    /// The state of the path, or zeros if the connection is closed. Makes a system call.
+    pub fn path_stats(&self) -> PathStats {
+        match &self.0 {
+            CloserKind::Real(socket) => socket.path_stats(),
+            CloserKind::Sim(socket) => socket.path_stats(),
         }
     }
 }
@@ -163,6 +197,11 @@ impl Stream {
             StreamKind::Real(stream) => Closer(CloserKind::Real(stream.closer())),
             StreamKind::Sim(stream) => Closer(CloserKind::Sim(stream.closer())),
         }
+    }
+
+    /// Returns a handle that reads the connection's measurements.
+    pub fn probe(&self) -> SocketProbe {
+        SocketProbe(self.closer().0)
     }
 
     /// The peer's address.

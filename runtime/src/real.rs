@@ -17,9 +17,11 @@ pub(crate) mod mesh;
 #[cfg(test)]
 mod models;
 pub(crate) mod net;
+mod observer;
 pub(crate) mod port;
 mod remote;
 pub(crate) mod resource_limits;
+pub(crate) mod sampler;
 pub(crate) mod shard;
 pub(crate) mod signal;
 mod source;
@@ -39,6 +41,7 @@ use std::time::Duration;
 
 use crate::chunk::{Paging, Pool};
 use crate::lag::LoopLag;
+use crate::recorder::{Recorder, Sources, TaskTag};
 use crate::sync::Notify;
 use crate::{BlockingPanicked, IoBackend, Nanos, ShardId, ShardsConfig, TaskClass};
 
@@ -50,6 +53,8 @@ pub(crate) struct Inner {
     pub(crate) shard: ShardId,
     pub(crate) pool: Rc<Pool>,
     pub(crate) stop: Stop,
+    pub(crate) recorder: Recorder,
+    observer: observer::Observer,
     registration: remote::Registration,
     tasks: Rc<task::Tasks>,
     timers: timer::Timers,
@@ -91,6 +96,8 @@ impl World {
             shard,
             pool: Pool::new(Paging::Ahead, config.pool_bytes),
             stop: Stop::default(),
+            recorder: Recorder::default(),
+            observer: observer::Observer::default(),
             tasks: task::Tasks::new(registration.engine),
             kernel: kernel::Kernel::new(config, setup, &registration.remote, &blocking)?,
             registration,
@@ -102,16 +109,26 @@ impl World {
         })))
     }
 
-    pub(crate) fn spawn(&self, class: TaskClass, task: impl Future<Output = ()> + 'static) {
-        self.spawn_boxed(class, Box::pin(task));
+    pub(crate) fn spawn<F: Future<Output = ()> + 'static>(&self, class: TaskClass, task: F) {
+        self.spawn_boxed(class, self.0.recorder.tag::<F>(), Box::pin(task));
     }
 
-    fn spawn_boxed(&self, class: TaskClass, task: task::BoxedTask) {
+    fn spawn_boxed(&self, class: TaskClass, tag: TaskTag, task: task::BoxedTask) {
         #[cfg(feature = "glommio")]
         if let Some(engine) = self.0.kernel.glommio() {
             return engine.spawn(class, task);
         }
-        self.0.tasks.spawn(class, task);
+        self.0.tasks.spawn(class, tag, task);
+    }
+
+    /// Prepares the event loop for the flight recorder, and returns the available sources.
+    pub(crate) fn start_observer(&self) -> Sources {
+        match self.io() {
+            IoBackend::Glommio => {
+                Sources { receive_time: net::supports_receive_time(), ..Sources::default() }
+            }
+            _ => self.0.observer.start(clock::now()),
+        }
     }
 
     pub(crate) async fn sleep(&self, duration: Duration) {
@@ -169,7 +186,7 @@ impl World {
     }
 
     pub(crate) fn loop_lag(&self) -> LoopLag {
-        self.0.loop_state.lag.all.summary()
+        self.0.loop_state.lag.all.summary(clock::now())
     }
 
     /// SplitMix64, seeded by the kernel.

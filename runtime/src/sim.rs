@@ -4,10 +4,11 @@
 //! A [`Sim`] contains any number of nodes, each with a disk, connected by a network. The tasks of
 //! all nodes share one executor. The seed determines which ready task runs next, how long each
 //! operation takes and which faults occur, so the same seed reproduces the same run;
-//! [`Sim::trace_hash`] verifies this. Computation takes no virtual time; the clock advances only
-//! when no task is ready.
+//! [`Sim::trace_hash`] verifies this. Computation takes no virtual time unless a test sets
+//! [`CpuCosts`]; the clock advances only when no task is ready.
 
 pub(crate) mod apart;
+mod cpu;
 pub(crate) mod disk;
 pub(crate) mod mesh;
 pub(crate) mod net;
@@ -26,12 +27,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+pub use cpu::{CpuCosts, PauseReason};
 pub use disk::{CrashPlan, DiskFaults, DiskOp, Latency, SimDisk};
 pub use net::{LinkFaults, SimNet};
 pub use objects::{ObjectFaults, SimObjects};
 
 use crate::chunk::{Paging, Pool};
-use crate::lag::LagHistogram;
 use crate::random::Rng;
 use crate::world::WorldKind;
 use crate::{Nanos, ShardContext, ShardId, StopHandle};
@@ -58,6 +59,7 @@ pub struct NodeId(pub u16);
 struct Node {
     disk: SimDisk,
     stop: Arc<Stop>,
+    cpu_costs: Rc<Cell<CpuCosts>>,
 }
 
 /// A node's stop request and the tasks that wait for it. `Send`, like its real counterpart.
@@ -91,7 +93,7 @@ struct Shard {
     shard: ShardId,
     disk: SimDisk,
     stop: Arc<Stop>,
-    lag: LagHistogram,
+    core: Rc<cpu::Core>,
 }
 
 /// Why a simulation ended before its main task completed.
@@ -212,10 +214,10 @@ impl Sim {
 
     /// A handle to one shard of a node.
     pub fn shard_world(&self, node: NodeId, shard: ShardId) -> crate::World {
-        let Node { disk, stop } = self.node(node);
+        let Node { disk, stop, cpu_costs } = self.node(node);
         let sim = self.clone();
-        let lag = LagHistogram::default();
-        crate::World(WorldKind::Sim(World(Rc::new(Shard { sim, node, shard, disk, stop, lag }))))
+        let core = Rc::new(cpu::Core::new(cpu_costs));
+        crate::World(WorldKind::Sim(World(Rc::new(Shard { sim, node, shard, disk, stop, core }))))
     }
 
     /// A node's disk.
@@ -257,7 +259,17 @@ impl Sim {
 
     /// Pauses or resumes all tasks of a node, like SIGSTOP and SIGCONT. Its connections stay open.
     pub fn set_paused(&self, node: NodeId, paused: bool) {
-        if paused { self.0.executor.pause(node) } else { self.0.executor.resume(node) }
+        if paused { self.0.executor.pause(node) } else { self.resume(node, PauseReason::Stopped) }
+    }
+
+    /// Resumes a paused node, whose flight recorders find the evidence of `reason`.
+    pub fn resume(&self, node: NodeId, reason: PauseReason) {
+        self.0.executor.resume(node, reason);
+    }
+
+    /// Sets what computation costs on a node.
+    pub fn set_cpu_costs(&self, node: NodeId, costs: CpuCosts) {
+        self.node(node).cpu_costs.set(costs);
     }
 
     /// Simulates a power loss on a node. `seed` determines whether each unsynced sector is old, new
@@ -315,7 +327,7 @@ impl Sim {
         let mut nodes = self.0.nodes.borrow_mut();
         let found = nodes.entry(node).or_insert_with(|| {
             let seed = self.0.seed ^ u64::from(node.0).rotate_left(32);
-            Node { disk: SimDisk::new(seed), stop: Arc::default() }
+            Node { disk: SimDisk::new(seed), stop: Arc::default(), cpu_costs: Rc::default() }
         });
         found.clone()
     }
@@ -323,7 +335,14 @@ impl Sim {
 
 impl World {
     pub(crate) fn now(&self) -> Nanos {
-        self.0.sim.now()
+        self.0.sim.now().max(self.0.core.busy_until.get())
+    }
+    pub(crate) fn wall_us(&self) -> u64 {
+        let origin_us = self.0.sim.0.wall_origin_ms.get().saturating_mul(1000);
+        (self.now().get() / 1000).saturating_add_signed(origin_us)
+    }
+    pub(crate) fn work(&self, bytes: usize) {
+        self.0.core.work(self.now(), bytes);
     }
     pub(crate) fn wall_ms(&self) -> i64 {
         let passed = i64::try_from(self.now().get() / 1_000_000).unwrap_or(i64::MAX);
@@ -350,8 +369,9 @@ impl World {
     pub(crate) fn disk(&self) -> &SimDisk {
         &self.0.disk
     }
-    pub(crate) fn lag(&self) -> &LagHistogram {
-        &self.0.lag
+    #[inline]
+    pub(crate) fn core(&self) -> &Rc<cpu::Core> {
+        &self.0.core
     }
     pub(crate) fn is_stopping(&self) -> bool {
         self.0.stop.is_requested()

@@ -16,10 +16,12 @@ impl Nanos {
     pub const MAX: Self = Self(u64::MAX);
 
     /// The point `nanos` nanoseconds after the origin.
+    #[inline]
     pub const fn new(nanos: u64) -> Self {
         Self(nanos)
     }
     /// Nanoseconds since the origin.
+    #[inline]
     pub const fn get(self) -> u64 {
         self.0
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::chunk::{Chunk, Frame, PoolStats};
 use crate::lag::LoopLag;
 use crate::net::{ListenOptions, Listener, Stream};
+use crate::recorder::{Recorder, Sources};
 use crate::{Disk, IoBackend, Nanos, real, sim};
 
 /// A shard's handle to the runtime. Cheap to clone, tied to one shard, and not `Send`.
@@ -112,6 +113,14 @@ impl World {
         }
     }
 
+    /// Like [`Self::wall_ms`], in microseconds.
+    pub fn wall_us(&self) -> u64 {
+        match &self.0 {
+            WorldKind::Real(_) => real::clock::wall_us(),
+            WorldKind::Sim(world) => world.wall_us(),
+        }
+    }
+
     /// Waits for at least `duration`. Cancel safe.
     pub async fn sleep(&self, duration: Duration) {
         match &self.0 {
@@ -151,10 +160,10 @@ impl World {
     /// Spawns a detached task on this shard. It does not run during this call. Tasks cannot be
     /// cancelled, so give it a way to exit, such as a closed queue or a gate.
     #[track_caller]
-    pub fn spawn(&self, class: TaskClass, task: impl Future<Output = ()> + 'static) {
+    pub fn spawn<F: Future<Output = ()> + 'static>(&self, class: TaskClass, task: F) {
         match &self.0 {
             WorldKind::Real(world) => world.spawn(class, task),
-            WorldKind::Sim(world) => world.executor().spawn(world.node(), task),
+            WorldKind::Sim(world) => world.executor().spawn(world, task),
         }
     }
 
@@ -331,11 +340,36 @@ impl World {
         }
     }
 
-    /// The distribution of the shard's event loop lag since it started.
+    /// The distribution of the shard's event loop lag.
     pub fn loop_lag(&self) -> LoopLag {
         match &self.0 {
             WorldKind::Real(world) => world.loop_lag(),
-            WorldKind::Sim(world) => world.lag().summary(),
+            WorldKind::Sim(world) => world.core().lag.summary(world.now()),
+        }
+    }
+
+    /// The shard's flight recorder.
+    #[inline]
+    pub fn recorder(&self) -> &Recorder {
+        match &self.0 {
+            WorldKind::Real(world) => &world.0.recorder,
+            WorldKind::Sim(world) => &world.core().recorder,
+        }
+    }
+
+    /// Starts the flight recorder. Only sockets that are opened afterwards have receive times.
+    pub fn start_recorder(&self) {
+        self.recorder().start(match &self.0 {
+            WorldKind::Real(world) => world.start_observer(),
+            WorldKind::Sim(_) => Sources::ALL,
+        });
+    }
+
+    /// Declares that the current poll has done CPU-heavy work on `bytes`. A simulation can charge
+    /// time for it ([`sim::CpuCosts`]); on a real machine this does nothing.
+    pub fn simulate_work(&self, bytes: usize) {
+        if let WorldKind::Sim(world) = &self.0 {
+            world.work(bytes);
         }
     }
 }

@@ -43,6 +43,7 @@ use std::time::Duration;
 
 use protocol::epoch::LeaderEpoch;
 use protocol::ids::TopicPartition;
+use runtime::recorder::Purpose;
 use runtime::sync::{Notify, Semaphore};
 use runtime::{Disk, World};
 
@@ -62,6 +63,13 @@ use crate::store::stats::Counters;
 /// once a ticket is durable, all earlier tickets are durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Ticket(pub(crate) u64);
+
+impl Ticket {
+    /// The journal group's sequence number, by which the flight recorder finds the group.
+    pub const fn sequence(self) -> u64 {
+        self.0
+    }
+}
 
 /// One shard's journal and logs. Clones share the store. Tied to one shard.
 #[derive(Clone)]
@@ -420,6 +428,7 @@ impl Store {
     /// # Errors
     /// Fails if the store is fenced or closing.
     pub async fn tick(&self, now_ms: i64) -> Result<(), Fenced> {
+        self.0.world.recorder().set_purpose(Purpose::Retention);
         self.0.tick(now_ms).await
     }
 
@@ -435,6 +444,7 @@ impl Store {
     /// # Errors
     /// Fails if the store is fenced or closing.
     pub async fn compact(&self, now_ms: i64) -> Result<bool, Fenced> {
+        self.0.world.recorder().set_purpose(Purpose::Compaction);
         self.0.compact(now_ms).await
     }
 

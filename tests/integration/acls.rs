@@ -64,11 +64,16 @@ mod number {
 type Rule<'a> = (i8, u8, i8, i8, &'a str, i8);
 
 fn start() -> Server {
+    start_with("")
+}
+
+/// Like [`start`], with more lines for the configuration file.
+fn start_with(settings: &str) -> Server {
     // Allow everything while no ACLs exist, so that the first ones can be created.
     let ours = "authorization = \"acl\"\nallow-everyone-if-no-acl-found = true\n";
     let kafkas = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
                   allow.everyone.if.no.acl.found=true\n";
-    let server = Server::start_either(&["--shards", "2"], ours, kafkas);
+    let server = Server::start_either(&["--shards", "2"], &format!("{ours}{settings}"), kafkas);
     let any = |kind, name| (number::ALLOW, ADMIN, number::ALL, kind, name, number::LITERAL);
     // Create the cluster ACL first: creating further ACLs depends on it.
     add(

@@ -30,6 +30,7 @@ mod frames;
 mod groups;
 mod health;
 mod inter_node_tls;
+mod latency;
 mod legacy_clients;
 mod listeners;
 mod logs;

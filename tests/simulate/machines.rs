@@ -68,7 +68,7 @@ pub(crate) fn bootstrap(port: u16) -> String {
 
 pub(crate) const KAFKA: u16 = 9092;
 pub(crate) const NATIVE: u16 = 9192;
-const ADMIN: u16 = 9644;
+pub(crate) const ADMIN: u16 = 9644;
 pub(crate) const QUORUM: u16 = 9500;
 
 #[derive(Clone)]
@@ -248,6 +248,7 @@ fn broker_config(id: u8, shards: usize) -> BrokerConfig {
         any_file_system: false,
         client_metrics_decoder: None,
         object_storage: None,
+        recorder: Default::default(),
         kafka_settings: settings.into(),
         authorization: None,
         limits: Limits::default(),

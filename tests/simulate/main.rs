@@ -14,6 +14,8 @@ mod attack;
 mod damage;
 mod disks;
 mod fault;
+#[cfg(test)]
+mod latency;
 mod ledger;
 mod load;
 mod machines;
@@ -94,6 +96,9 @@ struct Options {
     /// Number of ACLs in effect during the script. With 0, authorization is disabled.
     #[arg(long, default_value_t = 0)]
     rules: usize,
+    /// Run the script with `recorder = false`.
+    #[arg(long)]
+    without_recorder: bool,
     /// Number of schedules to run in parallel [default: one per CPU].
     #[arg(long)]
     threads: Option<usize>,
@@ -118,7 +123,7 @@ fn main() -> ExitCode {
         subscriber.with_writer(io::stderr).with_ansi(false).init();
     }
     if let Some(chosen) = options.script {
-        script::play(chosen, options.requests, options.rules);
+        script::play(chosen, options.requests, options.rules, !options.without_recorder);
         return ExitCode::SUCCESS;
     }
     if !FAULTS.iter().any(|(_, _, name)| name.contains(&options.only)) {

@@ -43,7 +43,7 @@ pub(crate) enum Script {
 }
 
 /// Runs the script with `requests` measured requests and `rules` ACLs.
-pub(crate) fn play(script: Script, requests: u64, rules: usize) {
+pub(crate) fn play(script: Script, requests: u64, rules: usize, has_recorder: bool) {
     let sim = Sim::new(1);
     let machine = ClusterNode::Broker(BROKER).machine();
     let (served, mut config) = (sim.shards(machine, 1), only_broker(BROKER));
@@ -54,6 +54,7 @@ pub(crate) fn play(script: Script, requests: u64, rules: usize) {
         audit_topic: false,
     };
     config.authorization = (rules > 0).then_some(authorization);
+    config.recorder.is_enabled = has_recorder;
     let address = config.kafka.to_string();
     // The coordinator runs on its own machine, so its instructions are not counted.
     let coordinators = sim.world(ClusterNode::Coordinator(1).machine());

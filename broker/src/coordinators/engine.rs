@@ -373,10 +373,23 @@ where
             context.check_leadership(&owner_shard)?;
             Ok(context)
         });
-        let running = context.map(|context| work(Rc::clone(&owner_shard), context));
-        async move { running?.await }
+        let since = owner_shard.world.now();
+        let running = context.map(|it| (Rc::clone(&it), work(Rc::clone(&owner_shard), it)));
+        async move {
+            let (context, running) = running?;
+            let result = running.await;
+            // A write that began and ended while `work` waited is the one that it waited for.
+            Ok((result, Some(context.writer.last_write.get()).filter(|it| it.began >= since)))
+        }
     });
-    pending.await.map_err(|_gone| ErrorCode::CoordinatorNotAvailable)?
+    let (result, write) = pending.await.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))?;
+    if let Some(mut times) = write {
+        if shard_id != shard.id {
+            times.returned = shard.world.now();
+        }
+        shard.latency.note_write(times);
+    }
+    result
 }
 
 /// Runs `work` on every coordinator partition of every shard and collects the results.

@@ -57,8 +57,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(12);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks for expired segments.
 const TICK_INTERVAL: Duration = Duration::from_secs(5);
-/// Capacity of a shard's cross-shard message queue; far more than the other shards can have in
-/// flight.
+/// Capacity of a shard's cross-shard message queue; far more than can be in flight.
 const SHARD_QUEUE_CAPACITY: usize = 1 << 20;
 /// Minimum memory for data that is in the journal but not yet in a segment.
 const UNFLUSHED_MIN: u64 = 4 << 20;
@@ -303,6 +302,7 @@ async fn shard_main(context: ShardContext, shared: &Shared) -> Result<(), String
         store,
     });
     world.spawn(TaskClass::Serve, Rc::clone(&shard).serve_messages());
+    crate::server::latency::start(&shard);
     let is_first_shard = context.shard == ShardId(0);
     if is_first_shard {
         let started = unless_stopping(&world, start_broker(&shard, shared)).await;

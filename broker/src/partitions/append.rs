@@ -16,7 +16,8 @@ use crate::partitions::partition::{
     Acks, AppendedBatch, BatchOrigin, LogAppendInfo, Partition, ProduceError, is_bulk,
 };
 use crate::shard::Shard;
-use crate::shard::metrics::{Count, Stage};
+use crate::shard::latency::trace::{LastFollower, Stage, Trace, WriteTimes};
+use crate::shard::metrics::Count;
 
 /// Upper bound on the wait for replication, regardless of the client's timeout.
 const COMMIT_TIMEOUT_MAX: Duration = Duration::from_secs(60);
@@ -44,6 +45,17 @@ struct Uncommitted {
 }
 
 impl Uncommitted {
+    /// When the batch stopped waiting for a follower, and for which. `None` if it did not wait.
+    fn last_follower(&self, shard: &Shard) -> Option<(Nanos, LastFollower)> {
+        if self.partition.high_watermark() >= self.at {
+            return self.partition.find_commit(shard, self.at).map(|it| (it.at, it.follower));
+        }
+        Some((
+            shard.world.now(),
+            LastFollower { broker: self.partition.slowest_follower()?, delay: 0 },
+        ))
+    }
+
     fn is_settled(&self) -> bool {
         self.partition.high_watermark() >= self.at || !self.partition.serves_clients()
     }
@@ -108,6 +120,8 @@ pub(crate) struct PendingProduce {
     /// How long to wait for the other replicas.
     timeout: Duration,
     ordered_at: Nanos,
+    /// The steps of the partition that finished last.
+    times: WriteTimes,
     settled: bool,
     decompression: DecompressionBudget,
 }
@@ -125,6 +139,7 @@ impl PendingProduce {
             uncommitted: Vec::new(),
             timeout: COMMIT_TIMEOUT_MAX,
             ordered_at: Nanos::ZERO,
+            times: WriteTimes::default(),
             settled: false,
             decompression: DecompressionBudget::default(),
         }
@@ -186,6 +201,7 @@ impl PendingProduce {
             &mut self.decompression,
         )?;
         self.ticket = self.ticket.max(Some(appended.ticket));
+        self.times.target.batch = Some((id, appended.info.base_offset));
         if let Some(at) = appended.commits_at {
             // The caller stores this result in the next slot.
             self.uncommitted.push(Uncommitted { slot: self.outcomes.len(), partition, at });
@@ -204,6 +220,7 @@ impl PendingProduce {
     /// fixed, although other shards may assign their offsets later.
     pub(crate) fn dispatch(&mut self, shard: &Rc<Shard>) {
         self.ordered_at = shard.world.now();
+        (self.times.target.shard, self.times.appended) = (shard.id, self.ordered_at);
         for (owner, remote_batches) in std::mem::take(&mut self.remote_batches) {
             let slots = remote_batches.iter().map(|remote_batch| remote_batch.slot).collect();
             let (acks, author, timeout) = (self.acks, self.author, self.timeout);
@@ -222,7 +239,7 @@ impl PendingProduce {
                         // Slow down the client's retries.
                         shard.wait_for_capacity().await;
                     }
-                    produce.outcomes
+                    (produce.outcomes, produce.times)
                 }
             });
             self.remote.push((response, slots));
@@ -230,11 +247,13 @@ impl PendingProduce {
     }
 
     fn append_remote_batches(&mut self, shard: &Shard, remote_batches: Vec<RemoteBatch>) {
+        (self.times.target.shard, self.times.began) = (shard.id, shard.world.now());
         for RemoteBatch { partition, records, is_bulk, .. } in remote_batches {
             let outcome =
                 self.append_local(shard, partition, &records, is_bulk.then_some(&records));
             self.outcomes.push(outcome);
         }
+        self.times.appended = shard.world.now();
     }
 
     /// Whether results from other shards are outstanding.
@@ -243,12 +262,22 @@ impl PendingProduce {
     }
 
     /// Waits for the results from other shards. With acks=0 these do not wait for the disk.
-    pub(crate) async fn settle_other_shards(&mut self) {
+    pub(crate) async fn settle_other_shards(&mut self, shard: &Shard) {
+        let waiting_since = shard.world.now();
         for (response, slots) in std::mem::take(&mut self.remote) {
             // If the owning shard has stopped, the placeholder errors remain.
             let Ok(value) = response.await else { continue };
-            let Ok(outcomes) = value.downcast::<Vec<PartitionProduceResult>>() else { continue };
-            for (slot, outcome) in slots.into_iter().zip(*outcomes) {
+            let Ok(result) = value.downcast::<(Vec<PartitionProduceResult>, WriteTimes)>() else {
+                continue;
+            };
+            let (outcomes, times) = *result;
+            if times.finished() >= self.times.finished() {
+                // A result that was ready before this call has waited for earlier responses.
+                let has_waited = waiting_since <= times.finished();
+                let returned = if has_waited { shard.world.now() } else { Nanos::ZERO };
+                self.times = WriteTimes { returned, ..times };
+            }
+            for (slot, outcome) in slots.into_iter().zip(outcomes) {
                 self.outcomes[slot] = outcome;
             }
         }
@@ -273,22 +302,31 @@ impl PendingProduce {
         {
             self.fence();
         }
+        if let Some(group) = self.ticket.and_then(|it| shard.world.recorder().group(it.sequence()))
+        {
+            let durable =
+                if group.span.end == Nanos::MAX { shard.world.now() } else { group.span.end };
+            self.times.target.group = group.sequence;
+            (self.times.submitted, self.times.durable) = (group.span.start, durable);
+        }
         let since = if self.ordered_at > Nanos::ZERO { self.ordered_at } else { shard.world.now() };
         let deadline = since + self.timeout;
         for batch in std::mem::take(&mut self.uncommitted) {
-            if self.outcomes[batch.slot].is_ok()
-                && let Err(code) = batch.settle(shard, deadline).await
-            {
+            let Ok(LogAppendInfo { base_offset, .. }) = self.outcomes[batch.slot] else { continue };
+            if let Err(code) = batch.settle(shard, deadline).await {
                 self.outcomes[batch.slot] = Err(code.into());
+            }
+            if let Some((at, follower)) = batch.last_follower(shard)
+                && at > self.times.finished()
+            {
+                (self.times.committed, self.times.target.follower) = (at, Some(follower));
+                self.times.target.batch = Some((batch.partition.id, base_offset));
             }
         }
         if self.awaits_other_shards() {
-            self.settle_other_shards().await;
+            self.settle_other_shards(shard).await;
         }
         self.settled = true;
-        if self.ordered_at > Nanos::ZERO {
-            shard.metrics.time(Stage::ProduceDurable, shard.world.now().since(self.ordered_at));
-        }
         self.count_errors(shard);
     }
 
@@ -309,9 +347,21 @@ impl PendingProduce {
         }
     }
 
-    /// The time at which the order of all batches was fixed; zero before [`Self::dispatch`].
-    pub(crate) fn ordered_at(&self) -> Nanos {
-        self.ordered_at
+    /// The steps of the partition that finished last. Final once settled.
+    pub(crate) fn times(&self) -> WriteTimes {
+        self.times
+    }
+
+    /// Adds the stages and the first error to the request's trace.
+    #[inline]
+    pub(crate) fn add_to(&self, trace: &mut Trace) {
+        if self.times.began > Nanos::ZERO {
+            trace.end(Stage::Handle, self.ordered_at);
+        }
+        trace.add_write(&self.times, Stage::Mesh);
+        if let Some(error) = self.outcomes.iter().find_map(|outcome| outcome.as_ref().err()) {
+            trace.error_code = error.code.code();
+        }
     }
 
     /// The results, indexed by slot. Final once settled.

@@ -292,6 +292,7 @@ impl Partition {
             Some((codec, level)) if codec != batch.compression() => {
                 let actual_max;
                 (recompressed, actual_max) = recompress(&batch, codec, level, budget)?;
+                shard.world.simulate_work(records.len());
                 (memory, max_timestamp) = (None, Some(actual_max));
                 RawBatch(&recompressed).check_produced().map_err(|error| batch_error(&error))?
             }

@@ -15,7 +15,9 @@ use storage::AbortedTransaction;
 use crate::partitions::closest_replica::ReadSource;
 use crate::partitions::response::RecordSlice;
 use crate::partitions::tiered;
-use crate::shard::metrics::{Count, Stage};
+use crate::shard::latency::Note;
+use crate::shard::latency::trace::Stage;
+use crate::shard::metrics::Count;
 use crate::shard::{LocalFuture, Shard};
 
 pub(crate) mod cancellation;
@@ -126,14 +128,16 @@ pub(crate) async fn read(
 ) -> (Vec<PartitionFetchResult>, Option<Permit>) {
     let max_bytes: u64 = fetches.iter().map(|fetch| u64::from(fetch.max_bytes)).sum();
     let max_bytes = max_bytes.min(u64::from(bounds.max_bytes));
-    let deadline = shard.world.now() + bounds.max_wait;
+    let began = shard.world.now();
+    let deadline = began + bounds.max_wait;
+    shard.latency.note(Note::Ended(Stage::Handle, began));
     let mut waited = false;
     loop {
         let mut permit = shard.reads.fetch_memory.acquire(max_bytes).await;
-        let began = shard.world.now();
+        shard.latency.note(Note::Ended(Stage::Memory, shard.world.now()));
         let results = read_now(shard, fetches, bounds).await;
         let now = shard.world.now();
-        shard.metrics.time(Stage::FetchRead, now.since(began));
+        shard.latency.note(Note::Ended(Stage::Read, now));
 
         let bytes: usize = results.iter().map(|result| result.bytes).sum();
         let is_final =
@@ -155,6 +159,10 @@ pub(crate) async fn read(
         }
         shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() + 1);
         wait(shard, fetches, &results, (deadline, client)).await;
+        let now = shard.world.now();
+        let woken = shard.world.recorder().woken_by().unwrap_or(now).min(deadline);
+        shard.latency.note(Note::Ended(Stage::Poll, woken));
+        shard.latency.note(Note::Ended(Stage::Wake, now));
         debug_assert!(shard.reads.waiting_fetches.get() > 0, "a waiting fetch was not counted");
         shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() - 1);
     }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use metadata::control::Command;
 use protocol::TopicPartition;
 use runtime::Nanos;
+use runtime::recorder::Purpose;
 use storage::{Log, ReadError};
 
 use crate::shard::Shard;
@@ -62,6 +63,7 @@ impl Round {
 /// Verifies all logs of the shard repeatedly, one round per `interval` if 2% of the time is enough
 /// for that.
 pub(crate) async fn run(shard: Rc<Shard>, interval: Duration) {
+    shard.world.recorder().set_purpose(Purpose::Scrub);
     let interval = interval.max(REPORT_INTERVAL);
     while !shard.is_stopping() {
         let mut logs = shard.store.logs();

@@ -17,6 +17,7 @@ use crate::partitions::read::{FetchLimits, PartitionFetchResult};
 use crate::server::caller::Principal;
 use crate::shard::Shard;
 use crate::shard::budgets::QuotaBudget;
+use crate::shard::latency::trace::WaitReason;
 use crate::shard::quota::throttled_error;
 
 pub(crate) mod mutations;
@@ -49,6 +50,8 @@ pub(crate) struct ClientQuotas {
     mutation_budget: Option<QuotaBudget>,
     /// The throttle time for the current request.
     throttle_time: Cell<Duration>,
+    /// The quota that has set it.
+    throttled_by: Cell<QuotaKey>,
     /// The start of the current request's processing time that has not been charged yet. `None`
     /// while the request waits, or if there is no request-time quota.
     uncharged_since: Cell<Option<Nanos>>,
@@ -71,6 +74,7 @@ impl ClientQuotas {
             principal: principal.clone(),
             client_id: client_id.to_owned(),
             throttle_time: Cell::new(Duration::ZERO),
+            throttled_by: Cell::new(QuotaKey::ProducerByteRate),
             uncharged_since: Cell::new(None),
         }
     }
@@ -91,7 +95,10 @@ impl ClientQuotas {
     /// Charges produced bytes and returns the request's total throttle time.
     pub(crate) fn produced(&self, now: Nanos, bytes: usize) -> Duration {
         if let Some(budget) = &self.produce_budget {
-            self.throttle(budget.charge_with_bounded_debt(now, bytes as f64));
+            self.throttle(
+                QuotaKey::ProducerByteRate,
+                budget.charge_with_bounded_debt(now, bytes as f64),
+            );
         }
         self.throttle_time(now)
     }
@@ -120,7 +127,7 @@ impl ClientQuotas {
         if budget.try_charge(now, bytes as f64).is_err() {
             found.iter_mut().for_each(PartitionFetchResult::remove_records);
         }
-        self.throttle(budget.charge(now, 0.0));
+        self.throttle(QuotaKey::ConsumerByteRate, budget.charge(now, 0.0));
     }
 
     /// Charges fetched bytes, but caps the throttle time for a client that must send its next
@@ -132,7 +139,10 @@ impl ClientQuotas {
         max_throttle: Duration,
     ) -> Duration {
         if let Some(budget) = &self.fetch_budget {
-            self.throttle(budget.charge(now, bytes as f64).min(max_throttle));
+            self.throttle(
+                QuotaKey::ConsumerByteRate,
+                budget.charge(now, bytes as f64).min(max_throttle),
+            );
         }
         self.throttle_time(now)
     }
@@ -146,8 +156,11 @@ impl ClientQuotas {
         self.throttle_time.get()
     }
 
-    fn throttle(&self, wait: Duration) {
-        self.throttle_time.set(self.throttle_time.get().max(wait));
+    fn throttle(&self, quota: QuotaKey, wait: Duration) {
+        if wait > self.throttle_time.get() {
+            self.throttle_time.set(wait);
+            self.throttled_by.set(quota);
+        }
     }
 
     /// Returns true if a request-time quota applies.
@@ -170,7 +183,7 @@ impl ClientQuotas {
     fn charge_time(&self, now: Nanos, time: Duration) {
         if let Some(budget) = &self.request_budget {
             let wait = budget.charge_with_bounded_debt(now, time.as_secs_f64());
-            self.throttle(wait.min(REQUEST_THROTTLE_MAX));
+            self.throttle(QuotaKey::RequestPercentage, wait.min(REQUEST_THROTTLE_MAX));
         }
     }
 
@@ -191,9 +204,17 @@ impl ClientQuotas {
         }
     }
 
-    /// Returns how long to mute the connection, and resets the throttle time. Called once per
-    /// request.
-    pub(crate) fn take_throttle_time(&self) -> Duration {
-        self.throttle_time.take()
+    /// Returns how long to mute the connection and why, if at all, and resets the throttle time.
+    /// Called once per request.
+    pub(crate) fn take_throttle(&self) -> Option<(Duration, WaitReason)> {
+        let wait = Some(self.throttle_time.take()).filter(|wait| !wait.is_zero())?;
+        let quota = self.throttled_by.get();
+        let limit = match quota {
+            QuotaKey::ProducerByteRate => self.produce_budget.as_ref()?.per_second(),
+            QuotaKey::ConsumerByteRate => self.fetch_budget.as_ref()?.per_second(),
+            QuotaKey::ControllerMutationRate => self.mutation_budget.as_ref()?.per_second(),
+            _ => self.request_budget.as_ref()?.per_second() * 100.0,
+        };
+        Some((wait, WaitReason::Quota(quota.name(), limit as f32)))
     }
 }

@@ -16,31 +16,33 @@ use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::pin::pin;
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_lite::future::{or, poll_once};
+use futures_lite::future::or;
 use protocol::frame::{self, FrameError};
+use runtime::recorder::Span;
 use runtime::sync::Notify;
 use runtime::{Nanos, Stream, TaskClass};
 use security::nodes::AllowedNodes;
-use security::stream::{Receiver, Sender};
+use security::stream::Receiver;
 
 use crate::partitions::append::PendingProduce;
 use crate::partitions::read::cancellation::CancellationToken;
 use crate::partitions::replicate::session::Session;
-use crate::partitions::response::EncodedResponse;
 use crate::server::caller::Caller;
 use crate::server::client_quotas::{ClientQuotas, may_connect};
 use crate::server::pending::PendingResponse;
 use crate::server::sasl_session::{SaslSession, UNAUTHENTICATED_BYTES_MAX};
 use crate::server::{kafka, native};
 use crate::shard::Shard;
+use crate::shard::latency::trace::{ConnectionWait, WaitReason};
 use crate::shard::listener::{ListenerState, WireProtocol};
 use crate::shard::membership::Challenge;
-use crate::shard::metrics::{Count, Stage};
+use crate::shard::metrics::Count;
 use receive_buffer::{NextFrame, ReceiveBuffer};
+use tracer::{Position, Tracer};
 
 pub(crate) mod counts;
 pub(crate) mod handshake;
@@ -48,11 +50,9 @@ mod log_limiter;
 mod receive_buffer;
 pub(crate) mod registry;
 pub(crate) mod stats;
+pub(crate) mod tracer;
 mod unacknowledged;
-
-/// Maximum number of responses, and of their bytes, sent with one system call.
-const GATHER_RESPONSES: usize = 64;
-const GATHER_BYTES: usize = 1 << 20;
+mod writer;
 
 /// State shared by a connection's reader and writer tasks.
 pub(crate) struct Connection {
@@ -79,6 +79,7 @@ pub(crate) struct Connection {
     /// Whether no request other than ApiVersions has been handled yet.
     is_unused: Cell<bool>,
     registration: registry::ConnectionHandle,
+    pub(crate) tracer: Tracer,
     /// Cancelled when the client disconnects.
     pub(crate) client: Rc<CancellationToken>,
     /// Whether a native peer has completed the handshake.
@@ -100,30 +101,19 @@ pub(crate) struct Connection {
 /// A response that has not been sent, and may not be complete yet.
 struct QueuedResponse {
     pending: PendingResponse,
-    stage: Stage,
-    arrived: Nanos,
     bytes: usize,
-}
-
-/// A response being sent, with the data for its metrics.
-struct OutgoingResponse {
-    response: EncodedResponse,
-    stage: Stage,
-    arrived: Nanos,
-    bytes: usize,
-    is_commit: bool,
 }
 
 /// The result of handling one request frame.
 pub(crate) enum RequestOutcome {
-    /// Queue this response and record its latency under the given stage.
-    Respond(PendingResponse, Stage),
+    /// Queue this response.
+    Respond(PendingResponse),
     /// The request has no response.
     NoResponse,
     /// A produce with acks=0: it has no response, and a failure closes the connection.
     Unacknowledged(Box<PendingProduce>),
     /// Like [`RequestOutcome::Respond`], then close the connection.
-    RespondAndClose(PendingResponse, Stage),
+    RespondAndClose(PendingResponse),
     /// Close the connection because of this protocol violation. An empty reason means that the
     /// cause is already logged and counted.
     Close(&'static str),
@@ -145,6 +135,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
     let stats = Rc::clone(registration.stats());
     stats.listener.get_or_init(|| Rc::clone(&listener));
     let peer = stream.peer_addr();
+    let tracer = Tracer::new(stats.id, stream.probe());
     let opened = match requires_authentication {
         false => Ok(handshake::plain(stream)),
         true => Box::pin(handshake::secured(&shard, stream, &listener)).await,
@@ -183,6 +174,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
         sending: Cell::new(true),
         is_unused: Cell::new(true),
         registration,
+        tracer,
         client: Rc::default(),
         has_handshake: Cell::new(false),
         native_client_id: OnceCell::new(),
@@ -194,8 +186,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
         shard: Rc::clone(&shard),
     });
 
-    let writer = Rc::clone(&connection);
-    shard.world.spawn(TaskClass::Serve, async move { writer.write_all(sender).await });
+    shard.world.spawn(TaskClass::Serve, Rc::clone(&connection).write_all(sender));
     connection.read_all(receiver).await;
 }
 
@@ -234,7 +225,9 @@ impl Connection {
                 return false;
             }
         }
-        self.registration.touch(self.shard.world.now());
+        let now = self.shard.world.now();
+        self.registration.touch(now);
+        self.tracer.on_read(now);
         true
     }
 
@@ -272,7 +265,9 @@ impl Connection {
             false => kafka::records_at,
             true => protocol::native::payload_at,
         };
-        receive_buffer.reserve(frame_bytes, memory, records_at).await;
+        let waited =
+            |span| self.tracer.add_wait(ConnectionWait { span, reason: WaitReason::RequestMemory });
+        receive_buffer.reserve(frame_bytes, memory, records_at, waited).await;
     }
 
     /// Returns the length, including the prefix, of the frame at the start of the buffer.
@@ -308,13 +303,17 @@ impl Connection {
         receive_buffer: &mut ReceiveBuffer,
         receiver: &mut Receiver,
     ) -> Result<(), String> {
-        let began = self.shard.view.has_quotas().then(|| self.shard.world.now());
-        let mut handling = pin!(self.handle(frame));
+        let (shard, arrived) = (&self.shard, self.shard.world.now());
+        self.tracer.begin(shard, frame.len(), receive_buffer.has_more(), arrived);
+        let mut handling = pin!(self.handle(frame, arrived));
+        let mut poll_handling = |context: &mut Context<'_>| {
+            self.tracer.poll(shard, Position::Newest, || handling.as_mut().poll(context))
+        };
         // Most requests complete on the first poll.
-        let handled = poll_once(handling.as_mut()).await;
-        self.charge_request_time(began);
-        if let Some(handled) = handled {
-            return handled;
+        let handled = poll_fn(|context| Poll::Ready(poll_handling(context))).await;
+        self.charge_request_time(shard.view.has_quotas().then_some(arrived));
+        if let Poll::Ready(outcome) = handled {
+            return self.on_handled(outcome);
         }
         let mut listening = pin!(async {
             while self.on_read(receive_buffer.read_ahead(receiver).await) {}
@@ -324,9 +323,9 @@ impl Connection {
         // Skip the first poll: the future was just polled, and polling again would make a handler
         // that yielded resume immediately.
         let mut is_woken = false;
-        poll_fn(|context| {
+        let outcome = poll_fn(|context| {
             let handled = match std::mem::replace(&mut is_woken, true) {
-                true => handling.as_mut().poll(context),
+                true => poll_handling(context),
                 false => Poll::Pending,
             };
             if handled.is_pending() && self.client.has_waiter() {
@@ -334,7 +333,9 @@ impl Connection {
             }
             handled
         })
-        .await
+        .await;
+        self.tracer.on_reader_blocked(shard.world.now());
+        self.on_handled(outcome)
     }
 
     /// Charges the request-time quota for the time until the request completed or started waiting.
@@ -348,8 +349,7 @@ impl Connection {
         }
     }
 
-    async fn handle(self: &Rc<Self>, frame: Bytes) -> Result<(), String> {
-        let arrived = self.shard.world.now();
+    async fn handle(self: &Rc<Self>, frame: Bytes, arrived: Nanos) -> RequestOutcome {
         let is_first_use =
             self.is_unused.get() && (self.is_native || !kafka::is_api_versions(&frame));
         let handled = match self.is_native {
@@ -361,14 +361,18 @@ impl Connection {
         if is_first_use && !matches!(handled, RequestOutcome::Close(_)) {
             self.is_unused.set(false);
         }
-        match handled {
-            RequestOutcome::Respond(pending, stage) => self.queue_response(pending, stage, arrived),
-            RequestOutcome::NoResponse => {}
+        handled
+    }
+
+    fn on_handled(self: &Rc<Self>, outcome: RequestOutcome) -> Result<(), String> {
+        match outcome {
+            RequestOutcome::Respond(pending) => self.queue_response(pending),
+            RequestOutcome::NoResponse => _ = self.tracer.take_newest(),
             RequestOutcome::Unacknowledged(produce) => {
-                return self.track_unacknowledged(produce, arrived);
+                return self.track_unacknowledged(produce, self.tracer.take_newest());
             }
-            RequestOutcome::RespondAndClose(pending, stage) => {
-                self.queue_response(pending, stage, arrived);
+            RequestOutcome::RespondAndClose(pending) => {
+                self.queue_response(pending);
                 return Err(String::new());
             }
             RequestOutcome::Close(reason) => return Err(reason.to_owned()),
@@ -385,13 +389,15 @@ impl Connection {
         self.registration.stats()
     }
 
-    fn queue_response(&self, pending: PendingResponse, stage: Stage, arrived: Nanos) {
+    fn queue_response(&self, pending: PendingResponse) {
         let bytes = pending.bytes();
-        if matches!(pending, PendingResponse::Deferred(_)) {
-            self.commits.set(self.commits.get() + 1);
+        match pending {
+            PendingResponse::Ready(_) => self.tracer.on_complete(&self.shard, Position::Newest),
+            PendingResponse::Deferred(_) => self.commits.set(self.commits.get() + 1),
+            PendingResponse::Append { .. } => {}
         }
         self.queued_bytes.set(self.queued_bytes.get() + bytes);
-        self.queued.borrow_mut().push_back(QueuedResponse { pending, stage, arrived, bytes });
+        self.queued.borrow_mut().push_back(QueuedResponse { pending, bytes });
         self.changed.notify_all();
     }
 
@@ -403,8 +409,16 @@ impl Connection {
                 >= limits.connection_in_flight_max
                 || self.queued_bytes.get() >= limits.connection_pending_bytes)
         {
-            self.changed.notified().await;
+            self.wait(WaitReason::PendingResponses, self.changed.notified()).await;
         }
+    }
+
+    /// Awaits `event`, and records that the reader did not read meanwhile.
+    async fn wait(&self, reason: WaitReason, event: impl Future<Output = ()>) {
+        let since = self.shard.world.now();
+        event.await;
+        self.tracer
+            .add_wait(ConnectionWait { span: Span::new(since, self.shard.world.now()), reason });
     }
 
     /// Returns the quota state for `client_id` on this connection, or `None` if no quotas are
@@ -434,11 +448,7 @@ impl Connection {
             return;
         }
         let client_quotas = self.client_quotas.borrow().clone();
-        let wait = client_quotas
-            .map_or(Duration::ZERO, |client_quotas| client_quotas.take_throttle_time());
-        if wait.is_zero() {
-            return;
-        }
+        let Some((wait, reason)) = client_quotas.and_then(|it| it.take_throttle()) else { return };
         self.shard.metrics.add(Count::Throttled, 1);
         let gone = async {
             while self.sending.get() && !self.shard.is_stopping() {
@@ -448,7 +458,8 @@ impl Connection {
         // Cap the wait at the idle timeout, after which the connection would be closed anyway.
         let wait = wait.min(self.shard.config.limits.idle());
         self.stats().on_throttled(wait);
-        or(self.shard.world.sleep(wait), or(gone, self.shard.until_stopping())).await;
+        let muted = or(self.shard.world.sleep(wait), or(gone, self.shard.until_stopping()));
+        self.wait(reason, muted).await;
     }
 
     /// The identity under which the next request runs.
@@ -470,96 +481,8 @@ impl Connection {
     /// Waits until every offset commit on this connection has been responded to.
     pub(crate) async fn wait_for_commits(&self) {
         while self.sending.get() && self.commits.get() > 0 {
+            let _timer = self.shard.time_wait(WaitReason::PendingResponses);
             self.changed.notified().await;
         }
-    }
-
-    async fn write_all(self: Rc<Self>, mut sender: Sender) {
-        let mut ready = Vec::with_capacity(GATHER_RESPONSES);
-        while let Some(queued) = self.next_queued().await {
-            self.gather(queued, &mut ready).await;
-            let sent =
-                EncodedResponse::send_all(&mut sender, ready.iter().map(|sent| &sent.response))
-                    .await;
-            match sent {
-                Ok(count) => self.registration.on_sent(count),
-                Err(error) => {
-                    self.registration.on_lost(self.peer, &error);
-                    break;
-                }
-            }
-            self.on_sent(&mut ready);
-        }
-        self.sending.set(false);
-        self.queued.borrow_mut().clear();
-        self.changed.notify_all();
-        // franz-go interprets a clean close before the first real response as missing
-        // authentication and fails all buffered records. After a TCP reset it tries another broker
-        // instead.
-        let is_unavailable = self.shard.is_stopping() || self.shard.view.is_isolated();
-        match self.is_unused.get() && is_unavailable {
-            true => sender.reset(),
-            false => sender.end().await,
-        }
-    }
-
-    /// Returns the oldest pending response, or `None` once the reader has exited and the queue is
-    /// empty.
-    async fn next_queued(&self) -> Option<QueuedResponse> {
-        loop {
-            if let Some(queued) = self.queued.borrow_mut().pop_front() {
-                return Some(queued);
-            }
-            if !self.reading.get() {
-                return None;
-            }
-            self.changed.notified().await;
-        }
-    }
-
-    /// Waits for the `first` response, then adds the following ones that are already complete.
-    async fn gather(&self, first: QueuedResponse, ready: &mut Vec<OutgoingResponse>) {
-        let mut bytes = 0;
-        let mut next = Some(first);
-        while let Some(queued) = next.take() {
-            let QueuedResponse { pending, stage, arrived, bytes: queued_bytes } = queued;
-            let is_commit = matches!(pending, PendingResponse::Deferred(_));
-            let response = pending.settle(&self.shard).await;
-            bytes += response.bytes();
-            ready.push(OutgoingResponse {
-                response,
-                stage,
-                arrived,
-                bytes: queued_bytes,
-                is_commit,
-            });
-            if ready.len() < GATHER_RESPONSES && bytes < GATHER_BYTES {
-                let mut queue = self.queued.borrow_mut();
-                if queue.front_mut().is_some_and(|queued| queued.pending.is_ready(&self.shard)) {
-                    next = queue.pop_front();
-                }
-            }
-        }
-    }
-
-    /// Records metrics for the sent responses and wakes the reader.
-    fn on_sent(&self, ready: &mut Vec<OutgoingResponse>) {
-        let now = self.shard.world.now();
-        for sent in ready.drain(..) {
-            self.shard.metrics.time(sent.stage, now.since(sent.arrived));
-            match sent.stage {
-                Stage::ProduceTotal => self.stats().produce_times.add(now.since(sent.arrived)),
-                Stage::FetchTotal => self.stats().fetch_times.add(now.since(sent.arrived)),
-                _ => {}
-            }
-            debug_assert!(
-                self.queued_bytes.get() >= sent.bytes,
-                "more response bytes were sent than were queued"
-            );
-            self.queued_bytes.set(self.queued_bytes.get() - sent.bytes);
-            self.commits.set(self.commits.get() - usize::from(sent.is_commit));
-        }
-        self.registration.touch(now);
-        self.changed.notify_all();
     }
 }

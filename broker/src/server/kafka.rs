@@ -29,8 +29,9 @@ use crate::server::connection::{Connection, RequestOutcome};
 use crate::server::pending::PendingResponse;
 use crate::server::sasl_session::{self, SaslSession};
 use crate::shard::Shard;
+use crate::shard::latency::trace::ApiId;
+use crate::shard::metrics::Count;
 use crate::shard::metrics::apis::AnyApi;
-use crate::shard::metrics::{Count, Stage};
 
 // One module per API; [`serve`] below maps API keys to modules.
 mod add_offsets_to_txn;
@@ -122,7 +123,6 @@ pub(crate) struct Request {
     /// The frame without its length prefix. The request body starts at `body_at`.
     pub(crate) frame: Bytes,
     pub(crate) body_at: usize,
-    pub(crate) arrived: Nanos,
     pub(crate) caller: Rc<Caller>,
     /// Cancelled when the client disconnects.
     pub(crate) client: Rc<CancellationToken>,
@@ -319,6 +319,7 @@ pub(crate) async fn handle(
             let RequestHeader { api, version, correlation_id, client_id } = header;
             connection.stats().on_header(api, version.number, client_id.unwrap_or_default());
             shard.metrics.apis.request(AnyApi::Kafka(api));
+            connection.tracer.identify(ApiId::of_kafka(api), correlation_id, client_id);
             let client_quotas = connection.client_quotas(client_id.unwrap_or_default());
             if let Some(client_quotas) = &client_quotas {
                 client_quotas.begin(arrived);
@@ -342,7 +343,6 @@ pub(crate) async fn handle(
                 correlation_id,
                 frame,
                 body_at,
-                arrived,
                 caller,
                 client,
                 client_quotas,
@@ -363,7 +363,12 @@ pub(crate) async fn handle(
             serve(request).await
         }
         Err(HeaderError::UnsupportedVersion { api: Api::ApiVersions, head }) => {
-            respond(Api::ApiVersions, api_versions::unknown_version(head.correlation_id))
+            connection.tracer.identify(
+                ApiId::of_kafka(Api::ApiVersions),
+                head.correlation_id,
+                None,
+            );
+            respond(api_versions::unknown_version(head.correlation_id))
         }
         Err(HeaderError::Malformed(_)) => {
             RequestOutcome::Close("the request header cannot be decoded")
@@ -410,7 +415,6 @@ pub(in crate::server) async fn serve_tunneled(
     connection: &Connection,
     (api, version): (Api, Version),
     body: Bytes,
-    arrived: Nanos,
 ) -> Result<Vec<u8>, RequestError> {
     let request = Request {
         shard: Rc::clone(&connection.shard),
@@ -419,7 +423,6 @@ pub(in crate::server) async fn serve_tunneled(
         correlation_id: 0,
         frame: body,
         body_at: 0,
-        arrived,
         caller: connection.caller(),
         client: Rc::clone(&connection.client),
         client_quotas: connection.native_client_quotas(),
@@ -473,10 +476,10 @@ macro_rules! serve {
         }
     };
     (@ $request:ident $file:ident) => {
-        respond($request.api, $file::handle(&$request, &$request.authorizer()).await)
+        respond($file::handle(&$request, &$request.authorizer()).await)
     };
     (@ $request:ident $file:ident free) => {
-        respond($request.api, $file::handle(&$request).await)
+        respond($file::handle(&$request).await)
     };
     (@ $request:ident $file:ident queued) => {{
         let authorizer = $request.authorizer();
@@ -561,10 +564,9 @@ serve! {
     RestoreTieredTopic => restore_tiered_topic;
 }
 
-fn respond(api: Api, response: Result<EncodedResponse, RequestError>) -> RequestOutcome {
-    let stage = if api == Api::Fetch { Stage::FetchTotal } else { Stage::OtherTotal };
+fn respond(response: Result<EncodedResponse, RequestError>) -> RequestOutcome {
     match response {
-        Ok(response) => RequestOutcome::Respond(PendingResponse::Ready(response), stage),
+        Ok(response) => RequestOutcome::Respond(PendingResponse::Ready(response)),
         Err(error) => close(&error),
     }
 }

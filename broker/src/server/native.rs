@@ -23,8 +23,8 @@ use crate::server::client_quotas::ClientQuotas;
 use crate::server::connection::{Connection, RequestOutcome};
 use crate::server::pending::PendingResponse;
 use crate::shard::Shard;
+use crate::shard::latency::trace::ApiId;
 use crate::shard::listener::NATIVE_LISTENER;
-use crate::shard::metrics::Stage;
 use crate::shard::metrics::apis::AnyApi;
 
 mod configs;
@@ -54,7 +54,6 @@ struct Request<'a> {
     /// The frame's bytes. Appends on other shards keep a reference to them.
     bytes: &'a Bytes,
     frame: Frame<'a>,
-    arrived: Nanos,
     /// Authorizes the peer's operations.
     authorizer: Authorizer,
     /// The client's quota state, if any quotas are configured.
@@ -161,6 +160,12 @@ pub(crate) async fn handle(
         }
         Err(error) => return close(connection, &error),
     };
+    let client_id = connection.native_client_id.get().map(|id| &**id);
+    connection.tracer.identify(
+        ApiId::of_native(frame.kind()),
+        frame.correlation() as i32,
+        client_id,
+    );
     if frame.is_response() {
         return RequestOutcome::Close("unexpected response frame");
     }
@@ -187,8 +192,7 @@ pub(crate) async fn handle(
     } else {
         connection.native_client_quotas()
     };
-    let request =
-        Request { connection, shard, bytes: &bytes, frame, arrived, authorizer, client_quotas };
+    let request = Request { connection, shard, bytes: &bytes, frame, authorizer, client_quotas };
     match serve(&request).await {
         Ok(handled) => handled,
         Err(NativeError::Frame(error)) if error.is_fatal() => close(connection, &error),
@@ -238,7 +242,7 @@ async fn serve(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
             request.shard.wait_for_capacity().await;
             return produce::handle(request).await;
         }
-        Kind::Fetch => return Ok(respond(fetch::handle(request).await?, Stage::FetchTotal)),
+        Kind::Fetch => return Ok(respond(fetch::handle(request).await?)),
         Kind::ReplicaFetch => return replica::handle(request),
         Kind::Hello => handshake::handle(request),
         Kind::Metadata => metadata::handle(request).await,
@@ -266,15 +270,15 @@ async fn serve(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
             "an error frame is not a valid request",
         )),
     };
-    Ok(respond(response?, Stage::OtherTotal))
+    Ok(respond(response?))
 }
 
-fn respond(response: EncodedResponse, stage: Stage) -> RequestOutcome {
-    RequestOutcome::Respond(PendingResponse::Ready(response), stage)
+fn respond(response: EncodedResponse) -> RequestOutcome {
+    RequestOutcome::Respond(PendingResponse::Ready(response))
 }
 
 fn reject(shard: &Shard, correlation: u64, fault: &NativeError) -> RequestOutcome {
-    respond(error_response(shard, correlation, fault), Stage::OtherTotal)
+    respond(error_response(shard, correlation, fault))
 }
 
 /// Builds the error response for a request that failed as a whole.

@@ -1,11 +1,13 @@
 //! A pending response, which is either complete or waiting for the disk.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use crate::partitions::append::PendingProduce;
 use crate::partitions::response::EncodedResponse;
+use crate::server::connection::tracer::{Position, Tracer};
 use crate::shard::Shard;
 
 /// Encodes the results of a produce in one wire protocol.
@@ -67,27 +69,38 @@ impl PendingResponse {
         }
     }
 
-    /// Returns true if the response is available without waiting.
-    pub(crate) fn is_ready(&mut self, shard: &Shard) -> bool {
+    /// Returns true if the response is available without waiting. `at` selects its trace.
+    pub(crate) fn is_ready(&mut self, shard: &Shard, tracer: &Tracer, at: Position) -> bool {
         match self {
             Self::Ready(_) => true,
             Self::Append { produce, .. } => produce.is_settled(shard),
-            Self::Deferred(deferred) => deferred.poll_ready(),
+            Self::Deferred(deferred) => tracer.poll(shard, at, || deferred.poll_ready()),
         }
     }
 
-    /// Waits for the response and returns it.
-    pub(crate) async fn settle(self, shard: &Rc<Shard>) -> EncodedResponse {
+    /// Waits for the response and returns it. `at` selects its trace.
+    pub(crate) async fn settle(
+        self,
+        shard: &Rc<Shard>,
+        tracer: &Tracer,
+        at: Position,
+    ) -> EncodedResponse {
         match self {
             Self::Ready(response) => response,
             Self::Append { mut produce, reply } => {
                 produce.settle(shard).await;
+                tracer.update(at, |trace| produce.add_to(trace));
                 reply.encode_response(&produce)
             }
-            Self::Deferred(DeferredResponse { future, output, .. }) => match output {
-                Some(response) => response,
-                None => future.await,
-            },
+            Self::Deferred(DeferredResponse { mut future, output, .. }) => {
+                let traced = poll_fn(|cx| tracer.poll(shard, at, || future.as_mut().poll(cx)));
+                let response = match output {
+                    Some(response) => response,
+                    None => traced.await,
+                };
+                tracer.on_complete(shard, at);
+                response
+            }
         }
     }
 }

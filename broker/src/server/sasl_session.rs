@@ -35,7 +35,7 @@ use crate::server::connection::{Connection, RequestOutcome};
 use crate::server::pending::PendingResponse;
 use crate::shard::Shard;
 use crate::shard::listener::{ListenerState, WireProtocol};
-use crate::shard::metrics::{Count, Stage};
+use crate::shard::metrics::Count;
 
 /// Maximum request size before authentication. With its length prefix it fits the connection's own
 /// buffer, so unauthenticated clients use none of the request memory that producers need.
@@ -173,8 +173,8 @@ impl SaslResponse {
     pub(crate) fn handled(&self, response: EncodedResponse) -> RequestOutcome {
         let response = PendingResponse::Ready(response);
         match self.is_last {
-            false => RequestOutcome::Respond(response, Stage::OtherTotal),
-            true => RequestOutcome::RespondAndClose(response, Stage::OtherTotal),
+            false => RequestOutcome::Respond(response),
+            true => RequestOutcome::RespondAndClose(response),
         }
     }
 }
@@ -296,7 +296,7 @@ pub(crate) async fn handle_raw(
     sasl_session.is_raw.set(sasl_session.is_unauthenticated());
     let length = u32::try_from(response.len()).unwrap_or(u32::MAX).to_be_bytes();
     let response = EncodedResponse::new([&length[..], &response].concat());
-    RequestOutcome::Respond(PendingResponse::Ready(response), Stage::OtherTotal)
+    RequestOutcome::Respond(PendingResponse::Ready(response))
 }
 
 /// Processes one SASL token. Returns the server's token and, if authentication is complete, the

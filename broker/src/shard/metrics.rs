@@ -12,11 +12,8 @@ use crate::shard::limits::ShardLimits;
 pub(crate) mod apis;
 pub(crate) mod history;
 pub(crate) mod samples;
-pub(crate) mod stages;
 pub(crate) mod timeline;
 pub(crate) mod traffic;
-
-pub(crate) use stages::Stage;
 
 /// Declares the counters, one per row, with their Prometheus name and help text.
 macro_rules! counters {
@@ -138,7 +135,7 @@ counters! {
 const COUNT: usize = COUNTERS.len();
 const SCRAPES_MAX: u64 = 4;
 
-/// One shard's counters and latency histograms.
+/// One shard's counters.
 pub(crate) struct ShardMetrics {
     pub(crate) limits: ShardLimits,
     pub(crate) apis: apis::ApiCounts,
@@ -147,7 +144,6 @@ pub(crate) struct ShardMetrics {
     /// Bounds the memory of pages that are being collected or sent.
     pub(crate) scrapes: Semaphore,
     counts: [Cell<u64>; COUNT],
-    stages: stages::Stages,
 }
 
 impl ShardMetrics {
@@ -160,7 +156,6 @@ impl ShardMetrics {
             samples: samples::Samples::default(),
             scrapes: Semaphore::new(SCRAPES_MAX),
             counts: std::array::from_fn(|_| Cell::default()),
-            stages: stages::Stages::default(),
         }
     }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
+use runtime::recorder::Sources;
 
 use crate::support::error::CliError;
 use crate::support::print::{new_table, print_line};
@@ -80,11 +81,27 @@ impl Finding {
     }
 }
 
+/// Lists what the flight recorder cannot detect with `sources`.
+fn latency_causes(sources: Sources) -> Finding {
+    const CHECK: &str = "latency causes";
+    let unavailable = broker::unavailable_causes(sources).into_iter();
+    let mut lacks: Vec<_> = unavailable.map(|it| format!("{} ({})", it.cause, it.reason)).collect();
+    if !sources.receive_time {
+        lacks.push("the time in the socket (SO_TIMESTAMPNS is not supported)".to_owned());
+    }
+    if lacks.is_empty() {
+        return Finding::ok(CHECK, "all can be detected");
+    }
+    let advice = "`corelog latency` reports that time as unknown; check the kernel and the mounts of /proc and /sys/fs/cgroup";
+    Finding::slow(CHECK, format!("cannot detect {}", lacks.join(", ")), advice)
+}
+
 /// Runs all checks and writes the report to `out`.
 pub(crate) fn run(args: &DoctorArgs, out: &mut dyn Write) -> Result<ExitCode, CliError> {
     // The report already covers the warnings that the runtime would log.
     crate::support::logs::to_stderr("off");
     let mut findings = machine::check();
+    findings.push(latency_causes(Sources::of_this_machine()));
     findings.extend(disk::check(&args.dir));
     findings.extend(args.object_storage.as_deref().map(object_storage::check));
     if args.json {

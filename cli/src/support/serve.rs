@@ -234,6 +234,7 @@ pub(crate) fn merge(
 ) -> Result<BrokerConfig, CliError> {
     let (kafka_settings, scrub_interval) = (file.settings(), file.scrub_interval());
     let authorization = file.authorization().map_err(usage)?;
+    let recorder = file.recorder().map_err(usage)?;
     let address = |flag: &Option<String>, file: Option<String>, default: &str| {
         let text = flag.clone().or(file).unwrap_or_else(|| default.to_owned());
         socket_addr(&text)
@@ -291,6 +292,7 @@ pub(crate) fn merge(
         journal_bytes: size(None, file.journal.as_ref(), JOURNAL_BYTES)?,
         cluster_id: file.cluster_id,
         scrub_interval,
+        recorder,
         any_file_system: file.any_file_system,
         client_metrics_decoder: (file.client_telemetry != Some(false))
             .then_some(service_telemetry::client_metrics::decode),

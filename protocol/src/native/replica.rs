@@ -31,6 +31,9 @@ pub struct ReplicaFetchEntry {
     pub durable: Offset,
     /// The follower's log start offset.
     pub log_start: Offset,
+    /// What delayed the follower before this report, for the leader's flight recorder, or 0 if the
+    /// follower does not say. `docs/internals/latency.md` gives the encoding.
+    pub delay: u32,
 }
 
 /// A follower's fetch request.
@@ -128,7 +131,7 @@ impl ReplicaFetchRequest<'_> {
                     it.durable.get(),
                     it.log_start.get(),
                     epoch_number(it.last_epoch),
-                    0,
+                    it.delay,
                 )
             });
             let entries = Some(builder.create_vector_from_iter(entries));
@@ -205,6 +208,7 @@ impl<'a> ReplicaFetchRequestView<'a> {
             last_epoch: LeaderEpoch::new(it.last_epoch()),
             durable: offset(it.durable()),
             log_start: offset(it.log_start()),
+            delay: it.reserved(),
         })
     }
 

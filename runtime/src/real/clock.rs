@@ -21,6 +21,11 @@ pub(crate) fn wall_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
+/// Like [`wall_ms`], in microseconds.
+pub(crate) fn wall_us() -> u64 {
+    u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
+}
+
 /// Returns 32 cryptographically secure random bytes from the kernel.
 pub(crate) fn secret() -> io::Result<[u8; 32]> {
     let mut bytes = [0u8; 32];

@@ -16,9 +16,11 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use super::kernel::Wait;
-use super::task::{self, NextTask, TaskId, Tasks, poll_task};
+use super::observer::EVENT_LOOP;
+use super::task::{self, BoxedTask, MAIN_TAG, NextTask, TaskId, Tasks, poll_task};
 use super::{World, clock};
 use crate::lag::LagHistogram;
+use crate::recorder::{DISK_SUBMIT, TaskTag};
 use crate::{Nanos, TaskClass};
 
 /// Maximum duration of a round. Bounds the I/O latency when many tasks are ready.
@@ -32,6 +34,9 @@ const CLOCK_CHECK_INTERVAL: usize = 8;
 const YIELD_AFTER: Duration = Duration::from_micros(200);
 /// Even on a busy shard, one task waiting in `yield_until_idle` resumes after this long.
 const IDLE_YIELD_MAX: Duration = Duration::from_micros(300);
+/// The longest sleep while the flight recorder is on and disk I/O is in flight. A completion has no
+/// timestamp, so only a missed timeout distinguishes a stopped process from a slow disk.
+const SLEEP_WITH_IO_MAX: Duration = Duration::from_millis(5);
 /// On a busy shard, background tasks get 1/`BACKGROUND_SHARE` of the time that serving tasks use.
 pub(super) const BACKGROUND_SHARE: i64 = 9;
 /// Bounds on the time credit and debt of background tasks, in nanoseconds.
@@ -118,12 +123,16 @@ impl World {
         let (tasks, rounds) = (&inner.tasks, &inner.loop_state);
         let started_at = rounds.started_at.get();
         let ready = tasks.ready(TaskClass::Serve);
+        inner.recorder.begin_round(started_at);
+        self.account(EVENT_LOOP, 0);
         for count in 1..=ready {
             match tasks.next(TaskClass::Serve) {
-                Some(NextTask::Task(id, task)) => tasks.run(id, task),
+                Some(NextTask::Task(id, tag, task)) => self.run_task(id, tag, task, ready),
                 Some(NextTask::Main(id)) => {
                     let waker = id.waker();
+                    inner.recorder.set_purpose(MAIN_TAG.purpose);
                     let outcome = poll_task(main.as_mut(), &mut Context::from_waker(&waker));
+                    self.account(MAIN_TAG.name, ready);
                     if let Poll::Ready(value) = outcome {
                         return Some(value);
                     }
@@ -140,6 +149,20 @@ impl World {
         None
     }
 
+    /// Polls a spawned task, one of `ready` in this round.
+    fn run_task(&self, id: TaskId, tag: TaskTag, task: BoxedTask, ready: usize) {
+        self.0.recorder.set_purpose(tag.purpose);
+        self.0.tasks.run(id, task, &self.0.recorder);
+        self.account(tag.name, ready);
+    }
+
+    /// Reports to the flight recorder that `name` has run since the previous report.
+    fn account(&self, name: &'static str, ready: usize) {
+        if self.0.recorder.is_enabled() {
+            self.0.observer.ran(&self.0.recorder, name, clock::now(), ready);
+        }
+    }
+
     /// Runs one background task if no serving task was ready or background tasks have credit.
     fn background_round(&self, quiet: bool) {
         let (tasks, rounds) = (&self.0.tasks, &self.0.loop_state);
@@ -151,8 +174,8 @@ impl World {
         if !quiet && credit <= 0 {
             return;
         }
-        if let Some(NextTask::Task(id, task)) = tasks.next(TaskClass::Background) {
-            tasks.run(id, task);
+        if let Some(NextTask::Task(id, tag, task)) = tasks.next(TaskClass::Background) {
+            self.run_task(id, tag, task, 1);
         }
         if !quiet {
             rounds.credit.set((credit - nanos(started_at, clock::now())).max(-DEBT_MAX));
@@ -166,7 +189,16 @@ impl World {
         self.drain_remote_wakeups();
         let mut now = clock::now();
         let waited = now.since(rounds.polled_at.get());
-        let wait = self.wait(now);
+        let mut wait = self.wait(now);
+        if inner.recorder.is_enabled() {
+            inner.observer.end_round(&inner.recorder, now);
+            wait = match wait {
+                _ if !inner.recorder.has_io_in_flight() => wait,
+                Wait::No => Wait::No,
+                Wait::Event => Wait::AtMost(SLEEP_WITH_IO_MAX),
+                Wait::AtMost(time) => Wait::AtMost(time.min(SLEEP_WITH_IO_MAX)),
+            };
+        }
         let yielded = rounds.yielded.take();
         if wait == Wait::No && yielded.is_empty() && waited < SYSCALL_INTERVAL_MIN {
             inner.kernel.reap();
@@ -177,9 +209,21 @@ impl World {
                 inner.kernel.poll_wakeups(inner.remote().event());
             }
             inner.kernel.enter(if sleeps { wait } else { Wait::No });
+            let mut sleep_start = now;
+            if let Some(blocked) = inner.kernel.take_blocked()
+                && inner.recorder.is_enabled()
+            {
+                inner.observer.ran(&inner.recorder, DISK_SUBMIT, blocked.end, 0);
+                sleep_start = blocked.end;
+            }
             if wait != Wait::No {
                 inner.remote().awake();
+                let deadline =
+                    if let Wait::AtMost(time) = wait { sleep_start + time } else { Nanos::MAX };
                 now = clock::now();
+                if inner.recorder.is_enabled() {
+                    inner.observer.slept(now, deadline);
+                }
             }
             rounds.polled_at.set(now);
         }
@@ -273,7 +317,7 @@ impl Lag {
     pub(super) fn record(&self, now: Nanos, waited: Duration) {
         self.longest.set(self.longest.get().max(waited));
         if now.since(self.since.get()) >= WINDOW {
-            self.all.record(self.longest.take());
+            self.all.record(now, self.longest.take());
             self.since.set(now);
         }
     }

@@ -163,6 +163,11 @@ impl Kernel {
         self.reap();
     }
 
+    /// The time for which the file system has blocked [`Self::enter`] since the last call, if any.
+    pub(super) fn take_blocked(&self) -> Option<crate::recorder::Span> {
+        if let Backend::Epoll(epoll) = &self.backend { epoll.files.blocked.take() } else { None }
+    }
+
     /// Reaps the completions that are available without a system call.
     pub(super) fn reap(&self) {
         let mut reaped = self.reaped.borrow_mut();

@@ -1,8 +1,10 @@
 //! TCP listeners and streams, built on non-blocking system calls and readiness polls.
 #![expect(unsafe_code, reason = "socket calls that std does not make, or makes differently")]
 
+mod receive_time;
 mod socket;
 
+pub(super) use receive_time::supports_receive_time;
 pub(super) use socket::{bound_socket, local_addr, set_option};
 
 use std::cell::{Cell, RefCell};
@@ -10,16 +12,17 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::net::{Shutdown, SocketAddr};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use bytes::BytesMut;
 
-use super::World;
 use super::source::{Direction, PolledFd};
-use crate::IoBackend;
-use crate::net::ListenOptions;
+use super::{World, clock};
+use crate::net::{ListenOptions, PathStats};
+use crate::recorder::{STALL_MIN, Span};
+use crate::{IoBackend, Nanos};
 
 /// Maximum number of slices in one `sendmsg` (IOV_MAX).
 const SLICES_MAX: usize = 1024;
@@ -54,6 +57,9 @@ impl Listener {
             set_option(&socket, libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1)?;
             set_option(&socket, libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, seconds)?;
             set_option(&socket, libc::IPPROTO_TCP, libc::TCP_KEEPINTVL, seconds)?;
+        }
+        if world.0.recorder.is_enabled() {
+            receive_time::enable(socket.as_raw_fd());
         }
         socket::listen(&socket, options.backlog)?;
         let addr = local_addr(&socket)?;
@@ -109,6 +115,8 @@ struct Socket {
     peer: SocketAddr,
     /// The current `SO_RCVLOWAT`: the reader is not woken for fewer bytes.
     low_watermark: Cell<usize>,
+    /// When the kernel received the newest bytes of the last read.
+    received_at: Cell<Option<Nanos>>,
 }
 
 impl Drop for Socket {
@@ -132,17 +140,27 @@ impl Closer {
             socket.shutdown(how);
         }
     }
+    pub(crate) fn received_at(&self) -> Option<Nanos> {
+        self.0.upgrade()?.received_at.get()
+    }
+    pub(crate) fn path_stats(&self) -> PathStats {
+        self.0.upgrade().map(|it| receive_time::path_stats(it.watched.raw())).unwrap_or_default()
+    }
 }
 
 impl Stream {
     fn new(world: &World, socket: OwnedFd, peer: SocketAddr) -> Self {
         let watched = PolledFd::new(&world.0.kernel, socket);
-        Self(Rc::new(Socket { watched, world: world.clone(), peer, low_watermark: Cell::new(1) }))
+        let (low_watermark, received_at) = (Cell::new(1), Cell::new(None));
+        Self(Rc::new(Socket { watched, world: world.clone(), peer, low_watermark, received_at }))
     }
 
     pub(crate) async fn connect(world: &World, addr: SocketAddr) -> io::Result<Self> {
         let socket = socket::connecting_socket(addr)?;
         set_option(&socket, libc::IPPROTO_TCP, libc::TCP_NODELAY, 1)?;
+        if world.0.recorder.is_enabled() {
+            receive_time::enable(socket.as_raw_fd());
+        }
         let stream = Self::new(world, socket, addr);
         let watched = &stream.0.watched;
         let connected = || socket::connected(watched.raw());
@@ -219,7 +237,16 @@ impl Socket {
 
     /// Receives the available bytes. Cancel safe: bytes are consumed only when the call returns.
     async fn receive(&self, into: &mut [MaybeUninit<u8>]) -> io::Result<usize> {
+        let recorder = &self.world.0.recorder;
+        // Before its first read, a connection was waited for by the listener.
+        let is_first = self.received_at.get().is_none();
+        let waiting_since = recorder.woken_by().filter(|_| !is_first).unwrap_or(Nanos::ZERO);
         let receive = || {
+            if recorder.is_enabled() {
+                let (got, age) = receive_time::receive(self.watched.raw(), into)?;
+                self.record_age(age, waiting_since);
+                return Ok(got);
+            }
             let (memory, size) = (into.as_mut_ptr().cast(), into.len());
             // SAFETY: `memory` is the exclusively borrowed `into`, valid for writing `size` bytes.
             let got = unsafe { libc::recv(self.watched.raw(), memory, size, libc::MSG_DONTWAIT) };
@@ -232,6 +259,21 @@ impl Socket {
             self.watched.drained();
         }
         Ok(got)
+    }
+
+    /// Records that the bytes that were just read had been in the kernel for `age`.
+    fn record_age(&self, age: Option<Duration>, waiting_since: Nanos) {
+        let Some(age) = age else { return self.received_at.set(None) };
+        let (now, inner) = (clock::now(), &self.world.0);
+        let age = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
+        // The age comes from the wall clock. After a step it can reach back before the last read.
+        let received_at = now.get().checked_sub(age).map(Nanos::new);
+        let earliest = self.received_at.get().unwrap_or(Nanos::ZERO);
+        let received_at = received_at.map_or(now, |at| at.max(earliest));
+        self.received_at.set(Some(received_at));
+        if Span::new(received_at, now).nanos() >= STALL_MIN {
+            inner.observer.read_late(&inner.recorder, received_at, waiting_since);
+        }
     }
 
     /// Sends from the front of `slices`, no more than [`SEND_BYTES_MAX`].

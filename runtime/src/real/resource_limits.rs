@@ -72,6 +72,15 @@ impl ResourceLimits {
     }
 }
 
+/// The directory of the cgroup with the smallest CPU quota that applies to this process, if any.
+pub(super) fn cpu_limited_group() -> Option<PathBuf> {
+    let read = |path: &Path| std::fs::read_to_string(path).ok();
+    let own = read(Path::new("/proc/self/cgroup"))?;
+    let groups = groups(&own, &read(Path::new("/proc/self/mountinfo"))?, "cpu").into_iter();
+    let quotas = groups.filter_map(|it| Some((cpu_quota(&|file| read(&it.join(file)))?, it)));
+    quotas.min().map(|(_, group)| group)
+}
+
 /// The visible cgroup directories of this process, from its own cgroup upwards. `own` is the
 /// content of /proc/self/cgroup and `mounts` that of /proc/self/mountinfo.
 fn groups(own: &str, mounts: &str, controller: &str) -> Vec<PathBuf> {

@@ -14,6 +14,7 @@ use std::task::{Context, Poll, RawWaker, RawWakerVTable, Waker};
 
 use super::remote;
 use crate::TaskClass;
+use crate::recorder::{Purpose, Recorder, TaskTag};
 
 pub(crate) type BoxedTask = Pin<Box<dyn Future<Output = ()>>>;
 
@@ -98,6 +99,7 @@ struct TaskTable {
 struct Slot {
     generation: u32,
     class: TaskClass,
+    tag: TaskTag,
     /// Whether the task is in its class's run queue.
     queued: bool,
     /// `None` while the task is being polled, and always for the main task, which is on the event
@@ -107,24 +109,25 @@ struct Slot {
 
 /// Slot of the main task. The event loop runs until that task completes.
 const MAIN: usize = 0;
+pub(super) const MAIN_TAG: TaskTag = TaskTag { name: "main", purpose: Purpose::Other };
 
 /// The next task to run.
 pub(super) enum NextTask {
     Main(TaskId),
-    Task(TaskId, BoxedTask),
+    Task(TaskId, TaskTag, BoxedTask),
 }
 
 impl Tasks {
     pub(super) fn new(engine: u16) -> Rc<Self> {
         let tasks = Rc::new(Self { engine, all: RefCell::default() });
-        let main = tasks.all.borrow_mut().insert(engine, TaskClass::Serve, None);
+        let main = tasks.all.borrow_mut().insert(engine, TaskClass::Serve, MAIN_TAG, None);
         debug_assert_eq!(main.slot(), MAIN);
         tasks
     }
 
     /// Adds a task; it first runs in the next round.
-    pub(super) fn spawn(&self, class: TaskClass, task: BoxedTask) {
-        self.all.borrow_mut().insert(self.engine, class, Some(task));
+    pub(super) fn spawn(&self, class: TaskClass, tag: TaskTag, task: BoxedTask) {
+        self.all.borrow_mut().insert(self.engine, class, tag, Some(task));
     }
 
     /// Queues a task unless it is queued or has ended.
@@ -144,7 +147,7 @@ impl Tasks {
             let Some(slot) = all.live(id) else { continue };
             slot.queued = false;
             match slot.task.take() {
-                Some(task) => return Some(NextTask::Task(id, task)),
+                Some(task) => return Some(NextTask::Task(id, slot.tag, task)),
                 None if id.slot() == MAIN => return Some(NextTask::Main(id)),
                 // The task woke itself and then completed.
                 None => {}
@@ -153,12 +156,13 @@ impl Tasks {
     }
 
     /// Polls a task once. If it completes, it is dropped before this returns.
-    pub(super) fn run(&self, id: TaskId, mut task: BoxedTask) {
+    pub(super) fn run(&self, id: TaskId, mut task: BoxedTask, recorder: &Recorder) {
         let waker = id.waker();
         let outcome = poll_task(task.as_mut(), &mut Context::from_waker(&waker));
         if outcome.is_pending() {
             if let Some(slot) = self.all.borrow_mut().live(id) {
                 slot.task = Some(task);
+                slot.tag.purpose = recorder.set_purpose(Purpose::Other);
             }
             return;
         }
@@ -196,14 +200,20 @@ impl TaskTable {
         (TaskId::new(id.engine(), slot.generation, id.slot()) == id).then_some(slot)
     }
 
-    fn insert(&mut self, engine: u16, class: TaskClass, task: Option<BoxedTask>) -> TaskId {
+    fn insert(
+        &mut self,
+        engine: u16,
+        class: TaskClass,
+        tag: TaskTag,
+        task: Option<BoxedTask>,
+    ) -> TaskId {
         let at = self.free.pop().unwrap_or(self.slots.len());
         assert!(at < SLOTS_MAX, "a shard has at most 16 million tasks");
         if at == self.slots.len() {
-            self.slots.push(Slot { generation: 0, class, queued: false, task: None });
+            self.slots.push(Slot { generation: 0, class, tag, queued: false, task: None });
         }
         let slot = &mut self.slots[at];
-        (slot.class, slot.queued, slot.task) = (class, true, task);
+        (slot.class, slot.tag, slot.queued, slot.task) = (class, tag, true, task);
         let id = TaskId::new(engine, slot.generation, at);
         self.queue(class).push_back(id);
         id

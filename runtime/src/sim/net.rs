@@ -16,7 +16,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::disk::Latency;
 use super::{NodeId, World, salt};
 use crate::Nanos;
-use crate::net::ListenOptions;
+use crate::net::{ListenOptions, PathStats};
 use crate::random::Rng;
 use crate::sync::{Notify, Queue};
 
@@ -245,6 +245,8 @@ struct Pipe {
     in_flight_bytes: Cell<usize>,
     /// Arrival time of the last byte sent. Later data never arrives earlier.
     last_arrival: Cell<Nanos>,
+    /// Arrival time of the newest byte that was read. As with TCP, a read has only that time.
+    received_at: Cell<Nanos>,
     /// Arrival time of the end of stream, once the sender has shut down.
     ended: Cell<Option<Nanos>>,
     /// The receiver has shut down reading.
@@ -298,6 +300,8 @@ impl Connection {
             let net = self.world.net();
             if net.link(from, to).cut {
                 futures_lite::future::or(net.wait_until_healed(from, to), changed).await;
+                // Nothing has arrived while the link was cut.
+                pipe.received_at.set(self.world.now());
             } else if arrival > self.world.now() {
                 let arrives = self.world.executor().sleep_until(arrival);
                 futures_lite::future::or(arrives, changed).await;
@@ -342,6 +346,7 @@ impl Connection {
                 break;
             }
             let count = bytes.len().min(limit - taken);
+            pipe.received_at.update(|earlier| earlier.max(*at));
             into(&bytes[..count]);
             bytes.advance(count);
             taken += count;
@@ -427,6 +432,15 @@ impl Closer {
         if let Some(end) = self.0.upgrade() {
             end.connection.shutdown(end.end, how);
         }
+    }
+    pub(crate) fn received_at(&self) -> Option<Nanos> {
+        self.0.upgrade().map(|end| end.connection.pipes[1 - end.end].received_at.get())
+    }
+    pub(crate) fn path_stats(&self) -> PathStats {
+        let Some(end) = self.0.upgrade() else { return PathStats::default() };
+        let (net, [one, other]) = (end.connection.world.net(), end.connection.nodes);
+        let round_trip = net.link(one, other).delay.min + net.link(other, one).delay.min;
+        PathStats { round_trip_us: round_trip.as_micros() as u32, ..PathStats::default() }
     }
 }
 

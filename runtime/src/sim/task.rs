@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::panic::Location;
 use std::pin::{Pin, pin};
+use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
-use super::{NodeId, SimStall, apart, salt};
+use super::cpu::{Core, PauseReason};
+use super::{NodeId, SimStall, World, apart, salt};
 use crate::Nanos;
 use crate::random::Rng;
+use crate::recorder::{Purpose, Span, TaskTag};
 
 /// Number of polls without virtual time advancing after which a livelock is reported.
 const POLLS_AT_ONCE_MAX: u64 = 2_000_000;
@@ -26,8 +29,8 @@ pub(crate) struct Executor {
     next: Cell<u64>,
     schedule: RefCell<Rng>,
     trace: Cell<u64>,
-    /// Paused nodes, with their tasks that were woken while paused.
-    paused: RefCell<BTreeMap<NodeId, Vec<u64>>>,
+    /// Paused nodes, with the start of the pause and the tasks that were woken since.
+    paused: RefCell<BTreeMap<NodeId, (Nanos, Vec<u64>)>>,
     /// The node whose instructions are counted.
     measured: Cell<Option<NodeId>>,
 }
@@ -37,6 +40,10 @@ struct Task {
     future: Option<Pin<Box<dyn Future<Output = ()>>>>,
     waker: Waker,
     node: NodeId,
+    core: Rc<Core>,
+    tag: TaskTag,
+    /// The time at which the task tries again, if it waits for its busy core.
+    queued_until: Option<Nanos>,
     spawned: &'static Location<'static>,
 }
 
@@ -100,18 +107,26 @@ impl Executor {
     }
 
     #[track_caller]
-    pub(crate) fn spawn(&self, node: NodeId, future: impl Future<Output = ()> + 'static) {
+    pub(crate) fn spawn<F: Future<Output = ()> + 'static>(&self, world: &World, future: F) {
         let task = self.number();
         let waker = Waker::from(Arc::new(TaskWaker { task, ready: self.ready.clone() }));
         let future: Pin<Box<dyn Future<Output = ()>>> = Box::pin(future);
-        let spawned = Location::caller();
-        self.tasks.borrow_mut().insert(task, Task { future: Some(future), waker, node, spawned });
+        let entry = Task {
+            future: Some(future),
+            waker,
+            node: world.node(),
+            core: Rc::clone(world.core()),
+            tag: world.core().recorder.tag::<F>(),
+            queued_until: None,
+            spawned: Location::caller(),
+        };
+        self.tasks.borrow_mut().insert(task, entry);
         self.ready.push(task);
     }
 
     /// Pauses a node's tasks.
     pub(crate) fn pause(&self, node: NodeId) {
-        self.paused.borrow_mut().entry(node).or_default();
+        self.paused.borrow_mut().entry(node).or_insert((self.now(), Vec::new()));
     }
 
     /// See [`super::Sim::measure`].
@@ -120,9 +135,17 @@ impl Executor {
     }
 
     /// Resumes a node's tasks.
-    pub(crate) fn resume(&self, node: NodeId) {
-        let woken = self.paused.borrow_mut().remove(&node);
-        woken.into_iter().flatten().for_each(|task| self.ready.push(task));
+    pub(crate) fn resume(&self, node: NodeId, reason: PauseReason) {
+        let Some((since, woken)) = self.paused.borrow_mut().remove(&node) else { return };
+        let tasks = self.tasks.borrow();
+        let mut cores: Vec<&Rc<Core>> = Vec::new();
+        for task in tasks.values().filter(|task| task.node == node) {
+            if !cores.iter().any(|core| Rc::ptr_eq(core, &task.core)) {
+                task.core.end_pause(Span::new(since, self.now()), reason);
+                cores.push(&task.core);
+            }
+        }
+        woken.into_iter().for_each(|task| self.ready.push(task));
     }
 
     /// Drops all tasks of a node.
@@ -184,15 +207,20 @@ impl Executor {
 
     fn poll(&self, id: u64) {
         let taken = self.tasks.borrow_mut().get_mut(&id).and_then(|task| {
-            if let Some(woken) = self.paused.borrow_mut().get_mut(&task.node) {
+            if let Some((_, woken)) = self.paused.borrow_mut().get_mut(&task.node) {
                 woken.push(id);
                 return None;
             }
+            if self.must_queue(task) {
+                return None;
+            }
             let future = task.future.take()?;
-            Some((future, task.waker.clone(), task.node))
+            Some((future, task.waker.clone(), task.node, Rc::clone(&task.core), task.tag))
         });
         // A task may have been woken twice, or have ended since.
-        let Some((mut future, waker, node)) = taken else { return };
+        let Some((mut future, waker, node, core, tag)) = taken else { return };
+        core.recorder.begin_round(self.now());
+        core.recorder.set_purpose(tag.purpose);
         let mut has_ended = false;
         let mut poll = || {
             has_ended = future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
@@ -202,13 +230,27 @@ impl Executor {
         } else {
             poll();
         }
+        let purpose = core.recorder.set_purpose(Purpose::Other);
+        core.end_poll(tag.name, self.now());
         if has_ended {
             let ended = self.tasks.borrow_mut().remove(&id);
             drop(ended);
             drop(future);
         } else if let Some(task) = self.tasks.borrow_mut().get_mut(&id) {
-            task.future = Some(future);
+            (task.future, task.tag.purpose) = (Some(future), purpose);
         }
+    }
+
+    /// Whether the task's core is still computing. If so, the task is woken when that ends.
+    fn must_queue(&self, task: &mut Task) -> bool {
+        let (core, busy_until) = (&task.core, task.core.busy_until.get());
+        let until = (busy_until > self.now()).then_some(busy_until);
+        let earlier = std::mem::replace(&mut task.queued_until, until);
+        core.queued.update(|it| it + usize::from(until.is_some()) - usize::from(earlier.is_some()));
+        if until.is_some() && until != earlier {
+            self.timers.borrow_mut().insert((busy_until, self.number()), task.waker.clone());
+        }
+        until.is_some()
     }
 
     /// Moves time to the next timer; false if there is none.

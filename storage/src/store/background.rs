@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use protocol::mutation::{self, Bug};
+use runtime::recorder::Purpose;
 use runtime::{Disk, OpenOptions, TaskClass};
 
 use crate::error::Fenced;
@@ -248,6 +249,7 @@ impl StoreInner {
         }
         let (inner, world) = (self.clone(), self.world.clone());
         world.spawn(TaskClass::Serve, async move {
+            inner.world.recorder().set_purpose(Purpose::Preallocation);
             while !inner.is_stopped() && inner.journal.ring.borrow().wants_growth(inner.busy_logs())
             {
                 let file_bytes = inner.journal.ring.borrow().file_bytes;

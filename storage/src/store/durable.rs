@@ -57,6 +57,7 @@ impl StoreInner {
         }
         let mut completed = Vec::new();
         while let Some(group) = self.journal.in_flight.borrow_mut().pop_front_if(|it| it.done) {
+            self.world.recorder().group_durable(group.sequence, now);
             completed.push(group);
         }
         let Some(last) = completed.last() else { return };

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use protocol::mutation::{self, Bug};
 use runtime::File;
+use runtime::recorder::Purpose;
 
 use crate::error::Fenced;
 use crate::journal::entry::{BYTES_FIXED, BytesKind, Run, put_bytes_front};
@@ -44,6 +45,7 @@ enum FlushReason {
 pub(crate) async fn run(inner: Rc<StoreInner>) {
     let mut has_warned = false;
     loop {
+        inner.world.recorder().set_purpose(Purpose::Flush);
         let woken = inner.memory.wake_flusher.notified();
         if inner.is_stopped() {
             return;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use protocol::mutation::{self, Bug};
+use runtime::recorder::Purpose;
 use runtime::{File, OpenOptions, TaskClass};
 
 use crate::limits::BLOCK_BYTES;
@@ -168,6 +169,7 @@ impl StoreInner {
         }
         let (inner, log) = (self.clone(), log.clone());
         self.world.spawn(TaskClass::Serve, async move {
+            inner.world.recorder().set_purpose(Purpose::Preallocation);
             let upto = upto.saturating_add(inner.config.tuning.direct_bytes);
             match inner.prepare_segment(&log, base, upto).await {
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {

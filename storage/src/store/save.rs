@@ -3,6 +3,7 @@
 use std::io;
 use std::rc::Rc;
 
+use runtime::recorder::Purpose;
 use runtime::sync::Permit;
 use runtime::{OpenOptions, World};
 
@@ -21,6 +22,8 @@ impl StoreInner {
     /// Writes a checkpoint of all logs and moves the replay start to `anchor`. All journal data
     /// before `anchor` must already be synced to segments.
     pub(crate) async fn checkpoint(self: &Rc<Self>, anchor: ChainLink) -> io::Result<()> {
+        // The flusher restores its own purpose before its next pass.
+        self.world.recorder().set_purpose(Purpose::Checkpoint);
         let mut writer = CheckpointWriter::default();
         // Logs with this id or a higher id are only in the journal.
         let next_log = self.next_log.get();

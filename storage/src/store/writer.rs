@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use protocol::batch::{BatchHeader, HEADER_BYTES};
 use protocol::mutation::{self, Bug};
+use runtime::recorder::{Purpose, StoreWaitKind};
 use runtime::sync::{OneshotReceiver, oneshot};
 use runtime::{Chunk, File, Nanos, TaskClass};
 
@@ -80,13 +81,18 @@ const SMALL_PART: usize = 8;
 pub(crate) async fn run(inner: Rc<StoreInner>) {
     let Tuning { group_interval, group_bytes, .. } = inner.config.tuning;
     let mut due = Nanos::ZERO;
+    inner.world.recorder().set_purpose(Purpose::Journal);
     loop {
         let woken = inner.journal.wake_writer.notified();
         if inner.is_stopped() {
             return;
         }
         let busy = inner.journal.in_flight.borrow().len() >= inner.config.tuning.groups_in_flight;
-        if busy || inner.journal.pending_groups.borrow().front().is_none() {
+        let has_work = inner.journal.pending_groups.borrow().front().is_some();
+        if busy || !has_work {
+            if has_work {
+                record_wait(&inner, StoreWaitKind::Device);
+            }
             woken.await;
             continue;
         }
@@ -94,6 +100,7 @@ pub(crate) async fn run(inner: Rc<StoreInner>) {
             let now = inner.world.now();
             let may_grow = |it: &PendingGroup| !it.closed && it.bytes < group_bytes / SMALL_PART;
             if now < due && inner.journal.pending_groups.borrow().front().is_some_and(may_grow) {
+                record_wait(&inner, StoreWaitKind::Interval);
                 let _either_way = inner.world.timeout(due.since(now), woken).await;
                 continue;
             }
@@ -112,6 +119,11 @@ pub(crate) async fn run(inner: Rc<StoreInner>) {
         };
         submit(&inner, encoded, location, file, sequence);
     }
+}
+
+/// Reports to the flight recorder why the next journal group cannot be written yet.
+fn record_wait(inner: &StoreInner, kind: StoreWaitKind) {
+    inner.world.recorder().writer_waits(kind, || inner.world.now());
 }
 
 /// A journal group that is too large for a journal file needs direct writes, so wait until its
@@ -135,6 +147,7 @@ async fn prepare_large(inner: &Rc<StoreInner>) {
         if large.is_empty() {
             return;
         }
+        record_wait(inner, StoreWaitKind::Device);
         for (log, segment, to) in large {
             if let Err(error) = inner.prepare_segment(&log, segment, to).await {
                 if error.kind() != io::ErrorKind::StorageFull {
@@ -318,6 +331,7 @@ async fn allocate_location(
         }
         if !stalled {
             stalled = true;
+            record_wait(inner, StoreWaitKind::JournalFull);
             add(&inner.counters.ring_stalls, 1);
         }
         inner.memory.wake_flusher.notify_one();
@@ -367,9 +381,11 @@ fn submit(
     }
     inner.flush_if_full();
     inner.journal.last_group_had_entries.set(encoded.entry_count > 0);
+    let since = inner.world.now();
+    inner.world.recorder().group_submitted(sequence, encoded.all_bytes, since);
     inner.journal.in_flight.borrow_mut().push_back(InFlightGroup {
         sequence,
-        since: inner.world.now(),
+        since,
         end: header.end(),
         bytes: encoded.all_bytes,
         done: false,

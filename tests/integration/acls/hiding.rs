@@ -282,3 +282,36 @@ fn the_list_of_clients_hides_topics_that_the_caller_may_not_describe() {
     assert!(visible.iter().any(|it| it.produced_batches == 1));
     assert!(visible.iter().all(|it| it.topics.is_empty()));
 }
+
+#[test]
+fn latency_reports_hide_topics_that_the_caller_may_not_describe() {
+    use inspect::latency::{IncidentsQuery, TraceQuery};
+
+    use crate::latency::inspect;
+
+    if crate::fixture::is_apache_kafka() {
+        return;
+    }
+    let server = super::start_with("slow-request-ms = 0.001\n");
+    let mut admin = connect(&server, ADMIN);
+    assert_eq!(admin.create(TOPIC, 1, &[]), ErrorCode::None);
+    let cluster = "kafka-cluster";
+    add(
+        &server,
+        &[(number::ALLOW, READER, number::DESCRIBE, number::CLUSTER, cluster, number::LITERAL)],
+    );
+    let trace = TraceQuery { cursor: inspect(&mut admin, &TraceQuery::default()).cursor };
+    let incidents = IncidentsQuery { limit: Some(1000), ..IncidentsQuery::default() };
+    let names_topic = |client: &mut Client| {
+        let (trace, incidents) = (inspect(client, &trace), inspect(client, &incidents));
+        [format!("{trace:?}"), format!("{incidents:?}")].map(|report| report.contains(TOPIC))
+    };
+    // An incident lists only its slowest requests.
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while names_topic(&mut admin) != [true, true] {
+        assert!(Instant::now() < deadline, "no report names the topic");
+        std::thread::sleep(Duration::from_millis(200));
+        assert_eq!(crate::clients::produce(&mut admin, TOPIC, &batch(&[1])), ErrorCode::None);
+    }
+    assert_eq!(names_topic(&mut connect(&server, READER)), [false, false]);
+}

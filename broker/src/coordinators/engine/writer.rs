@@ -20,6 +20,7 @@ use storage::TransactionEnd;
 use crate::partitions::append::{PendingProduce, until_committed};
 use crate::partitions::partition::{Acks, BatchOrigin};
 use crate::shard::Shard;
+use crate::shard::latency::trace::WriteTimes;
 
 pub(crate) use state_machines::{Key, Records, TOPIC_ID_HEADER};
 
@@ -56,6 +57,8 @@ pub(crate) struct Writer<T> {
     waiting_bytes: Cell<usize>,
     changed: Notify,
     closed: Cell<bool>,
+    /// The steps of the latest batch that has completed.
+    pub(super) last_write: Cell<WriteTimes>,
 }
 
 impl<T> Default for Writer<T> {
@@ -65,6 +68,7 @@ impl<T> Default for Writer<T> {
             waiting_bytes: Cell::new(0),
             changed: Notify::new(),
             closed: Cell::new(false),
+            last_write: Cell::default(),
         }
     }
 }
@@ -123,7 +127,7 @@ impl<T> Writer<T> {
                 // never replay these records.
                 _ if self.closed.get() => Err(ErrorCode::NotCoordinator),
                 WriteKind::Marker(end) => end_transaction(shard, partition, &end).await,
-                kind => append(shard, partition, kind, &entries).await,
+                kind => append(shard, partition, kind, &entries, &self.last_write).await,
             };
             for entry in entries {
                 complete(entry.completion, outcome);
@@ -166,7 +170,9 @@ async fn append<T>(
     partition: TopicPartition,
     kind: WriteKind,
     entries: &[Entry<T>],
+    times: &Cell<WriteTimes>,
 ) -> Result<(), ErrorCode> {
+    let began = shard.world.now();
     let mut builder = BatchBuilder::new(Compression::None);
     if let WriteKind::InTransaction(id, epoch) = kind {
         // The broker writes on behalf of the producer, outside the producer's sequence numbering.
@@ -189,6 +195,7 @@ async fn append<T>(
     appending.append(shard, partition, &frame, &frame);
     appending.dispatch(shard);
     appending.settle(shard).await;
+    times.set(WriteTimes { began, ..appending.times() });
     match appending.outcomes().first() {
         Some(Ok(_appended)) => Ok(()),
         Some(Err(error)) => {

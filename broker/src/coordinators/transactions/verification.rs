@@ -15,6 +15,7 @@ use runtime::Nanos;
 use super::{AddPartitionsParams, ProducerIdAndEpoch, TRANSACTION_V2, add, partition_of, verify};
 use crate::partitions::partition::{Partition, TransactionalProducer};
 use crate::partitions::scatter;
+use crate::shard::latency::trace::WaitReason;
 use crate::shard::{Shard, settings};
 
 /// The initial backoff after `ConcurrentTransactions`, about the time that markers take to write.
@@ -53,6 +54,7 @@ pub(crate) async fn verify_or_add_partitions(
         if is_last || !outcomes.contains(&Err(ErrorCode::ConcurrentTransactions)) {
             return outcomes;
         }
+        let _timer = shard.time_wait(WaitReason::Transaction(coordinator_of(shard, id)));
         shard.world.sleep(backoff).await;
         backoff = (2 * backoff).min(settings.add_partitions_backoff);
     }
@@ -151,11 +153,8 @@ async fn call_coordinator(
     batches: &[&TransactionalBatch],
 ) -> Vec<Result<(), ErrorCode>> {
     let fail_all = |code| vec![Err(code); batches.len()];
-    let image = shard.view.image();
-    let state_partition = partition_of(shard, id);
-    let leader = state_partition.and_then(|state_partition| {
-        image.partition(state_partition.topic, state_partition.index)?.leader
-    });
+    let leader = coordinator_of(shard, id);
+    let _timer = shard.time_wait(WaitReason::Transaction(leader));
     let Some(leader) = leader else { return fail_all(ErrorCode::CoordinatorNotAvailable) };
     if leader != shard.node.broker_id {
         return call_remote_coordinator(shard, leader, id, producer, version, batches).await;
@@ -173,6 +172,12 @@ async fn call_coordinator(
         Ok(found) => found.into_iter().map(verification_result).collect(),
         Err(code) => fail_all(code),
     }
+}
+
+/// The broker of the transaction coordinator for `id`.
+fn coordinator_of(shard: &Shard, id: &str) -> Option<protocol::BrokerId> {
+    let partition = partition_of(shard, id)?;
+    shard.view.image().partition(partition.topic, partition.index)?.leader
 }
 
 /// Converts the result of a partition's verification to its error code.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use metadata::image::Partition as PartitionMetadata;
 use metadata::record::BrokerState;
-use protocol::{ErrorCode, Offset};
+use protocol::{BrokerId, ErrorCode, Offset};
 use runtime::Nanos;
 use runtime::sync::Notify;
 use storage::LogObserver;
@@ -20,6 +20,8 @@ use crate::partitions::replicate::feed::Feed;
 use crate::partitions::replicate::leader::{CommittedIsr, IsrRequest, Leader, PeerIdentity};
 use crate::partitions::replicate::log_bounds::{FollowerPosition, LogMatch};
 use crate::shard::Shard;
+use crate::shard::latency::Commit;
+use crate::shard::latency::trace::LastFollower;
 use crate::shard::metrics::Count;
 
 pub(super) struct ReplicationState {
@@ -30,6 +32,8 @@ pub(super) struct ReplicationState {
     changed: Notify,
     /// The follower connections that replicate this partition.
     feeds: RefCell<Vec<Weak<Feed>>>,
+    /// The position of the partition's latest entry in the flight recorder's ring of commits.
+    last_commit: Cell<u64>,
 }
 
 /// Receives the log's notifications. Holds a weak reference, because the partition owns the log.
@@ -90,15 +94,54 @@ impl Partition {
                 leader: RefCell::new(leader),
                 changed: Notify::new(),
                 feeds: RefCell::default(),
+                last_commit: Cell::new(u64::MAX),
             };
             // Cannot fail: the cell is set only here.
             drop(self.replicas.set(replicas));
             self.log.set_observer(Some(Rc::new(Watcher(Rc::downgrade(self)))));
         }
+        let (before, slowest) = (self.high_watermark(), self.slowest_follower());
         if let Some(replicas) = self.replicas.get() {
             replicas.leader.borrow_mut().update_isr(agreed);
         }
         self.advance();
+        if let Some(broker) = slowest {
+            // If the high watermark has advanced, this follower has left the ISR.
+            self.record_commit(shard, before, shard.world.now(), LastFollower { broker, delay: 0 });
+        }
+    }
+
+    /// The in-sync follower that has confirmed the least.
+    pub(crate) fn slowest_follower(&self) -> Option<BrokerId> {
+        self.replicas.get()?.leader.borrow().slowest_follower()
+    }
+
+    /// Reports to the flight recorder that the high watermark has waited for `follower`, if it has
+    /// just advanced beyond `from`.
+    pub(crate) fn record_commit(
+        &self,
+        shard: &Shard,
+        from: i64,
+        at: Nanos,
+        follower: LastFollower,
+    ) {
+        let Some(replicas) = self.replicas.get() else { return };
+        let (to, previous) = (replicas.high_watermark.get(), replicas.last_commit.get());
+        if to > from && shard.latency.is_enabled() {
+            let commit = Commit { from, to, at, follower, previous };
+            replicas.last_commit.set(shard.latency.commits.borrow_mut().push(commit));
+        }
+    }
+
+    /// The recorded advance with which the high watermark reached `offset`. `None` if the leader's
+    /// own write was the last, or if the entry has been overwritten.
+    pub(crate) fn find_commit(&self, shard: &Shard, offset: i64) -> Option<Commit> {
+        let commits = shard.latency.commits.borrow();
+        let mut commit = commits.get(self.replicas.get()?.last_commit.get())?;
+        while commit.from >= offset {
+            commit = commits.get(commit.previous)?;
+        }
+        (commit.to >= offset).then_some(*commit)
     }
 
     /// Advances the high watermark as far as the in-sync replicas allow.

@@ -19,6 +19,7 @@ use super::throttle::{self, Rates};
 use crate::partitions::partition::Partition;
 use crate::partitions::response::RecordSlice;
 use crate::shard::Shard;
+use crate::shard::latency::trace::LastFollower;
 
 /// How long a high watermark update is delayed so that it can be sent together with records.
 const HIGH_WATERMARK_LINGER: Duration = Duration::from_millis(5);
@@ -93,8 +94,10 @@ impl Feed {
         let partition = shard.partition(entry.partition);
         let log_match = match &partition {
             Some(partition) => {
-                let found =
-                    partition.on_follower_fetch(shard.world.now(), self.peer, &position, self);
+                let (before, now) = (partition.high_watermark(), shard.world.now());
+                let found = partition.on_follower_fetch(now, self.peer, &position, self);
+                let follower = LastFollower { broker: self.peer.broker, delay: entry.delay };
+                partition.record_commit(shard, before, now, follower);
                 let must_restart =
                     wants_records && partition.is_before_local_epochs(entry.last_epoch);
                 found.map(|found| if must_restart { LogMatch::OutOfRange } else { found })

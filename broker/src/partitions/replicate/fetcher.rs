@@ -23,6 +23,8 @@ use storage::Log;
 
 use super::follower_log::FollowerLog;
 use crate::shard::Shard;
+use crate::shard::latency::analysis::follower_delay;
+use crate::shard::latency::finding::FollowerDelay;
 use crate::shard::{peers, settings};
 
 /// How long the leader may hold a fetch before sending an empty response.
@@ -351,11 +353,14 @@ impl Fetcher {
                 more.await;
                 continue;
             }
+            let recorder = shard.world.recorder();
+            let delay = follower_delay(&recorder.rings(), recorder.sources())
+                .map_or(0, FollowerDelay::encode);
             let entries: Vec<ReplicaFetchEntry> = {
                 let follower_logs = self.follower_logs.borrow();
                 let logs = newly_durable.iter().filter_map(|id| follower_logs.get(id));
                 logs.filter(|follower_log| !follower_log.is_truncating())
-                    .map(|follower_log| follower_log.entry())
+                    .map(|follower_log| ReplicaFetchEntry { delay, ..follower_log.entry() })
                     .collect()
             };
             let (broker, broker_epoch) = registration(shard);

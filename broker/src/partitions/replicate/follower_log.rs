@@ -127,6 +127,7 @@ impl FollowerLog {
             last_epoch: position.last_epoch,
             durable: position.durable,
             log_start: self.log.log_start_offset(),
+            delay: 0,
         }
     }
 

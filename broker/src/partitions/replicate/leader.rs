@@ -118,6 +118,12 @@ impl Leader {
         self.committed_isr.in_sync.len() > 1
     }
 
+    /// The in-sync follower with the lowest durable offset.
+    pub(crate) fn slowest_follower(&self) -> Option<BrokerId> {
+        let others = self.committed_isr.in_sync.iter().filter(|member| **member != self.own_id);
+        others.min_by_key(|member| self.followers.get(member).and_then(|it| it.durable)).copied()
+    }
+
     /// The ISR as committed by the controller.
     #[cfg(test)]
     pub(crate) fn committed_isr(&self) -> &CommittedIsr {

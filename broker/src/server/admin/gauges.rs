@@ -33,7 +33,6 @@ pub(super) fn collect(shard: &Shard, page: &mut Page) {
 /// Samples the shard's current values, each with its name and help text.
 fn sample(shard: &Shard) -> Vec<(&'static str, &'static str, f64)> {
     let store = shard.store.stats();
-    let lag = shard.world.loop_lag();
     let pool = shard.world.pool_stats();
     let count = |value: u64| value as f64;
     let shares = shard.shares.counts().map(|count| count as f64);
@@ -159,15 +158,5 @@ fn sample(shard: &Shard) -> Vec<(&'static str, &'static str, f64)> {
         ("corelog_cache_bytes", "Memory used by the log cache.", count(store.cached_bytes)),
         ("corelog_pool_used_bytes", "Aligned memory in use.", pool.used_bytes as f64),
         ("corelog_pool_free_bytes", "Aligned memory kept for reuse.", pool.free_bytes as f64),
-        (
-            "corelog_loop_lag_p99_seconds",
-            "Event loop lag of the shard, 99th percentile.",
-            lag.p99.as_secs_f64(),
-        ),
-        (
-            "corelog_loop_lag_max_seconds",
-            "Maximum event loop lag of the shard.",
-            lag.max.as_secs_f64(),
-        ),
     ]
 }

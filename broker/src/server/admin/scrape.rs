@@ -17,9 +17,9 @@ use crate::shard::{Shard, metrics};
 const COLLECTORS: &[fn(&Shard, &mut Page)] = &[
     // One line each.
     metrics::collect,
-    metrics::stages::collect,
     metrics::apis::collect,
     cluster::collect_first_shard,
+    crate::server::latency::collect,
     gauges::collect,
     super::otlp::collect,
     crate::shard::disk::collect,

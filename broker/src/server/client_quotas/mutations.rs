@@ -107,7 +107,7 @@ pub(crate) async fn apply_within_quota<M: Mutation, T>(
     let applied = costs.iter().zip(&results).filter(|(_, result)| result.is_ok());
     let wait = budget.charge(shard.world.now(), applied.map(|(cost, _)| *cost as f64).sum());
     if must_throttle {
-        client_quotas.throttle(wait);
+        client_quotas.throttle(metadata::quota::QuotaKey::ControllerMutationRate, wait);
     }
     results
 }

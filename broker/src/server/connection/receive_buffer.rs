@@ -14,6 +14,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use runtime::recorder::Span;
 use runtime::sync::{Permit, Semaphore};
 use runtime::{Frame, World};
 use security::stream::Receiver;
@@ -72,6 +73,11 @@ impl ReceiveBuffer {
         }
     }
 
+    /// Whether bytes of a further frame have arrived. Valid after [`Self::take`] returned a frame.
+    pub(super) fn has_more(&self) -> bool {
+        !self.buffer.is_empty()
+    }
+
     /// Takes the next frame. `measure` returns a frame's total length given its first bytes.
     pub(super) fn take(
         &mut self,
@@ -112,6 +118,7 @@ impl ReceiveBuffer {
         total: usize,
         (world, memory): (&World, &Semaphore),
         records_at: impl FnOnce(&[u8]) -> Option<usize>,
+        on_memory_wait: impl FnOnce(Span),
     ) {
         if self.large.is_some() {
             return;
@@ -122,7 +129,12 @@ impl ReceiveBuffer {
             && self.permit.as_ref().is_none_or(|permit| permit.units() < total as u64)
         {
             self.permit = None;
-            self.permit = Some(memory.acquire(total as u64).await);
+            self.permit = memory.try_acquire(total as u64);
+            if self.permit.is_none() {
+                let since = world.now();
+                self.permit = Some(memory.acquire(total as u64).await);
+                on_memory_wait(Span::new(since, world.now()));
+            }
         }
         // A peer's batches tend to be of similar size.
         if total >= ZERO_COPY_MIN_BYTES

@@ -7,11 +7,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::{Nanos, TaskClass};
+use runtime::TaskClass;
 
 use super::Connection;
 use crate::partitions::append::PendingProduce;
-use crate::shard::metrics::{Count, Stage};
+use crate::shard::latency::trace::Trace;
+use crate::shard::metrics::Count;
 
 /// How often a failure is logged for one address and error.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -24,17 +25,17 @@ impl Connection {
     pub(super) fn track_unacknowledged(
         self: &Rc<Self>,
         mut produce: Box<PendingProduce>,
-        arrived: Nanos,
+        trace: Option<Trace>,
     ) -> Result<(), String> {
         if !produce.awaits_other_shards() {
-            return self.finish_unacknowledged(&produce, arrived);
+            return self.finish_unacknowledged(&produce, trace);
         }
         // Waiting here would cost two thread wake-ups per request.
         self.unacknowledged.update(|count| count + 1);
         let this = Rc::clone(self);
         self.shard.world.spawn(TaskClass::Serve, async move {
-            produce.settle_other_shards().await;
-            if this.finish_unacknowledged(&produce, arrived).is_err() {
+            produce.settle_other_shards(&this.shard).await;
+            if this.finish_unacknowledged(&produce, trace).is_err() {
                 this.client.cancel();
                 this.registration.stop_reading();
             }
@@ -47,10 +48,13 @@ impl Connection {
     fn finish_unacknowledged(
         &self,
         produce: &PendingProduce,
-        arrived: Nanos,
+        trace: Option<Trace>,
     ) -> Result<(), String> {
         let shard = &self.shard;
-        shard.metrics.time(Stage::ProduceTotal, shard.world.now().since(arrived));
+        if let Some(mut trace) = trace {
+            produce.add_to(&mut trace);
+            self.tracer.finish(shard, &trace);
+        }
         produce.count_errors(shard);
         let Some(error) = produce.outcomes().iter().find_map(|it| it.as_ref().err()) else {
             return Ok(());

@@ -9,6 +9,7 @@ mod clients;
 mod cluster;
 mod diagnostics;
 mod disk;
+mod latency;
 mod stats;
 mod tiering;
 
@@ -78,6 +79,10 @@ queries! {
     inspect::shards::ShardsQuery => stats::shards;
     inspect::tiering::TieringQuery => tiering::report;
     inspect::tiering::RemoteLogsQuery => tiering::remote_logs;
+    inspect::latency::SummaryQuery => latency::summary;
+    inspect::latency::IncidentsQuery => latency::incidents;
+    inspect::latency::HeatmapQuery => latency::heatmap;
+    inspect::latency::TraceQuery => latency::trace;
 }
 
 fn parse<Q: Query>(body: &InspectRequest<'_>) -> Result<Q, CommandError> {

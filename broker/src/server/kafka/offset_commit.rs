@@ -21,7 +21,7 @@ use crate::server::authorizer::Authorizer;
 use crate::server::client_quotas::ClientQuotas;
 use crate::server::connection::RequestOutcome;
 use crate::server::pending::{DeferredResponse, PendingResponse};
-use crate::shard::metrics::{Count, Stage};
+use crate::shard::metrics::Count;
 
 /// Estimated memory of a pending commit, in addition to its request bytes.
 const WAITING_BYTES: usize = 1024;
@@ -35,10 +35,10 @@ pub(super) fn handle(request: Request, authorizer: Authorizer) -> RequestOutcome
         return close(&error.into());
     }
     let bytes = request.frame.len() + WAITING_BYTES;
-    RequestOutcome::Respond(
-        PendingResponse::Deferred(DeferredResponse::begin(commit(request, authorizer), bytes)),
-        Stage::OtherTotal,
-    )
+    RequestOutcome::Respond(PendingResponse::Deferred(DeferredResponse::begin(
+        commit(request, authorizer),
+        bytes,
+    )))
 }
 
 async fn commit(request: Request, authorizer: Authorizer) -> EncodedResponse {

@@ -32,7 +32,7 @@ use crate::server::endpoints::{BrokerEndpoint, LeaderHints};
 use crate::server::pending::{AppendReply, PendingResponse};
 use crate::server::schema_validation::{self, ProducedBatch};
 use crate::shard::Shard;
-use crate::shard::metrics::{Count, Stage};
+use crate::shard::metrics::Count;
 
 /// The first version with a transactional id and without message sets (KIP-98).
 const RECORD_BATCH_VERSION: i16 = 3;
@@ -251,7 +251,6 @@ fn append(
         ));
     }
     produce.dispatch(&shard);
-    shard.metrics.time(Stage::ProduceOrdered, produce.ordered_at().since(request.arrived));
 
     let frame_bytes = request.frame.len();
     let throttle_time_ms =
@@ -260,10 +259,10 @@ fn append(
         return RequestOutcome::Unacknowledged(Box::new(produce));
     }
     let reply = Reply { topics, throttle_time_ms, request: request.without_body() };
-    RequestOutcome::Respond(
-        PendingResponse::Append { produce: Box::new(produce), reply: Box::new(reply) },
-        Stage::ProduceTotal,
-    )
+    RequestOutcome::Respond(PendingResponse::Append {
+        produce: Box::new(produce),
+        reply: Box::new(reply),
+    })
 }
 
 fn append_topic(

@@ -44,8 +44,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, Nat
     let (shard, body) = (request.shard, request.frame.payload());
     if is_tunneled(api) {
         let body = request.bytes.slice_ref(body);
-        let result =
-            serve_tunneled(request.connection, (api, version), body, request.arrived).await;
+        let result = serve_tunneled(request.connection, (api, version), body).await;
         let to_error = |error: RequestError| {
             if matches!(error, RequestError::StaleConnection) {
                 request.connection.client.cancel();

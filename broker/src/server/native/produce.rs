@@ -23,7 +23,7 @@ use crate::server::kafka::produce::{verify_partitions, with_message};
 use crate::server::pending::{AppendReply, PendingResponse};
 use crate::server::schema_validation::{self, ProducedBatch};
 use crate::shard::Shard;
-use crate::shard::metrics::{Count, Stage};
+use crate::shard::metrics::Count;
 
 /// Maximum number of error messages in a response; further errors carry only their code.
 const PROBLEMS_MAX: usize = 1_000;
@@ -76,7 +76,6 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
         }
     }
     produce.dispatch(shard);
-    shard.metrics.time(Stage::ProduceOrdered, produce.ordered_at().since(request.arrived));
 
     if let Some(client_quotas) = &request.client_quotas {
         client_quotas.produced(shard.world.now(), request.bytes.len());
@@ -87,10 +86,10 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
     let correlation = request.frame.correlation();
     let stats = Rc::clone(request.connection.stats());
     let reply = Reply { shard: Rc::clone(shard), stats, correlation, partitions };
-    Ok(RequestOutcome::Respond(
-        PendingResponse::Append { produce: Box::new(produce), reply: Box::new(reply) },
-        Stage::ProduceTotal,
-    ))
+    Ok(RequestOutcome::Respond(PendingResponse::Append {
+        produce: Box::new(produce),
+        reply: Box::new(reply),
+    }))
 }
 
 async fn validate_schemas(

@@ -16,7 +16,6 @@ use crate::partitions::response::EncodedResponse;
 use crate::server::connection::RequestOutcome;
 use crate::server::pending::{DeferredResponse, PendingResponse};
 use crate::shard::Shard;
-use crate::shard::metrics::Stage;
 
 /// Records the follower's positions and long-polls for data. A progress-only request gets no
 /// response.
@@ -45,10 +44,7 @@ pub(super) fn handle(request: &Request<'_>) -> Result<RequestOutcome, NativeErro
         let updates = session.take(&shard, sequence, (wait, bytes_max)).await;
         encode(&shard, correlation, updates)
     };
-    Ok(RequestOutcome::Respond(
-        PendingResponse::Deferred(DeferredResponse::begin(response, 256)),
-        Stage::OtherTotal,
-    ))
+    Ok(RequestOutcome::Respond(PendingResponse::Deferred(DeferredResponse::begin(response, 256))))
 }
 
 fn encode(shard: &Shard, correlation: u64, updates: Vec<PartitionUpdate>) -> EncodedResponse {

@@ -562,6 +562,7 @@ const REPLICA_FETCH: replica::ReplicaFetchRequest<'_> = replica::ReplicaFetchReq
             last_epoch: Some(LeaderEpoch::ZERO),
             durable: at(90),
             log_start: at(10),
+            delay: 0,
         },
         replica::ReplicaFetchEntry {
             partition: partition(2, 7),
@@ -570,6 +571,7 @@ const REPLICA_FETCH: replica::ReplicaFetchRequest<'_> = replica::ReplicaFetchReq
             last_epoch: None,
             durable: at(0),
             log_start: at(0),
+            delay: 0,
         },
     ],
     forgotten: &[partition(3, 1)],

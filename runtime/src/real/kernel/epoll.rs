@@ -47,6 +47,7 @@ impl Epoll {
     /// already pending.
     pub(super) fn enter(&self, wait: Wait, into: &mut Vec<Completion>) {
         self.files.submit(|event| self.watch(event, EVENT, NO_SLOT));
+        self.files.check_long_submit(into);
         let quiet = into.is_empty() && !self.files.has_finished();
         let mut events = self.events.borrow_mut();
         let count = match if quiet { wait } else { Wait::No } {

@@ -7,7 +7,7 @@
 //! inside the kernel.
 #![expect(unsafe_code, reason = "system calls with pointers")]
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::RawFd;
@@ -21,7 +21,9 @@ use super::aio::Aio;
 use super::transfer::{Operation, OperationKind};
 use crate::Map;
 use crate::real::blocking::BlockingPool;
+use crate::real::clock;
 use crate::real::remote::Remote;
+use crate::recorder::{STALL_MIN, Span};
 
 /// Maximum AIO operations in flight; the rest are queued. The limit for all processes of a host
 /// together is 65,536 (`fs.aio-max-nr`).
@@ -35,6 +37,10 @@ pub(super) struct Files {
     /// Operations in flight in AIO, by slot.
     submitted: RefCell<Map<u32, Operation>>,
     threads: Threads,
+    /// A call of `io_submit` that took long, and the last slot that it submitted.
+    long_submit: Cell<Option<(Span, u32)>>,
+    /// The time for which the file system last blocked `io_submit`.
+    pub(super) blocked: Cell<Option<Span>>,
 }
 
 impl Files {
@@ -50,6 +56,8 @@ impl Files {
             use_aio: aio,
             queued: RefCell::default(),
             submitted: RefCell::default(),
+            long_submit: Cell::new(None),
+            blocked: Cell::new(None),
             threads: Threads { blocking: blocking.clone(), finished },
         }
     }
@@ -78,10 +86,15 @@ impl Files {
         };
         while self.submitted.borrow().len() < IN_FLIGHT_MAX && !self.queued.borrow().is_empty() {
             let free_slots = IN_FLIGHT_MAX - self.submitted.borrow().len();
+            let began = clock::now();
             let taken = aio.submit(self.queued.borrow().iter().take(free_slots));
             match taken {
                 Ok(count @ 1..) => {
                     let taken = self.queued.borrow_mut().drain(..count).collect::<Vec<_>>();
+                    let span = Span::new(began, clock::now());
+                    if span.nanos() >= STALL_MIN {
+                        self.long_submit.set(taken.last().map(|(slot, _)| (span, *slot)));
+                    }
                     self.submitted.borrow_mut().extend(taken);
                 }
                 // AIO rejected the first operation, so run it on a thread.
@@ -91,6 +104,16 @@ impl Files {
                     }
                 }
             }
+        }
+    }
+
+    /// Sets `blocked` if the last [`Self::submit`] waited for the file system, as it does on a
+    /// frozen one despite `RWF_NOWAIT`. A signal stops the thread only after the submission, so in
+    /// that case the operation has completed meanwhile.
+    pub(super) fn check_long_submit(&self, into: &mut Vec<Completion>) {
+        if let Some((span, slot)) = self.long_submit.take() {
+            self.reap(into);
+            self.blocked.set(self.submitted.borrow().contains_key(&slot).then_some(span));
         }
     }
 

@@ -53,6 +53,7 @@ pub(super) async fn settings(
         ("memory-bytes", config.memory_bytes.to_string()),
         ("journal-bytes", config.journal_bytes.to_string()),
         ("scrub-interval", format!("{:?}", config.scrub_interval)),
+        ("recorder", format!("{:?}", config.recorder)),
         ("coordinators", config.membership.coordinators.join(",")),
         ("listeners", format!("{:?}", Vec::from_iter(listeners))),
         ("authorization", config.authorization.is_some().to_string()),
