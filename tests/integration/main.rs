@@ -31,6 +31,7 @@ mod groups;
 mod health;
 mod inter_node_tls;
 mod latency;
+mod latency_commands;
 mod legacy_clients;
 mod listeners;
 mod logs;

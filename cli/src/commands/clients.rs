@@ -11,8 +11,8 @@ use crate::support::args::ClusterArgs;
 use crate::support::client_summary::{ClientSummary, print_latency, summarize};
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
-use crate::support::print::{new_table, print_line};
-use crate::support::reports::{from_all, human_ms, print_aligned, print_json_line, printable};
+use crate::support::print::{new_table, print_json, print_line};
+use crate::support::reports::{from_all, human_ms, print_aligned, printable};
 use crate::support::size::{human_bytes, human_duration};
 
 /// Arguments of `corelog clients`.
@@ -89,7 +89,7 @@ pub(crate) fn run(args: &ClientsArgs, out: &mut dyn Write) -> Result<(), CliErro
     // Pushed metrics have no topics, so the brokers do not filter them by topic.
     clients.retain(|it| args.topic.is_none() || it.connections > 0);
     match (args.json, clients.is_empty()) {
-        (true, _) => clients.iter().try_for_each(|client| print_json_line(out, client)),
+        (true, _) => clients.iter().try_for_each(|client| print_json(out, client)),
         (false, true) => print_line(out, "No connected client matches."),
         (false, false) => print_clients(out, &clients),
     }
@@ -144,7 +144,7 @@ fn print_connections(
     }
     listed.sort_by_key(|it| it.age_ms);
     if args.json {
-        return listed.iter().try_for_each(|it| print_json_line(out, it));
+        return listed.iter().try_for_each(|it| print_json(out, it));
     }
     if listed.is_empty() {
         return print_line(out, "No connection matches.");

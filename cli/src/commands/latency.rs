@@ -15,13 +15,13 @@ use crate::support::client_summary::{print_latency, summarize};
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
 use crate::support::latency_summary::{LatencySummary, recorded};
-use crate::support::print::print_line;
-use crate::support::reports::{from_all, print_json_line};
+use crate::support::print::{print_json, print_line};
+use crate::support::reports::from_all;
 use crate::support::size::{duration, human_bytes, human_duration};
 
 mod incident;
 
-/// The most incidents that a broker keeps.
+/// The most incidents that a broker returns.
 const INCIDENTS_MAX: usize = 1_000;
 const LISTED_INCIDENTS: usize = 20;
 const SUMMARY_INCIDENTS: usize = 3;
@@ -189,7 +189,7 @@ async fn summary(
     let mut summary = LatencySummary::query(&admin, &query, args.broker).await?;
     summary.apis.retain(|it| args.api.as_ref().is_none_or(|api| *api == it.api));
     if args.json {
-        return print_json_line(out, &summary);
+        return print_json(out, &summary);
     }
     let window_ms = summary.to_unix_us.saturating_sub(summary.from_unix_us) / 1000;
     let brokers = match summary.brokers[..] {
@@ -236,7 +236,7 @@ async fn incidents(
     let matched = all.len();
     all.truncate(args.limit.unwrap_or(if args.json { matched } else { LISTED_INCIDENTS }));
     if args.json {
-        return print_json_line(out, &all);
+        return print_json(out, &all);
     }
     if matched == 0 {
         return print_line(out, "No incident matches.");
@@ -263,7 +263,7 @@ async fn show(cluster: &Cluster, args: &ShowArgs, out: &mut dyn Write) -> Result
              and none from before a restart"
         ))
     })?;
-    if args.json { print_json_line(out, found) } else { incident::print(out, found) }
+    if args.json { print_json(out, found) } else { incident::print(out, found) }
 }
 
 async fn trace(cluster: &Cluster, args: &TraceArgs, out: &mut dyn Write) -> Result<(), CliError> {

@@ -73,12 +73,3 @@ pub(crate) fn print_aligned(
     }
     print_line(out, &table.trim_fmt())
 }
-
-/// Prints `value` as one line of JSON.
-pub(crate) fn print_json_line(
-    out: &mut dyn Write,
-    value: &impl serde::Serialize,
-) -> Result<(), CliError> {
-    serde_json::to_writer(&mut *out, value).map_err(|error| CliError::Stdout(error.into()))?;
-    print_line(out, "")
-}

@@ -1,8 +1,12 @@
 //! Fuzzes the payload of PushTelemetry (KIP-714). The decoded values must be bounded and finite.
 #![no_main]
 
+// Included by path, because the rest of its crate needs the client, the runtime and TLS.
+#[path = "../../../services/telemetry/src/client_metrics.rs"]
+mod client_metrics;
+
+use client_metrics::{NAME_BYTES_MAX, VALUES_MAX, decode};
 use libfuzzer_sys::fuzz_target;
-use service_telemetry::client_metrics::{NAME_BYTES_MAX, VALUES_MAX, decode};
 
 fuzz_target!(|payload: &[u8]| {
     let metrics = decode(payload).unwrap_or_default();

@@ -13,6 +13,7 @@ use flate2::write::GzEncoder;
 use inspect::Query;
 use inspect::build::BuildQuery;
 use inspect::clients::ClientsQuery;
+use inspect::cluster::ClusterQuery;
 use inspect::diagnostics::{MetricsQuery, SettingsQuery};
 use inspect::latency::{HeatmapQuery, IncidentsQuery, SummaryQuery};
 
@@ -66,6 +67,7 @@ pub async fn collect(cluster: &Cluster, trace_duration: Duration) -> Result<Bund
         let mut source = Source { cluster, broker, bundle: &mut bundle };
         source.add_json(&BuildQuery {}).await;
         source.add_json(&SettingsQuery {}).await;
+        source.add_json(&ClusterQuery {}).await;
         source.add_json(&summary).await;
         source.add_json(&incidents).await;
         source.add_json(&HeatmapQuery::default()).await;

@@ -65,10 +65,7 @@ pub(super) fn print(out: &mut dyn Write, incident: &Incident) -> Result<(), CliE
     }
     print_line(out, "")?;
     print_aligned(out, causes, [1])?;
-    if !incident.events.is_empty() {
-        print_line(out, "\nMeanwhile in the broker")?;
-        print_events(out, incident, &timeline)?;
-    }
+    print_events(out, incident, &timeline)?;
     if !others.is_empty() {
         print_line(out, "\nNext slowest requests")?;
     }
@@ -137,7 +134,13 @@ fn print_events(
     incident: &Incident,
     timeline: &Timeline,
 ) -> Result<(), CliError> {
-    let mut events: Vec<_> = incident.events.iter().collect();
+    // `--json` also has the events that are too short to explain anything.
+    let relevant = incident.events.iter().filter(|it| it.duration_ms >= timeline.length_ms / 100.0);
+    let mut events: Vec<_> = relevant.collect();
+    if events.is_empty() {
+        return Ok(());
+    }
+    print_line(out, "\nMeanwhile in the broker")?;
     events.sort_by_key(|it| it.start_unix_us);
     let mut table = new_table(&["SHARD", "TRACK", "EVENT", "SIZE", "TIME", ""]);
     for event in events {
