@@ -15,7 +15,7 @@ use runtime::{IoBackend, ObjectStore};
 use security::secret::Secret;
 use security::tls::{InterBrokerTls, Trust};
 use serde::Deserialize;
-pub use storage::Tuning;
+pub use storage::{DeviceLimits, Tuning};
 
 mod console;
 mod listeners;
@@ -121,6 +121,8 @@ pub struct BrokerConfig {
     pub limits: Limits,
     /// The flight recorder, which explains slow requests.
     pub recorder: RecorderConfig,
+    /// The budgets of the disk, where the operator states them. The others are learned.
+    pub disk_limits: DeviceLimits,
     /// Internal sizes of the store; simulations set them very small.
     pub tuning: Tuning,
 }
@@ -380,6 +382,10 @@ pub struct FileConfig {
     pub memory: Option<String>,
     /// Journal size per shard, e.g. `512MiB`.
     pub journal: Option<String>,
+    /// The disk's budget of operations per second. Default: learned at run time.
+    pub disk_iops: Option<u32>,
+    /// The disk's budget of bytes per second, e.g. `125MiB`. Default: learned at run time.
+    pub disk_bandwidth: Option<String>,
     /// Minimum time between two small writes to a shard's journal, in milliseconds. Default: 0.
     pub journal_interval_ms: Option<u8>,
     /// Interval at which all data on disk is read and verified, in hours; 0 disables scrubbing.

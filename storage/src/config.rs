@@ -6,6 +6,7 @@ use std::time::Duration;
 use protocol::ids::BrokerId;
 use runtime::ShardId;
 
+use crate::device::Device;
 use crate::limits::ZERO_COPY_MIN_BYTES;
 
 /// The cluster and broker that own a log directory.
@@ -26,8 +27,8 @@ pub struct StoreConfig {
     pub shard: ShardId,
     /// Maximum total size of the shard's journal files, in bytes.
     pub journal_bytes: u64,
-    /// Memory for cached log data, in bytes, including unflushed data. Reads of recent, cached
-    /// records need no disk I/O.
+    /// Maximum memory for cached log data, in bytes, including unflushed data. The cache grows
+    /// towards this limit only while readers lag; see [`crate::Log::note_reader`].
     pub cache_bytes: u64,
     /// Limit, in bytes, on data that is in the journal but not yet flushed to segments. Above the
     /// limit, producers get backpressure.
@@ -45,6 +46,8 @@ pub struct StoreConfig {
     pub retention_interval: Duration,
     /// Maximum number of open segment files.
     pub open_files_max: usize,
+    /// The model of the device that holds `dir`. All shards must share one.
+    pub device: Device,
     /// Internal sizes, which tests reduce.
     pub tuning: Tuning,
 }
@@ -109,6 +112,7 @@ impl StoreConfig {
             producer_expiration_ms: 24 * 60 * 60 * 1000,
             retention_interval: Duration::from_secs(300),
             open_files_max: 512,
+            device: Device::default(),
             tuning: Tuning::default(),
         }
     }

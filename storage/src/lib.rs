@@ -18,6 +18,7 @@ mod checkpoint;
 mod checksum;
 mod compact;
 mod config;
+mod device;
 mod error;
 mod journal;
 pub mod limits;
@@ -31,6 +32,7 @@ pub use config::{
     CompactionConfig, CompactionLimits, DirectoryOwner, LogConfig, StoreConfig, TimestampType,
     Tuning,
 };
+pub use device::{Device, DeviceLimits, DeviceStats};
 pub use error::{AppendError, FenceReason, Fenced, OpenError, ReadError, StoreError};
 pub use log::{AbortedSpan, SegmentSummary, first_record_at_or_after};
 pub use log::{

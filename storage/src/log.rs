@@ -10,6 +10,7 @@ mod export;
 mod leadership;
 pub(crate) mod producers;
 mod read;
+mod readers;
 mod rebuild;
 pub(crate) mod retention;
 pub(crate) mod state;
@@ -61,6 +62,7 @@ struct Shared {
     /// The log's latest run of batches in a pending journal group, as the group's ticket and the
     /// run's index.
     open_run: Cell<(u64, usize)>,
+    readers: Cell<readers::Readers>,
     dirty: Cell<Option<u64>>,
     flushing: Cell<bool>,
     /// Whether the log's files were checked against its recovered state.
@@ -116,6 +118,7 @@ impl Log {
             durable: Cell::new(durable),
             last_ticket: Cell::new(0),
             open_run: Cell::new((0, 0)),
+            readers: Cell::default(),
             dirty: Cell::new(None),
             flushing: Cell::new(false),
             checked: Cell::new(false),

@@ -7,6 +7,8 @@
 //! ```
 
 pub(crate) mod background;
+pub(crate) mod budget;
+mod cache;
 mod catch_up;
 mod durable;
 pub(crate) mod files;
@@ -94,6 +96,7 @@ pub(crate) struct StoreInner {
     pub(crate) deleting: RefCell<BTreeSet<TopicPartition>>,
     pub(crate) next_log: Cell<u32>,
     pub(crate) catch_up: catch_up::ReadScheduler,
+    pub(crate) budget: budget::BudgetState,
     pub(crate) files: OpenFiles,
     pub(crate) topic_dirs: RefCell<BTreeSet<[u8; 16]>>,
     /// Number of producer states over all logs.
@@ -149,6 +152,7 @@ pub(crate) struct Memory {
     /// Total capacity of all cached chunks, in bytes.
     pub(crate) cached: Cell<u64>,
     pub(crate) cache_order: RefCell<VecDeque<CachedChunk>>,
+    pub(crate) cache: cache::CacheState,
     /// Logs with unflushed data, as (journal file generation of the oldest unflushed byte, log id).
     pub(crate) dirty: RefCell<BTreeSet<(u64, u32)>>,
     pub(crate) reads: crate::log::disk::ReadCache,
@@ -414,6 +418,11 @@ impl Store {
     /// [`RecoveryRule::ALL`].
     pub fn rules(&self) -> [u32; RecoveryRule::ALL.len()] {
         self.0.health.rules.get()
+    }
+
+    /// The model of the device that holds this store.
+    pub fn device(&self) -> &crate::Device {
+        &self.0.config.device
     }
 
     /// The store's counters and gauges.

@@ -63,6 +63,7 @@ fn serving() -> &'static ServingInfo {
             kafka_settings: BTreeMap::new(),
             authorization: None,
             limits: Limits::default(),
+            disk_limits: broker::config::DeviceLimits::default(),
             tuning: Tuning::default(),
         };
         let (sender, receiver) = channel();

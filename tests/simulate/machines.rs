@@ -211,6 +211,7 @@ pub(crate) fn only_broker(id: u8) -> BrokerConfig {
         memory_bytes: 512 << 20,
         journal_bytes: 256 << 20,
         scrub_interval: None,
+        disk_limits: broker::config::DeviceLimits::default(),
         tuning: Tuning::default(),
         ..broker_config(id, 1)
     }

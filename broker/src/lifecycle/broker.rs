@@ -78,6 +78,7 @@ struct Shared {
     followers: Arc<Followers>,
     remote_cache_bytes: Arc<AtomicU64>,
     budgets: Arc<QuotaBudgets>,
+    device: storage::Device,
     mesh: MeshBuilder<ShardMessage>,
     on_ready: OnReady,
     directory_id: [u8; 16],
@@ -116,6 +117,7 @@ impl Shared {
             followers: Arc::default(),
             remote_cache_bytes: Arc::default(),
             budgets: Arc::default(),
+            device: storage::Device::new(config.disk_limits),
             mesh: MeshBuilder::new(config.shards, SHARD_QUEUE_CAPACITY),
             on_ready,
             directory_id: manifest.directory,
@@ -385,6 +387,7 @@ fn store_config(context: &ShardContext, shared: &Shared) -> StoreConfig {
         retention_interval: settings::retention_interval(&shared.config.kafka_settings),
         producers_max: shared.config.limits.producers_max,
         open_files_max: shared.open_files / context.shards,
+        device: shared.device.clone(),
         tuning: shared.config.tuning,
         ..defaults
     }

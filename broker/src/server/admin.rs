@@ -32,6 +32,7 @@ use crate::shard::metrics::Count;
 use health::Probe;
 
 mod cluster;
+mod device;
 mod gauges;
 mod health;
 pub(crate) mod otlp;

@@ -10,6 +10,7 @@ use runtime::recorder::Sources;
 use crate::support::error::CliError;
 use crate::support::print::{new_table, print_line};
 
+mod budgets;
 mod disk;
 mod machine;
 mod object_storage;
@@ -30,6 +31,10 @@ pub(crate) struct DoctorArgs {
     /// Also test this object store, by writing, reading, listing and deleting a small object.
     #[arg(long, value_name = "URL", env = "CORELOG_OBJECT_STORAGE")]
     object_storage: Option<String>,
+    /// Show the disk budgets that the broker at this admin address has learned [default:
+    /// 127.0.0.1:9644, if a broker runs there].
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
     /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
@@ -103,6 +108,7 @@ pub(crate) fn run(args: &DoctorArgs, out: &mut dyn Write) -> Result<ExitCode, Cl
     let mut findings = machine::check();
     findings.push(latency_causes(Sources::of_this_machine()));
     findings.extend(disk::check(&args.dir));
+    findings.extend(budgets::check(args.admin.as_deref()));
     findings.extend(args.object_storage.as_deref().map(object_storage::check));
     if args.json {
         for Finding { check, state, found, advice } in &findings {

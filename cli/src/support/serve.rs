@@ -65,12 +65,18 @@ pub(crate) struct ServeArgs {
     /// The I/O backend [default: uring, or epoll where io_uring is forbidden].
     #[arg(long, value_name = "uring|epoll|glommio", env = "CORELOG_IO")]
     io: Option<IoBackend>,
-    /// Total cache memory across all shards [default: a quarter of the available memory, at most
+    /// Maximum cache memory across all shards [default: a quarter of the available memory, at most
     /// 1GiB].
     #[arg(long, value_name = "SIZE")]
     memory: Option<Size>,
-    /// Group commit: minimum time between small journal writes. Saves IOPS and CPU, but delays
-    /// acknowledgements by up to this long [default: 0].
+    /// The disk's budget of operations per second, e.g. 3000 [default: learned at run time].
+    #[arg(long, value_name = "COUNT", env = "CORELOG_DISK_IOPS")]
+    disk_iops: Option<u32>,
+    /// The disk's budget of bytes per second, e.g. 125MiB [default: learned at run time].
+    #[arg(long, value_name = "SIZE", env = "CORELOG_DISK_BANDWIDTH")]
+    disk_bandwidth: Option<Size>,
+    /// Group commit: minimum time between small journal writes. Saves CPU, but delays
+    /// acknowledgements by up to this long. A disk's IOPS budget does not need it [default: 0].
     #[arg(long, value_name = "MS", env = "CORELOG_JOURNAL_INTERVAL_MS")]
     journal_interval_ms: Option<u8>,
     /// Enable tiered storage with this object store: s3://BUCKET/PREFIX, configured by the AWS_*
@@ -269,6 +275,18 @@ pub(crate) fn merge(
     if let Some(advice) = resources::memory_advice(memory_bytes, &allowance) {
         tracing::warn!("{advice}");
     }
+    let bandwidth = file.disk_bandwidth.as_deref().map(parse_size).transpose().map_err(usage)?;
+    let disk_limits = broker::config::DeviceLimits {
+        iops: args.disk_iops.or(file.disk_iops).map(u64::from),
+        bytes_per_second: args.disk_bandwidth.map(|it| it.0).or(bandwidth),
+    };
+    if disk_limits.iops.is_some_and(|it| it < 50)
+        || disk_limits.bytes_per_second.is_some_and(|it| it < 1 << 20)
+    {
+        let message =
+            "disk-iops must be at least 50, and disk-bandwidth at least 1MiB (per second)";
+        return Err(CliError::Usage(message.to_owned()));
+    }
     let interval_ms = args.journal_interval_ms.or(file.journal_interval_ms).unwrap_or(0);
     let dir = args.dir.clone().or(file.dir).unwrap_or_else(|| PathBuf::from("./corelog-data"));
     let url = args.object_storage.as_ref().or(file.object_storage.as_ref());
@@ -305,6 +323,7 @@ pub(crate) fn merge(
             shards,
             resources::open_files(),
         ),
+        disk_limits,
         tuning: Tuning {
             group_interval: Duration::from_millis(interval_ms.into()),
             ..Tuning::default()

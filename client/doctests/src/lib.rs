@@ -78,6 +78,7 @@ fn broker_config() -> BrokerConfig {
         kafka_settings: internal_topics.map(|name| (name.to_owned(), "1".to_owned())).into(),
         authorization: None,
         limits: Limits::default(),
+        disk_limits: broker::config::DeviceLimits::default(),
         tuning: Tuning::default(),
     }
 }

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-pub use faults::{CrashPlan, DiskFaults, DiskOp, Latency};
+pub use faults::{Budget, CrashPlan, DiskFaults, DiskOp, Latency, Refill};
 pub(crate) use file::File;
 use image::Image;
 
@@ -46,6 +46,8 @@ struct State {
     ops: Cell<u64>,
     /// When the transfers queued against the bandwidth limit will have finished.
     busy_until: Cell<Nanos>,
+    /// The times up to which the operation budget and the byte budget are spent.
+    spent_until: [Cell<Nanos>; 2],
     halted: Cell<bool>,
     halting: Notify,
     is_stalled: Cell<bool>,
@@ -68,6 +70,7 @@ impl SimDisk {
             rng: RefCell::new(Rng::new(seed, salt::DISK)),
             ops: Cell::new(0),
             busy_until: Cell::default(),
+            spent_until: Default::default(),
             halted: Cell::new(false),
             halting: Notify::new(),
             is_stalled: Cell::new(false),
@@ -221,8 +224,38 @@ impl SimDisk {
         Ok(())
     }
 
+    /// Charges an operation of `bytes` to the budgets, and returns when it may start.
+    fn spend(&self, budget: Budget, now: Nanos, bytes: usize) -> Nanos {
+        let slice_start = |time: Nanos, slice: Duration| {
+            let nanos = time.since(Nanos::ZERO).as_nanos();
+            Nanos::ZERO + Duration::from_nanos((nanos - nanos % slice.as_nanos()) as u64)
+        };
+        let earliest = match budget.refill {
+            Refill::Bucket(size) => Nanos::ZERO + now.since(Nanos::ZERO).saturating_sub(size),
+            Refill::Slices(slice) => slice_start(now, slice),
+        };
+        let costs = [
+            Duration::from_secs(1) / budget.iops,
+            Duration::from_secs(bytes as u64) / budget.bytes_per_second,
+        ];
+        let mut covered = now;
+        for (spent_until, cost) in self.0.spent_until.iter().zip(costs) {
+            spent_until.set(spent_until.get().max(earliest) + cost);
+            covered = covered.max(spent_until.get());
+        }
+        match budget.refill {
+            Refill::Bucket(_) => covered,
+            Refill::Slices(slice) => slice_start(covered, slice).max(now),
+        }
+    }
+
     /// Waits for `bytes` to be transferred under the bandwidth limit, behind earlier transfers.
     async fn throttle(&self, world: &World, bytes: usize) {
+        let budget = self.0.faults.borrow().budget;
+        if let Some(budget) = budget {
+            let now = world.now();
+            world.sleep(self.spend(budget, now, bytes).since(now)).await;
+        }
         let Some(rate) = self.0.faults.borrow().bytes_per_second else { return };
         let now = world.now();
         let until = self.0.busy_until.get().max(now) + Duration::from_secs(bytes as u64) / rate;

@@ -97,7 +97,8 @@ impl SegmentWriter {
 
     async fn write(&mut self) -> io::Result<()> {
         let bytes = self.chunk.len();
-        self.file.write_chunk(&self.chunk, 0..bytes, u64::from(self.position)).await?;
+        let write = self.file.write_chunk(&self.chunk, 0..bytes, u64::from(self.position));
+        self.store.in_background(bytes, write).await?;
         count(&self.store.counters.compact_out_bytes, bytes as u64);
         self.position += bytes as u32;
         self.chunk = self.store.world.chunk(WRITE_BYTES);
@@ -123,7 +124,8 @@ impl SegmentWriter {
         for (number, page) in pages.iter().enumerate() {
             let chunk = self.store.world.chunk(PAGE_BYTES);
             chunk.push(page).map_err(|_full| io::ErrorKind::OutOfMemory)?;
-            index.write_chunk(&chunk, 0..PAGE_BYTES, (number * PAGE_BYTES) as u64).await?;
+            let write = index.write_chunk(&chunk, 0..PAGE_BYTES, (number * PAGE_BYTES) as u64);
+            self.store.in_background(PAGE_BYTES, write).await?;
             self.store.world.yield_if_needed().await;
         }
         self.store.sync(&index).await?;

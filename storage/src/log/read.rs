@@ -201,6 +201,19 @@ impl BatchSource for InMemory<'_> {
     }
 }
 
+/// The position of the last index entry in memory at or before offset `from`. A read at `from`
+/// needs the bytes from that position on.
+#[inline]
+pub(super) fn position_before(
+    tail: &SegmentTail,
+    segment: &SegmentState,
+    from: i64,
+) -> Option<u32> {
+    let source = InMemory { tail, segment };
+    let is_before = |at| segment.base + i64::from(source.entry(at).relative) <= from;
+    last_before(source.entries(), is_before).map(|at| source.entry(at).position)
+}
+
 impl Log {
     /// Reads whole batches from one segment, starting at `from`. Cached data is returned without
     /// waiting; data from disk is first verified against its index region checksums.
@@ -236,10 +249,8 @@ impl Log {
             return Ok(None);
         };
         let source = InMemory { tail, segment };
-        let first = last_before(source.entries(), |at| {
-            segment.base + i64::from(source.entry(at).relative) <= wanted.from
-        });
-        let until = first.and_then(|at| tail.cached_until(source.entry(at).position));
+        let first = position_before(tail, segment, wanted.from);
+        let until = first.and_then(|position| tail.cached_until(position));
         let Some(until) = until else { return Ok(None) };
         let until = until.min(segment.length);
         let Some(found) = select(&source, segment.base, &wanted, until) else { return Ok(None) };

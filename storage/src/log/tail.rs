@@ -465,13 +465,26 @@ impl SegmentTail {
         self.pieces(range).into_iter().map(|piece| piece.chunk.slice(piece.range))
     }
 
-    /// Evicts the oldest memory chunk if it starts at `start` and is flushed, and returns its
-    /// capacity. Returns `None` if the chunk is still needed, and `Some(0)` if it was already
-    /// evicted.
+    /// Whether a memory chunk starts at `start`.
+    pub(crate) fn has_chunk_at(&self, start: u32) -> bool {
+        self.chunks.binary_search_by_key(&start, |entry| entry.start).is_ok()
+    }
+
+    /// Evicts the memory chunk that starts at `start` if it is the oldest one and is flushed, and
+    /// returns its capacity. Returns `None` if the chunk must stay for now, and `Some(0)` if it was
+    /// already evicted.
     pub(crate) fn evict(&mut self, start: u32) -> Option<usize> {
-        let Some(first) = self.chunks.front().filter(|entry| entry.start == start) else {
-            return Some(0);
-        };
+        match self.chunks.front() {
+            Some(first) if first.start == start => self.evict_before(u32::MAX),
+            _ if self.has_chunk_at(start) => None,
+            _ => Some(0),
+        }
+    }
+
+    /// Evicts the oldest memory chunk if it ends by position `until` and is flushed, and returns
+    /// its capacity.
+    pub(crate) fn evict_before(&mut self, until: u32) -> Option<usize> {
+        let first = self.chunks.front().filter(|entry| entry.end() <= until)?;
         let last = self.chunks.len() == 1;
         let is_needed =
             first.end() > self.flushed || self.journaled < first.end().min(self.data_end);

@@ -57,12 +57,15 @@ impl StoreInner {
                 return Err(Fenced);
             }
             if !log.is_being_deleted() && !log.is_offline() {
+                log.age_readers();
+                self.trim_cache(&log);
                 self.expire_producers(&log, now_ms);
                 self.enforce_retention(&log, now_ms, scope).await?;
             }
             self.world.yield_if_needed().await;
         }
         self.evict(usize::MAX);
+        self.release_unused_memory();
         Ok(())
     }
 
@@ -260,7 +263,7 @@ impl StoreInner {
                     ring.slots_wanted = ring.slots();
                     break;
                 }
-                if let Err(error) = inner.grow().await {
+                if let Err(error) = inner.grow(false).await {
                     tracing::warn!(%error, "cannot add a journal file; the journal keeps its current size");
                     break;
                 }
@@ -270,8 +273,9 @@ impl StoreInner {
     }
 
     /// Adds a journal file. Before use, the file is zeroed, marked as unused, synced with its
-    /// directory entry, and counted in the superblock.
-    pub(crate) async fn grow(&self) -> io::Result<()> {
+    /// directory entry, and counted in the superblock. `is_awaited` says that the journal writer
+    /// cannot proceed without the file.
+    pub(crate) async fn grow(&self, is_awaited: bool) -> io::Result<()> {
         let lock = self.journal.superblock_lock.acquire(1).await;
         let (slot, file_bytes) = {
             let ring = self.journal.ring.borrow();
@@ -284,7 +288,7 @@ impl StoreInner {
         let options = OpenOptions { create: true, write: true, synchronous: true };
         let file = self.disk.open(&path, options).await?;
         file.allocate(file_bytes).await?;
-        file.zero(0..file_bytes).await?;
+        self.zero_paced(&file, file_bytes, is_awaited).await?;
         init::mark_unused(&self.world, &file).await?;
         file.sync().await?;
         self.disk.sync_dir(&self.paths.shard).await?;

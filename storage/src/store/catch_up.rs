@@ -7,6 +7,8 @@
 //! bandwidth gets megabytes at once. A piece is also at least twice the size of the journal groups,
 //! so that readers can catch up with any write load. While no client appends, reads are issued
 //! immediately.
+//!
+//! On a device with a known budget, the budget limits the reads instead (`store/budget.rs`).
 
 use std::cell::Cell;
 use std::io;
@@ -19,6 +21,7 @@ use runtime::{File, Nanos, ReadBlock, TaskClass};
 
 use crate::limits::{BLOCK_BYTES, round_down, round_up};
 use crate::store::StoreInner;
+use crate::store::budget::{PIECE_BYTES, Priority};
 
 /// Bounds for the read window: the number of read bytes in flight.
 const WINDOW_MIN: u32 = 64 << 10;
@@ -104,16 +107,39 @@ impl StoreInner {
             .get()
             .is_some_and(|it| self.world.now().since(it) < APPEND_ACTIVITY_WINDOW);
         if !appended_recently && self.journal.in_flight.borrow().is_empty() {
-            return file.read_at(range.start.into(), range.len()).await;
+            // No producer needs the budgets, so the read is only counted.
+            let (class, read) = (
+                (Priority::Background, range.len()),
+                file.read_at(range.start.into(), range.len()),
+            );
+            return self.within_budget(class, || true, read).await;
         }
         // Use a separate task. The caller may be a background task or may be blocked on a slow
         // peer, which would delay all reads queued behind it.
         let (store, (sender, receiver)) = (Rc::clone(self), oneshot());
         self.world.spawn(TaskClass::Serve, async move {
+            let read = match store.config.device.is_limited() {
+                true => store.read_within_budget(&file, range).await,
+                false => store.read_in_pieces(&file, range).await,
+            };
             // The caller may have been cancelled.
-            drop(sender.send(store.read_in_pieces(&file, range).await));
+            drop(sender.send(read));
         });
         receiver.await.unwrap_or(Err(io::ErrorKind::Interrupted.into()))
+    }
+
+    async fn read_within_budget(&self, file: &File, range: Range<u32>) -> io::Result<ReadBlock> {
+        let blocks = round_down(range.start)..round_up(range.end);
+        let mut chunk = self.world.chunk(blocks.len());
+        for at in blocks.clone().step_by(PIECE_BYTES) {
+            let piece = PIECE_BYTES.min((blocks.end - at) as usize);
+            chunk = self.in_background(piece, file.read_into(chunk, at.into(), piece)).await?;
+            if chunk.len() < (at - blocks.start) as usize + piece {
+                break;
+            }
+        }
+        let within = |position: u32| chunk.len().min((position - blocks.start) as usize);
+        Ok(chunk.slice(within(range.start)..within(range.end)).into())
     }
 
     async fn read_in_pieces(&self, file: &File, range: Range<u32>) -> io::Result<ReadBlock> {
@@ -137,7 +163,8 @@ impl StoreInner {
             let piece_max =
                 if std::mem::take(&mut probes) { WINDOW_MIN } else { window.max(min_window) };
             let piece = piece_max.min(blocks.end - at);
-            chunk = file.read_into(chunk, at.into(), piece as usize).await?;
+            let read = file.read_into(chunk, at.into(), piece as usize);
+            chunk = self.in_background(piece as usize, read).await?;
             let took = self.world.now().since(began);
             let is_alone = permit.units() == SHARES;
             if is_alone && piece == WINDOW_MIN {

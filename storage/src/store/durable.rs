@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use runtime::{Nanos, TaskClass};
 
+use crate::device::{Cost, GroupSample};
 use crate::error::Fenced;
 use crate::log::Log;
 use crate::store::StoreInner;
@@ -23,6 +24,8 @@ pub(crate) struct InFlightGroup {
     pub(crate) end: u64,
     /// Bytes of records and entries, including those written directly to segments.
     pub(crate) bytes: usize,
+    /// The journal write and the direct segment writes.
+    pub(crate) cost: Cost,
     pub(crate) done: bool,
     pub(crate) runs: Vec<InFlightRun>,
 }
@@ -52,6 +55,8 @@ impl StoreInner {
             group.done = true;
             let took = now.since(group.since);
             self.catch_up.on_group_written(now, group.bytes);
+            let (since, cost, appended_bytes) = (group.since, group.cost, group.bytes as u64);
+            self.record_group(now, GroupSample { since, cost, appended_bytes });
             self.durability.last_group_latency.set(took);
             add(&self.counters.group_nanos, took.as_nanos() as u64);
         }

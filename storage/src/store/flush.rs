@@ -272,6 +272,7 @@ impl StoreInner {
         let advanced = log.mark_flushed(base, range);
         self.sub_unflushed(advanced);
         self.update_dirty(log);
+        self.trim_cache(log);
         self.memory.io_progress.notify_all();
     }
 
@@ -319,31 +320,5 @@ impl StoreInner {
     pub(crate) fn mark_journaled(&self, log: &Log, base: i64, generation: u64, from: u32, to: u32) {
         log.with_tail(base, |tail| tail.mark_journaled(generation, from, to));
         self.update_dirty(log);
-    }
-
-    /// Evicts the oldest chunks while the cache is over its limit, trying at most `tries_max`
-    /// chunks.
-    pub(crate) fn evict(&self, tries_max: usize) {
-        self.evict_down_to(self.config.cache_bytes, tries_max);
-    }
-
-    /// Like `evict`, with `cache_bytes` as the limit.
-    pub(crate) fn evict_down_to(&self, cache_bytes: u64, tries_max: usize) {
-        let mut tries = self.memory.cache_order.borrow().len().min(tries_max);
-        while self.memory.cached.get() > cache_bytes && tries > 0 {
-            tries -= 1;
-            let Some(item) = self.memory.cache_order.borrow_mut().pop_front() else { return };
-            let (id, base, start) = item;
-            let log = self.by_id.borrow().get(&id).cloned();
-            let Some(log) = log else { continue };
-            match log.with_tail(base, |tail| tail.evict(start)) {
-                Some(Some(bytes)) => {
-                    self.memory.cached.set(self.memory.cached.get().saturating_sub(bytes as u64));
-                    log.drop_finished_tails(self);
-                }
-                Some(None) => self.memory.cache_order.borrow_mut().push_back(item),
-                None => {}
-            }
-        }
     }
 }

@@ -5,6 +5,9 @@
 //! in which the last journal file was filled. If that is too short for pauses, or a task is waiting
 //! for the flusher, the flusher writes at full speed, because throughput then matters more than
 //! tail latency.
+//!
+//! A device with a known budget has little throughput to spare. The flusher then writes only
+//! slightly faster than the journal fills, and each piece also waits for the budget.
 
 use std::cell::Cell;
 use std::io;
@@ -15,6 +18,7 @@ use runtime::sync::Semaphore;
 use runtime::{Chunk, File, Nanos};
 
 use crate::store::StoreInner;
+use crate::store::budget::{self, Priority};
 use crate::store::writer::check_write_outcome;
 
 /// Size of one paced write. Larger ones would delay journal writes.
@@ -24,6 +28,10 @@ const FILE_FILL_TIME_MIN: Duration = Duration::from_millis(200);
 /// Maximum pause. The limit ensures progress when the journal fills slowly, and bounds the delay
 /// for a task that starts waiting for the flusher.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
+/// On a device with a known budget, the flusher writes this many bytes per 100 that the journal
+/// grows, and checks the journal's growth at this interval.
+const LIMITED_PERCENT: u64 = 115;
+const LIMITED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The flusher's pacing state.
 pub(crate) struct FlushPacer {
@@ -31,6 +39,8 @@ pub(crate) struct FlushPacer {
     lock: Semaphore,
     /// The pause after each full piece. `None` disables pacing.
     pause: Cell<Option<Duration>>,
+    /// On a device with a known budget: the journal position at which the next piece is due.
+    next_piece: Cell<u64>,
     /// When the last flush pass started, and the newest journal file generation at that time.
     began: Cell<Nanos>,
     newest: Cell<u64>,
@@ -44,6 +54,7 @@ impl FlushPacer {
         Self {
             lock: Semaphore::new(1),
             pause: Cell::new(None),
+            next_piece: Cell::new(0),
             began: Cell::new(now),
             newest: Cell::new(0),
             releases: Cell::new(0),
@@ -69,6 +80,7 @@ impl StoreInner {
         let ring = self.journal.ring.borrow();
         let newest = ring.live.back().map_or(0, |it| it.number);
         let files = ring.bytes_below(cut) / ring.file_bytes;
+        self.journal.pace.next_piece.set(ring.next.position);
         self.journal.pace.begin(self.world.now(), newest, (files, ring.file_bytes));
     }
 
@@ -77,16 +89,38 @@ impl StoreInner {
         let pause = self.journal.pace.pause.get()?;
         let newest = self.journal.ring.borrow().live.back().map_or(0, |it| it.number);
         let is_late = newest >= self.journal.pace.newest.get() + self.journal.pace.releases.get();
-        let is_full = self.memory.unflushed.get() > self.config.unflushed_bytes / 8 * 7;
         let waiting =
-            [&self.memory.io_progress, &self.memory.released, &self.memory.capacity_freed]
-                .iter()
-                .any(|it| it.waiting() > 0);
-        if is_late || is_full || waiting || self.rejects_writes() || self.memory.release_all.get() {
+            [&self.memory.io_progress, &self.memory.released].iter().any(|it| it.waiting() > 0);
+        if is_late || waiting || self.is_flush_urgent() || self.memory.release_all.get() {
             self.journal.pace.pause.set(None);
             return None;
         }
         Some(pause)
+    }
+
+    /// Whether appends are about to wait for the flusher, or already do.
+    fn is_flush_urgent(&self) -> bool {
+        self.memory.unflushed.get() > self.config.unflushed_bytes / 8 * 7
+            || self.memory.capacity_freed.waiting() > 0
+            || self.rejects_writes()
+    }
+
+    /// Whether a flush must not wait for the device's budgets.
+    fn must_exceed_budget(&self) -> bool {
+        self.is_flush_urgent() || self.journal.ring.borrow().free.len() < 2
+    }
+
+    /// Writes part of a memory chunk to a segment or an index, within the device's budgets.
+    pub(crate) async fn write_for_flush(
+        &self,
+        file: &File,
+        chunk: &Chunk,
+        range: Range<usize>,
+        position: u64,
+    ) -> io::Result<()> {
+        let (class, write) =
+            ((Priority::Flush, range.len()), file.write_chunk(chunk, range, position));
+        check_write_outcome(self.within_budget(class, || self.must_exceed_budget(), write).await)
     }
 
     /// Writes part of a memory chunk to a segment, in paced pieces if pacing is enabled.
@@ -97,13 +131,14 @@ impl StoreInner {
         range: Range<usize>,
         position: u64,
     ) -> io::Result<()> {
+        if self.config.device.is_limited() {
+            return self.write_with_journal(file, chunk, range, position).await;
+        }
         let mut at = range.start;
         while at < range.end {
             let write_position = position + (at - range.start) as u64;
             if self.pause().is_none() {
-                return check_write_outcome(
-                    file.write_chunk(chunk, at..range.end, write_position).await,
-                );
+                return self.write_for_flush(file, chunk, at..range.end, write_position).await;
             }
             let end = range.end.min(at + PIECE_BYTES);
             let lock = self.journal.pace.lock.acquire(1).await;
@@ -111,12 +146,67 @@ impl StoreInner {
                 // Pacing was disabled while this task waited for the lock.
                 continue;
             }
-            check_write_outcome(file.write_chunk(chunk, at..end, write_position).await)?;
+            self.write_for_flush(file, chunk, at..end, write_position).await?;
             if let Some(pause) = self.pause() {
                 self.world.sleep(pause.mul_f64((end - at) as f64 / PIECE_BYTES as f64)).await;
             }
             drop(lock);
             at = end;
+        }
+        Ok(())
+    }
+
+    /// Starts each piece once the journal has grown by almost as much, or after [`PAUSE_MAX`]. Pieces
+    /// of other tasks may still be in flight, so that the device's latency does not limit the rate.
+    async fn write_with_journal(
+        &self,
+        file: &File,
+        chunk: &Chunk,
+        range: Range<usize>,
+        position: u64,
+    ) -> io::Result<()> {
+        let pace = &self.journal.pace;
+        for at in range.clone().step_by(budget::PIECE_BYTES) {
+            let end = range.end.min(at + budget::PIECE_BYTES);
+            let lock = pace.lock.acquire(1).await;
+            let position_now = || self.journal.ring.borrow().next.position;
+            let latest = self.world.now() + PAUSE_MAX;
+            while position_now() < pace.next_piece.get()
+                && self.world.now() < latest
+                && !self.must_exceed_budget()
+                && !self.memory.release_all.get()
+            {
+                self.world.sleep(LIMITED_POLL_INTERVAL).await;
+            }
+            let due = pace.next_piece.get().min(position_now());
+            pace.next_piece.set(due + (end - at) as u64 * 100 / LIMITED_PERCENT);
+            drop(lock);
+            self.write_for_flush(file, chunk, at..end, position + (at - range.start) as u64)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Fills a new journal file with zeros. Unless a task is waiting for the file, this proceeds
+    /// only three times as fast as the journal fills, so that it does not delay journal writes.
+    pub(crate) async fn zero_paced(
+        &self,
+        file: &File,
+        bytes: u64,
+        is_awaited: bool,
+    ) -> io::Result<()> {
+        let position = || self.journal.ring.borrow().next.position;
+        let start = position();
+        let is_urgent =
+            || is_awaited || self.memory.released.waiting() > 0 || self.rejects_writes();
+        for at in (0..bytes).step_by(budget::PIECE_BYTES) {
+            let end = bytes.min(at + budget::PIECE_BYTES as u64);
+            let is_behind = || at < 3 * (position() - start) || is_urgent();
+            if at > 0 && !is_behind() {
+                self.world.sleep(PAUSE_MAX / 2).await;
+            }
+            let class = (Priority::Flush, (end - at) as usize);
+            self.within_budget(class, is_behind, file.zero(at..end)).await?;
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ use crate::segment::index::{IndexPage, SegmentIdentity};
 use crate::store::StoreInner;
 use crate::store::prepare::SegmentReservation;
 use crate::store::stats::add;
-use crate::store::writer::{check_write_outcome, join_all};
+use crate::store::writer::join_all;
 
 /// Number of segments written concurrently.
 const WRITE_WIDTH: usize = 32;
@@ -249,7 +249,7 @@ impl StoreInner {
             round.borrow_mut().dirs.insert(self.paths.partition(log.partition()));
         }
         let position = u64::from(first) * PAGE_BYTES as u64;
-        check_write_outcome(file.write_chunk(&chunk, 0..bytes, position).await)?;
+        self.write_for_flush(&file, &chunk, 0..bytes, position).await?;
         add(&self.counters.index_bytes, bytes as u64);
         round.borrow_mut().files.push(file);
         written.pages = pages.iter().map(|(page, count)| (page.number, *count)).collect();
@@ -313,7 +313,7 @@ impl StoreInner {
     }
 
     /// Writes one range. A flush that frees journal files is paced; all other flushes have waiters
-    /// and run at full speed.
+    /// and run as fast as the device's budgets allow.
     async fn write_range(
         &self,
         file: &File,
@@ -325,7 +325,7 @@ impl StoreInner {
         if matches!(depth, FlushDepth::Below(_)) {
             return self.write_paced(file, chunk, range, position).await;
         }
-        check_write_outcome(file.write_chunk(chunk, range, position).await)
+        self.write_for_flush(file, chunk, range, position).await
     }
 
     async fn write_coalesced(

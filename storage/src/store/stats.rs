@@ -52,6 +52,10 @@ pub struct StoreStats {
     pub group_nanos: u64,
     /// Number of journal groups that had to wait for a journal file to become free.
     pub ring_stalls: u64,
+    /// Total time that journal groups waited for the device's budgets, in nanoseconds.
+    pub budget_wait_nanos: u64,
+    /// Total time that flushes, reads and compaction waited for them, in nanoseconds.
+    pub background_wait_nanos: u64,
     /// Current number of idempotent producer states.
     pub producers: u64,
     /// How often producers were evicted because the shard had more than `producers_max`.
@@ -81,6 +85,8 @@ pub(crate) struct Counters {
     pub(crate) compact_out_bytes: Cell<u64>,
     pub(crate) group_nanos: Cell<u64>,
     pub(crate) ring_stalls: Cell<u64>,
+    pub(crate) budget_wait_nanos: Cell<u64>,
+    pub(crate) background_wait_nanos: Cell<u64>,
     pub(crate) unknown_producer_batches: Cell<u64>,
 }
 
@@ -115,6 +121,8 @@ impl StoreInner {
             ring_files: self.journal.ring.borrow().slots() as u64,
             group_nanos: it.group_nanos.get(),
             ring_stalls: it.ring_stalls.get(),
+            budget_wait_nanos: it.budget_wait_nanos.get(),
+            background_wait_nanos: it.background_wait_nanos.get(),
             producers: self.producers.get() as u64,
             producer_evictions: self.producer_evictions.get(),
             unknown_producer_batches: it.unknown_producer_batches.get(),

@@ -15,6 +15,8 @@ use crate::{
     ReadLimit, RecoveryReport, RecoveryRule, Store, StoreConfig, Ticket,
 };
 
+mod budget;
+mod cache;
 mod catch_up;
 mod flusher;
 mod index;
@@ -56,17 +58,26 @@ async fn open(world: &World) -> (Store, RecoveryReport) {
 
 /// Appends a batch with one record of `bytes` bytes and returns its ticket, without waiting.
 fn append_without_waiting(log: &Log, bytes: usize) -> Ticket {
+    append_batch(log, &batch_of(bytes))
+}
+
+/// Builds a batch with one record of `bytes` bytes.
+fn batch_of(bytes: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.append(None, Some(&vec![9; bytes]), &[], 1_700_000_000_000).unwrap();
     let mut batch = Vec::new();
     builder.build(&mut batch).unwrap();
+    batch
+}
+
+fn append_batch(log: &Log, batch: &[u8]) -> Ticket {
     let context = AppendContext {
         epoch: LeaderEpoch::ZERO,
         now_ms: 1_700_000_000_000,
         origin: AppendOrigin::Client,
         max_timestamp: None,
     };
-    log.append(&RawBatch(&batch).check().unwrap(), context).unwrap().ticket
+    log.append(&RawBatch(batch).check().unwrap(), context).unwrap().ticket
 }
 
 async fn append(store: &Store, log: &Log, bytes: usize) {

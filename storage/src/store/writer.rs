@@ -17,6 +17,7 @@ use runtime::{Chunk, File, Nanos, TaskClass};
 use crate::bytes::Encode;
 use crate::checksum::{COMBINE_MIN_BYTES, remove_suffix};
 use crate::config::Tuning;
+use crate::device::Cost;
 use crate::journal::entry::{BytesKind, EXTENT_FIXED, Run, put_bytes_front, put_header};
 use crate::journal::group::{GroupHeader, TableRow, group_blocks};
 use crate::limits::{BLOCK_BYTES, GROUP_HEADER_BYTES, round_down};
@@ -25,6 +26,7 @@ use crate::log::state::crc_from_header;
 use crate::log::tail::WritePiece;
 use crate::segment::walk::batch_bytes;
 use crate::store::StoreInner;
+use crate::store::budget::{DirectWritePolicy, GroupPacer};
 use crate::store::durable::{InFlightGroup, InFlightRun};
 use crate::store::gather::{GroupItem, PendingGroup, PendingRun};
 use crate::store::ring::GroupLocation;
@@ -50,6 +52,8 @@ struct EncodedGroup {
     runs: Vec<InFlightRun>,
     marks: Vec<(Log, i64, u32, u32)>,
     directs: Vec<DirectWrite>,
+    /// The cost of `directs`.
+    direct_cost: Cost,
     /// Completion of the direct writes, once they are started.
     directs_done: Option<OneshotReceiver<io::Result<()>>>,
 }
@@ -81,6 +85,7 @@ const SMALL_PART: usize = 8;
 pub(crate) async fn run(inner: Rc<StoreInner>) {
     let Tuning { group_interval, group_bytes, .. } = inner.config.tuning;
     let mut due = Nanos::ZERO;
+    let mut pacer = GroupPacer::default();
     inner.world.recorder().set_purpose(Purpose::Journal);
     loop {
         let woken = inner.journal.wake_writer.notified();
@@ -104,7 +109,14 @@ pub(crate) async fn run(inner: Rc<StoreInner>) {
                 let _either_way = inner.world.timeout(due.since(now), woken).await;
                 continue;
             }
-            due = now + group_interval;
+        }
+        if let Some(delay) = pacer.delay(&inner) {
+            record_wait(&inner, StoreWaitKind::Device);
+            let _either_way = inner.world.timeout(delay, woken).await;
+            continue;
+        }
+        if !group_interval.is_zero() {
+            due = inner.world.now() + group_interval;
         }
         prepare_large(&inner).await;
         let Some(pending_group) = inner.journal.pending_groups.borrow_mut().take() else {
@@ -191,17 +203,19 @@ fn build(inner: &Rc<StoreInner>, pending_group: PendingGroup) -> EncodedGroup {
         runs: Vec::with_capacity(items),
         marks: Vec::with_capacity(items),
         directs: Vec::new(),
+        direct_cost: Cost::default(),
         directs_done: None,
     };
     encoded.chunk.push_with(GROUP_HEADER_BYTES, |bytes| bytes.fill(0)).expect("a fresh chunk");
     push(&encoded.chunk, &front);
+    let mut policy = DirectWritePolicy::new(inner, &pending_group);
     for item in pending_group.items {
         match item {
             GroupItem::Entry(bytes) => {
                 push(&encoded.chunk, &bytes);
                 encoded.entry_count += 1;
             }
-            GroupItem::Run(pending) => add_run(inner, &mut encoded, pending),
+            GroupItem::Run(pending) => add_run(inner, &mut encoded, pending, &mut policy),
             GroupItem::Repeated(PendingRun { log, run, from, to }, bytes) => {
                 push(&encoded.chunk, &bytes);
                 encoded.entry_count += 1;
@@ -219,15 +233,21 @@ fn push(chunk: &Chunk, bytes: &[u8]) {
     chunk.push(bytes).expect("the chunk was sized for the pending group");
 }
 
-fn add_run(inner: &Rc<StoreInner>, encoded: &mut EncodedGroup, pending: PendingRun) {
+fn add_run(
+    inner: &Rc<StoreInner>,
+    encoded: &mut EncodedGroup,
+    pending: PendingRun,
+    policy: &mut DirectWritePolicy,
+) {
     let PendingRun { log, run, from, to } = pending;
-    let direct_bytes = inner.config.tuning.direct_bytes;
     let mut fragment = (from, false);
-    if to - from >= direct_bytes {
+    if policy.is_direct(to - from) {
         if let Some((direct, entry)) = start_direct(&log, &run, from, to) {
             push(&encoded.chunk, &entry);
             encoded.entry_count += 1;
             fragment = (direct.range.end, true);
+            encoded.direct_cost.operations += 1;
+            encoded.direct_cost.bytes += direct.range.len() as u64;
             encoded.directs.push(direct);
         }
         // Preallocate enough for two more runs of batches of this size.
@@ -338,7 +358,7 @@ async fn allocate_location(
         if reserve {
             // The checkpoint that would free a journal file is waiting for this journal group, so
             // add a journal file.
-            if let Err(error) = inner.grow().await {
+            if let Err(error) = inner.grow(true).await {
                 tracing::warn!(%error, "cannot add a journal file; the journal keeps its current size");
                 inner.world.sleep(Duration::from_millis(50)).await;
             }
@@ -383,11 +403,15 @@ fn submit(
     inner.journal.last_group_had_entries.set(encoded.entry_count > 0);
     let since = inner.world.now();
     inner.world.recorder().group_submitted(sequence, encoded.all_bytes, since);
+    let Cost { operations, bytes } = encoded.direct_cost;
+    let cost = Cost { operations: operations + 1, bytes: bytes + encoded.chunk.len() as u64 };
+    inner.config.device.charge(since, cost);
     inner.journal.in_flight.borrow_mut().push_back(InFlightGroup {
         sequence,
         since,
         end: header.end(),
         bytes: encoded.all_bytes,
+        cost,
         done: false,
         runs: encoded.runs,
     });

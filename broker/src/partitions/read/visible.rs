@@ -52,13 +52,14 @@ impl VisibleLog<'_> {
             result.error = ErrorCode::OffsetOutOfRange;
             return result;
         }
-        if offset >= visible || (max_bytes == 0 && !first) {
-            return result;
-        }
-        let (Some(mut from), Some(end)) = (Offset::new(offset), Offset::new(visible)) else {
+        let (Some(mut from), Some(end)) = (Offset::new(offset), Offset::new(visible.max(0))) else {
             result.error = ErrorCode::OffsetOutOfRange;
             return result;
         };
+        log.note_reader(from);
+        if from >= end || (max_bytes == 0 && !first) {
+            return result;
+        }
         let limit = ReadLimit { max_bytes, end, at_least_one: first };
         while from < log.log_start_offset() {
             match tiered::read(shard, log.partition(), from.get(), limit) {

@@ -328,6 +328,7 @@ impl Feed {
         };
         let log = &partition.log;
         let end = log.log_end_offset();
+        log.note_reader(from);
         let read = if partition.has_resigned() {
             Err(ErrorCode::NotLeaderOrFollower)
         } else if from == end {

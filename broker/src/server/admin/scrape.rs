@@ -24,6 +24,7 @@ const COLLECTORS: &[fn(&Shard, &mut Page)] = &[
     super::otlp::collect,
     crate::shard::disk::collect,
     crate::tiering::metrics::collect,
+    super::device::collect,
 ];
 
 /// Returns the response body in parts.

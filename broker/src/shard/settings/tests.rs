@@ -38,6 +38,7 @@ fn configured(settings: &[(&str, &str)]) -> BrokerConfig {
         kafka_settings: settings.collect(),
         authorization: None,
         limits: crate::config::Limits::default(),
+        disk_limits: crate::config::DeviceLimits::default(),
         tuning: crate::config::Tuning::default(),
     }
 }

@@ -32,7 +32,8 @@ fn defaults_match_documentation() {
 #[test]
 fn flags_override_file_and_file_overrides_defaults() {
     let text = "dir = '/file'\nio = 'uring'\nshards = 3\nmemory = '1GiB'\nkafka = '127.0.0.1:1'\n\
-                journal-interval-ms = 2\n[defaults]\n'log.retention.hours' = 72\n";
+                journal-interval-ms = 2\ndisk-iops = 3000\ndisk-bandwidth = '125MiB'\n\
+                [defaults]\n'log.retention.hours' = 72\n";
     let file = FileConfig::parse(text).unwrap();
     let flags = args("corelog --dir /flag --io epoll --memory 2GiB --advertise host:77");
     let config = merged(&flags, file).unwrap();
@@ -41,13 +42,22 @@ fn flags_override_file_and_file_overrides_defaults() {
     assert_eq!(config.io, Some(IoBackend::Epoll));
     assert_eq!(config.kafka.port(), 1);
     assert_eq!(config.tuning.group_interval.as_millis(), 2);
+    assert_eq!(config.disk_limits.iops, Some(3000));
+    assert_eq!(config.disk_limits.bytes_per_second, Some(125 << 20));
     assert_eq!(config.advertise, Some(("host".to_owned(), 77)));
     assert_eq!(config.kafka_settings["log.retention.hours"], "72");
 }
 
 #[test]
 fn invalid_flags_produce_one_line_errors() {
-    for line in ["--kafka nowhere", "--shards 0", "--advertise host", "--kafka 127.0.0.1:99999"] {
+    for line in [
+        "--kafka nowhere",
+        "--shards 0",
+        "--advertise host",
+        "--kafka 127.0.0.1:99999",
+        "--disk-iops 0",
+        "--disk-bandwidth 125",
+    ] {
         let error = merged(&args(&format!("corelog {line}")), FileConfig::default());
         let text = error.map(|_| ()).unwrap_err().to_string();
         assert!(!text.is_empty() && !text.contains('\n'), "{line}: {text}");

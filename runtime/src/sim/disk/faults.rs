@@ -35,6 +35,28 @@ impl Latency {
     }
 }
 
+/// The budgets of a simulated cloud volume, shared by reads and writes. An operation waits until
+/// both budgets cover it, and then takes its usual latency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Budget {
+    /// Operations per second; at least 1.
+    pub iops: u32,
+    /// Bytes per second; at least 1.
+    pub bytes_per_second: u32,
+    /// How the budgets are refilled.
+    pub refill: Refill,
+}
+
+/// How a [`Budget`] is refilled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refill {
+    /// Continuously, into a token bucket that holds the budget of this much time.
+    Bucket(Duration),
+    /// At the start of each slice of this length, like the block throttle of Linux cgroups. Unused
+    /// budget expires with its slice.
+    Slices(Duration),
+}
+
 /// Faults and latencies of a simulated disk. Probabilities are per operation, from 0 to 1.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DiskFaults {
@@ -70,6 +92,8 @@ pub struct DiskFaults {
     /// Bandwidth limit shared by reads and writes, applied on top of their latency. `None` is
     /// unlimited.
     pub bytes_per_second: Option<u32>,
+    /// The budgets of a cloud volume. `None` is unlimited.
+    pub budget: Option<Budget>,
     /// Probability that an operation takes `outlier_time` longer.
     pub outlier: f64,
     /// Extra latency of an outlier operation.
@@ -98,6 +122,7 @@ impl Default for DiskFaults {
             sync: Latency::micros(30, 200),
             name: Latency::micros(20, 100),
             bytes_per_second: None,
+            budget: None,
             outlier: 0.0,
             outlier_time: Duration::from_secs(60),
             halt_after_ops: None,

@@ -151,6 +151,11 @@ impl ReadCache {
         }
     }
 
+    /// Evicts the cached regions of all logs.
+    pub(crate) fn forget_regions(&self) {
+        self.regions.borrow_mut().clear();
+    }
+
     /// Evicts all cached regions and index pages of a log.
     pub(crate) fn forget(&self, log: u32) {
         self.regions.borrow_mut().retain(|it| it.log != log);

@@ -198,7 +198,7 @@ fn new_ring_files_are_counted_before_use() {
         let log = create(&store, 0).await;
         store.0.journal.ring.borrow_mut().slots_wanted = 8;
         // Grow twice concurrently, as the writer and the background task may.
-        let (one, other) = futures_lite::future::zip(store.0.grow(), store.0.grow()).await;
+        let (one, other) = futures_lite::future::zip(store.0.grow(true), store.0.grow(true)).await;
         assert!(one.is_ok() && other.is_ok());
         assert_eq!(store.0.journal.superblock.borrow().ring_files, 6);
         append(&store, &log, 100).await;

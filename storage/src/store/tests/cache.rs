@@ -1,0 +1,76 @@
+//! The size of the cache follows the readers.
+
+use std::time::Duration;
+
+use super::*;
+
+const BATCH_BYTES: usize = 512 << 10;
+const MIB: u64 = 1 << 20;
+
+fn with_log(cache_bytes: u64, test: impl AsyncFnOnce(World, Store, Log)) {
+    let sim = Sim::new(1);
+    sim.disk(NodeId(0)).set_faults(DiskFaults::instant());
+    let run = sim.run(async |world| {
+        let owner = DirectoryOwner { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
+        drop(DataDir::open(&world, Path::new("/data"), &owner, 1).await.unwrap());
+        let mut config = StoreConfig { cache_bytes, ..StoreConfig::new("/data", ShardId(0)) };
+        config.tuning.ring_file_bytes = 2 << 20;
+        config.tuning.group_bytes = 512 << 10;
+        let (store, _) = Store::open(world.clone(), config).await.unwrap();
+        let log = create(&store, 0).await;
+        test(world, store, log).await;
+    });
+    run.unwrap();
+}
+
+/// Appends `batches` batches while a reader stays `lag` batches behind, if there is one. Returns
+/// the number of reads that needed the disk.
+async fn run(store: &Store, log: &Log, batches: usize, lag: Option<i64>) -> usize {
+    let (batch, mut misses) = (batch_of(BATCH_BYTES), 0);
+    for _ in 0..batches {
+        store.durable(append_batch(log, &batch)).await.unwrap();
+        let end = log.log_end_offset();
+        let Some(from) = lag.and_then(|lag| Offset::new(end.get() - lag)) else { continue };
+        log.note_reader(from);
+        let limit = ReadLimit { max_bytes: 1, end, at_least_one: true };
+        misses += usize::from(log.try_read(from, limit).unwrap().is_none());
+    }
+    misses
+}
+
+#[test]
+fn cache_stays_small_without_readers_and_with_one_that_keeps_up() {
+    with_log(256 * MIB, async |world, store, log| {
+        run(&store, &log, 40, None).await;
+        assert!(store.stats().cached_bytes < 12 * MIB, "{:?}", store.stats());
+        let fresh = world.pool_stats().fresh_count;
+        assert_eq!(run(&store, &log, 40, Some(1)).await, 0);
+        assert!(store.stats().cached_bytes < 12 * MIB, "{:?}", store.stats());
+        assert!(world.pool_stats().fresh_count < fresh + 4, "pages are reused");
+        assert!(store.0.memory.cache_order.borrow().len() < 60, "stale entries are removed");
+    });
+}
+
+#[test]
+fn cache_grows_for_a_lagging_reader_and_is_released_when_idle() {
+    with_log(256 * MIB, async |world, store, log| {
+        run(&store, &log, 80, Some(40)).await;
+        assert_eq!(run(&store, &log, 20, Some(40)).await, 0);
+        assert!((20 * MIB..30 * MIB).contains(&store.stats().cached_bytes), "{:?}", store.stats());
+        for _ in 0..13 {
+            world.sleep(Duration::from_secs(5)).await;
+            store.tick(1_700_000_000_000).await.unwrap();
+        }
+        let pool = world.pool_stats();
+        assert!(pool.used_bytes + pool.free_bytes <= 2 << 20, "{pool:?}");
+        assert_eq!(read_all(&log).await, (100, Vec::new()));
+    });
+}
+
+#[test]
+fn cache_does_not_grow_for_a_reader_that_it_cannot_serve() {
+    with_log(16 * MIB, async |_world, store, log| {
+        run(&store, &log, 70, Some(40)).await;
+        assert!(store.stats().cached_bytes < 12 * MIB, "{:?}", store.stats());
+    });
+}
