@@ -37,7 +37,7 @@ impl Probe {
         injector.recover_fully().await;
         let topic = format!("probe-{}", injector.seeded.bits());
         let cluster = connect(&injector.world, false).await;
-        create_topic(&cluster, &topic, BROKERS.into()).await;
+        create_topic(&cluster, &topic, BROKERS.into(), &[]).await;
         let config = ProducerConfig { auto_create_topics: false, ..ProducerConfig::default() };
         let producer = Producer::new(&cluster, config).expect("the configuration is valid");
         let probe = Self { topic, cluster, producer };

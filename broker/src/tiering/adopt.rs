@@ -1,6 +1,6 @@
 //! Lists segments again that a quorum recovery from older metadata has forgotten.
 //!
-//! The local logs were trimmed when those segments were committed, so the objects are the only copy.
+//! The local logs were trimmed after those segments were committed, so they have no other copy.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,5 +1,5 @@
-//! The keys of a segment's objects and the contents of its index object (`docs/internals/format.md`,
-//! section 9).
+//! The keys of a segment's objects and the contents of its index object
+//! (`docs/internals/format.md`, section 9).
 
 use protocol::crc::crc32c;
 use protocol::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
