@@ -305,6 +305,7 @@ fn a_topic_resolves_to_kafkas_defaults() {
         cleanup: Cleanup { delete: true, compact: false },
         retention_ms: Some(604_800_000),
         retention_bytes: None,
+        tiering: None,
         segment_bytes: 1 << 30,
         segment_ms: 604_800_000,
         segment_jitter_ms: 0,
