@@ -62,6 +62,8 @@ def device_shared(rig):
 
 def stall_the_flusher(rig, settings, size, stalls):
     """Stalls the device of the segments, but not that of the journal, until producers wait."""
+    # The flusher catches up after the stall, which slows down the journal for a moment.
+    rig.slow_ms = 200
     rig.broker(settings).process.terminate()
     rig.brokers.pop().process.wait()
     backing = rig.stallable_device(rig.dir / "data-1/topics")
@@ -178,10 +180,12 @@ def cpu_limit(rig):
         group.mkdir()
         rig.cleanup.callback(group.rmdir)
         limit(90_000)
+        # Within its quota, the container takes precedence over other processes.
+        (group / ("cpu.shares" if is_v1 else "cpu.weight")).write_text("262144" if is_v1 else "10000")
     except OSError as error:
         raise Skipped("cannot create a cgroup with a CPU quota") from error
     enter = ["sh", "-c", f'echo $$ > {group}/cgroup.procs && exec "$@"', "-"]
-    rig.broker(wrapper=enter)
+    rig.broker(wrapper=["chrt", "--other", "0", *enter])
     rig.topic()
     with rig.victims():
         limit(20_000)

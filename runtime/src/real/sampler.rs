@@ -39,6 +39,10 @@ impl UsageSampler {
 
     /// The usage since the previous call. A counter that cannot be read stays 0.
     pub(super) fn since_last(&mut self) -> Usage {
+        // Reading the CPU clock makes the kernel charge the thread, and often throttle or preempt
+        // it. That wait belongs to the next sample, so the counters of waits are read first.
+        let throttled = self.throttled().unwrap_or(self.last.throttled);
+        let run_delay = self.run_delay().unwrap_or(self.last.run_delay);
         let (mut time, mut usage) =
             (MaybeUninit::<libc::timespec>::zeroed(), MaybeUninit::<libc::rusage>::zeroed());
         // SAFETY: each call writes at most its structure, and all-zero structures are valid.
@@ -49,8 +53,8 @@ impl UsageSampler {
         };
         let now = Usage {
             cpu: time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64,
-            run_delay: self.run_delay().unwrap_or(self.last.run_delay),
-            throttled: self.throttled().unwrap_or(self.last.throttled),
+            run_delay,
+            throttled,
             minor_faults: usage.ru_minflt as u64,
             major_faults: usage.ru_majflt as u64,
         };
