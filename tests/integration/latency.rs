@@ -42,7 +42,8 @@ fn start(name: &str, io: &str) -> Fixture {
 fn incident_of(fixture: &Fixture, cause: &str) -> Incident {
     let query = IncidentsQuery { min_duration_ms: Some(1000.0), ..IncidentsQuery::default() };
     let incidents = inspect(&mut Client::connect(fixture.plan.kafka), &query).incidents;
-    let found = incidents.iter().find(|it| it.cause == cause && it.slowest[0].api == "produce");
+    let has_produce = |it: &Incident| it.slowest.iter().any(|request| request.api == "produce");
+    let found = incidents.iter().find(|it| it.cause == cause && has_produce(it));
     found.unwrap_or_else(|| panic!("no incident of the cause {cause}: {incidents:#?}")).clone()
 }
 
@@ -79,6 +80,8 @@ fn stop_and_check(io: &str) {
     let mut fixture = start("stopped", io);
     let (mut wire, records) = (fixture.topic(TOPIC, &[]), batch(&[record(0, b"", b"v")], now_ms()));
     assert_eq!(wire.produce(TOPIC, 0, &records).unwrap(), (0, 0));
+    // The stop can hit the broker just after its last send, before it has read the clock.
+    wire.ping().unwrap();
     let pid = fixture.broker().pid();
     signal(pid, "STOP").unwrap();
     sleep(Duration::from_millis(200));
@@ -97,9 +100,11 @@ fn stop_and_check(io: &str) {
     let summary = inspect(&mut Client::connect(fixture.plan.kafka), &SummaryQuery::default());
     assert_eq!(summary.unavailable.iter().any(|it| it.cause == "paused"), io == "glommio");
     let incident = incident_of(&fixture, cause);
-    let request = &incident.slowest[0];
+    let request = incident.slowest.iter().find(|request| request.api == "produce").unwrap();
     assert_eq!((request.correlation_id, request.offset), (77, Some(1)), "{incident:#?}");
-    assert!(incident.duration_ms <= waited_ms, "{waited_ms}: {incident:#?}");
+    let before_send = request.stages.iter().filter(|it| it.stage != "send");
+    let before_send_ms: f64 = before_send.map(|it| it.duration_ms).sum();
+    assert!(before_send_ms <= waited_ms, "{waited_ms}: {incident:#?}");
 
     let counter = line_of(&fixture, &format!("corelog_slow_requests_total{{cause=\"{cause}\"}}"));
     let id = counter.split_once("# {incident=\"").unwrap().1.split('"').next().map(str::to_owned);
