@@ -290,6 +290,8 @@ impl Broker {
             reference::await_serving(plan, READY_TIMEOUT)?;
         }
         self.ready_after = self.started.elapsed();
+        // Tests read the lines of the start right away, such as the address of a service.
+        self.await_log_writer();
         Ok(())
     }
 

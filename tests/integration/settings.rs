@@ -95,7 +95,7 @@ fn configs_without_effect_are_stored_and_documented() {
             why,
             "Accepted for compatibility and without effect: authentication is configured per `[[listeners]]` entry in the configuration file."
         );
-        let log = std::fs::read_to_string(&server.plan.log).unwrap();
+        let log = server.log();
         assert!(
             log.contains(&format!("have no effect: {relogin} (authentication is configured per `[[listeners]]` entry in the configuration file)")),
             "{log}"

@@ -71,6 +71,12 @@ impl Server {
         Client::connect(self.plan.kafka)
     }
 
+    /// Returns the broker's log so far.
+    pub(crate) fn log(&self) -> String {
+        self.broker.iter().for_each(Broker::await_log_writer);
+        std::fs::read_to_string(&self.plan.log).unwrap()
+    }
+
     /// Kills the broker with SIGKILL and restarts it on the same directory.
     pub(crate) fn kill_and_restart(&mut self) {
         self.kill();

@@ -42,10 +42,7 @@ fn the_id_limit_is_for_the_whole_broker_and_is_reported_once() {
     let config = "[defaults]\n\"transaction.state.log.num.partitions\" = 1\n\
                   [limits]\ntransactional-ids-max = 10\n";
     let server = Server::start_with(&["--shards", "2"], config);
-    let lines = |text: &str| {
-        let log = fs::read_to_string(&server.plan.log).unwrap();
-        log.lines().filter(|line| line.contains(text)).count()
-    };
+    let lines = |text: &str| server.log().lines().filter(|line| line.contains(text)).count();
     let mut producer = Producer::begin(&server, "first", TxnVersion::V1, 60_000);
     let mut init = |id: String, timeout_ms| {
         producer.id = id;
