@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker::config::{BrokerConfig, Limits, Membership, Tuning};
+use broker::config::{BrokerConfig, DeviceLimits, Limits, Membership, Tuning};
 use coordinator::{CoordinatorConfig, Quorum};
 use metadata::Record;
 use protocol::formats::{DISK_STATES, FORMATS};
@@ -211,7 +211,6 @@ pub(crate) fn only_broker(id: u8) -> BrokerConfig {
         memory_bytes: 512 << 20,
         journal_bytes: 256 << 20,
         scrub_interval: None,
-        disk_limits: broker::config::DeviceLimits::default(),
         tuning: Tuning::default(),
         ..broker_config(id, 1)
     }
@@ -253,6 +252,7 @@ fn broker_config(id: u8, shards: usize) -> BrokerConfig {
         kafka_settings: settings.into(),
         authorization: None,
         limits: Limits::default(),
+        disk_limits: DeviceLimits::default(),
         tuning: tiny(),
     }
 }
