@@ -78,6 +78,8 @@ pub struct Tuning {
     pub marker_ms: u64,
     /// Initial read-ahead for disk reads, in bytes. It grows while a reader reads sequentially.
     pub read_ahead_bytes: usize,
+    /// Flushed data, in bytes, that stays cached even if no reader is known to want it.
+    pub cache_reserve_bytes: u64,
 }
 
 impl Default for Tuning {
@@ -93,6 +95,7 @@ impl Default for Tuning {
             allocate_bytes: 16 << 20,
             marker_ms: 40,
             read_ahead_bytes: 128 << 10,
+            cache_reserve_bytes: 8 << 20,
         }
     }
 }

@@ -35,6 +35,8 @@ const JOURNAL_SHARE: f64 = 0.6;
 /// while bandwidth limits the producers, because their latency is then high in any case.
 const BACKGROUND_SHARE: f64 = 0.1;
 const BACKGROUND_SHARE_SATURATED: f64 = 0.5;
+/// The share of each budget that segment flushes get even if producers leave nothing.
+const FLUSH_SHARE: f64 = 0.1;
 /// How far I/O that cannot wait may advance a clock beyond the real time.
 const LEAD_MAX: Duration = Duration::from_millis(100);
 /// The operation size at which both budgets are assumed to be used up together, as long as the
@@ -83,10 +85,11 @@ struct Shared {
     /// The latency of a write that is not queued, in nanoseconds; 0 if unknown.
     latency: AtomicU64,
     is_bandwidth_bound: AtomicU64,
-    /// The clocks of all I/O, of small journal groups, and of background I/O.
+    /// The clocks of all I/O, of small journal groups, of flushes, and of background I/O.
     operations_clock: Clock,
     bytes_clock: Clock,
     journal_clock: Clock,
+    flush_clock: Clock,
     background_clock: Clock,
     queued_until: AtomicU64,
     queued_total: AtomicU64,
@@ -203,19 +206,35 @@ impl Device {
         }
     }
 
+    /// The time for which `cost` takes the whole of the scarcer budget.
+    fn seconds_of(&self, cost: Cost) -> f64 {
+        let operations = self.iops().map_or(0.0, |rate| cost.operations as f64 / rate);
+        let bytes = self.bytes_per_second().map_or(0.0, |rate| cost.bytes as f64 / rate);
+        operations.max(bytes)
+    }
+
+    /// Charges a flush that starts now to the budgets and to the guaranteed share.
+    pub(crate) fn charge_flush(&self, now: Nanos, cost: Cost) {
+        self.charge(now, cost);
+        self.0.flush_clock.advance(now, self.seconds_of(cost) / FLUSH_SHARE);
+    }
+
     /// Charges background I/O that starts now to the budgets and to the guaranteed share.
     pub(crate) fn charge_background(&self, now: Nanos, cost: Cost) {
         self.charge(now, cost);
-        let operations = self.iops().map_or(0.0, |rate| cost.operations as f64 / rate);
-        let bytes = self.bytes_per_second().map_or(0.0, |rate| cost.bytes as f64 / rate);
         let is_saturated = self.is_bandwidth_bound();
         let share = if is_saturated { BACKGROUND_SHARE_SATURATED } else { BACKGROUND_SHARE };
-        self.0.background_clock.advance(now, operations.max(bytes) / share);
+        self.0.background_clock.advance(now, self.seconds_of(cost) / share);
     }
 
     /// When the budgets have covered all I/O that was charged.
     pub(crate) fn free_at(&self) -> Nanos {
         self.0.operations_clock.time().max(self.0.bytes_clock.time())
+    }
+
+    /// When a flush may start even if the budgets are used up.
+    pub(crate) fn flush_guaranteed_at(&self) -> Nanos {
+        self.0.flush_clock.time()
     }
 
     /// When background I/O may start even if the budgets are used up.

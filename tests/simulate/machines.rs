@@ -80,6 +80,8 @@ pub(crate) struct Machines {
     pub(crate) without_capacity: Option<ClusterNode>,
     /// Whether the cluster is at the last format level without disk states and restorable topics.
     pub(crate) is_before_disk_states: bool,
+    /// Whether the brokers have stated disk budgets and evict records as soon as they are flushed.
+    pub(crate) is_paced: bool,
     /// The brokers' object store, if they have one.
     pub(crate) objects: Option<SimObjects>,
     /// Each broker's start count and most recent shard count.
@@ -98,6 +100,7 @@ impl Machines {
             starts: Rc::default(),
             without_capacity: None,
             is_before_disk_states: false,
+            is_paced: false,
             objects: None,
             ended: Rc::default(),
             ends: Rc::default(),
@@ -142,6 +145,11 @@ impl Machines {
                     let mut config = broker_config(id, count);
                     config.object_storage =
                         machines.objects.as_ref().map(runtime::ObjectStore::simulated);
+                    if machines.is_paced {
+                        config.disk_limits =
+                            DeviceLimits { iops: Some(1000), bytes_per_second: Some(8 << 20) };
+                        config.tuning.cache_reserve_bytes = 0;
+                    }
                     if machines.without_capacity == Some(member) {
                         config.limits.partitions_max = 0;
                     }

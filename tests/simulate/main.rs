@@ -266,6 +266,7 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     let shards = 1 + usize::from(seeded.chance(30));
     let mut machines = Machines::new(&sim, shards);
     machines.is_before_disk_states = sim.seed() % 8 == 5;
+    machines.is_paced = sim.seed() % 11 == 10;
     let is_tiered = tiering::is_tiered(sim.seed()) && !machines.is_before_disk_states;
     machines.objects = is_tiered.then(Default::default);
     let store_faults =

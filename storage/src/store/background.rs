@@ -10,6 +10,7 @@ use protocol::mutation::{self, Bug};
 use runtime::recorder::Purpose;
 use runtime::{Disk, OpenOptions, TaskClass};
 
+use crate::device::Cost;
 use crate::error::Fenced;
 use crate::journal::entry::Entry;
 use crate::limits::RING_SLOTS_MAX;
@@ -66,6 +67,8 @@ impl StoreInner {
         }
         self.evict(usize::MAX);
         self.release_unused_memory();
+        // Without I/O, nothing else would end the device's sample, and its state would be stale.
+        self.config.device.record(self.world.now(), Cost::default());
         Ok(())
     }
 

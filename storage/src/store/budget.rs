@@ -2,7 +2,7 @@
 //!
 //! Journal groups come first. They wait only where a later write can carry more records for the
 //! same budget. Segment flushes get what journal groups leave, and reads, compaction and scrubbing
-//! get the rest, but at least a guaranteed share. While no budget is known, nothing waits.
+//! get the rest. Both classes have a guaranteed share. While no budget is known, nothing waits.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -30,6 +30,8 @@ const CREDIT_MAX: u8 = 16;
 const DIRECT_BYTES_MIN: u32 = 12 << 10;
 /// The share of the operation budget that direct writes of small runs may use.
 const DIRECT_OPERATIONS_SHARE: f64 = 0.8;
+/// How often an operation that waits for the budgets checks whether it has become urgent.
+const URGENCY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A shard is CPU bound if it was busy for this share of an interval of at least [`CPU_INTERVAL`].
 const CPU_BOUND_SHARE: f64 = 0.6;
 const CPU_INTERVAL: Duration = Duration::from_millis(100);
@@ -184,23 +186,29 @@ impl StoreInner {
         let device = &self.config.device;
         let cost = Cost { operations: bytes.div_ceil(PIECE_BYTES) as u64, bytes: bytes as u64 };
         if device.is_limited() {
-            let _first = self.budget.queues[priority as usize].acquire(1).await;
+            // An urgent operation must not queue behind operations that can wait.
+            let _first = match is_urgent() {
+                true => None,
+                false => Some(self.budget.queues[priority as usize].acquire(1).await),
+            };
             let since = self.world.now();
             while !self.rejects_writes() && !is_urgent() {
                 let now = self.world.now();
-                let mut wait = device.free_at().since(now).saturating_sub(priority.tolerance());
-                if matches!(priority, Priority::Background) {
-                    wait = wait.min(device.background_guaranteed_at().since(now));
-                }
+                let guaranteed_at = match priority {
+                    Priority::Flush => device.flush_guaranteed_at(),
+                    Priority::Background => device.background_guaranteed_at(),
+                };
+                let until_free = device.free_at().since(now).saturating_sub(priority.tolerance());
+                let wait = until_free.min(guaranteed_at.since(now));
                 if wait.is_zero() {
                     break;
                 }
-                self.world.sleep(wait).await;
+                self.world.sleep(wait.min(URGENCY_POLL_INTERVAL)).await;
             }
             let now = self.world.now();
             add(&self.counters.background_wait_nanos, now.since(since).as_nanos() as u64);
             match priority {
-                Priority::Flush => device.charge(now, cost),
+                Priority::Flush => device.charge_flush(now, cost),
                 Priority::Background => device.charge_background(now, cost),
             }
         }

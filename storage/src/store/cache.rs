@@ -13,8 +13,6 @@ use runtime::Nanos;
 use crate::log::Log;
 use crate::store::StoreInner;
 
-/// Flushed data that stays cached even if no reader is known to want it.
-const RESERVE_BYTES: u64 = 8 << 20;
 /// Free memory that the pool keeps in addition to the amount in use, which covers the variation
 /// between two flushes.
 const POOL_SLACK_BYTES: usize = 64 << 20;
@@ -23,6 +21,9 @@ const IDLE_TIME: Duration = Duration::from_secs(20);
 const IDLE_SHARE: u64 = 16;
 /// An idle store with less memory than this keeps it.
 const IDLE_BYTES_MIN: u64 = 4 << 20;
+/// An idle store flushes its logs only if they have this much unflushed data on average, because
+/// the flush pads and syncs each of them.
+const IDLE_LOG_BYTES_MIN: u64 = 32 << 10;
 
 /// The state for releasing memory.
 #[derive(Default)]
@@ -31,6 +32,8 @@ pub(crate) struct CacheState {
     stale_entries: Cell<usize>,
     /// The time of the last check for idleness, and the bytes appended and read until then.
     checked: Cell<(Nanos, u64)>,
+    /// Whether the flusher should flush all logs because the store is idle.
+    pub(super) wants_flush: Cell<bool>,
 }
 
 impl StoreInner {
@@ -62,7 +65,7 @@ impl StoreInner {
 
     /// Evicts the log's flushed records that no reader wants, as far as they exceed the reserve.
     pub(crate) fn trim_cache(&self, log: &Log) {
-        self.trim_cache_to(log, RESERVE_BYTES);
+        self.trim_cache_to(log, self.config.tuning.cache_reserve_bytes);
     }
 
     fn trim_cache_to(&self, log: &Log, reserve_bytes: u64) {
@@ -106,9 +109,10 @@ impl StoreInner {
         if held < IDLE_BYTES_MIN || traffic - traffic_before > held / IDLE_SHARE {
             return;
         }
-        if self.memory.unflushed.get() >= IDLE_BYTES_MIN {
+        let flush_bytes_min = IDLE_BYTES_MIN.max(self.busy_logs() as u64 * IDLE_LOG_BYTES_MIN);
+        if self.memory.unflushed.get() >= flush_bytes_min {
             // The next check releases the memory that this flush frees.
-            self.memory.release_all.set(true);
+            self.memory.cache.wants_flush.set(true);
             self.memory.wake_flusher.notify_one();
         }
         let logs: Vec<Log> = self.logs.borrow().values().cloned().collect();

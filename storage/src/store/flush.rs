@@ -78,7 +78,7 @@ pub(crate) async fn run(inner: Rc<StoreInner>) {
 
 impl StoreInner {
     fn flush_reason(&self) -> Option<FlushReason> {
-        if self.memory.release_all.get() {
+        if self.memory.release_all.get() || self.memory.cache.wants_flush.get() {
             return Some(FlushReason::All);
         }
         let ring = self.journal.ring.borrow();
@@ -136,6 +136,8 @@ impl StoreInner {
                 self.memory.capacity_freed.notify_all();
             }
             FlushReason::All => {
+                // A request that arrives during the flush of an idle store needs a pass of its own.
+                let is_requested = self.memory.release_all.get();
                 // Choose the new replay start first: data appended during the flush is in this
                 // journal file generation or a later one.
                 let anchor = self.journal.ring.borrow().live.back().map(|it| (it.number, it.first));
@@ -144,7 +146,10 @@ impl StoreInner {
                     self.checkpoint(first).await?;
                     self.journal.ring.borrow_mut().release(number);
                 }
-                self.memory.release_all.set(false);
+                if is_requested {
+                    self.memory.release_all.set(false);
+                }
+                self.memory.cache.wants_flush.set(false);
                 self.memory.released.notify_all();
             }
         }

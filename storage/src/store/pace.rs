@@ -156,8 +156,9 @@ impl StoreInner {
         Ok(())
     }
 
-    /// Starts each piece once the journal has grown by almost as much, or after [`PAUSE_MAX`]. Pieces
-    /// of other tasks may still be in flight, so that the device's latency does not limit the rate.
+    /// Starts each piece once the journal has grown by almost as much, after [`PAUSE_MAX`], or when
+    /// a task such as a truncation waits for the flusher. Pieces of other tasks may still be in
+    /// flight, so that the device's latency does not limit the rate.
     async fn write_with_journal(
         &self,
         file: &File,
@@ -175,6 +176,7 @@ impl StoreInner {
                 && self.world.now() < latest
                 && !self.must_exceed_budget()
                 && !self.memory.release_all.get()
+                && self.memory.io_progress.waiting() == 0
             {
                 self.world.sleep(LIMITED_POLL_INTERVAL).await;
             }
@@ -197,8 +199,14 @@ impl StoreInner {
     ) -> io::Result<()> {
         let position = || self.journal.ring.borrow().next.position;
         let start = position();
-        let is_urgent =
-            || is_awaited || self.memory.released.waiting() > 0 || self.rejects_writes();
+        // The caller holds the superblock lock. The journal writer needs that lock to add a file to
+        // a full journal, and the flusher needs it for a checkpoint.
+        let is_urgent = || {
+            is_awaited
+                || self.journal.is_ring_full.get()
+                || self.memory.released.waiting() > 0
+                || self.is_flush_urgent()
+        };
         for at in (0..bytes).step_by(budget::PIECE_BYTES) {
             let end = bytes.min(at + budget::PIECE_BYTES as u64);
             let is_behind = || at < 3 * (position() - start) || is_urgent();

@@ -12,11 +12,14 @@ use storage::{AppendError, RecoveryRule, Store, StoreConfig, StoreError};
 use crate::damage;
 use crate::model::{
     Model, ModelBatch, Random, append, batch, open, partition, read_random_offset, small_segments,
-    stamped, tiny,
+    stamped, tiny, tiny_paced,
 };
 
 /// Maximum number of partitions in a run.
 pub const PARTITIONS: u8 = 6;
+
+/// Seeds from this one on use [`tiny_paced`].
+const FIRST_PACED_SEED: u64 = 1_000_000_000;
 
 /// Totals over all crash images of a test run.
 #[derive(Default)]
@@ -29,6 +32,8 @@ struct Campaign {
     /// Number of images with injected damage.
     planted: u64,
     acked: u64,
+    /// Number of crashes while the device was bandwidth bound.
+    bandwidth_bound: u64,
 }
 
 impl Campaign {
@@ -104,10 +109,24 @@ fn acknowledged_records_survive_every_crash() {
     campaign.report_and_check();
 }
 
+#[test]
+fn acknowledged_records_survive_crashes_while_io_is_paced() {
+    let mut campaign = Campaign::default();
+    let mut seed = FIRST_PACED_SEED;
+    while campaign.images < (images() / 5).max(200) {
+        println!("CORELOG_SEED={seed}");
+        run_seed(seed, &mut campaign);
+        seed += 1;
+    }
+    assert!(campaign.acked > campaign.images, "the crashes came before anything was acknowledged");
+    assert!(campaign.bandwidth_bound > 0, "the load never exceeded the bandwidth");
+}
+
 /// Runs several crashes on one disk.
 fn run_seed(seed: u64, campaign: &mut Campaign) {
     let mut random = Random::new(seed);
-    let config = tiny(&mut random);
+    let is_paced = seed >= FIRST_PACED_SEED;
+    let config = if is_paced { tiny_paced(&mut random) } else { tiny(&mut random) };
     let sim = Sim::new(seed);
     let slow = random.chance(30);
     let model = Rc::new(RefCell::new(Model::default()));
@@ -139,11 +158,14 @@ fn run_seed(seed: u64, campaign: &mut Campaign) {
         trace(|| "crash".to_owned());
         // Count this disk image as tested even if another crash interrupted the run on it.
         campaign.images += 1;
+        campaign.bandwidth_bound += u64::from(config.device.stats().is_bandwidth_bound);
     }
     let disk = sim.disk(NodeId(0));
     // Use a separate generator, so that injecting damage does not change the seed's crashes.
     let mut planting = Random::new(seed ^ 0x0070_6c61_6e74);
-    for _ in 0..2 {
+    // The clocks of a paced device belong to this simulation, and damage is tested in another one.
+    let damaged_images = if is_paced { 0 } else { 2 };
+    for _ in 0..damaged_images {
         if let Some(rules) = damage::recover(&disk, &model.borrow(), &config, &mut planting) {
             add(&mut campaign.planted_rules, rules);
             campaign.images += 1;

@@ -13,8 +13,9 @@ use protocol::ids::{BrokerId, PartitionIndex, ProducerId, TopicId, TopicPartitio
 use protocol::offset::Offset;
 use runtime::{BLOCK_BYTES, ShardId, World};
 use storage::{
-    AppendContext, AppendError, AppendInfo, AppendOrigin, DataDir, DirectoryOwner, Log, LogConfig,
-    OpenError, ReadError, ReadLimit, RecoveryReport, Store, StoreConfig, Ticket, Tuning,
+    AppendContext, AppendError, AppendInfo, AppendOrigin, DataDir, Device, DeviceLimits,
+    DirectoryOwner, Log, LogConfig, OpenError, ReadError, ReadLimit, RecoveryReport, Store,
+    StoreConfig, Ticket, Tuning,
 };
 
 /// A small random generator of our own, so that library updates do not change the tests.
@@ -55,6 +56,7 @@ pub fn tiny(random: &mut Random) -> StoreConfig {
         allocate_bytes: 64 << 10,
         marker_ms: 40,
         read_ahead_bytes: 4096 << random.below(3),
+        ..Tuning::default()
     };
     config.journal_bytes = (32 << 10) * (4 + random.below(5));
     config.cache_bytes = (16 << 10) << random.below(4);
@@ -63,6 +65,17 @@ pub fn tiny(random: &mut Random) -> StoreConfig {
     config.open_files_max = 1 + random.below(8) as usize;
     // Apply all retention limits on every tick.
     config.retention_interval = Duration::ZERO;
+    config
+}
+
+/// Like [`tiny`], with budgets that the load exceeds and no cache reserve. Journal groups and
+/// flushes wait, small runs are written directly, and records are evicted once they are flushed.
+pub fn tiny_paced(random: &mut Random) -> StoreConfig {
+    let mut config = tiny(random);
+    let iops = Some(50 << random.below(4));
+    config.device = Device::new(DeviceLimits { iops, bytes_per_second: Some(100_000) });
+    config.tuning.direct_bytes = 20 << 10;
+    config.tuning.cache_reserve_bytes = 0;
     config
 }
 

@@ -264,6 +264,24 @@ fn records_are_written_once_when_bandwidth_is_the_limit() {
 }
 
 #[test]
+fn flush_completes_while_another_shard_exceeds_the_budget() {
+    on_volume(DeviceLimits { iops: None, bytes_per_second: Some(6_000_000) }, async |volume| {
+        let mut logs = volume.logs(0..2).await;
+        let (bulk, (store, log)) = (logs.remove(1), logs.remove(0));
+        append(&store, &log, 1000).await;
+        volume.set_budget(2000, 12_000_000, BUCKET);
+        let (producer, batch) = (volume.clone(), batch_of(1_000_000));
+        volume.world.spawn(TaskClass::Serve, async move {
+            loop {
+                producer.append(&bulk, &batch).await;
+            }
+        });
+        volume.world.sleep(SECOND).await;
+        volume.world.timeout(5 * SECOND, store.flush()).await.unwrap().unwrap();
+    });
+}
+
+#[test]
 fn readers_get_what_producers_leave_and_never_starve() {
     const BANDWIDTH: u32 = 12_000_000;
     let stated = DeviceLimits { iops: Some(2000), bytes_per_second: Some(BANDWIDTH.into()) };
