@@ -380,6 +380,9 @@ impl ControllerLink {
                 {
                     self.requests.back_off(world, &error).await;
                 }
+                Err(ClientError::Rejected { code: ErrorCode::NotController, .. }) => {
+                    return Err(ChangeError::NoController("none is elected or reachable".into()));
+                }
                 Err(error) => return Err(ChangeError::NoController(error.to_string())),
             }
         }

@@ -31,7 +31,7 @@ pub(crate) enum ChangeError {
     #[error(transparent)]
     Rejected(CommandError),
     /// No controller is available, or the outcome of the request is unknown.
-    #[error("no response from the controller: {0}")]
+    #[error("no response from the controller ({0}); 'corelog cluster health' checks the quorum")]
     NoController(String),
     /// The controller's metadata is from a later recovery generation than this broker's.
     #[error("the quorum was recovered, and this broker's metadata is void; start the broker again")]

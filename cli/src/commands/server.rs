@@ -1,6 +1,8 @@
 //! `corelog server`: runs a broker and, if its id is in the quorum, a coordinator in one process,
 //! like KRaft's combined mode.
 
+use std::collections::BTreeMap;
+
 use broker::config::BrokerConfig;
 use clap::Args;
 use coordinator::{CoordinatorConfig, EmbeddedCoordinator, Quorum};
@@ -27,7 +29,7 @@ Examples:
       --kafka 0.0.0.0:9092 --native 0.0.0.0:9192 --advertise h1:9092
 
 The --config file is that of 'corelog broker', with 'quorum' instead of 'coordinators'. In a quorum of three or more,
-default.replication.factor is 3 and min.insync.replicas is 2 unless [defaults] sets either.")]
+default.replication.factor defaults to 3, and min.insync.replicas to 2 if that factor is at least 3.")]
 pub(crate) struct ServerArgs {
     /// Ids and advertised addresses of the nodes that run a coordinator.
     #[arg(long, value_name = "N@HOST:PORT,...")]
@@ -78,10 +80,8 @@ fn configure(
 ) -> Result<CoordinatorConfig, CliError> {
     let validated = validate_startup_settings(&broker.kafka_settings, Role::Both);
     coordinator.settings = validated.map_err(CliError::Usage)?.settings;
-    let safe = [("default.replication.factor", "3"), ("min.insync.replicas", "2")];
-    let is_unset = safe.iter().all(|(name, _)| !coordinator.settings.contains_key(*name));
-    if coordinator.quorum.len() >= 3 && is_unset {
-        coordinator.settings.extend(safe.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    if coordinator.quorum.len() >= 3 {
+        add_replication_defaults(&mut coordinator.settings);
     }
     coordinator.io = broker.io;
     coordinator.any_file_system = broker.any_file_system;
@@ -91,4 +91,34 @@ fn configure(
         members.nodes.check(Node::Coordinator(coordinator.id)).map_err(CliError::Usage)?;
     }
     Ok(coordinator)
+}
+
+/// Fills in the replication settings that are missing, so that setting one keeps the other.
+fn add_replication_defaults(settings: &mut BTreeMap<String, String>) {
+    let factor = settings.entry("default.replication.factor".to_owned());
+    if factor.or_insert_with(|| "3".to_owned()).parse::<u32>().is_ok_and(|it| it >= 3) {
+        settings.entry("min.insync.replicas".to_owned()).or_insert_with(|| "2".to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn setting_one_replication_default_keeps_the_other() {
+        let (factor, minimum) = ("default.replication.factor", "min.insync.replicas");
+        for (name, value, expected) in [
+            ("num.partitions", "1", [Some("3"), Some("2")]),
+            (minimum, "2", [Some("3"), Some("2")]),
+            (minimum, "1", [Some("3"), Some("1")]),
+            (factor, "3", [Some("3"), Some("2")]),
+            (factor, "2", [Some("2"), None]),
+        ] {
+            let mut settings = BTreeMap::from([(name.to_owned(), value.to_owned())]);
+            add_replication_defaults(&mut settings);
+            let found = [factor, minimum].map(|key| settings.get(key).map(String::as_str));
+            assert_eq!(found, expected, "{name}={value}");
+        }
+    }
 }

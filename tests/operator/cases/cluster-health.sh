@@ -32,6 +32,7 @@ expect 1 'only 1 of 3 coordinators would be up' corelog cluster health --stop co
 kill -9 "${pid[2]}"
 eventually 1 'no controller is elected, and 1 of 3 coordinators respond' corelog cluster health
 expect 1 'has no leader: solo:' corelog cluster health
+eventually 0 'cannot reach a controller' curl -s 127.0.0.1:$((base+12))/health
 expect 0 '1 of 3 coordinators respond' corelog cluster describe
 grep -qE "^2 +127.0.0.1:$((base+20)) .* up" output || fail "the brokers are missing: $(cat output)"
 

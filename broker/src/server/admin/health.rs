@@ -60,8 +60,13 @@ pub(super) async fn respond(shard: &Rc<Shard>, probe: Probe) -> Vec<u8> {
     let is_leaving = shard.is_stopping() && probe != Probe::Live;
     if problems.is_empty() && !is_leaving {
         let mut body = serde_json::json!({ "status": "ok", "io": io });
-        if let Some(warning) = shard.disk.get().reason().filter(|_| probe == Probe::Healthy) {
-            body["warnings"] = serde_json::json!([warning]);
+        let mut warnings =
+            Vec::from_iter(shard.disk.get().reason().filter(|_| probe == Probe::Healthy));
+        if probe != Probe::Live && has_lost_controller(shard).await {
+            warnings.push("this broker cannot reach a controller".to_owned());
+        }
+        if !warnings.is_empty() {
+            body["warnings"] = serde_json::json!(warnings);
         }
         return response("200 OK", "application/json", &(body.to_string() + "\n"));
     }
@@ -69,6 +74,15 @@ pub(super) async fn respond(shard: &Rc<Shard>, probe: Probe) -> Vec<u8> {
     let body = serde_json::json!({ "status": status, "problems": problems, "io": io });
     let body = body.to_string() + "\n";
     response("503 Service Unavailable", "application/json", &body)
+}
+
+/// Whether heartbeats get no response. That fails no probe, because the broker still serves its
+/// partitions.
+async fn has_lost_controller(shard: &Rc<Shard>) -> bool {
+    let is_lost = shard.on(ShardId(0), |first| async move {
+        first.link().is_some_and(|link| !link.is_controller_reachable(&first))
+    });
+    is_lost.await.unwrap_or(false)
 }
 
 /// Describes the shards that process no work. A shard that has exited is not reported: it was
