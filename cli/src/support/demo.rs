@@ -22,6 +22,8 @@ use crate::support::registry_client::{Definition, RegistryClient};
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Short, because commits wait behind a fetch on the same connection.
+const FETCH_WAIT: Duration = Duration::from_millis(100);
 /// The client that exceeds its quota, which gives the Latency page an incident to explain.
 const IMPORTER: &str = "image-import";
 
@@ -247,6 +249,7 @@ impl Shop {
     ) -> Outcome {
         let mut config = GroupConfig::default();
         config.consumer.isolation = Isolation::Committed;
+        config.consumer.fetch_wait_max = FETCH_WAIT;
         config.consumer.partition_bytes_max = 4 << 10;
         let consumer = GroupConsumer::join(cluster, group, &[topic], config).await?;
         loop {
@@ -260,7 +263,8 @@ impl Shop {
 
 /// Works on the queue, and rejects the records that have an invalid address.
 async fn mail(cluster: &Cluster) -> Outcome {
-    let config = ShareConfig { records_max: Some(1), ..ShareConfig::default() };
+    let config =
+        ShareConfig { records_max: Some(1), fetch_wait_max: FETCH_WAIT, ..ShareConfig::default() };
     let consumer = ShareConsumer::join(cluster, "mailer", &[EMAILS], config).await?;
     loop {
         let Some(batch) = consumer.poll(POLL_TIMEOUT).await? else { continue };

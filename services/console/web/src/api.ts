@@ -120,7 +120,7 @@ export function usePoll<T>(resource: string | null, everyMs = POLL_MS, load?: Lo
           if (error.status === 403 || error.status === 409) return;
         }
         if (everyMs === 0) return;
-        await pause(Math.max(everyMs, Math.min(MAX_POLL_MS, 40 * (performance.now() - start))));
+        await pause(Math.max(everyMs, Math.min(MAX_POLL_MS, 100 * (performance.now() - start))));
       }
     })();
     return () => source.abort();

@@ -82,8 +82,12 @@ export function visible(text: string, keepsLines = false): string {
   });
 }
 
+/** Adds a capital and a period. An identifier such as `offset_commit` keeps its case. */
 export const sentence = (text: string) =>
-  visible(text.charAt(0).toUpperCase() + text.slice(1) + (/[.\]]$/.test(text) ? "" : "."));
+  visible(
+    text.replace(/^[a-z](?![a-z]*[_.]\w)/, (first) => first.toUpperCase()) +
+      (/[.\]]$/.test(text) ? "" : "."),
+  );
 
 /** Quotes a word for a POSIX shell. */
 export const quote = (word: string | number) =>

@@ -193,7 +193,7 @@ test("a killed follower is two clicks from the overview, and every page still lo
   const [{ leader }] = (await first.api("GET", "/topics/replicated")).partitions;
   const follower = leader === 2 ? 3 : 2;
   const page = await openPage(first.url);
-  await page.sees("The cluster is healthy");
+  await page.sees("3 of 3");
   await kill(others[follower - 2].child);
   await page.sees(new RegExp(`Broker ${follower} .*down`));
   await page.link("View brokers").click();

@@ -213,6 +213,7 @@ export function Dialog({
   useLayoutEffect(() => {
     const [element, opener] = [dialog.current!, document.activeElement as HTMLElement | null];
     element.showModal();
+    if (kind.startsWith("drawer")) element.focus();
     if (!kind) element.querySelector<HTMLElement>("input, select, textarea")?.focus();
     return () => void setTimeout(() => opener?.isConnected && opener.focus());
   }, []);
@@ -220,6 +221,7 @@ export function Dialog({
     <dialog
       ref={dialog}
       class={kind}
+      tabIndex={-1}
       aria-labelledby={id}
       onClose={close}
       onClick={(event) => kind && event.target === dialog.current && close()}

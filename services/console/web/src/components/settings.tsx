@@ -48,9 +48,9 @@ export function Settings({
             : `You need the describe-configs permission on this ${owner.kind}.`
         }
         columns={[
-          { name: "Setting", class: "mono fill", cell: (it) => it.name },
+          { name: "Setting", class: "mono whole", cell: (it) => it.name },
           { name: "Value", class: "mono", cell: (it) => it.value ?? "" },
-          { name: "(Meaning)", class: "muted", cell: (it) => meaning(it.name, it.value) },
+          { name: "(Meaning)", class: "muted fill", cell: (it) => meaning(it.name, it.value) },
           {
             name: "Source",
             cell: (it) => <Badge tone={isOwn(it) ? "accent" : undefined}>{it.source}</Badge>,

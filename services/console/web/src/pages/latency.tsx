@@ -21,7 +21,7 @@ function selectedArea(): Area | undefined {
     : undefined;
 }
 
-const INCIDENT_ROWS = 10;
+const INCIDENT_ROWS = 5;
 
 export function Latency() {
   const [api, area, client] = [param("api"), selectedArea(), param("client")];
@@ -110,14 +110,6 @@ export function Latency() {
                   <a href={withParams({ area: null, client: null })}>Clear</a>
                 </Notice>
               )}
-              <Loaded poll={summary}>
-                {(summary) => (
-                  <div class="columns">
-                    <Stages summary={summary} api={api} />
-                    <Causes causes={summary.causes} />
-                  </div>
-                )}
-              </Loaded>
               <Loaded poll={incidents}>
                 {(list) => (
                   <Card title="Slowest requests">
@@ -146,6 +138,14 @@ export function Latency() {
                     />
                     <Pager total={list.incidents.length} size={INCIDENT_ROWS} />
                   </Card>
+                )}
+              </Loaded>
+              <Loaded poll={summary}>
+                {(summary) => (
+                  <div class="columns">
+                    <Stages summary={summary} api={api} />
+                    <Causes causes={summary.causes} />
+                  </div>
                 )}
               </Loaded>
             </>
@@ -234,7 +234,7 @@ function Causes({ causes }: { causes: CauseTotal[] }) {
   return (
     <Card title="Why requests were slow">
       <Table
-        rows={causes}
+        rows={causes.filter((it) => it.requests > 0 || it.total_ms > causes[0].total_ms / 100)}
         id={(it) => it.cause}
         empty="No slow requests in this time range."
         columns={[

@@ -66,6 +66,17 @@ test("the pages of the demo", async () => {
     assert.ok((await dev.api("GET", "/groups/analytics")).group.lag > 0);
     return (await dev.api("GET", "/latency/incidents")).incidents[0].id;
   });
+  const page = await openPage(`${dev.url}/#/latency`);
+  const { x, y, width } = await page.locator("canvas").boundingBox();
+  await page.mouse.move(x + 70, y + 100);
+  await page.mouse.down();
+  await page.mouse.move(x + width - 20, y + 100);
+  await page.mouse.up();
+  await page.sees(/Selected: \d/);
+  await page.locator("tr.clickable a").first().click();
+  await page.sees("The request's stages");
+  assert.deepEqual(page.errors, []);
+  await page.close();
   const details = [
     "topics/shop.orders",
     "topics/shop.orders?record=0/0",

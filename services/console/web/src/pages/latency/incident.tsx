@@ -175,10 +175,12 @@ export function IncidentDetail({ id, close }: Closable & { id: string }) {
                           {trace.offset && `, offset ${trace.offset}`}
                         </a>,
                       ],
-                      ...trace.causes.map((it): [string, string] => [
-                        causeName(it.cause),
-                        `${millis(it.duration_ms)} ${visible(it.evidence.text)}`,
-                      ]),
+                      ...trace.causes
+                        .filter((it) => it.duration_ms > trace.total_ms / 50)
+                        .map((it): [string, string] => [
+                          causeName(it.cause),
+                          `${millis(it.duration_ms)} ${visible(it.evidence.text)}`,
+                        ]),
                     ]}
                   />
                   <Waterfall trace={trace} events={incident.events} />
