@@ -105,6 +105,7 @@ impl ConnectionRegistry {
                 shard,
                 if is_per_ip { Limit::ConnectionsPerIp } else { Limit::Connections },
             );
+            tracing::info!(%ip, "rejected a connection: too many are open");
             return None;
         }
         limits::observe(shard, Limit::ConnectionsPerIp, self.counts.of_address(ip), max_per_ip);
