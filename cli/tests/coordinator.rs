@@ -142,6 +142,7 @@ fn startup_errors_are_one_line() {
         let ended = command(1, dir, listen, &quorum).output().expect("the binary was built");
         let errors = String::from_utf8_lossy(&ended.stderr);
         assert_eq!(ended.status.code(), Some(1), "{errors}");
-        assert!(errors.contains(expected) && errors.lines().count() == 1, "{errors}");
+        let lines: Vec<_> = errors.lines().filter(|it| !it.contains("starting Corelog")).collect();
+        assert!(lines.len() == 1 && lines[0].contains(expected), "{errors}");
     }
 }

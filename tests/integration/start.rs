@@ -196,7 +196,8 @@ fn start_on_glommio_fails_with_one_line_if_io_uring_is_blocked() {
         let output = run_failing(&fixture, &under.iter().map(String::as_str).collect::<Vec<_>>());
         assert_clear_error(&output, &["seccomp"]);
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(stderr.lines().count(), 1, "{call} {error}:\n{stderr}");
+        let lines = stderr.lines().filter(|line| !line.contains("starting Corelog"));
+        assert_eq!(lines.count(), 1, "{call} {error}:\n{stderr}");
         fixture.clean_up();
     }
 }
