@@ -12,9 +12,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use inspect::tiering::TieredPartition;
+use metadata::remote::backup::replaced_directory;
 use protocol::Offset;
 use runtime::sync::Semaphore;
-use runtime::{ShardId, TaskClass};
+use runtime::{ObjectError, ShardId, TaskClass};
 
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered;
@@ -56,6 +57,19 @@ fn task_interval(shard: &Shard) -> Duration {
     let image = shard.view.image();
     let millis = settings::layers(shard, &image).number("remote.log.manager.task.interval.ms");
     Duration::from_millis(millis.unwrap_or(30_000).max(100))
+}
+
+/// Fails if `corelog tier restore` has given this cluster's objects to another cluster. Both
+/// clusters have the same topic ids, so each would delete the other's segments as orphans.
+async fn check_not_replaced(shard: &Shard) -> Result<(), ObjectError> {
+    let directory = replaced_directory(&shard.node.cluster_id);
+    let markers = shard.tiering.list(&directory, None).await?;
+    let Some(marker) = markers.first() else { return Ok(()) };
+    Err(ObjectError::Permanent(format!(
+        "another cluster was restored from this cluster's objects ({}), so this cluster neither \
+         uploads nor deletes segments",
+        marker.key
+    )))
 }
 
 fn progress(shard: &Shard, partition: &Partition) -> Rc<LeaderProgress> {

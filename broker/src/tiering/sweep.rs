@@ -14,7 +14,7 @@ use metadata::remote::objects::{ObjectKey, partition_directory, topic_directory}
 use protocol::{TopicId, TopicPartition};
 use runtime::{LIST_PAGE_OBJECTS, ObjectError};
 
-use super::{progress, task_interval};
+use super::{check_not_replaced, progress, task_interval};
 use crate::partitions::tiered;
 use crate::shard::Shard;
 use crate::shard::tiering::Activity;
@@ -86,7 +86,7 @@ async fn sweep(
             is_past_expired = name.generation >= remote.generation() && name.base >= remote.start();
             shard.world.yield_if_needed().await;
         }
-        shard.tiering.delete(garbage).await?;
+        delete(shard, garbage).await?;
         if page.len() < LIST_PAGE_OBJECTS || is_past_expired && !checks_all {
             return Ok(has_orphans);
         }
@@ -129,6 +129,13 @@ pub(super) async fn deleted_topics(shard: Rc<Shard>) {
     }
 }
 
+async fn delete(shard: &Shard, keys: Vec<String>) -> Result<(), ObjectError> {
+    if !keys.is_empty() {
+        check_not_replaced(shard).await?;
+    }
+    shard.tiering.delete(keys).await
+}
+
 /// Deletes all objects of a topic and returns their number.
 async fn delete_all(shard: &Shard, topic: TopicId) -> Result<usize, ObjectError> {
     let (mut after, mut count) = (None, 0);
@@ -137,7 +144,7 @@ async fn delete_all(shard: &Shard, topic: TopicId) -> Result<usize, ObjectError>
         let keys: Vec<String> = page.into_iter().map(|object| object.key).collect();
         let is_last = keys.len() < LIST_PAGE_OBJECTS;
         (after, count) = (keys.last().cloned(), count + keys.len());
-        shard.tiering.delete(keys).await?;
+        delete(shard, keys).await?;
         if is_last {
             return Ok(count);
         }

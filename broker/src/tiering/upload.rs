@@ -16,7 +16,7 @@ use runtime::{ObjectError, TaskClass};
 use storage::ReadLimit;
 
 use super::plan::Tiers;
-use super::{apply_retention, progress};
+use super::{apply_retention, check_not_replaced, progress};
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered::{self, load::batches};
 use crate::shard::Shard;
@@ -45,8 +45,7 @@ pub(super) async fn run(shard: Rc<Shard>, partition: Rc<Partition>, limits: Rc<U
     let mut backoff = RETRY_BACKOFF.start;
     loop {
         let turn = limits.segments.acquire(1).await;
-        let is_retry = backoff > RETRY_BACKOFF.start;
-        let outcome = upload_next(&shard, &partition, &limits, is_retry).await;
+        let outcome = upload_next(&shard, &partition, &limits).await;
         drop(turn);
         if partition.has_resigned() || shard.is_stopping() {
             break;
@@ -78,14 +77,9 @@ async fn upload_next(
     shard: &Rc<Shard>,
     partition: &Partition,
     limits: &UploadLimits,
-    is_retry: bool,
 ) -> Result<bool, String> {
     if partition.config().tiering.is_none() {
         return Ok(false);
-    }
-    if is_retry {
-        // A small request finds out whether the store is back, without reading from the disk.
-        shard.tiering.list("probe", None).await.map_err(|error| error.to_string())?;
     }
     if tiered::remote_log(shard, partition.id).is_none() {
         // The remote log comes before any object, so that deleting the topic deletes the objects.
@@ -96,6 +90,11 @@ async fn upload_next(
         super::adopt::close_gap(shard, partition).await?;
         progress.is_gap_searched.set(true);
     }
+    if Tiers::of(shard, partition).and_then(|it| it.next_upload()).is_none() {
+        return Ok(false);
+    }
+    // This small request also finds out whether the store is up, without reading from the disk.
+    check_not_replaced(shard).await.map_err(|error| error.to_string())?;
     let Some(tiers) = Tiers::of(shard, partition) else { return Ok(false) };
     let Some((mut offsets, bytes)) = tiers.next_upload() else { return Ok(false) };
     let mut aborted = partition.log.aborted_spans(offsets.clone());

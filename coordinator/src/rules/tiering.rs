@@ -13,6 +13,13 @@ use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 
 use super::{CommandError, Draft};
 
+// The values of a restored topic come from the object store. These limits keep later arithmetic on
+// them from overflowing, which would stop a controller or a broker at every start.
+const RESTORED_EPOCH_MAX: i32 = 1 << 30;
+const RESTORED_OFFSET_MAX: i64 = 1 << 62;
+const RESTORED_SEGMENT_BYTES_MAX: u64 = 1 << 33;
+const RESTORED_PARTS_MAX: u32 = 1 << 10;
+
 fn invalid(message: impl Into<String>) -> CommandError {
     CommandError::new(ErrorCode::InvalidRequest, message)
 }
@@ -125,6 +132,9 @@ impl Draft<'_> {
         if !topic.partitions.iter().all(is_consistent) {
             return Err(invalid("The remote segments overlap or are not in offset order."));
         }
+        if !topic.partitions.iter().all(is_in_range) {
+            return Err(invalid("A leader epoch, an offset or a segment's size is out of range."));
+        }
         self.add_record(Record::TopicCreated { topic: id, name: topic.name.clone() });
         let is_tiered = is_set(&planned.configs, REMOTE_STORAGE_ENABLE);
         for (key, value) in planned.configs {
@@ -156,4 +166,14 @@ fn is_consistent(partition: &RestoredPartition) -> bool {
     let mut log = RemoteLog::default();
     log.advance(partition.generation, partition.start)
         && partition.segments.iter().all(|segment| log.add(*segment))
+}
+
+fn is_in_range(partition: &RestoredPartition) -> bool {
+    partition.leader_epoch.get() <= RESTORED_EPOCH_MAX
+        && partition.start <= RESTORED_OFFSET_MAX
+        && partition.segments.iter().all(|segment| {
+            segment.name.end <= RESTORED_OFFSET_MAX
+                && segment.bytes <= RESTORED_SEGMENT_BYTES_MAX
+                && segment.parts <= RESTORED_PARTS_MAX
+        })
 }

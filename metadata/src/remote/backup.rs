@@ -23,6 +23,12 @@ pub fn backup_key(cluster_id: &str, broker: BrokerId) -> String {
     format!("{CLUSTERS_DIRECTORY}/{cluster_id}/{}.backup", broker.get())
 }
 
+/// The directory that holds an object once a restore has given the cluster's topics to another
+/// cluster. The replaced cluster must then neither upload nor delete segments.
+pub fn replaced_directory(cluster_id: &str) -> String {
+    format!("replaced/{cluster_id}")
+}
+
 /// What one broker contributes to the recovery of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backup {

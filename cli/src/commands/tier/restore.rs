@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use metadata::config::{REMOTE_STORAGE_ENABLE, is_set};
 use metadata::remote::backup::{
     BACKUP_BYTES_MAX, Backup, CLUSTERS_DIRECTORY, OffsetBackup, TopicBackup, choose_segments,
-    missing_offsets,
+    missing_offsets, replaced_directory,
 };
 use metadata::remote::objects::{INDEX_BYTES_MAX, ObjectKey, SegmentIndex, TOPICS_DIRECTORY};
 use metadata::remote::{RemoteSegment, RestoredPartition, RestoredTopic};
@@ -70,7 +70,18 @@ pub(super) async fn run(
     let mut all = read_backups(world, store).await?;
     let source = choose_cluster(&all, &own_id, args.from_cluster.as_deref())?;
     if !args.dry_run {
-        ensure_stopped(world, store, &all, &source, &own_id).await?;
+        if source == own_id {
+            // Its brokers would replace the backups as soon as the first topic is restored.
+            return Err(CliError::Usage(format!(
+                "the backup is of this cluster, {source}; restore it into a new cluster, without \
+                 the old cluster-id"
+            )));
+        }
+        for id in ensure_stopped(world, store, &all, &source, &own_id).await? {
+            let key = format!("{}/by-{own_id}", replaced_directory(&id));
+            let written = store.put(world, &key, vec![own_id.clone().into()]).await;
+            written.map_err(|error| failed(store, &error))?;
+        }
     }
     let mut backups = all.remove(&source).unwrap_or_default();
     backups.sort_by_key(|it| it.metadata_version);
@@ -162,14 +173,14 @@ fn choose_cluster(all: &Backups, own_id: &str, named: Option<&str>) -> Result<St
 }
 
 /// Fails if the lost cluster, or another one that was restored from it, still writes backups. Two
-/// clusters with the same topics would delete each other's objects.
+/// clusters with the same topics would delete each other's objects. Returns the clusters' ids.
 async fn ensure_stopped(
     world: &World,
     store: &ObjectStore,
     all: &Backups,
     source: &str,
     own_id: &str,
-) -> Result<(), CliError> {
+) -> Result<Vec<String>, CliError> {
     let topics = |backups: &[Backup]| -> std::collections::BTreeSet<TopicId> {
         backups.iter().flat_map(|it| &it.topics).map(|it| it.id).collect()
     };
@@ -178,11 +189,12 @@ async fn ensure_stopped(
         *id == source || *id != own_id && !topics(backups).is_disjoint(&lost)
     };
     let rivals: Vec<_> = all.iter().filter(is_rival).collect();
+    let ids: Vec<String> = rivals.iter().map(|&(id, _)| id.clone()).collect();
     let wait_ms = rivals.iter().flat_map(|(_, backups)| *backups).map(|backup| {
         let silence = backup.interval_ms.saturating_mul(2).saturating_add(2_000);
         silence.saturating_sub(world.wall_ms().saturating_sub(backup.taken_ms).max(0))
     });
-    let Ok(wait_ms) = u64::try_from(wait_ms.max().unwrap_or(0)) else { return Ok(()) };
+    let Ok(wait_ms) = u64::try_from(wait_ms.max().unwrap_or(0)) else { return Ok(ids) };
     let seconds = wait_ms.div_ceil(1_000);
     eprintln!("corelog: waiting {seconds} s to make sure that cluster {source} has stopped");
     world.sleep(Duration::from_millis(wait_ms)).await;
@@ -194,7 +206,7 @@ async fn ensure_stopped(
             )));
         }
     }
-    Ok(())
+    Ok(ids)
 }
 
 /// Reads the index of every segment of the backup's topics whose objects are all there.

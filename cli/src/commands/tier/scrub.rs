@@ -9,6 +9,7 @@ use client::{Admin, Cluster};
 use inspect::tiering::RemoteLogsQuery;
 use metadata::Record;
 use metadata::remote::RemoteLog;
+use metadata::remote::backup::replaced_directory;
 use metadata::remote::objects::{ObjectKey, TOPICS_DIRECTORY};
 use protocol::{TopicId, TopicPartition};
 use runtime::{LIST_PAGE_OBJECTS, ObjectStore};
@@ -64,6 +65,13 @@ pub(super) async fn run(
     out: &mut dyn Write,
 ) -> Result<ExitCode, CliError> {
     let (admin, world) = (Admin::new(cluster), cluster.world());
+    let own_id = admin.describe_cluster().await?.cluster_id.unwrap_or_default();
+    if let Some(marker) = list_all(world, store, &replaced_directory(&own_id)).await?.first() {
+        return Err(CliError::Unfinished(format!(
+            "another cluster was restored from this cluster's objects ({}); scrub that cluster",
+            marker.key
+        )));
+    }
     // Only a segment that is listed both before and after the listing must be in the listing.
     let before = remote_logs(&admin).await?;
     let listing = list_all(world, store, TOPICS_DIRECTORY).await?;
