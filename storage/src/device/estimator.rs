@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::{DeviceLimits, DeviceStats};
+use super::{DeviceLimits, DeviceStats, JOURNAL_SHARE};
 
 /// Indexes of the two budgets.
 const OPERATIONS: usize = 0;
@@ -25,6 +25,12 @@ const CONFIRMING_SHARE: f64 = 0.88;
 /// indicate the bandwidth budget. The size is smaller if the operation budget is already paced.
 const LARGE_OPERATION_BYTES: f64 = 64.0 * 1024.0;
 const LARGE_PACED_OPERATION_BYTES: f64 = 32.0 * 1024.0;
+/// A load is too light to be at a bandwidth budget if its operations are smaller than this on
+/// average, and it transfers fewer bytes per second than this.
+const LIGHT_OPERATION_BYTES: f64 = 16.0 * 1024.0;
+const LIGHT_BYTES_PER_SECOND: f64 = 50e6;
+/// A device keeps up with the paced journal if it delivers this share of the operation budget.
+const KEEPING_UP_SHARE: f64 = JOURNAL_SHARE * 0.9;
 /// If the queueing outlasts this many reductions, it has another cause than a budget. The estimator
 /// then drops what it learned and ignores queueing for [`SUSPENSION`].
 const REDUCTIONS_MAX: u32 = 4;
@@ -180,6 +186,14 @@ impl Estimator {
             [None, _] => LARGE_OPERATION_BYTES,
         };
         let at = if rates[BYTES] >= rates[OPERATIONS] * large { BYTES } else { OPERATIONS };
+        // A device whose budget has dropped delivers less than the paced rate. If it keeps up, the
+        // writes are slow for another reason, such as a busy host, and a reduction would only delay
+        // them further.
+        let is_light =
+            rates[BYTES] < LIGHT_BYTES_PER_SECOND.min(rates[OPERATIONS] * LIGHT_OPERATION_BYTES);
+        let keeps_up = is_light
+            && sample.journal_was_delayed
+            && used[OPERATIONS].is_some_and(|share| share >= KEEPING_UP_SHARE);
         self.reductions += 1;
         if self.reductions > REDUCTIONS_MAX {
             for budget in self.budgets.iter_mut().filter(|it| !it.is_stated) {
@@ -187,7 +201,7 @@ impl Estimator {
             }
             self.suspended_for = SUSPENSION;
             self.latency = sample.latency_min.or(self.latency);
-        } else if !self.budgets[at].is_stated && rates[at] >= BUDGETS_MIN[at] {
+        } else if !keeps_up && !self.budgets[at].is_stated && rates[at] >= BUDGETS_MIN[at] {
             let budget = &mut self.budgets[at];
             if budget.rate.is_some() {
                 // A budget that has just dropped may soon rise again.
@@ -271,6 +285,16 @@ mod tests {
             estimator.add(&sample(rate.unwrap_or(8000.0), 20e6, 0.3));
         }
         assert_eq!(paced, 2 * REDUCTIONS_MAX);
+    }
+
+    #[test]
+    fn budget_is_lowered_only_if_the_device_falls_behind_the_paced_journal() {
+        let learned_after = |delivered: f64| {
+            let paced = Sample { journal_was_delayed: true, ..sample(delivered, 3e6, 0.3) };
+            after(&[[sample(1000.0, 5e6, 0.5); 3], [paced; 3]].concat()).iops
+        };
+        assert_eq!(learned_after(600.0), Some(1000));
+        assert_eq!(learned_after(300.0), Some(300));
     }
 
     #[test]
