@@ -12,6 +12,7 @@ mod lifecycle {
     pub(crate) mod directory;
     pub(crate) mod jwks;
     pub(crate) mod listeners;
+    pub(crate) mod periodic;
     pub(crate) mod upgrade;
     pub(crate) mod users;
 }

@@ -24,7 +24,6 @@ use runtime::{
 };
 use storage::{Log, Manifest, Store, StoreConfig};
 
-use crate::cluster::change_log::LogStarts;
 use crate::cluster::link::{ControllerLink, disk, find_cluster};
 use crate::cluster::maintenance;
 use crate::config::{BrokerConfig, Membership, ServingInfo, StartError};
@@ -32,6 +31,7 @@ use crate::controller_client::decide::{ensure_node_key, finalize_features};
 use crate::coordinators::internal_topics;
 use crate::lifecycle::directory;
 use crate::lifecycle::listeners::{self, PreparedListener};
+use crate::lifecycle::periodic::{compact, sweep};
 use crate::lifecycle::{jwks, users};
 use crate::partitions::replicate::Followers;
 use crate::partitions::replicate::isr::IsrManager;
@@ -53,10 +53,6 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the other shards wait for shard 0 to finish controlled shutdown; slightly longer than
 /// its timeout.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(12);
-/// Interval between checks for idle connections.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between checks for expired segments.
-const TICK_INTERVAL: Duration = Duration::from_secs(5);
 /// Capacity of a shard's cross-shard message queue; far more than can be in flight.
 const SHARD_QUEUE_CAPACITY: usize = 1 << 20;
 /// Minimum memory for data that is in the journal but not yet in a segment.
@@ -552,52 +548,6 @@ async fn accept_all(
                 .spawn(TaskClass::Serve, admin::serve_connection(here, stream, listener_state));
         } else {
             shard.world.spawn(TaskClass::Serve, connection::serve(here, stream, listener_state));
-        }
-    }
-}
-
-/// Runs log compaction, starting with the log that needs it most.
-async fn compact(shard: Rc<Shard>) {
-    shard.store.limit_compaction(settings::compaction_limits(&shard));
-    while !shard.is_stopping() {
-        match shard.store.compact(shard.world.wall_ms()).await {
-            Ok(true) => {}
-            Ok(false) => {
-                let since = shard.world.now();
-                while !shard.is_stopping() {
-                    let elapsed = shard.world.now().since(since);
-                    let left = settings::compaction_backoff(&shard).saturating_sub(elapsed);
-                    if left.is_zero() {
-                        break;
-                    }
-                    shard.world.sleep(left.min(SWEEP_INTERVAL)).await;
-                }
-            }
-            // The store is fenced and has already logged the reason.
-            Err(_) => return,
-        }
-    }
-}
-
-/// Closes idle connections once a second. Deletes expired segments periodically, and immediately
-/// when the disk is full.
-async fn sweep(shard: Rc<Shard>) {
-    let mut ticked = shard.world.now();
-    let tick_every = TICK_INTERVAL.min(settings::retention_interval(&shard.config.kafka_settings));
-    while !shard.is_stopping() {
-        shard.world.sleep(SWEEP_INTERVAL).await;
-        let now = shard.world.now();
-        shard.network.connections.sweep(&shard, now);
-        crate::server::limits::sample(&shard);
-        if now.since(ticked) >= tick_every || shard.store.is_disk_full() {
-            ticked = now;
-            shard.store.set_producer_expiration(settings::producer_expiration_ms(&shard));
-            let starts = LogStarts::of(&shard);
-            // The store is fenced: it has logged the reason and cannot delete anything more.
-            if shard.store.tick(shard.world.wall_ms()).await.is_err() {
-                return;
-            }
-            starts.log_deletions(&shard);
         }
     }
 }

@@ -35,6 +35,9 @@ const URGENCY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A shard is CPU bound if it was busy for this share of an interval of at least [`CPU_INTERVAL`].
 const CPU_BOUND_SHARE: f64 = 0.6;
 const CPU_INTERVAL: Duration = Duration::from_millis(100);
+/// It is also CPU bound if it was preempted, or held by a long poll, for this part of the window.
+const STALLED_MAX: Duration = Duration::from_millis(100);
+const STALL_WINDOW: Duration = Duration::from_millis(500);
 
 /// The class of I/O that can wait.
 #[derive(Debug, Clone, Copy)]
@@ -240,7 +243,12 @@ impl StoreInner {
             return was_bound;
         }
         let busy = self.world.recorder().busy();
-        let is_bound = busy.saturating_sub(busy_before) > now.since(since).mul_f64(CPU_BOUND_SHARE);
+        let rings = self.world.recorder().rings();
+        let recent =
+            rings.stalls.iter().rev().take_while(|it| now.since(it.span.end) < STALL_WINDOW);
+        let stalled: Duration = recent.map(|it| it.span.end.since(it.span.start)).sum();
+        let is_bound = stalled > STALLED_MAX
+            || busy.saturating_sub(busy_before) > now.since(since).mul_f64(CPU_BOUND_SHARE);
         self.budget.cpu.set((now, busy, is_bound));
         is_bound
     }
