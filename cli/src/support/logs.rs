@@ -5,7 +5,6 @@ mod repeats;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::{self, Write as _};
-use std::io::IsTerminal;
 use std::path::Path;
 use std::sync::OnceLock;
 
@@ -53,7 +52,7 @@ impl LogArgs {
         let is_json = *SERVER_FORMAT.get_or_init(|| self.log_format) == LogFormat::Json;
         let json = output::layer().json().flatten_event(true).with_writer(|| queue::Writer);
         let json = json.with_current_span(false).with_span_list(false);
-        let text = output::layer().with_ansi(std::io::stderr().is_terminal());
+        let text = output::layer().with_ansi(false);
         let text = text.fmt_fields(format::debug_fn(write_field).delimited(" "));
         let installed = tracing_subscriber::registry()
             .with(is_json.then_some(json))
@@ -138,7 +137,7 @@ pub(crate) fn to_stderr(level: &str) {
     let installed = tracing_subscriber::fmt()
         .with_env_filter(filter.unwrap_or_else(|| EnvFilter::new(level)))
         .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
+        .with_ansi(false)
         .fmt_fields(format::debug_fn(write_field).delimited(" "))
         .try_init();
     // A second call, as in tests, fails because a subscriber is already installed.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use client::{Admin, ClientError, Cluster};
 
 use super::list::topic_bytes;
+use super::tiers;
 use crate::support::error::CliError;
 use crate::support::print::counted;
 use crate::support::size::human_bytes;
@@ -35,6 +36,12 @@ pub(super) async fn deletion(cluster: &Cluster, names: &[String]) -> Result<(), 
         };
         if let Some(bytes) = sizes.get(name) {
             details.push_str(&format!(", {}", human_bytes(*bytes)));
+        }
+        let configs = admin.describe_configs(name).await.unwrap_or_default();
+        let tiered = tiers::of(&admin, name, &configs).await;
+        if !tiered.is_empty() {
+            let remote = human_bytes(tiered.iter().map(|it| it.remote_bytes).sum());
+            details.push_str(&format!(", {remote} in the object store (cannot be restored)"));
         }
         for group in readers.get(name).into_iter().flatten() {
             details.push_str(&format!(", being read by group {group:?}"));
