@@ -112,7 +112,7 @@ pub struct ClientConnection {
     pub closed: Option<ConnectionClosed>,
 }
 
-/// The time from the start of handling a request until its response was sent.
+/// The time from the kernel's receive time of a request until its response was sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestLatency {
     /// The number of responses.

@@ -19,6 +19,7 @@ use tests::wire::{self, produce_body};
 
 use crate::client_quotas;
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
+use crate::retention::until;
 use crate::wire::Client;
 
 const TOPIC: &str = "timed";
@@ -38,12 +39,29 @@ fn start(name: &str, io: &str) -> Fixture {
     fixture
 }
 
-/// The incident of a produce request that has lost a second or more to `cause`.
+/// Stops the broker with SIGSTOP once it has timed all earlier requests, and returns its pid.
+pub(crate) fn stop_broker(fixture: &mut Fixture) -> u32 {
+    // A shard reads the clock after it has sent a response. A scrape waits for every shard.
+    fixture.plan.metric("corelog_loop_lag_max_seconds").unwrap();
+    let pid = fixture.broker().pid();
+    signal(pid, "STOP").unwrap();
+    // The shards continue to run until the thread that receives the signal gets a CPU.
+    until("the broker has stopped", || {
+        std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap().contains("State:\tT")
+    });
+    pid
+}
+
+/// The incident of a produce request that has lost a second or more to `cause`. On a loaded machine
+/// the request can lose even more to another cause, which then is that of the incident.
 fn incident_of(fixture: &Fixture, cause: &str) -> Incident {
     let query = IncidentsQuery { min_duration_ms: Some(1000.0), ..IncidentsQuery::default() };
     let incidents = inspect(&mut Client::connect(fixture.plan.kafka), &query).incidents;
-    let has_produce = |it: &Incident| it.slowest.iter().any(|request| request.api == "produce");
-    let found = incidents.iter().find(|it| it.cause == cause && has_produce(it));
+    let found = incidents.iter().find(|incident| {
+        let requests = incident.slowest.iter().filter(|request| request.api == "produce");
+        let mut causes = requests.flat_map(|request| &request.causes);
+        causes.any(|it| it.cause == cause && it.duration_ms >= 1000.0)
+    });
     found.unwrap_or_else(|| panic!("no incident of the cause {cause}: {incidents:#?}")).clone()
 }
 
@@ -80,11 +98,7 @@ fn stop_and_check(io: &str) {
     let mut fixture = start("stopped", io);
     let (mut wire, records) = (fixture.topic(TOPIC, &[]), batch(&[record(0, b"", b"v")], now_ms()));
     assert_eq!(wire.produce(TOPIC, 0, &records).unwrap(), (0, 0));
-    // The stop can hit the broker just after its last send, before it has read the clock.
-    wire.ping().unwrap();
-    let pid = fixture.broker().pid();
-    signal(pid, "STOP").unwrap();
-    sleep(Duration::from_millis(200));
+    let pid = stop_broker(&mut fixture);
     let began = Instant::now();
     wire.send(&wire::request(wire::PRODUCE, 7, 77, &produce_body(TOPIC, 0, &records).0)).unwrap();
     sleep(Duration::from_secs(2));
@@ -106,6 +120,7 @@ fn stop_and_check(io: &str) {
     let before_send_ms: f64 = before_send.map(|it| it.duration_ms).sum();
     assert!(before_send_ms <= waited_ms, "{waited_ms}: {incident:#?}");
 
+    let cause = incident.cause.as_str();
     let counter = line_of(&fixture, &format!("corelog_slow_requests_total{{cause=\"{cause}\"}}"));
     let id = counter.split_once("# {incident=\"").unwrap().1.split('"').next().map(str::to_owned);
     let query = IncidentsQuery { id, ..IncidentsQuery::default() };
@@ -123,9 +138,9 @@ fn a_throttled_client_shows_in_the_metrics_with_its_quota() {
     let (mut wire, mut admin) = (fixture.topic(TOPIC, &[]), Client::connect(fixture.plan.kafka));
     let set = client_quotas::alter(&mut admin, "user", "producer_byte_rate", Some(10_000.0));
     assert_eq!(set, ErrorCode::None);
-    // Ten seconds' worth is the burst, so the second request waits for about three seconds.
+    // Ten seconds' worth is the burst, so the second request waits for about five seconds.
     let (large, small) =
-        [130_000, 1].map(|size| batch(&[record(0, b"", &vec![0; size])], now_ms())).into();
+        [150_000, 1].map(|size| batch(&[record(0, b"", &vec![0; size])], now_ms())).into();
     let deadline = Instant::now() + Duration::from_secs(60);
     while fixture.plan.metric("corelog_connections_throttled_total").unwrap() == 0.0 {
         assert!(Instant::now() < deadline, "the quota does not apply");

@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tests::batch::{batch, record};
@@ -14,6 +14,7 @@ use tests::broker::signal;
 use tests::wire::{PRODUCE, produce_body, request};
 
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
+use crate::latency::stop_broker;
 use crate::retention::until;
 
 const STALL: Duration = Duration::from_millis(800);
@@ -52,10 +53,10 @@ fn a_stall_is_listed_explained_and_packed_without_records_or_secrets() {
     let mut wire = fixture.topic("orders", &[]);
     let records = batch(&[record(0, b"confidential-key", b"confidential-value")], now_ms());
     assert_eq!(wire.produce("orders", 0, &records).unwrap(), (0, 0));
-    signal(fixture.broker().pid(), "STOP").unwrap();
+    let pid = stop_broker(&mut fixture);
     wire.send(&request(PRODUCE, 7, 99, &produce_body("orders", 0, &records).0)).unwrap();
     std::thread::sleep(STALL);
-    signal(fixture.broker().pid(), "CONT").unwrap();
+    signal(pid, "CONT").unwrap();
     wire.read_response().unwrap();
 
     let find = || {
@@ -197,8 +198,13 @@ fn a_slow_request_is_exported_with_the_trace_context_of_its_compressed_batch() {
     produce.args(["-c", "seq 1000 | \"$@\"", "sh"]).arg(tests::paths::corelog().unwrap());
     produce.args(["produce", "orders", "--header", header, "--compression", "zstd"]);
     produce.args(["--bootstrap", &fixture.plan.bootstrap()]);
-    assert!(produce.output().unwrap().status.success());
+    let mut next_produce = Instant::now();
     until("the span arrives", || {
+        // Only the three slowest requests of an incident are exported, and every request is slow.
+        if Instant::now() >= next_produce {
+            assert!(produce.output().unwrap().status.success());
+            next_produce = Instant::now() + Duration::from_secs(4);
+        }
         let Ok((mut stream, _)) = collector.accept() else {
             std::thread::sleep(Duration::from_millis(20));
             return false;

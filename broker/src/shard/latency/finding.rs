@@ -172,7 +172,9 @@ impl Finding {
                 format!("waiting for a core that was busy with {}", found.tasks.join(", "))
             }
             Detail::Follower(follower) => {
-                let delay = FollowerDelay::decode(follower.delay);
+                // A delay that covers less than a tenth of the wait does not explain it.
+                let delay = FollowerDelay::decode(follower.delay)
+                    .filter(|it| it.cause == Cause::Unknown || it.nanos >= self.nanos / 10);
                 let shared = delay.filter(|delay| delay.cause == Cause::DeviceShared);
                 found.purpose = shared.map(|delay| delay.purpose.name().to_owned());
                 let report = delay.map(FollowerDelay::clause).unwrap_or_default();
