@@ -5,8 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::Query;
 
 /// Requests a [`BackupReport`]. The metadata includes SCRAM credentials and the key between
-/// brokers, so the query needs `CLUSTER_ACTION` on the cluster, like a fetch of Kafka's metadata
-/// log.
+/// brokers, so the query needs both `CLUSTER_ACTION` and `ALTER` on the cluster.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct BackupQuery {
     /// Report only the version, to find the broker with the newest metadata.

@@ -16,6 +16,7 @@ use self::requests::{HIDDEN, LISTED, code};
 use crate::wire::{Client, Server};
 
 mod audit;
+mod backup;
 mod commands;
 mod deleted_topics;
 mod hiding;

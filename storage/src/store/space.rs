@@ -9,6 +9,8 @@ use crate::store::{Store, StoreInner};
 pub struct WriteProgress {
     /// The sequence of the last durable journal group, if later groups wait to become durable.
     pub journal: Option<u64>,
+    /// The bytes written to segments so far, if the journal is full and waits for a flush.
+    pub journal_flush: Option<u64>,
     /// The bytes that are not yet in a segment, if appends wait for them to be flushed.
     pub unflushed_bytes: Option<u64>,
 }
@@ -19,8 +21,10 @@ impl Store {
         let inner = &self.0;
         let unflushed = inner.memory.unflushed.get();
         let is_waiting = !self.is_durable(self.newest_ticket());
+        let is_ring_full = inner.journal.is_ring_full.get();
         WriteProgress {
             journal: is_waiting.then(|| inner.durability.durable_sequence.get()),
+            journal_flush: is_ring_full.then_some(inner.counters.segment_bytes.get()),
             unflushed_bytes: (unflushed >= inner.config.unflushed_bytes).then_some(unflushed),
         }
     }

@@ -60,7 +60,11 @@ impl Checker {
             let is_same = |now: Option<u64>, before| now.is_some() && now == before;
             let (now, earlier) = (sample.progress, previous.progress);
             let journal = is_same(now.journal, earlier.journal);
-            let is_blocked = journal || is_same(now.unflushed_bytes, earlier.unflushed_bytes);
+            // A full journal may wait long for a flush of many partitions that does make progress.
+            let is_flushing =
+                now.journal_flush.zip(earlier.journal_flush).is_some_and(|(to, from)| to != from);
+            let is_blocked =
+                journal && !is_flushing || is_same(now.unflushed_bytes, earlier.unflushed_bytes);
             // Counting checks rather than time keeps a paused process from blaming its disk.
             let is_stalling = is_blocked && !sample.is_flush_out_of_space;
             *blocked = if is_stalling { *blocked + CHECK_INTERVAL } else { Duration::ZERO };

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use metadata::Image;
+use metadata::{Image, Record};
 use protocol::TopicPartition;
 use runtime::Nanos;
 
@@ -44,6 +44,14 @@ impl NewReplicas {
         let own_id = shard.node.broker_id;
         let mut missing = apply::newly_assigned(shard, next.records());
         missing.append(&mut shard.view.missing_logs());
+        // No log is created for a deleted topic, and after a quorum recovery its restore has no
+        // partition records. The first election needs a log on every replica.
+        for record in next.records() {
+            let Record::TopicRestored { topic, .. } = record else { continue };
+            let Some(restored) = image.topic(*topic) else { continue };
+            let ids = restored.indexed().map(|(index, _)| TopicPartition { topic: *topic, index });
+            missing.extend(ids.filter(|id| shard.view.owner(*id).is_none()));
+        }
         let found: BTreeSet<TopicPartition> = owners.iter().map(|(id, _)| *id).collect();
         missing.retain(|id| {
             let assignment = image.partition(id.topic, id.index);

@@ -197,6 +197,10 @@ fn print_report(
     if !at_risk.is_empty() {
         lines.push(format!("only lost brokers were in sync for: {}", at_risk.join(" ")));
     }
+    lines.push(format!(
+        "after a recovery, the coordinators at {} discard their logs, even if their quorum works",
+        config.quorum
+    ));
     lines.push(match previous_contents {
         None => "nothing was changed; to recover, repeat the command with --yes".to_owned(),
         Some(aside) => format!(

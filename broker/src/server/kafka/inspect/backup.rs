@@ -16,6 +16,8 @@ pub(super) async fn report(
     query: BackupQuery,
 ) -> Result<BackupReport, CommandError> {
     authorizer.check(Operation::ClusterAction, ResourceType::Cluster, CLUSTER)?;
+    // The key between brokers bypasses all ACLs, so the caller must be allowed to change them.
+    authorizer.check(Operation::Alter, ResourceType::Cluster, CLUSTER)?;
     let (shard, image) = (&request.shard, request.shard.view.image());
     let (broker, version) = (shard.node.broker_id.get(), image.version().get());
     if query.version_only {
