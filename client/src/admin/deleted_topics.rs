@@ -6,8 +6,9 @@ use protocol::kafka::purge_topic::PurgeTopicRequest;
 use protocol::kafka::restore_topic::RestoreTopicRequest;
 use protocol::{ErrorCode, TopicId};
 
-use super::Admin;
+use super::{Admin, check_topic_status};
 use crate::error::ClientError;
+use crate::wire::Peer;
 
 impl Admin {
     /// Lists the deleted topics that can be restored, most recently deleted first (Inspect).
@@ -16,11 +17,23 @@ impl Admin {
     /// [`ClientError::Rejected`] if the principal may not describe the cluster, or the broker does
     /// not support the query.
     pub async fn deleted_topics(&self) -> Result<Vec<DeletedTopicReport>, ClientError> {
-        let report = self.peer().await?.inspect(DeletedTopicsQuery::NAME, b"{}").await?;
-        serde_json::from_slice(&report).map_err(|error| ClientError::Rejected {
-            code: ErrorCode::UnknownServerError,
-            message: Some(format!("invalid list of deleted topics: {error}")),
-        })
+        list_deleted(&self.peer().await?).await
+    }
+
+    /// Deletes a topic, and then lists the deleted topics on the same broker, because another
+    /// broker may not have applied the deletion yet. Returns `None` if only the listing fails.
+    ///
+    /// # Errors
+    /// Same as [`Self::delete_topic`].
+    pub async fn delete_topic_and_list_deleted(
+        &self,
+        name: &str,
+    ) -> Result<Option<Vec<DeletedTopicReport>>, ClientError> {
+        let peer = self.peer().await?;
+        let status = peer.delete_topic(name).await?;
+        self.cluster.invalidate_topic(name);
+        check_topic_status(name, status)?;
+        Ok(list_deleted(&peer).await.ok())
     }
 
     /// Restores the deleted topic that was named `name`, and returns its id (RestoreTopic). Without
@@ -55,4 +68,12 @@ impl Admin {
         let request = PurgeTopicRequest { name, topic_id: id.unwrap_or_default() };
         self.peer().await?.purge_topic(&request).await
     }
+}
+
+async fn list_deleted(peer: &Peer) -> Result<Vec<DeletedTopicReport>, ClientError> {
+    let report = peer.inspect(DeletedTopicsQuery::NAME, b"{}").await?;
+    serde_json::from_slice(&report).map_err(|error| ClientError::Rejected {
+        code: ErrorCode::UnknownServerError,
+        message: Some(format!("invalid list of deleted topics: {error}")),
+    })
 }

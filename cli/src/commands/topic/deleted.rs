@@ -68,8 +68,8 @@ impl Deletion {
 pub(super) async fn delete(admin: &Admin, name: &str) -> Result<Deletion, ClientError> {
     // The id distinguishes this deletion from earlier ones of the same name.
     let id = admin.describe_topic(name).await.map(|topic| topic.id().to_string());
-    admin.delete_topic(name).await?;
-    let (Ok(id), Ok(deleted)) = (id, admin.deleted_topics().await) else {
+    let deleted = admin.delete_topic_and_list_deleted(name).await?;
+    let (Ok(id), Some(deleted)) = (id, deleted) else {
         return Ok(Deletion::Unknown);
     };
     Ok(deleted.into_iter().find(|it| it.id == id).map_or(Deletion::Removed, Deletion::Kept))
