@@ -15,6 +15,8 @@ pub struct GroupsQuery {
     pub ids: Option<Vec<String>>,
     /// Selects the groups that have offsets in one of these topics. `None` selects all groups.
     pub topics: Option<Vec<String>>,
+    /// Skips the lookup of high watermarks, for a caller that does not need the current lag.
+    pub allow_stale_lag: bool,
 }
 
 impl Query for GroupsQuery {

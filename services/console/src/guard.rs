@@ -6,7 +6,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method};
 use service_http::ApiError;
 
-use crate::ConsoleConfig;
+use crate::{API_PREFIX, ConsoleConfig};
 
 const SECURITY_HEADERS: [(&str, &str); 5] = [
     (
@@ -31,7 +31,8 @@ pub(crate) fn header<'a>(head: &'a Parts, name: &str) -> Option<&'a str> {
     head.headers.get(name).map(|value| value.to_str().unwrap_or_default())
 }
 
-/// Fails with 403 for a foreign `Host` or `Origin`, and with 415 for a change that is not JSON.
+/// Fails with 403 for a foreign `Host` or a request from another site, and with 415 for a change
+/// that is not JSON.
 pub(crate) fn check(config: &ConsoleConfig, head: &Parts) -> Result<(), ApiError> {
     let host = header(head, "host").unwrap_or_default();
     let is_configured = |name: &str| config.hosts.iter().any(|it| it.eq_ignore_ascii_case(name));
@@ -44,7 +45,13 @@ pub(crate) fn check(config: &ConsoleConfig, head: &Parts) -> Result<(), ApiError
             return Err(ApiError::new(403, message));
         }
     }
+    let is_cross_site = matches!(header(head, "sec-fetch-site"), Some("cross-site" | "same-site"));
     if head.method == Method::GET || head.method == Method::HEAD {
+        // Another site cannot read the response, but could start searches and time them.
+        let path = head.uri.path();
+        if is_cross_site && path.starts_with(API_PREFIX) && path != "/api/v1/openapi.json" {
+            return Err(ApiError::new(403, "pages of another site may not call the API"));
+        }
         return Ok(());
     }
     let is_own = |origin: &str| {
@@ -52,7 +59,6 @@ pub(crate) fn check(config: &ConsoleConfig, head: &Parts) -> Result<(), ApiError
         let authority = origin.strip_prefix("https://").or(plain);
         authority.is_some_and(|it| it.eq_ignore_ascii_case(host) || is_configured(it))
     };
-    let is_cross_site = matches!(header(head, "sec-fetch-site"), Some("cross-site" | "same-site"));
     if is_cross_site || !header(head, "origin").is_none_or(is_own) {
         let message = "changes from another origin are not allowed; behind a proxy, add the \
                        public host name to [console] hosts";

@@ -156,7 +156,8 @@ fn reports_show_topics_groups_shards_and_history() {
     assert_eq!(Vec::from_iter(topics.iter().map(|it| (it.size_bytes, it.offsets))), [(bytes, 5)]);
     let partitions = inspect(&mut client, &PartitionsQuery { topic: "t".into() }).partitions;
     assert_eq!(Vec::from_iter(partitions.iter().map(|it| it.end_offset)), [5, 0]);
-    let of_topic = |name: &str| GroupsQuery { ids: None, topics: Some(vec![name.into()]) };
+    let of_topic =
+        |name: &str| GroupsQuery { topics: Some(vec![name.into()]), ..GroupsQuery::default() };
     eventually("the lag", || {
         let groups = inspect(&mut client, &of_topic("t")).groups;
         Vec::from_iter(groups.iter().map(|it| (&*it.id, &*it.state, it.lag())))

@@ -18,12 +18,14 @@ use crate::shard::Shard;
 const REFRESH_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns all groups, in no particular order. Uses the previous high watermarks if new ones do not
-/// arrive within `wait`.
+/// arrive within `wait`. With a `wait` of zero, new ones are not requested.
 pub(crate) async fn groups(shard: &Rc<Shard>, wait: Duration) -> GroupsReport {
     let deadline = shard.world.now() + wait;
-    for id in ShardId::all(shard.count()) {
-        // A stopped shard has no groups to report.
-        let _gone = shard.on(id, |shard| async move { begin_refresh(&shard) }).await;
+    if !wait.is_zero() {
+        for id in ShardId::all(shard.count()) {
+            // A stopped shard has no groups to report.
+            let _gone = shard.on(id, |shard| async move { begin_refresh(&shard) }).await;
+        }
     }
     let step = move |shard: Rc<Shard>, mut report: GroupsReport| async move {
         let samples = &shard.metrics.samples;

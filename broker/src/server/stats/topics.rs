@@ -1,6 +1,6 @@
 //! The size, traffic and replication state of this broker's partitions, added up by topic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -41,6 +41,16 @@ pub(crate) struct Usage {
     pub(crate) topics: BTreeMap<TopicId, TopicUsage>,
     pub(crate) replication: ReplicationCounts,
     pub(crate) replicas: usize,
+    /// The topics to add up; `None` for all.
+    selected: Option<BTreeSet<TopicId>>,
+    /// Whether only `topics` is needed, which saves a metadata lookup for each partition and log.
+    skips_counts: bool,
+}
+
+impl Usage {
+    fn includes(&self, topic: TopicId) -> bool {
+        self.selected.as_ref().is_none_or(|selected| selected.contains(&topic))
+    }
 }
 
 /// Passes `value` through `step` on each shard in turn. Returns the default during shutdown.
@@ -67,30 +77,46 @@ pub(crate) async fn usage(shard: &Rc<Shard>) -> Usage {
     fold_shards(shard, Usage::default(), add_shard).await
 }
 
+/// Adds up the partitions of the `selected` topics, or of all. The result can have deleted topics.
+pub(crate) async fn usage_of(
+    shard: &Rc<Shard>,
+    selected: Option<BTreeSet<TopicId>>,
+) -> BTreeMap<TopicId, TopicUsage> {
+    let empty = Usage { selected, skips_counts: true, ..Usage::default() };
+    fold_shards(shard, empty, add_shard).await.topics
+}
+
 async fn add_shard(shard: Rc<Shard>, mut usage: Usage) -> Usage {
     let image = shard.view.image();
     for partition in shard.partitions() {
+        shard.world.yield_if_needed().await;
+        if !usage.includes(partition.id.topic) {
+            continue;
+        }
         shard.metrics.topics.transfer(partition.id.topic, &partition.traffic);
         let topic = usage.topics.entry(partition.id.topic).or_default();
         let offsets = partition.high_watermark() - tiered::log_start(&shard, &partition.log);
         topic.size_bytes += partition.log.size_bytes();
         topic.offsets = topic.offsets.saturating_add(offsets.try_into().unwrap_or(0));
-        usage.replication.add(&image, &partition);
-        shard.world.yield_if_needed().await;
+        if !usage.skips_counts {
+            usage.replication.add(&image, &partition);
+        }
     }
     for log in shard.store.logs() {
         // The store also holds the logs of deleted topics that can still be restored.
-        if image.topic(log.partition().topic).is_some() {
-            usage.topics.entry(log.partition().topic).or_default().replica_bytes +=
-                log.size_bytes();
+        let id = log.partition().topic;
+        if usage.includes(id) && (usage.skips_counts || image.topic(id).is_some()) {
+            usage.topics.entry(id).or_default().replica_bytes += log.size_bytes();
             usage.replicas += 1;
         }
         shard.world.yield_if_needed().await;
     }
     for (id, traffic) in shard.metrics.topics.all() {
-        let topic = usage.topics.entry(id).or_default();
-        topic.totals += traffic.totals;
-        topic.rates += traffic.rates;
+        if usage.includes(id) {
+            let topic = usage.topics.entry(id).or_default();
+            topic.totals += traffic.totals;
+            topic.rates += traffic.rates;
+        }
         shard.world.yield_if_needed().await;
     }
     usage

@@ -56,7 +56,8 @@ const SORT_KEYS: [SortKey<GroupRow>; 3] = [
 
 /// The groups that have offsets in `topic`, or all of them, in id order.
 pub(super) async fn group_rows(request: &Request, topic: Option<&str>) -> Result<Vec<GroupRow>> {
-    let query = GroupsQuery { ids: None, topics: topic.map(|it| vec![it.to_owned()]) };
+    let topics = topic.map(|it| vec![it.to_owned()]);
+    let query = GroupsQuery { topics, ..GroupsQuery::default() };
     let mut rows = Vec::new();
     for (broker, report) in request.inspect(&query).await? {
         if report.is_loading {

@@ -20,6 +20,8 @@ use crate::request::Request;
 
 /// How long the problems that take many requests to find are reused.
 const SURVEY_LIFETIME: Duration = Duration::from_secs(10);
+/// The survey of a large cluster is expensive, so each topic extends its lifetime.
+const LIFETIME_PER_TOPIC: Duration = Duration::from_millis(5);
 const BEHIND_SECONDS: f64 = 60.0;
 const EXPIRY_WARNING_MS: i64 = 3_600_000;
 const LONG_TRANSACTION_MS: i64 = 60_000;
@@ -80,7 +82,11 @@ pub(crate) async fn get_overview(request: &Request) -> Result<Response> {
     let (cache, now) = (&request.identity.problems.0, request.console.world.now());
     // An empty cluster is cheap to survey, and its first topic should appear at once.
     let cached = cache.borrow().clone();
-    let survey = match cached.filter(|it| now.since(it.0) < SURVEY_LIFETIME && it.1.topics > 0) {
+    let cached = cached.filter(|(at, survey)| {
+        let lifetime = SURVEY_LIFETIME + LIFETIME_PER_TOPIC.mul_f64(survey.topics as f64);
+        now.since(*at) < lifetime && survey.topics > 0
+    });
+    let survey = match cached {
         Some((_, survey)) => survey,
         None => {
             let survey = survey(request).await?;

@@ -119,6 +119,7 @@ impl Outgoing {
         if entry.marker.is_some() {
             return Err(Error::invalid("a transaction marker is not a record"));
         }
+        entry.check_size()?;
         let headers = record.headers.iter();
         Ok(Self {
             topic: topic.to_owned(),

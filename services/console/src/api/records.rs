@@ -156,13 +156,21 @@ pub(crate) async fn export_records(request: &Request) -> Result<Response> {
     let (topic, mut lines) = (request.path(0), String::new());
     let mut reader = selection.open(request).await?;
     reader.decodes = !filter.is_empty();
+    let mut too_large = None;
     let mut visit = |entry: &Entry<'_>| {
         if entry.marker.is_none() && filter.matches(entry) {
+            if let Err(error) = entry.check_size() {
+                too_large = Some(error);
+                return ControlFlow::Break(());
+            }
             lines += &export_line(topic, entry);
         }
         if lines.len() < EXPORT_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
     let ranges = scan_forward(&mut reader, &selection, &mut visit).await?;
+    if let Some(error) = too_large {
+        return Err(error);
+    }
     request.audit_read("export", topic);
     let mut response = download(&format!("{topic}.jsonl"), lines.into_bytes());
     if let Some(Ok(cursor)) = next_cursor(&ranges).map(HeaderValue::try_from) {

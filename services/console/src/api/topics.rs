@@ -152,7 +152,8 @@ async fn add_clients(request: &Request, rows: &mut [TopicRow], names: Vec<String
             }
         }
     }
-    for (_, report) in request.inspect(&GroupsQuery { ids: None, topics: Some(names) }).await? {
+    let query = GroupsQuery { ids: None, topics: Some(names), allow_stale_lag: true };
+    for (_, report) in request.inspect(&query).await? {
         for group in &report.groups {
             for at in group.topics.iter().filter_map(|it| index.get(&it.topic)) {
                 rows[*at].groups.insert(group.id.clone());

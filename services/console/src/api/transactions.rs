@@ -72,7 +72,8 @@ pub(crate) async fn list_transactions(request: &Request) -> Result<Response> {
     let topics: BTreeSet<_> = open.iter().flat_map(|it| &it.partitions).map(|it| &it.0).collect();
     let mut groups = Vec::new();
     if !topics.is_empty() && request.may_inspect().await? {
-        let query = GroupsQuery { ids: None, topics: Some(topics.into_iter().cloned().collect()) };
+        let topics = Some(topics.into_iter().cloned().collect());
+        let query = GroupsQuery { ids: None, topics, allow_stale_lag: true };
         groups.extend(request.inspect(&query).await?.into_iter().flat_map(|it| it.1.groups));
     }
     let transactions = open.into_iter().map(|view| {

@@ -25,6 +25,12 @@ use crate::request::Request;
 const MAX_DECOMPRESSED_BYTES: usize = 128 << 20;
 /// Registry requests in one API request. Binary data can resemble a new schema id in every record.
 const MAX_LOOKUPS: usize = 16;
+/// The time for the records of one batch if the budget has less left. A small compressed batch can
+/// have millions of records that are slow to decode or match.
+const BATCH_TIME: Duration = Duration::from_secs(1);
+/// An export or a copy holds several times a record's size, and more for each header.
+const MAX_WHOLE_BYTES: usize = 64 << 20;
+const MAX_WHOLE_HEADERS: usize = 10_000;
 const MIN_FETCH_BYTES: u64 = 16 << 10;
 const MAX_FETCH_BYTES: u64 = 1 << 20;
 
@@ -61,6 +67,23 @@ pub(crate) struct Decoded {
 }
 
 impl Entry<'_> {
+    /// Fails with 413 if the record is too large to be exported or copied.
+    pub(crate) fn check_size(&self) -> Result<()> {
+        let Record { offset, key, value, headers, .. } = self.record;
+        let fields = headers.iter().flat_map(|it| [Some(it.key), it.value]).chain([key, value]);
+        if headers.len() <= MAX_WHOLE_HEADERS
+            && fields.flatten().map(<[u8]>::len).sum::<usize>() <= MAX_WHOLE_BYTES
+        {
+            return Ok(());
+        }
+        let partition = self.partition;
+        let message = format!(
+            "the record at offset {offset} of partition {partition} has more than 64 MiB or \
+             {MAX_WHOLE_HEADERS} headers; read it with corelog consume"
+        );
+        Err(Error::new(413, message))
+    }
+
     pub(crate) fn decoded_key(&self) -> Option<Decoded> {
         self.decode(RecordPart::Key)
     }
@@ -206,7 +229,9 @@ impl<'a> Reader<'a> {
                 self.scanned_bytes.update(|sum| sum + batch.bytes().len() as u64);
                 if self.shows_all || !(batch.is_control() || transaction == Some("aborted")) {
                     let wanted = OffsetRange { partition, start: position, end };
-                    if let Some(next) = self.visit(batch, wanted, transaction, visit).await? {
+                    let deadline = budget.deadline.max(self.budget(BATCH_TIME, 0).deadline);
+                    let stopped = self.visit(batch, wanted, transaction, deadline, visit).await?;
+                    if let Some(next) = stopped {
                         return Ok(next);
                     }
                 }
@@ -231,12 +256,14 @@ impl<'a> Reader<'a> {
         bytes.saturating_add(MIN_FETCH_BYTES).min(most) as i32
     }
 
-    /// Visits the records of `batch` in `range`. Returns the next offset if `visit` breaks.
+    /// Visits the records of `batch` in `range`. Returns the next offset if `visit` breaks or
+    /// `deadline` passes.
     async fn visit(
         &self,
         batch: &CheckedBatch<'_>,
         range: OffsetRange,
         transaction: Option<&'static str>,
+        deadline: Nanos,
         visit: Visitor<'_>,
     ) -> Result<Option<i64>> {
         let partition = range.partition;
@@ -272,6 +299,7 @@ impl<'a> Reader<'a> {
                 let schemas = &*schemas;
                 if visit(&Entry { partition, record, batch, transaction, marker, schemas })
                     .is_break()
+                    || self.request.console.world.now() >= deadline
                 {
                     return Ok(Some(offset + 1));
                 }

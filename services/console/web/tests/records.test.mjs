@@ -113,6 +113,16 @@ test("export, import and copy keep every byte", async () => {
   );
 });
 
+test("a record with too many headers is listed, but neither exported nor copied", async () => {
+  await create("headers");
+  await produce("headers", [{ value: "v", headers: Array(10_001).fill({ key: "" }) }]);
+  assert.equal((await read("headers")).records[0].header_count, 10_001);
+  assert.equal((await dev.http("GET", "/api/v1/topics/headers/export")).status, 413);
+  const copy = { to: "headers", records: [{ partition: 0, offset: 0 }] };
+  const { records } = await dev.api("POST", "/topics/headers/copy", copy);
+  assert.match(records[0].error, /10000 headers/);
+});
+
 test("paging in both directions returns each record once, in time order", async () => {
   await create("paged", 3);
   const start = Date.now() - 10_000;

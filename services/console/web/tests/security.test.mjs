@@ -205,6 +205,9 @@ test("a read-only console rejects every change, and other sites get nothing", as
     for (const path of ["/", "/api/v1/topics"])
       assert.equal((await open.http("GET", path, { headers: { host } })).status, status, host);
   }
+  const crossSite = { headers: { "sec-fetch-site": "cross-site" } };
+  assert.equal((await open.http("GET", "/", crossSite)).status, 200);
+  assert.equal((await open.http("GET", "/api/v1/topics", crossSite)).status, 403);
   const { headers } = await open.http("GET", "/api/v1/topics");
   assert.match(
     headers["content-security-policy"],

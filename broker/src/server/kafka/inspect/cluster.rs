@@ -26,9 +26,16 @@ pub(super) async fn report(
         ..ClusterReport::default()
     };
     let (mut replicas, mut in_sync) = (Vec::new(), Vec::new());
+    // Resolving a configuration is slow, and most topics inherit this setting.
+    let mut inherited_min = None;
     for topic in image.topics() {
         let name = authorizer.can_describe_topic(topic).then_some(&*topic.name);
-        let configured_min = settings::topic_config(shard, &image, topic).min_insync_replicas;
+        let resolve = || settings::topic_config(shard, &image, topic).min_insync_replicas;
+        let configured_min = if topic.configs.contains_key("min.insync.replicas") {
+            resolve()
+        } else {
+            *inherited_min.get_or_insert_with(resolve)
+        };
         for (index, partition) in topic.indexed() {
             replicas.clear();
             replicas.extend(partition.replicas.iter().map(|id| id.get()));

@@ -12,13 +12,13 @@ use inspect::topics::{
 };
 use metadata::acl::{Operation, ResourceType};
 use metadata::control::CommandError;
-use protocol::ErrorCode;
+use protocol::{ErrorCode, TopicId};
 use runtime::ShardId;
 
 use crate::coordinators::groups;
 use crate::server::authorizer::Authorizer;
 use crate::server::kafka::Request;
-use crate::server::stats::topics::{fold_shards, partition_stats, usage};
+use crate::server::stats::topics::{fold_shards, partition_stats, usage_of};
 use crate::server::stats::{keep_highest, lag};
 use crate::shard::{Shard, ShardGone};
 
@@ -46,12 +46,13 @@ pub(super) async fn topics(
     authorizer: &Authorizer,
     query: TopicsQuery,
 ) -> Result<TopicsReport, CommandError> {
-    let (shard, is_selected) = (&request.shard, filter(query.names));
-    let (usage, image) = (usage(shard).await, shard.view.image());
+    let (shard, image) = (&request.shard, request.shard.view.image());
+    let selected: Option<BTreeSet<TopicId>> =
+        query.names.map(|names| names.iter().filter_map(|name| image.topic_id(name)).collect());
+    let usage = usage_of(shard, selected).await;
     let mut topics = Vec::new();
     for topic in image.topics() {
-        if is_selected(&topic.name)
-            && let Some(usage) = usage.topics.get(&topic.id)
+        if let Some(usage) = usage.get(&topic.id)
             && may_describe(authorizer, ResourceType::Topic, &topic.name)
         {
             topics.push(TopicStats {
@@ -98,7 +99,8 @@ pub(super) async fn groups(
 ) -> Result<GroupsReport, CommandError> {
     let is_any_topic = query.topics.is_none();
     let (is_group, is_topic) = (filter(query.ids), filter(query.topics));
-    let GroupsReport { groups, is_loading } = lag::groups(&request.shard, LAG_WAIT).await;
+    let wait = if query.allow_stale_lag { Duration::ZERO } else { LAG_WAIT };
+    let GroupsReport { groups, is_loading } = lag::groups(&request.shard, wait).await;
     let mut sorted = BTreeMap::new();
     for mut group in groups {
         if is_group(&group.id) && may_describe(authorizer, ResourceType::Group, &group.id) {
