@@ -63,12 +63,14 @@ fn partition_change(
     let was_in_sync = |it: BrokerId| old.in_sync.contains(&it) || old.eligible.contains(&it);
     let left_isr = |it: &BrokerId| !new.in_sync.contains(it) && new.replicas.contains(it);
     let has_shrunk = old.in_sync.iter().any(left_isr);
+    // One record can add a new replica to the ISR, complete its reassignment and elect it.
+    let has_moved = old.leader.is_some() && new.target.is_empty() && *old.target == *new.replicas;
     let (message, is_warning) = match new.leader {
         None if old.leader.is_some() => ("partitions are offline: no replica can lead", true),
         Some(_) if crate::recovery::awaits_log_ends(old) => {
             ("elected the replica with the most complete log after a quorum recovery", false)
         }
-        Some(leader) if !was_in_sync(leader) => {
+        Some(leader) if !was_in_sync(leader) && !has_moved => {
             ("unclean leader election: committed records may be lost", true)
         }
         Some(_) if old.leader.is_none() => ("partitions are online again", false),

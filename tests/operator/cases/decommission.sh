@@ -40,6 +40,7 @@ expect 0 unregistered jq .state removal.out
 eventually 0 '^\[1,2,3\]$' json '[.brokers[].id]' cluster describe
 expect 0 '^healthy' corelog cluster health --wait 1m
 corelog consume one --exit | sort -n | cmp - <(seq 100) || fail "records are missing"
+! grep 'unclean leader election' ./*.log || fail "a reassignment was logged as a loss of records"
 
 # An impossible request changes nothing.
 expect 1 'too few brokers remain' corelog cluster decommission 3

@@ -15,4 +15,6 @@ sleep 20
 head -4 described
 short=$(awk '$1 ~ /^[0-9]+$/ && split($4, replicas, ",") < 3' described | wc -l)
 echo "$short partitions of __consumer_offsets have fewer than 3 replicas"
-[ "$short" = 0 ]
+preferred=$(awk '$1 ~ /^[0-9]+$/ { split($4, replicas, ","); print replicas[1] }' described | sort -u | wc -l)
+echo "$preferred brokers are preferred leaders"
+[ "$short" = 0 ] && [ "$preferred" = 3 ]

@@ -116,9 +116,15 @@ fn additions(
             && it.leader.is_some()
             && it.target.is_empty()
     });
-    let moves = possible.map(|(index, partition)| Reassignment {
-        partition: TopicPartition { topic: topic.id, index },
-        target: Some([&partition.replicas[..], &[own_id]].concat()),
+    let moves = possible.map(|(index, partition)| {
+        let mut target = [&partition.replicas[..], &[own_id]].concat();
+        // Become the preferred leader of a share of the partitions, or the first broker would
+        // coordinate every group.
+        let count = target.len();
+        if usize::try_from(index.get()).is_ok_and(|it| it % count == count - 1) {
+            target.rotate_right(1);
+        }
+        Reassignment { partition: TopicPartition { topic: topic.id, index }, target: Some(target) }
     });
     Some(moves.collect())
 }
