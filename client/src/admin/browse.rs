@@ -14,6 +14,8 @@ use crate::config::Isolation;
 use crate::error::ClientError;
 use crate::view::TopicView;
 
+const FETCH_WAIT_MS: i32 = 10_000;
+
 /// The position and size of an [`Admin::fetch_batches`] call.
 #[derive(Debug, Clone, Copy)]
 pub struct BatchFetch {
@@ -84,7 +86,8 @@ impl Admin {
         offsets
     }
 
-    /// Reads batches from a partition's leader without waiting for new records (Fetch).
+    /// Reads batches from a partition's leader (Fetch). If none is available, as while the leader
+    /// downloads a tiered segment, waits up to 10 seconds and can then return an empty result.
     ///
     /// # Errors
     /// [`ClientError::NoLeader`] or [`ClientError::Channel`] if the leader is missing or
@@ -100,8 +103,8 @@ impl Admin {
         let leader = topic.partition(partition).and_then(|it| it.leader).ok_or_else(no_leader)?;
         let limits = FetchLimits {
             isolation,
-            wait_ms: 0,
-            bytes_min: 0,
+            wait_ms: FETCH_WAIT_MS,
+            bytes_min: 1,
             bytes_max,
             partition_bytes_max: bytes_max,
         };

@@ -240,9 +240,11 @@ impl<'a> Reader<'a> {
                     return Ok(if position < end { position } else { range.end });
                 }
             }
-            // Without a batch, the rest of the range has been compacted away.
+            // Compaction keeps a batch at the end of each segment, so the range has more batches.
             if position == fetch_offset {
-                break;
+                let message =
+                    format!("timed out reading offset {position} of partition {partition}");
+                return Err(Error::new(503, message));
             }
         }
         Ok(range.end)

@@ -74,7 +74,9 @@ export async function pause(ms: number): Promise<void> {
 }
 
 export const POLL_MS = 2000;
-const MAX_POLL_MS = 15_000;
+const MAX_POLL_MS = 20_000;
+/** The polls of a page may together use 2 % of a core. */
+const PAUSE_PER_RESPONSE_TIME = 150;
 
 export interface Poll<T> {
   /** The last response. It stays while the next one loads, and if that fails. */
@@ -84,12 +86,14 @@ export interface Poll<T> {
   at?: number;
   /** The same for all responses of one request, until the user changes something. */
   source?: object;
+  /** The resource that `data` belongs to. It is the previous one until the new one has loaded. */
+  resource?: string;
 }
 
 type Load<T> = (signal: AbortSignal, previous?: Reply<T>) => Promise<Reply<T>>;
 
 /**
- * Loads `resource` now and every `everyMs` (0 for once). A slow response lengthens the interval,
+ * Loads `resource` now and every `everyMs` (0 for once). Slow responses lengthen the interval,
  * which bounds the load that a page puts on a large cluster.
  */
 export function usePoll<T>(resource: string | null, everyMs = POLL_MS, load?: Load<T>): Poll<T> {
@@ -106,11 +110,12 @@ export function usePoll<T>(resource: string | null, everyMs = POLL_MS, load?: Lo
     const { signal } = source;
     (async () => {
       let data: Reply<T> | undefined;
+      let previousMs = 0;
       while (!signal.aborted) {
         const start = performance.now();
         try {
           data = await (load ? load(signal, data) : get<T>(resource, signal));
-          if (!signal.aborted) setState({ data, at: Date.now(), source });
+          if (!signal.aborted) setState({ data, at: Date.now(), source, resource });
         } catch (caught) {
           const error = caught as ApiError;
           const isTemporary = error.status === 0 || error.status >= 429;
@@ -120,7 +125,11 @@ export function usePoll<T>(resource: string | null, everyMs = POLL_MS, load?: Lo
           if (error.status === 403 || error.status === 409) return;
         }
         if (everyMs === 0) return;
-        await pause(Math.max(everyMs, Math.min(MAX_POLL_MS, 100 * (performance.now() - start))));
+        // A single slow response does not indicate a high cost.
+        const elapsedMs = performance.now() - start;
+        const costMs = Math.min(elapsedMs, previousMs);
+        previousMs = elapsedMs;
+        await pause(Math.max(everyMs, Math.min(MAX_POLL_MS, PAUSE_PER_RESPONSE_TIME * costMs)));
       }
     })();
     return () => source.abort();

@@ -74,9 +74,9 @@ test("watch a stopped group fall behind, reset it, and watch it drain", async ()
     );
     return 60 * (minutes ?? 0) + Number(seconds ?? 0);
   };
-  const first = await behind();
+  const first = await eventually(behind);
   await eventually(async () => assert.ok((await behind()) > first));
-  assert.equal(await stat("Lag"), "5");
+  await eventually(async () => assert.equal(await stat("Lag"), "5"));
 
   await page.button("Reset offsets").click();
   await page.sees(/reads \d+ again/);
@@ -201,8 +201,14 @@ test("a killed follower is two clicks from the overview, and every page still lo
   await page.sees(new RegExp(`Broker ${follower} at .* is down`));
   for (const route of PAGES) {
     await visit(page, first.url, route);
-    assert.doesNotMatch(await page.locator("main").innerText(), /could not be loaded/, route);
+    await eventually(async () =>
+      assert.doesNotMatch(await page.locator("main").innerText(), /could not be loaded/, route),
+    );
     await page.sees("1 broker is down");
   }
-  assert.deepEqual(page.errors, []);
+  // A request that was sent to the follower when it was killed fails, and the page repeats it.
+  assert.deepEqual(
+    page.errors.filter((it) => !it.includes("status of 503")),
+    [],
+  );
 });

@@ -307,10 +307,13 @@ export function Change({
     event.preventDefault();
     event.stopPropagation();
     setStatus({ isBusy: true });
+    const route = () => location.hash.split("?")[0];
+    const before = route();
     try {
       toast(await run(lifetime.signal));
       close();
-      refresh();
+      // The page that is being left may be that of a deleted object.
+      if (route() === before) refresh();
     } catch (error) {
       setStatus({ error: (error as Error).message });
     }

@@ -402,10 +402,9 @@ function Reassignments({ denial }: { denial?: string }) {
 
 function Reassign({ brokers, close }: Closable & { brokers: Row[] }) {
   const [form, bind] = useForm({ drain: "", factor: "", topic: "" });
-  const plan = usePoll<ReassignmentPlan>(
-    `/reassignments/plan${query({ drain: form.drain, replication_factor: form.factor, topic: form.topic })}`,
-    0,
-  );
+  const goal = { drain: form.drain, replication_factor: form.factor, topic: form.topic };
+  const resource = `/reassignments/plan${query(goal)}`;
+  const plan = usePoll<ReassignmentPlan>(resource, 0);
   const moves = plan.data?.moves ?? [];
   const command = useCli()(
     "cluster",
@@ -422,7 +421,7 @@ function Reassign({ brokers, close }: Closable & { brokers: Row[] }) {
     <Change
       title="Reassign partitions"
       verb="Start"
-      isBlocked={moves.length === 0}
+      isBlocked={moves.length === 0 || plan.resource !== resource}
       command={command}
       run={run}
       close={close}

@@ -454,7 +454,7 @@ function Reset({ detail, close }: Closable & { detail: GroupDetail }) {
       title={`Reset the offsets of ${group}`}
       verb="Reset"
       isDestructive
-      isBlocked={!preview.data || detail.members.length > 0}
+      isBlocked={preview.resource !== JSON.stringify(body) || detail.members.length > 0}
       command={command}
       run={run}
       close={close}

@@ -271,6 +271,8 @@ function Create({ close }: Closable) {
   );
 }
 
+const remoteSize = (size: number): [string, string] => ["Remote size", bytes(size)];
+
 const TABS = ["Records", "Partitions", "Settings"];
 
 export function Topic({ name }: { name: string }) {
@@ -306,7 +308,8 @@ export function Topic({ name }: { name: string }) {
                   "Partitions",
                   `${count(data.topic.partitions)} × ${plural(data.topic.replication_factor, "replica")}`,
                 ],
-                ["Size", bytes(data.topic.size_bytes)],
+                [data.tier ? "Local size" : "Size", bytes(data.topic.size_bytes)],
+                ...(data.tier ? [remoteSize(data.tier.remote_bytes)] : []),
                 [
                   "Offsets",
                   <span title="End offsets minus start offsets. Compaction and transactions make this more than the number of records.">

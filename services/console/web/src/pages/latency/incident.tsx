@@ -71,26 +71,30 @@ export function Stage({ name }: { name: string }) {
 
 function Waterfall({ trace, events }: { trace: RequestTrace; events: Incident["events"] }) {
   const span = trace.stages.reduce((sum, it) => sum + it.duration_ms, 0);
-  const bar = (startMs: number, ms: number, background: string) => {
-    const [left, right] = [startMs, startMs + ms].map((it) =>
-      Math.max(0, Math.min(100, (100 * it) / span)),
-    );
-    return (
-      <>
-        <span class="track">
-          <span
-            style={{ left: `${Math.min(left, 99.6)}%`, width: `${right - left}%`, background }}
-          />
-        </span>
-        <span class="number">{millis(ms)}</span>
-      </>
-    );
-  };
+  const percent = (ms: number) => Math.max(0, Math.min(100, (100 * ms) / span));
+  const bars = (parts: { startMs: number; duration_ms: number }[], background: string) => (
+    <>
+      <span class="track">
+        {parts.map(({ startMs, duration_ms }, at) => {
+          const [left, right] = [percent(startMs), percent(startMs + duration_ms)];
+          const style = { left: `${Math.min(left, 99.6)}%`, width: `${right - left}%`, background };
+          return <span key={at} style={style} title={millis(duration_ms)} />;
+        })}
+      </span>
+      <span class="number">{millis(parts.reduce((sum, it) => sum + it.duration_ms, 0))}</span>
+    </>
+  );
   let elapsed = 0;
   const during = events
     .map((it) => ({ ...it, startMs: (it.start_unix_us - trace.start_unix_us) / 1000 }))
     .filter((it) => it.startMs < span && it.startMs + it.duration_ms > 0)
     .sort((a, b) => a.track.localeCompare(b.track) || a.startMs - b.startMs);
+  // Events of one kind share a row.
+  const rows = new Map<string, typeof during>();
+  for (const it of during) {
+    const kind = `${it.track} ${it.name}`;
+    rows.set(kind, [...(rows.get(kind) ?? []), it]);
+  }
   return (
     <>
       <h3>The request's stages</h3>
@@ -98,21 +102,29 @@ function Waterfall({ trace, events }: { trace: RequestTrace; events: Incident["e
         {trace.stages.map(({ stage, duration_ms }, at) => (
           <Fragment key={at}>
             <Stage name={stage} />
-            {bar((elapsed += duration_ms) - duration_ms, duration_ms, stageColor(stage))}
+            {bars(
+              [{ startMs: (elapsed += duration_ms) - duration_ms, duration_ms }],
+              stageColor(stage),
+            )}
           </Fragment>
         ))}
       </div>
       {during.length > 0 && <h3>Meanwhile on the core, the disk and the followers</h3>}
       <div class="waterfall">
-        {during.map((it, at) => (
-          <Fragment key={at}>
-            <span title={it.name}>
-              <span class="muted">{it.track}</span> {it.name}
-              {it.bytes > 0 && `, ${bytes(it.bytes)}`}
-            </span>
-            {bar(it.startMs, it.duration_ms, `var(--stage-${TRACKS[it.track] ?? "network"})`)}
-          </Fragment>
-        ))}
+        {[...rows].map(([kind, parts]) => {
+          const [{ track, name }] = parts;
+          const size = parts.reduce((sum, it) => sum + it.bytes, 0);
+          return (
+            <Fragment key={kind}>
+              <span title={name}>
+                <span class="muted">{track}</span> {name}
+                {parts.length > 1 && ` × ${parts.length}`}
+                {size > 0 && `, ${bytes(size)}`}
+              </span>
+              {bars(parts, `var(--stage-${TRACKS[track] ?? "network"})`)}
+            </Fragment>
+          );
+        })}
       </div>
     </>
   );

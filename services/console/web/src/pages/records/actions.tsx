@@ -176,11 +176,12 @@ export function CopyRecords({
 }: OfTopic & { positions: string[]; isRedrive?: boolean; done: () => void }) {
   const [to, setTo] = useState("");
   const resource = path`/topics/${topic}/${isRedrive ? "redrive" : "copy"}`;
-  // The selection is cleared before the dialog closes.
+  // The selection is cleared before the dialog closes. The copies keep the order of their partition.
   const [records] = useState(
     positions
       .map((it) => it.split("/"))
-      .map(([partition, offset]) => ({ partition: Number(partition), offset })),
+      .map(([partition, offset]) => ({ partition: Number(partition), offset }))
+      .sort((a, b) => a.partition - b.partition || Number(BigInt(a.offset) - BigInt(b.offset))),
   );
   const body = isRedrive ? { records } : { records, to };
   const preview = usePoll<Written>(isRedrive ? resource : null, 0, (signal) =>
