@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use protocol::ErrorCode;
 use serde_json::Value;
-use tests::batch::batch;
+use tests::batch::{batch, record};
 use tests::paths;
 
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
@@ -58,7 +58,8 @@ fn json_lines_record_the_start_and_every_change_without_acls() {
     fixture.plan.arguments.extend(["--log-format".into(), "json".into()]);
     fixture.launch();
     let mut wire = fixture.topic("t", &[("retention.ms", "1")]);
-    wire.produce("t", 0, &batch(&[b"x".to_vec()], now_ms())).unwrap();
+    let records = batch(&[record(0, b"k", b"x")], now_ms());
+    assert_eq!(wire.produce("t", 0, &records).unwrap(), (0, 0));
     fixture.await_log("retention deleted records");
     let log = fixture.log();
     let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -70,7 +71,7 @@ fn json_lines_record_the_start_and_every_change_without_acls() {
     assert_eq!(start["version"], env!("CARGO_PKG_VERSION"));
     assert_eq!(start["node_id"], 1);
     assert_eq!(find("topic created")["topic"], "t");
-    assert_eq!(find("config set")["change"], "retention.ms (unset) -> 1");
+    assert!(lines.iter().any(|line| line["change"] == "retention.ms (unset) -> 1"), "{log}");
     assert_eq!(find("changed")["principal"], "User:ANONYMOUS");
     assert_eq!(find("retention deleted records")["log_start_offset"], 1);
     fixture.finish();

@@ -18,6 +18,7 @@ use protocol::mutation::{self, Bug};
 use protocol::native::PAYLOAD_BYTES_MAX;
 use protocol::{ErrorCode, LeaderEpoch, TopicPartition};
 use runtime::Nanos;
+use runtime::sync::Notify;
 use storage::{AppendContext, AppendError, AppendOrigin, Log, Ticket};
 
 use crate::partitions::decompression::DecompressionBudget;
@@ -133,6 +134,8 @@ pub(crate) struct Partition {
     replicas: OnceCell<ReplicationState>,
     was_alone: Cell<bool>,
     resigned: Cell<bool>,
+    /// Notified when `resigned` is set.
+    resigning: Notify,
     /// See [`Partition::set_isolated`].
     is_isolated: Cell<bool>,
     rejections: RecentRejections,
@@ -168,6 +171,7 @@ impl Partition {
             replicas: OnceCell::new(),
             was_alone: Cell::new(false),
             resigned: Cell::new(false),
+            resigning: Notify::new(),
             is_isolated: Cell::new(false),
             rejections: RecentRejections::default(),
             verifications: transactions::Verifications::default(),

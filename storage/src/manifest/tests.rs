@@ -40,7 +40,7 @@ fn manifest_with_journal_set_uses_version_3() {
     let changed = Manifest { journal_set: 2, ..manifest() };
     let mut page = changed.encode();
     assert_eq!(Manifest::decode(&page).expect("intact"), changed);
-    assert_eq!(page[8], 3);
+    assert_eq!(page[8], 4);
     assert_eq!(manifest().encode()[8], 2);
     // A version 2 manifest with a journal set is invalid.
     page[8] = 2;

@@ -286,7 +286,13 @@ impl Partition {
     /// Waits until the high watermark passes `offset` or this broker stops leading.
     pub(crate) async fn on_high_watermark(&self, offset: i64) {
         let Some(replicas) = self.replicas.get() else {
-            return self.log.on_durable(Offset::new(offset).unwrap_or(Offset::ZERO)).await;
+            // The log of a deleted topic outlives its partition while the topic can be restored.
+            let resigning = self.resigning.notified();
+            if !self.resigned.get() {
+                let durable = self.log.on_durable(Offset::new(offset).unwrap_or(Offset::ZERO));
+                futures_lite::future::or(durable, resigning).await;
+            }
+            return;
         };
         loop {
             let changed = replicas.changed.notified();
@@ -300,6 +306,7 @@ impl Partition {
     /// Gives up leadership and wakes all waiters.
     pub(crate) fn resign(&self) {
         self.resigned.set(true);
+        self.resigning.notify_all();
         if let Some(replicas) = self.replicas.get() {
             self.log.set_observer(None);
             replicas.changed.notify_all();

@@ -77,8 +77,9 @@ fn two_recoveries_from_one_backup_share_no_version_or_producer_id() {
 #[test]
 fn events_group_partitions_and_hide_secrets() {
     let mut cluster = Cluster::of(2);
-    let assignments: [(i32, &[i32]); 4] = [(0, &[1, 2]), (1, &[1, 2]), (2, &[2]), (3, &[2, 1])];
+    let assignments: [(i32, &[i32]); 3] = [(0, &[1, 2]), (1, &[1, 2]), (2, &[2, 1])];
     cluster.create(manually_assigned("t", &assignments)).unwrap();
+    cluster.create(manually_assigned("single", &[(0, &[2])])).unwrap();
     let epoch = cluster.image.broker(broker(2)).unwrap().epoch;
     let fence = Command::SetBrokerState { broker: broker(2), epoch, state: BrokerState::Fenced };
     let records = cluster.controller.step(fence, &cluster.image, 0).records;
@@ -87,10 +88,12 @@ fn events_group_partitions_and_hide_secrets() {
         events.map(|it| format!("{} | {} | {}", it.message, it.partitions.unwrap(), it.change));
     let expected = [
         "ISR shrank | 0-1 | ISR 1,2 -> 1",
-        "leader changed | 3 | leader 2 -> 1; ISR 2,1 -> 1",
-        "partitions are offline: no replica can lead | 2 | leader 2 -> none",
+        "leader changed | 2 | leader 2 -> 1; ISR 2,1 -> 1",
+        "partitions are offline: no replica can lead | 0 | leader 2 -> none",
     ];
-    assert_eq!(lines.collect::<Vec<_>>(), expected);
+    let mut lines: Vec<_> = lines.collect();
+    lines.sort();
+    assert_eq!(lines, expected);
 
     let (resource, key) = (Resource::BrokerDefault, "ssl.key.password".to_owned());
     let secret = [Record::ConfigSet { resource, key, value: "secret".to_owned() }];

@@ -249,15 +249,16 @@ fn stated_budget_applies_before_any_could_be_learned() {
 #[test]
 fn records_are_written_once_when_bandwidth_is_the_limit() {
     const BANDWIDTH: u32 = 12_000_000;
-    for refill in [SLICES, BUCKET] {
-        on_volume(DeviceLimits::default(), async |volume| {
+    // Runs of five small batches are worth a direct write only if operations are known to be cheap.
+    for (refill, iops, bytes) in [(SLICES, None, 16_000), (BUCKET, Some(600), 12_000)] {
+        on_volume(DeviceLimits { iops, bytes_per_second: None }, async |volume| {
             volume.set_budget(600, BANDWIDTH, refill);
-            volume.produce_windows(6, 5, 12_000).await;
+            volume.produce_windows(6, 5, bytes as usize).await;
             volume.world.sleep(4 * SECOND).await;
             assert!(volume.device.stats().is_bandwidth_bound, "{:?}", volume.device.stats());
             // The flusher catches up, and the journal grows to its usual size.
             volume.world.sleep(3 * SECOND).await;
-            let appended = volume.measure(2).await.len() as u32 * 12_000 / 2;
+            let appended = volume.measure(2).await.len() as u32 * bytes / 2;
             assert!(appended > BANDWIDTH / 4 * 3, "{refill:?}: {appended} bytes per second");
         });
     }
