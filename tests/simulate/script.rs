@@ -47,6 +47,8 @@ pub(crate) fn play(script: Script, requests: u64, rules: usize, has_recorder: bo
     let sim = Sim::new(1);
     let machine = ClusterNode::Broker(BROKER).machine();
     let (served, mut config) = (sim.shards(machine, 1), only_broker(BROKER));
+    // The fetch script measures cached reads, and its consumer starts after the producer.
+    config.tuning.cache_reserve_bytes = u64::from(u32::MAX);
     // Allow access to resources without ACLs, since all ACLs here are for topics.
     let authorization = Authorization {
         super_users: BTreeSet::new(),
