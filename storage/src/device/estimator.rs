@@ -17,6 +17,8 @@ const BYTES: usize = 1;
 const BUDGETS_MIN: [f64; 2] = [100.0, 10e6];
 /// A sample is saturated if journal writes were queued for this share of its time.
 const SATURATED_SHARE: f64 = 0.2;
+/// A noisy disk rarely reaches this share, so a budget that is learned at it is probed later.
+const CLEARLY_SATURATED_SHARE: f64 = 0.35;
 /// The number of consecutive saturated samples that are evidence of a budget.
 const SATURATED_SAMPLES: u32 = 3;
 /// A rate of at least this share of a budget confirms the budget.
@@ -150,8 +152,7 @@ impl Estimator {
             (self.saturated_samples, self.reductions) = (0, 0);
         }
         if self.saturated_samples >= SATURATED_SAMPLES {
-            // The next evaluation takes two samples, both of which reflect this one's result.
-            self.saturated_samples = SATURATED_SAMPLES - 2;
+            self.saturated_samples = 0;
             self.evaluate_saturation(rates, sample);
         }
         let may_be_bound = self.is_bandwidth_bound || is_saturated;
@@ -206,6 +207,9 @@ impl Estimator {
             if budget.rate.is_some() {
                 // A budget that has just dropped may soon rise again.
                 budget.probe_interval = PROBE_INTERVAL_MIN;
+            } else if sample.queued_share.min(self.previous.queued_share) >= CLEARLY_SATURATED_SHARE
+            {
+                budget.probe_interval = budget.probe_interval.max(4 * PROBE_INTERVAL_MIN);
             }
             (budget.rate, budget.probe, budget.since_probe) =
                 (Some(rates[at]), None, Duration::ZERO);
@@ -284,7 +288,7 @@ mod tests {
             paced += u32::from(rate.is_some());
             estimator.add(&sample(rate.unwrap_or(8000.0), 20e6, 0.3));
         }
-        assert_eq!(paced, 2 * REDUCTIONS_MAX);
+        assert_eq!(paced, SATURATED_SAMPLES * REDUCTIONS_MAX);
     }
 
     #[test]

@@ -154,7 +154,7 @@ fn learned_budget_follows_a_drop_and_a_rise() {
         volume.assert_iops_near(750);
 
         volume.set_budget(250, AMPLE_BYTES, SLICES);
-        volume.world.sleep(3 * SECOND).await;
+        volume.world.sleep(4 * SECOND).await;
         volume.assert_iops_near(250);
         let p99 = volume.p99(2).await;
         assert!(p99 < 17 * MILLISECOND, "{p99:?}");
