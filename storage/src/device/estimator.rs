@@ -17,7 +17,8 @@ const BYTES: usize = 1;
 const BUDGETS_MIN: [f64; 2] = [100.0, 10e6];
 /// A sample is saturated if journal writes were queued for this share of its time.
 const SATURATED_SHARE: f64 = 0.2;
-/// A noisy disk rarely reaches this share, so a budget that is learned at it is probed later.
+/// A noisy disk rarely reaches this share, so it is required for a bandwidth budget, and a
+/// budget that is learned at it is probed later.
 const CLEARLY_SATURATED_SHARE: f64 = 0.35;
 /// The number of consecutive saturated samples that are evidence of a budget.
 const SATURATED_SAMPLES: u32 = 3;
@@ -195,6 +196,11 @@ impl Estimator {
         let keeps_up = is_light
             && sample.journal_was_delayed
             && used[OPERATIONS].is_some_and(|share| share >= KEEPING_UP_SHARE);
+        let is_clear =
+            sample.queued_share.min(self.previous.queued_share) >= CLEARLY_SATURATED_SHARE;
+        // A false bandwidth budget costs more than a false operation budget: it makes the current
+        // load look bandwidth bound, so journal groups wait much longer.
+        let is_doubtful = keeps_up || at == BYTES && !is_clear;
         self.reductions += 1;
         if self.reductions > REDUCTIONS_MAX {
             for budget in self.budgets.iter_mut().filter(|it| !it.is_stated) {
@@ -202,13 +208,12 @@ impl Estimator {
             }
             self.suspended_for = SUSPENSION;
             self.latency = sample.latency_min.or(self.latency);
-        } else if !keeps_up && !self.budgets[at].is_stated && rates[at] >= BUDGETS_MIN[at] {
+        } else if !is_doubtful && !self.budgets[at].is_stated && rates[at] >= BUDGETS_MIN[at] {
             let budget = &mut self.budgets[at];
             if budget.rate.is_some() {
                 // A budget that has just dropped may soon rise again.
                 budget.probe_interval = PROBE_INTERVAL_MIN;
-            } else if sample.queued_share.min(self.previous.queued_share) >= CLEARLY_SATURATED_SHARE
-            {
+            } else if is_clear {
                 budget.probe_interval = budget.probe_interval.max(4 * PROBE_INTERVAL_MIN);
             }
             (budget.rate, budget.probe, budget.since_probe) =
@@ -270,6 +275,11 @@ mod tests {
         assert_eq!(small, DeviceLimits { iops: Some(3000), bytes_per_second: None });
         let large = after(&[sample(250.0, 125e6, 0.5); 3]);
         assert_eq!(large, DeviceLimits { iops: None, bytes_per_second: Some(125_000_000) });
+    }
+
+    #[test]
+    fn mild_queueing_is_not_a_bandwidth_budget() {
+        assert_eq!(after(&[sample(250.0, 45e6, 0.25); 6]), DeviceLimits::default());
     }
 
     #[test]
