@@ -40,7 +40,7 @@ fn manifest_with_journal_set_uses_version_3() {
     let changed = Manifest { journal_set: 2, ..manifest() };
     let mut page = changed.encode();
     assert_eq!(Manifest::decode(&page).expect("intact"), changed);
-    assert_eq!(page[8], 4);
+    assert_eq!(page[8], 3);
     assert_eq!(manifest().encode()[8], 2);
     // A version 2 manifest with a journal set is invalid.
     page[8] = 2;
@@ -60,7 +60,7 @@ fn manifest_with_format_level_uses_version_4() {
         // The level follows the cluster id and the journal set. Overwrite it with unsupported
         // values.
         let at = 42 + raised.identity.cluster.len() + 4;
-        assert_eq!(page[at], 3);
+        assert_eq!(page[at], 4);
         for (level, expected) in [
             (
                 9,
