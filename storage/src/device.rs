@@ -206,6 +206,12 @@ impl Device {
         }
     }
 
+    /// The time for which `bytes` take the whole bandwidth; zero if it is unknown.
+    pub(crate) fn transfer_time(&self, bytes: usize) -> Duration {
+        let seconds = self.bytes_per_second().map_or(0.0, |rate| bytes as f64 / rate);
+        Duration::from_nanos((seconds * 1e9) as u64)
+    }
+
     /// The time for which `cost` takes the whole of the scarcer budget.
     fn seconds_of(&self, cost: Cost) -> f64 {
         let operations = self.iops().map_or(0.0, |rate| cost.operations as f64 / rate);

@@ -23,6 +23,9 @@ const JOURNAL_BURST: Duration = Duration::from_millis(10);
 /// until it holds [`GATHERED_RUN_BYTES`] per log.
 const GATHER_TIME_MAX: Duration = Duration::from_millis(50);
 const GATHERED_RUN_BYTES: usize = 128 << 10;
+/// The group also waits at most this many times as long as its own bytes take. Otherwise other I/O,
+/// such as catch-up reads, would limit producers with little in flight to one group per wait.
+const GATHER_FACTOR: usize = 4;
 /// Pacing of small journal groups stops after this many more useless waits than useful ones.
 const CREDIT_MAX: u8 = 16;
 /// Smaller runs of batches are never written directly, because their first and last partial blocks
@@ -118,7 +121,10 @@ impl GroupPacer {
         let gathers = device.is_bandwidth_bound()
             && self.credit > 0
             && group.bytes < group.items.len() * GATHERED_RUN_BYTES;
-        let gathered_at = gathers.then(|| device.free_at().min(wait.since + GATHER_TIME_MAX));
+        let gathered_at = gathers.then(|| {
+            let time_max = device.transfer_time(group.bytes * GATHER_FACTOR).min(GATHER_TIME_MAX);
+            device.free_at().min(wait.since + time_max)
+        });
         let until = wait.reserved.filter(|_| is_small).max(gathered_at);
         if let Some(until) = until.filter(|until| is_open && now < *until) {
             self.wait = Some(wait);
