@@ -380,7 +380,7 @@ pub struct FileConfig {
     pub io: Option<String>,
     /// Memory for caches, e.g. `2GiB`.
     pub memory: Option<String>,
-    /// Journal size per shard, e.g. `512MiB`.
+    /// Maximum size of each shard's journal. Default: `512MiB`.
     pub journal: Option<String>,
     /// The disk's budget of operations per second. Default: learned at run time.
     pub disk_iops: Option<u32>,
@@ -397,7 +397,8 @@ pub struct FileConfig {
     pub client_telemetry: Option<bool>,
     /// Whether the flight recorder explains slow requests. Default: true.
     pub recorder: Option<bool>,
-    /// The time above which a request is slow, in milliseconds. Default: relative to the median.
+    /// The time above which a request is slow, in milliseconds. Default: twice the API's median,
+    /// from 1 to 100.
     pub slow_request_ms: Option<f64>,
     /// Broker-wide settings under their Kafka names.
     pub defaults: BTreeMap<String, toml::Value>,

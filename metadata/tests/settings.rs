@@ -203,7 +203,8 @@ fn every_topic_config_field_is_used() {
 
 #[test]
 fn settings_without_effect_are_documented() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/user/operations.md");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let path = root.join("../docs/user/reference/kafka-settings.md");
     let page = fs::read_to_string(path).unwrap();
     let names: Vec<&str> = page.split('`').skip(1).step_by(2).collect();
     let matches = |name: &str| {
@@ -218,10 +219,7 @@ fn settings_without_effect_are_documented() {
         if matches!(key.effect, Effect::None(_) | Effect::DefaultOnly(_))
             && key.listing == Listing::Always
         {
-            assert!(
-                matches(name),
-                "docs/user/operations.md does not say that {scope} {name} does nothing"
-            );
+            assert!(matches(name), "the reference lacks {scope} {name}; run ci/reference");
         }
     }
 }

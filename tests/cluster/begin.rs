@@ -1,7 +1,7 @@
 //! A broker started with `corelog dev` grows into a cluster under load and then loses its original
 //! machine.
 //!
-//! The test uses the commands from `docs/user/operations.md`. Clients must see no errors.
+//! The test uses the commands from `docs/user/limits.md`. Clients must see no errors.
 
 use std::io;
 

@@ -1,6 +1,6 @@
 //! A rolling upgrade to a new release, a rollback, and a final upgrade.
 //!
-//! The test follows `docs/user/operations.md`, and clients must see no errors. Before
+//! The test follows `docs/user/limits.md`, and clients must see no errors. Before
 //! `corelog cluster finalize`, each node may run either release. Afterwards the older release must
 //! fail to start, and the guarantees of the new formats must hold.
 

@@ -1,7 +1,7 @@
 //! Cases S24 and S25: ACL authorization over real sockets. Clients are distinguished by source
 //! address, so the same expectations apply to Apache Kafka (`BROKER=kafka`) without authentication.
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::net::Ipv4Addr;
 

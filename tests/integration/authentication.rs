@@ -1,7 +1,7 @@
 //! SASL authentication: nothing is served before it, and a session lasts only while its credentials
 //! are valid (S6, S7, S27, S28).
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};

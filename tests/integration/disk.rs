@@ -1,6 +1,6 @@
 //! Disk faults: a full disk, a failed sync and corrupt files (case S30).
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 mod full;
 

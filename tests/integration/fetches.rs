@@ -1,6 +1,6 @@
 //! Case S21: small fetch requests that demand very large responses.
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::net::Shutdown;
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
 //! Cases S1 to S4, S8, S9 and S22: malformed or abusive frames, headers and bodies.
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::io::{ErrorKind, Write};
 use std::thread;

@@ -1,7 +1,7 @@
 //! Tests classic groups over raw sockets: joining, assignment, commits, recovery after a kill, and
 //! error codes.
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Cluster nodes authenticate each other with certificates, and no other peer is accepted as a node
 //! (S25).
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::path::Path;
 use std::process::Command;

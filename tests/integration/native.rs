@@ -1,6 +1,6 @@
 //! Case S10: malformed frames on the native listener.
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;

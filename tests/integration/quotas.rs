@@ -1,6 +1,6 @@
 //! Cases S17, S19 and S20: rate limits on operations that are expensive for the broker.
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! Certificates are reloaded while clients stay connected. An unusable certificate is logged and
 //! the old one stays in use (S26).
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::fs;
 use std::io::Read;

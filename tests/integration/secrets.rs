@@ -1,7 +1,7 @@
 //! Case S28: secrets given to a broker never appear in its trace-level log, metrics, configs or
 //! data directory.
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::fs;
 use std::process::Command;

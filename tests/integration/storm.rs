@@ -1,7 +1,7 @@
 //! Case S5: too many connections, per address and in total. Case S3: TLS handshakes that never
 //! complete.
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};

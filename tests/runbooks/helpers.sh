@@ -52,6 +52,12 @@ small_disk() {
     ssh "$1" "mkdir -p /var/lib/corelog && mount -o loop $image /var/lib/corelog"
 }
 
+# start_dev: starts `corelog dev` on its default ports.
+start_dev() {
+    corelog dev --shards 1 >dev.log 2>&1 &
+    eventually grep -s ^ready dev.log
+}
+
 # start_cluster [COUNT]: starts a plaintext cluster on host-1 to host-COUNT (default: 3) and sets
 # CORELOG_BOOTSTRAP. Every host runs a broker, and the first three also run a coordinator.
 start_cluster() {

@@ -64,13 +64,21 @@ pub(crate) struct CoordinatorArgs {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct FileConfig {
+    /// The I/O backend: `uring`, `epoll` or `glommio`.
     io: Option<String>,
+    /// Time without a heartbeat after which a broker is fenced, in milliseconds. Default: 2000.
     session_ms: Option<u64>,
+    /// Replaces `session-ms` after the broker's connection has closed. Default: 500.
     reconnect_ms: Option<u64>,
+    /// Interval between preferred leader elections, in milliseconds. Default: 30000.
     balance_ms: Option<u64>,
+    /// Maximum number of partitions in the cluster. Default: 200000.
     partitions_max: Option<usize>,
+    /// Accept a non-durable file system such as tmpfs.
     any_file_system: bool,
+    /// Mutual TLS between the nodes of the cluster.
     members: Option<FileClusterTls>,
+    /// Cluster-wide settings under their Kafka names, such as `default.replication.factor`.
     defaults: BTreeMap<String, toml::Value>,
 }
 

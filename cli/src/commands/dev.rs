@@ -22,7 +22,7 @@ The process prints a line starting with 'ready' once it is serving, logs to stan
 Ctrl-C. Records are on disk before they are acknowledged, as with 'corelog broker'.
 
 It runs a coordinator and a broker. More of both can join without interrupting clients: set --coordinator to
-an address that they can reach, and see 'From one broker to a cluster' in docs/user/operations.md.
+an address that they can reach, and see docs/user/grow-a-cluster.md.
 
 Examples:
   corelog dev

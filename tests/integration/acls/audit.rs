@@ -1,7 +1,7 @@
 //! Case S29: the audit log records changes and denied requests with their principals, and a flood
 //! of denials does not overwhelm it.
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::fs;
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! Case S25: replication keeps working when ACLs are enabled, and clients cannot impersonate a
 //! broker.
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,6 +1,6 @@
 //! Limits on the number and lifetime of transactions and transactional ids (S18, S23).
 //!
-//! The case ids (S1, S2, ...) are defined in `docs/user/operations.md`.
+//! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
 use std::fs;
 use std::io::{BufRead, BufReader};

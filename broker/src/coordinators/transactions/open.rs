@@ -1,5 +1,5 @@
 //! Counts the open transactions of a shard, in total and per user. Each one blocks `read_committed`
-//! consumers, so both counts are limited (limit S23 in `docs/user/operations.md`); the per-user
+//! consumers, so both counts are limited (limit S23 in `docs/user/limits.md`); the per-user
 //! limit keeps one user from using up the total.
 
 use std::cell::{Cell, RefCell};

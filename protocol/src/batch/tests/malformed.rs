@@ -1,5 +1,5 @@
 //! Tests that each kind of malformed batch yields the right error (cases S11 to S13 in
-//! `docs/user/operations.md`).
+//! `docs/user/limits.md`).
 
 use super::*;
 
