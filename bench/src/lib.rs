@@ -13,10 +13,13 @@
 //! transactions  transactional producers, built on the client library
 //! recorder      latencies and counts (the `usage` crate reads OS statistics)
 //! report, hdr_log, svg   output: a JSON row and a table, an HdrHistogram log, a chart
+//! html, chart   the page of `corelog bench report`, and the line charts of both outputs
 //! ```
 
+mod chart;
 mod consume;
 pub mod hdr_log;
+pub mod html;
 mod packer;
 mod payload;
 pub mod plan;

@@ -245,13 +245,13 @@ fn svg_is_well_formed_and_contains_the_results() {
     let outcome = simulate(&fake, plan(one_record_each(500, 5)), None);
     let svg = outcome.svg();
     assert!(svg.starts_with("<svg ") && svg.trim_end().ends_with("</svg>"));
-    for tag in ["text", "tspan", "svg"] {
+    for tag in ["text", "svg"] {
         let opened =
             svg.matches(&format!("<{tag} ")).count() + svg.matches(&format!("<{tag}>")).count();
         assert_eq!(opened, svg.matches(&format!("</{tag}>")).count(), "{tag}");
     }
     assert!(!svg.contains("NaN") && !svg.contains("inf"), "all coordinates are finite");
-    for word in ["99.9 %", "Throughput", "produce: p50", "500 records/s intended"] {
+    for word in ["p99.9", "Throughput", "produce: p50", "500 records/s intended"] {
         assert!(svg.contains(word), "{word}");
     }
 }

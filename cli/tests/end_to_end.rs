@@ -252,6 +252,32 @@ fn bench_reads_every_record_it_wrote_over_both_protocols() {
 }
 
 #[test]
+fn bench_report_writes_a_page_and_keeps_its_inputs() {
+    let temp = tempfile::tempdir().expect("a directory");
+    let result = r#"{"workload": "small", "driver": "Kafka", "publishRate": [1500, 2500]}"#;
+    fs::write(temp.path().join("a.json"), result).expect("it is written");
+    fs::write(temp.path().join("b.json"), "name: small").expect("it is written");
+    let report = |arguments: &[&str]| {
+        let mut command = corelog();
+        command.current_dir(temp.path()).args(["bench", "report"]).args(arguments);
+        let output = command.output().expect("the binary was built");
+        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    for (arguments, expected) in [
+        (&["a.json", "b.json"][..], "b.json: not a JSON file"),
+        (&["c.json"], "c.json: No such file"),
+        (&["-o", "a.json", "a.json"], "a.json could be a result"),
+    ] {
+        let (succeeded, error) = report(arguments);
+        assert!(!succeeded && error.contains(expected), "{error}");
+    }
+    assert!(!temp.path().join("report.html").exists());
+    assert_eq!(report(&["a.json"]), (true, String::new()));
+    let page = fs::read_to_string(temp.path().join("report.html")).expect("it was written");
+    assert!(page.contains("<td>2,000") && page.contains("<polyline"), "{page}");
+}
+
+#[test]
 fn command_waits_for_broker_that_is_still_starting() {
     let dir = tempfile::tempdir().expect("a directory");
     let listener = TcpListener::bind(ANY).expect("a port is free");

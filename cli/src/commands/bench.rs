@@ -20,6 +20,7 @@ use crate::support::error::CliError;
 use crate::support::size::{self, Size};
 
 mod explain;
+mod report;
 
 /// Subcommands of `corelog bench`.
 #[derive(Debug, Subcommand)]
@@ -66,6 +67,15 @@ Examples:
   corelog bench matrix --pairs 2 --scale 0.1 bulk-1k
   corelog bench matrix --full --out rows.jsonl")]
     Matrix(MatrixArgs),
+    /// Turn the results of workloads into one HTML page with charts.
+    #[command(after_help = "\
+Results of the same workload are shown side by side, up to eight, and are compared with the first of them.
+The page needs no network and no scripts.
+
+Examples:
+  corelog bench report corelog.json
+  corelog bench report kafka.json corelog.json -o comparison.html --title 'Three brokers on NVMe'")]
+    Report(report::ReportArgs),
 }
 
 /// Arguments of `corelog bench matrix`, passed on to `ci/side-by-side`.
@@ -262,6 +272,7 @@ pub(crate) fn run(command: BenchCommand, out: &mut impl Write) -> Result<(), Cli
             (args.common, Some(produce), Some(consume_plan(&args.read)?), args.load.warm_up)
         }
         BenchCommand::Matrix(args) => return Err(matrix(&args)),
+        BenchCommand::Report(args) => return report::run(&args, out),
     };
     let cluster = crate::support::connect::cluster_config(&common.cluster)?;
     let explained = common.explain.then(|| cluster.clone());

@@ -64,6 +64,9 @@ pub(crate) enum CliError {
     /// A benchmark failed.
     #[error(transparent)]
     Bench(#[from] ::bench::BenchError),
+    /// Benchmark results cannot be rendered.
+    #[error(transparent)]
+    Report(#[from] ::bench::html::ReportError),
     /// Reading standard input failed.
     #[error("standard input: {0}")]
     Stdin(std::io::Error),

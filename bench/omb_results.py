@@ -1,0 +1,168 @@
+"""Turns the result file of bench/omb into tables, and publishes them with a sample report."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import textwrap
+from pathlib import Path
+from statistics import median
+
+from launcher import ROOT
+
+CORELOG, KAFKA = "Corelog", "Apache Kafka"
+JAVA, BENCH_RUN = "Java clients", "bench run"
+# The workload files, and the stretch target for Corelog's CPU divided by Kafka's on each.
+WORKLOADS = {"16-partitions-50k": 0.35, "100-partitions-20k": 0.25, "2000-partitions-10k": 0.15}
+GENERATOR_TARGET = 0.33
+# The figures on which both clients should agree, and by what fraction they may differ.
+AGREEMENT = [("publish rate, records/s", "aggregatedPublishRate", 0.05),
+             ("consume rate, records/s", "aggregatedConsumeRate", 0.05),
+             ("publish p50, ms", "aggregatedPublishLatency50pct", 0.25),
+             ("end-to-end p50, ms", "aggregatedEndToEndLatency50pct", 0.25)]
+
+RESULTS = ROOT / "bench/results/omb.jsonl"
+PAGE = ROOT / "docs/user/performance.md"
+REPORT = ROOT / "docs/user/sample-report.html"
+PICTURE = ROOT / "docs/user/images/bench-report.png"
+
+
+def number(value):
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
+def cores(result):
+    return result["brokerCpuSeconds"] / result["durationSeconds"]
+
+
+def middle(runs, field):
+    return median(run[field] for run in runs)
+
+
+def describe(result):
+    """Returns one line about a run."""
+    return (f"{result['aggregatedPublishRate']:,.0f} records/s, broker {cores(result):.2f} cores, "
+            f"client {result['generatorCpuMicrosPerRecord']:.2f} us per record, "
+            f"publish p99 {number(result['aggregatedPublishLatency99pct'])} ms, "
+            f"end-to-end p50 {number(result['aggregatedEndToEndLatency50pct'])} ms")
+
+
+def table(text, header, rows):
+    """Returns a paragraph and a Markdown table, or nothing if there are no rows."""
+    if not rows:
+        return []
+    lines = [header, ["---"] + ["--:"] * (len(header) - 1), *rows]
+    return [textwrap.fill(text, 100, break_on_hyphens=False),
+            "\n".join(f"| {' | '.join(cells)} |" for cells in lines)]
+
+
+def status(value, limit):
+    return "met" if value <= limit else "missed"
+
+
+class Results:
+    """A result file: lines with conditions and lines with runs. A later run replaces its repeat."""
+
+    def __init__(self, path):
+        self.path, self.runs = path, {}
+        for row in map(json.loads, path.read_text().splitlines()):
+            if "conditions" in row:
+                self.conditions = row["conditions"]
+            else:
+                self.runs[row["file"], row["broker"], row["client"], row.get("pair")] = row
+
+    def select(self, name, broker, client):
+        return [run for key, run in self.runs.items() if key[:3] == (name, broker, client)]
+
+    def compared(self):
+        """Returns (broker, run of `bench run`, runs of the Java clients) on the first workload."""
+        first = next(iter(WORKLOADS))
+        return [(broker, own, java) for broker in (CORELOG, KAFKA)
+                for own in self.select(first, broker, BENCH_RUN)
+                if (java := self.select(first, broker, JAVA))]
+
+    def brokers(self):
+        rows, notes = [], []
+        for name, target in WORKLOADS.items():
+            pairs = list(zip(self.select(name, CORELOG, JAVA), self.select(name, KAFKA, JAVA)))
+            if not pairs:
+                continue
+            sides = list(zip(*pairs))
+            ratios = [cores(ours) / cores(theirs) for ours, theirs in pairs]
+            title = pairs[0][0]["workload"]
+            both = lambda field: " / ".join(number(middle(runs, field)) for runs in sides)
+            rows.append([title, str(len(pairs)),
+                         " / ".join(f"{median(map(cores, runs)):.2f}" for runs in sides),
+                         f"**{median(ratios):.2f}** ({min(ratios):.2f} to {max(ratios):.2f})",
+                         f"{target}: {status(median(ratios), target)}",
+                         both("aggregatedPublishLatency99pct"), both("aggregatedEndToEndLatency50pct")])
+            for run in sides[0] + sides[1]:
+                rate = min(run["aggregatedPublishRate"], run["aggregatedConsumeRate"])
+                failures = run["failedRecords"] + run["failedCommits"]
+                if rate < 0.95 * run["producerRate"] or failures:
+                    notes.append(f"* {title}, pair {run['pair'] + 1}: {run['broker']} reached "
+                                 f"{rate:,.0f} records/s, with {failures} failed records and commits.")
+        text = ("Revision {revision} and Apache Kafka {kafka} with Java clients {clients}, on {cpus} cores "
+                "({cpu}) and Linux {kernel}. Each broker is warmed up for {warmUp} s on each workload, and "
+                "each run lasts {duration} s. Cells show the medians of Corelog / Kafka, and the "
+                "parentheses show the lowest and highest ratio.").format(**self.conditions)
+        header = ["Workload", "Pairs", "Broker CPU, cores", "Ratio", "Stretch target", "Publish p99, ms",
+                  "End-to-end p50, ms"]
+        return table(text, header, rows) + (["\n".join(notes)] if notes else [])
+
+    def generator(self):
+        field, rows = "generatorCpuMicrosPerRecord", []
+        for broker, own, java in self.compared():
+            ratio = own[field] / middle(java, field)
+            rows.append([broker, number(own[field]), number(middle(java, field)), f"**{ratio:.2f}**",
+                         f"{GENERATOR_TARGET}: {status(ratio, GENERATOR_TARGET)}"])
+        text = ("The load generator's own CPU time on the first workload, in µs per record produced and "
+                "consumed, after warm-up. `corelog bench run` ran once on each broker, for "
+                "{benchDuration} s.").format(**self.conditions)
+        return table(text, ["Broker", "`bench run`", JAVA, "Ratio", "Target"], rows)
+
+    def agreement(self):
+        rows = []
+        for broker, own, java in self.compared():
+            for title, field, limit in AGREEMENT:
+                difference = own[field] / middle(java, field) - 1
+                rows.append([f"{broker}: {title}", number(own[field]), number(middle(java, field)),
+                             f"{difference * 100:+.1f} %", f"{limit * 100:.0f} %: {status(abs(difference), limit)}"])
+        text = "What the two load generators report for the first workload, with the same settings:"
+        return table(text, ["Figure", "`bench run`", JAVA, "Difference", "Target"], rows)
+
+    def tables(self, parts):
+        return "\n\n".join(block for part in parts for block in getattr(self, part)())
+
+    def publish(self, binary):
+        """Stores the results, writes the tables into the page, and renders the sample report."""
+        if self.path.resolve() != RESULTS:
+            shutil.copyfile(self.path, RESULTS)
+        tables = self.tables(["brokers", "generator", "agreement"])
+        between_markers = re.compile(r"(?<=<!-- omb: begin -->\n).*(?=\n<!-- omb: end -->)", re.S)
+        page, found = between_markers.subn(lambda _: tables, PAGE.read_text())
+        if not found:
+            sys.exit(f"{PAGE} has no omb markers")
+        PAGE.write_text(page)
+        print(f"wrote {RESULTS} and {PAGE}", file=sys.stderr)
+        if self.compared():
+            self.sample_report(binary)
+
+    def sample_report(self, binary):
+        with tempfile.TemporaryDirectory() as work:
+            files = []
+            for broker, own, _ in self.compared():
+                files.append(Path(work) / f"{broker.split()[-1].lower()}.json")
+                files[-1].write_text(json.dumps(own))
+            title = "Corelog {revision} and Apache Kafka {kafka}".format(**self.conditions)
+            subprocess.run([binary, "bench", "report", *files, "--title", title, "-o", REPORT], check=True)
+            browser = shutil.which("chromium-headless-shell") or sys.exit("no Chromium; run ci/tools packages")
+            subprocess.run(
+                [browser, *(["--no-sandbox"] if os.geteuid() == 0 else []), "--disable-gpu",
+                 "--disable-background-networking", "--hide-scrollbars", f"--user-data-dir={work}/profile",
+                 "--window-size=1200,1500", f"--screenshot={PICTURE}", REPORT.as_uri()],
+                check=True, capture_output=True, timeout=120)
+        print(f"wrote {REPORT} and {PICTURE}", file=sys.stderr)
