@@ -245,6 +245,10 @@ pub struct Limits {
     pub authentication_ms: u64,
     /// Maximum number of fetches waiting for records.
     pub waiting_fetches_max: usize,
+    /// Memory for fetch sessions, in bytes. A partition in a session counts as 256 bytes.
+    pub fetch_session_memory_bytes: usize,
+    /// How long a new or recently used fetch session is safe from eviction, in milliseconds.
+    pub fetch_session_eviction_ms: u64,
     /// Maximum number of partitions that one shard owns.
     pub partitions_max: usize,
     /// Maximum number of consumer groups on this broker, across all shards.
@@ -286,6 +290,8 @@ impl Default for Limits {
             frame_ms: 30_000,
             authentication_ms: 10_000,
             waiting_fetches_max: 10_000,
+            fetch_session_memory_bytes: 64 << 20,
+            fetch_session_eviction_ms: 120_000,
             partitions_max: 20_000,
             groups_max: 10_000,
             metrics_topics_max: 2_000,

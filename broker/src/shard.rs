@@ -35,6 +35,7 @@ use crate::server::connection::registry::ConnectionRegistry;
 use crate::shard::append_queue::AppendQueue;
 use crate::shard::auth_throttle::AuthThrottle;
 use crate::shard::budgets::QuotaBudgets;
+use crate::shard::fetch_sessions::FetchSessionCache;
 use crate::shard::latency::Latency;
 use crate::shard::latency::trace::WaitReason;
 use crate::shard::metrics::ShardMetrics;
@@ -47,6 +48,7 @@ mod append_queue;
 pub(crate) mod auth_throttle;
 pub(crate) mod budgets;
 pub(crate) mod disk;
+pub(crate) mod fetch_sessions;
 pub(crate) mod latency;
 pub(crate) mod limits;
 pub(crate) mod listener;
@@ -174,6 +176,8 @@ pub(crate) struct Reads {
     pub(crate) waiting_fetches: Cell<usize>,
     /// Fetches from other shards that are waiting for this shard's records.
     pub(crate) remote_waits: RemoteWaits,
+    /// The fetch sessions of this shard's connections.
+    pub(crate) sessions: FetchSessionCache,
 }
 
 /// The channels to the other shards, and the cross-shard calls that await a result.
@@ -262,6 +266,7 @@ impl Shard {
                 fetch_memory: Semaphore::new(parts.config.limits.fetch_memory_bytes),
                 waiting_fetches: Cell::new(0),
                 remote_waits: RemoteWaits::default(),
+                sessions: FetchSessionCache::new(&parts.config),
             },
             mailbox: Mailbox {
                 count: parts.count,

@@ -37,7 +37,7 @@ pub use error::{AppendError, FenceReason, Fenced, OpenError, ReadError, StoreErr
 pub use log::{AbortedSpan, SegmentSummary, first_record_at_or_after};
 pub use log::{
     AbortedTransaction, ActiveProducer, AppendContext, AppendInfo, AppendOrigin, Log, LogObserver,
-    ReadLimit, ReadOutcome, TimestampedOffset, TransactionEnd,
+    ReadLimit, ReadOutcome, ReadWatcher, TimestampedOffset, TransactionEnd, VisibleEnd,
 };
 pub use manifest::{DataDir, Manifest, SweepReport, make_durable_dir};
 pub use store::{

@@ -25,7 +25,7 @@ pub use export::{AbortedSpan, SegmentSummary};
 pub use producers::ActiveProducer;
 pub use read::{ReadLimit, ReadOutcome, TimestampedOffset, first_record_at_or_after};
 pub use transactions::{AbortedTransaction, TransactionEnd};
-pub use watch::LogObserver;
+pub use watch::{LogObserver, ReadWatcher, VisibleEnd};
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -90,6 +90,7 @@ struct Shared {
     on_append: Notify,
     is_watched: Cell<bool>,
     watch: RefCell<Option<Rc<dyn LogObserver>>>,
+    watchers: watch::ReadWatchers,
 }
 
 /// Guard for exclusive access to a log's files, held during a flush.
@@ -135,6 +136,7 @@ impl Log {
             on_append: Notify::new(),
             is_watched: Cell::new(false),
             watch: RefCell::default(),
+            watchers: watch::ReadWatchers::default(),
         }))
     }
 
@@ -246,6 +248,7 @@ impl Log {
             return Ok(self.last_ticket());
         }
         self.check_invariants();
+        self.notify_watchers();
         Ok(store.queue_entry(self, &Entry::LogStart { log: self.0.id, to: to.get() }))
     }
 
@@ -375,6 +378,7 @@ impl Log {
     pub(crate) fn wake(&self) {
         self.0.on_durable.notify_all();
         self.0.on_append.notify_all();
+        self.notify_watchers();
     }
 
     /// Number of times the log was truncated.

@@ -19,6 +19,7 @@ mod audit;
 mod backup;
 mod commands;
 mod deleted_topics;
+mod fetch_sessions;
 mod hiding;
 mod hosts;
 pub(crate) mod members;

@@ -46,7 +46,7 @@ pub(crate) fn alter(client: &mut Client, kind: &str, key: &str, value: Option<f6
 }
 
 /// Sets or removes the quota of one entity.
-fn alter_for(
+pub(crate) fn alter_for(
     client: &mut Client,
     (kind, name): (&str, Option<&str>),
     key: &str,

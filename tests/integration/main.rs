@@ -23,6 +23,7 @@ mod consumer_groups;
 mod deleted_topics;
 mod disk;
 mod features;
+mod fetch_sessions;
 mod fetches;
 mod first_use;
 mod fixture;

@@ -14,6 +14,7 @@ mod attack;
 mod damage;
 mod disks;
 mod fault;
+mod fetch_script;
 #[cfg(test)]
 mod latency;
 mod ledger;
@@ -99,6 +100,8 @@ struct Options {
     /// Run the script with `recorder = false`.
     #[arg(long)]
     without_recorder: bool,
+    #[command(flatten)]
+    fetch: fetch_script::FetchOptions,
     /// Number of schedules to run in parallel [default: one per CPU].
     #[arg(long)]
     threads: Option<usize>,
@@ -124,6 +127,10 @@ fn main() -> ExitCode {
     }
     if let Some(chosen) = options.script {
         script::play(chosen, options.requests, options.rules, !options.without_recorder);
+        return ExitCode::SUCCESS;
+    }
+    if let Some(chosen) = options.fetch.fetch_script {
+        fetch_script::play(chosen, &options.fetch, options.requests);
         return ExitCode::SUCCESS;
     }
     if !FAULTS.iter().any(|(_, _, name)| name.contains(&options.only)) {

@@ -3,10 +3,11 @@
 
 use std::future::poll_fn;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::Bytes;
+use futures_lite::future::or;
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, TopicPartition};
 use runtime::sync::Permit;
 use runtime::{Map, Nanos, ShardId};
@@ -22,10 +23,14 @@ use crate::shard::{LocalFuture, Shard};
 
 pub(crate) mod cancellation;
 pub(crate) mod remote;
+pub(crate) mod session;
+mod shards;
+pub(crate) mod signal;
 pub(crate) mod visible;
 pub(crate) mod walk;
 
 use cancellation::CancellationToken;
+use signal::ChangeSignal;
 
 /// Upper bound on how long a fetch waits for records.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60 * 5);
@@ -45,6 +50,8 @@ pub(crate) struct PartitionFetch {
     /// Whether the isolation level is `read_committed`: open transactions are excluded and aborted
     /// ones are listed.
     pub(crate) committed: bool,
+    /// The key under which the partition's next change is reported to a fetch session.
+    pub(crate) watch: Option<u32>,
 }
 
 /// Size and wait limits of a whole fetch request.
@@ -80,6 +87,8 @@ pub(crate) struct PartitionFetchResult {
     /// The preferred read replica: see [`ReadSource::Preferred`].
     pub(crate) preferred: Option<BrokerId>,
     pub(crate) tier: Tier,
+    /// Whether this read has registered its [`PartitionFetch::watch`].
+    pub(crate) is_watched: bool,
 }
 
 impl PartitionFetchResult {
@@ -95,7 +104,18 @@ impl PartitionFetchResult {
             aborted: Vec::new(),
             preferred: None,
             tier: Tier::Local,
+            is_watched: false,
         }
+    }
+
+    /// The offset up to which a consumer may read; `committed` selects `read_committed`.
+    pub(crate) const fn visible_end(&self, committed: bool) -> i64 {
+        if committed { self.last_stable_offset } else { self.high_watermark }
+    }
+
+    /// Whether the client must get this result without waiting for records.
+    fn is_urgent(&self) -> bool {
+        self.error != ErrorCode::None || self.tier == Tier::Remote || self.preferred.is_some()
     }
 
     /// Drops the records and keeps the offsets and the error.
@@ -106,18 +126,6 @@ impl PartitionFetchResult {
     }
 }
 
-/// A [`PartitionFetchResult`] that can be sent between shards, because its records are copied out
-/// of the cache.
-struct SendableResult {
-    error: ErrorCode,
-    offsets: [i64; 3],
-    records: Vec<Bytes>,
-    bytes: usize,
-    aborted: Vec<AbortedTransaction>,
-    preferred: Option<BrokerId>,
-    tier: Tier,
-}
-
 /// Reads the requested partitions, waiting up to `max_wait` for `min_bytes` of records. An error on
 /// any partition or a client disconnect ends the wait immediately.
 pub(crate) async fn read(
@@ -126,149 +134,127 @@ pub(crate) async fn read(
     bounds: FetchLimits,
     client: &Rc<CancellationToken>,
 ) -> (Vec<PartitionFetchResult>, Option<Permit>) {
-    let max_bytes: u64 = fetches.iter().map(|fetch| u64::from(fetch.max_bytes)).sum();
-    let max_bytes = max_bytes.min(u64::from(bounds.max_bytes));
-    let began = shard.world.now();
-    let deadline = began + bounds.max_wait;
-    shard.latency.note(Note::Ended(Stage::Handle, began));
-    let mut waited = false;
+    let mut poll = LongPoll::begin(shard, bounds, client);
     loop {
-        let mut permit = shard.reads.fetch_memory.acquire(max_bytes).await;
-        shard.latency.note(Note::Ended(Stage::Memory, shard.world.now()));
-        let results = read_now(shard, fetches, bounds).await;
-        let now = shard.world.now();
-        shard.latency.note(Note::Ended(Stage::Read, now));
+        let results = match poll.read(fetches, None).await {
+            Attempt::Complete(results, permit) => return (results, permit),
+            Attempt::Insufficient(results) => results,
+        };
+        let wakeups = wakeups(shard, fetches.iter().zip(&results), poll.deadline);
+        drop(results);
+        poll.wait(first_of(wakeups)).await;
+    }
+}
 
+/// The outcome of [`LongPoll::read`], with one result for each partition.
+pub(crate) enum Attempt {
+    /// The response must be sent now. The permit covers the memory of its records.
+    Complete(Vec<PartitionFetchResult>, Option<Permit>),
+    /// The fetch must wait. No permit covers the records, so they must be dropped first.
+    Insufficient(Vec<PartitionFetchResult>),
+}
+
+/// The alternation of reading and waiting during one fetch request.
+pub(crate) struct LongPoll<'a> {
+    shard: &'a Rc<Shard>,
+    bounds: FetchLimits,
+    client: &'a CancellationToken,
+    /// When the last step ended.
+    now: Nanos,
+    deadline: Nanos,
+    has_waited: bool,
+}
+
+impl<'a> LongPoll<'a> {
+    /// Starts the maximum wait time.
+    pub(crate) fn begin(
+        shard: &'a Rc<Shard>,
+        bounds: FetchLimits,
+        client: &'a CancellationToken,
+    ) -> Self {
+        let now = shard.world.now();
+        shard.latency.note(Note::Ended(Stage::Handle, now));
+        Self { shard, bounds, client, now, deadline: now + bounds.max_wait, has_waited: false }
+    }
+
+    /// The time at which the last read or wait ended.
+    pub(crate) const fn now(&self) -> Nanos {
+        self.now
+    }
+
+    /// Makes the next read the last one.
+    pub(crate) fn end_wait(&mut self) {
+        self.deadline = self.deadline.min(self.now);
+    }
+
+    /// Reads the records that are available now. `signal` is notified of the next change of each
+    /// partition that has a [`PartitionFetch::watch`].
+    pub(crate) async fn read(
+        &mut self,
+        fetches: &[PartitionFetch],
+        signal: Option<&Arc<ChangeSignal>>,
+    ) -> Attempt {
+        let (shard, bounds) = (self.shard, self.bounds);
+        let (mut results, mut permit) = (Vec::new(), None);
+        if !fetches.is_empty() {
+            let wanted: u64 = fetches.iter().map(|fetch| u64::from(fetch.max_bytes)).sum();
+            let wanted = wanted.min(u64::from(bounds.max_bytes));
+            permit = shard.reads.fetch_memory.try_acquire(wanted);
+            if permit.is_none() {
+                permit = Some(shard.reads.fetch_memory.acquire(wanted).await);
+                shard.latency.note(Note::Ended(Stage::Memory, shard.world.now()));
+            }
+            results = shards::read(shard, fetches, bounds.max_bytes as usize, signal).await;
+            self.now = shard.world.now();
+            shard.latency.note(Note::Ended(Stage::Read, self.now));
+        }
         let bytes: usize = results.iter().map(|result| result.bytes).sum();
-        let is_final =
-            results.iter().any(|it| it.error != ErrorCode::None || it.tier == Tier::Remote);
-        let is_over = now >= deadline || shard.is_stopping() || client.is_cancelled();
-        if is_final || bytes >= bounds.min_bytes as usize || is_over {
+        let is_complete = bytes >= bounds.min_bytes as usize
+            || results.iter().any(PartitionFetchResult::is_urgent)
+            || self.now >= self.deadline
+            || shard.is_stopping()
+            || self.client.is_cancelled()
+            || shard.reads.waiting_fetches.get() >= shard.config.limits.waiting_fetches_max;
+        if !is_complete {
+            return Attempt::Insufficient(results);
+        }
+        if let Some(permit) = &mut permit {
             permit.release(permit.units().saturating_sub(bytes as u64));
-            count_sent(shard, fetches, &results);
-            return (results, Some(permit));
         }
-        drop(permit);
-        if shard.reads.waiting_fetches.get() >= shard.config.limits.waiting_fetches_max {
-            count_sent(shard, fetches, &results);
-            return (results, None);
+        for (fetch, result) in fetches.iter().zip(&results) {
+            shard.metrics.topics.sent(fetch.partition.topic, result.bytes);
         }
-        if !waited {
-            waited = true;
+        Attempt::Complete(results, permit)
+    }
+
+    /// Waits until `changed` completes, the deadline passes, the broker stops, or the client
+    /// disconnects.
+    pub(crate) async fn wait(&mut self, changed: impl Future<Output = ()>) {
+        let shard = self.shard;
+        if !std::mem::replace(&mut self.has_waited, true) {
             shard.metrics.add(Count::FetchWaits, 1);
         }
-        shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() + 1);
-        wait(shard, fetches, &results, (deadline, client)).await;
-        let now = shard.world.now();
-        let woken = shard.world.recorder().woken_by().unwrap_or(now).min(deadline);
+        let waiting = &shard.reads.waiting_fetches;
+        waiting.set(waiting.get() + 1);
+        let ended = or(self.client.until_cancelled(), shard.until_stopping());
+        or(changed, or(shard.world.sleep_until(self.deadline), ended)).await;
+        debug_assert!(waiting.get() > 0, "a waiting fetch was not counted");
+        waiting.set(waiting.get() - 1);
+        self.now = shard.world.now();
+        let woken = shard.world.recorder().woken_by().unwrap_or(self.now).min(self.deadline);
         shard.latency.note(Note::Ended(Stage::Poll, woken));
-        shard.latency.note(Note::Ended(Stage::Wake, now));
-        debug_assert!(shard.reads.waiting_fetches.get() > 0, "a waiting fetch was not counted");
-        shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() - 1);
+        shard.latency.note(Note::Ended(Stage::Wake, self.now));
     }
-}
 
-fn count_sent(shard: &Shard, fetches: &[PartitionFetch], results: &[PartitionFetchResult]) {
-    for (fetch, result) in fetches.iter().zip(results) {
-        shard.metrics.topics.sent(fetch.partition.topic, result.bytes);
+    /// Returns futures that complete when one of the downloads that `results` report has ended.
+    pub(crate) fn downloads(
+        &self,
+        fetches: &[PartitionFetch],
+        results: &[PartitionFetchResult],
+    ) -> Vec<LocalFuture<()>> {
+        let loading = fetches.iter().zip(results).filter(|(_, it)| it.tier == Tier::Loading);
+        wakeups(self.shard, loading, self.deadline)
     }
-}
-
-/// Reads the records that are available now, without waiting.
-async fn read_now(
-    shard: &Rc<Shard>,
-    fetches: &[PartitionFetch],
-    bounds: FetchLimits,
-) -> Vec<PartitionFetchResult> {
-    let mut results = Vec::with_capacity(fetches.len());
-    let mut left_bytes = bounds.max_bytes as usize;
-    let mut remote: Map<ShardId, Vec<(usize, PartitionFetch)>> = Map::default();
-    let mut any = false;
-
-    for (at, fetch) in fetches.iter().enumerate() {
-        match shard.view.owner(fetch.partition) {
-            Some(owner) if owner == shard.id => {
-                let result = read_local(shard, fetch, left_bytes, !any).await;
-                left_bytes = left_bytes.saturating_sub(result.bytes);
-                any |= result.bytes > 0;
-                results.push(result);
-            }
-            Some(owner) => {
-                remote.entry(owner).or_default().push((at, *fetch));
-                results.push(PartitionFetchResult::error(ErrorCode::UnknownTopicOrPartition));
-            }
-            None => results
-                .push(PartitionFetchResult::error(shard.view.not_served_error(fetch.partition))),
-        }
-    }
-    for (owner, parts) in remote {
-        let slots: Vec<usize> = parts.iter().map(|(at, _)| *at).collect();
-        let first = !any;
-        let sent = shard
-            .on(owner, move |target_shard: Rc<Shard>| async move {
-                let mut left_bytes = left_bytes;
-                let mut sent = Vec::with_capacity(parts.len());
-                let mut any = !first;
-                for (_, fetch) in &parts {
-                    let result = read_local(&target_shard, fetch, left_bytes, !any).await;
-                    left_bytes = left_bytes.saturating_sub(result.bytes);
-                    any |= result.bytes > 0;
-                    sent.push(result.pack());
-                }
-                sent
-            })
-            .await;
-        match sent {
-            Ok(sent) => {
-                for (at, sent) in slots.into_iter().zip(sent) {
-                    let result = sent.unpack();
-                    left_bytes = left_bytes.saturating_sub(result.bytes);
-                    any |= result.bytes > 0;
-                    results[at] = result;
-                }
-            }
-            Err(gone) => {
-                for at in slots {
-                    results[at] = PartitionFetchResult::error(gone.code());
-                }
-            }
-        }
-    }
-    results
-}
-
-/// Reads a partition that this shard owns. If `first` is set, one batch is returned regardless of
-/// its size (KIP-74).
-async fn read_local(
-    shard: &Rc<Shard>,
-    fetch: &PartitionFetch,
-    left_bytes: usize,
-    first: bool,
-) -> PartitionFetchResult {
-    let max_bytes = left_bytes.min(fetch.max_bytes as usize);
-    if fetch.source == ReadSource::Follower
-        && let Some(copy) = shard.follower_log(fetch.partition)
-    {
-        return copy.read(shard, fetch, max_bytes, first).await;
-    }
-    let Some(partition) = shard.partition(fetch.partition) else {
-        return PartitionFetchResult::error(shard.view.not_served_error(fetch.partition));
-    };
-    if !partition.serves_clients() {
-        return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);
-    }
-    if let Err(code) = partition.check_epoch(fetch.current_epoch) {
-        return PartitionFetchResult::error(code);
-    }
-    let (max_bytes, first, preferred) = match fetch.source {
-        ReadSource::Preferred(near) => (0, false, Some(near)),
-        ReadSource::Leader | ReadSource::Follower => (max_bytes, first, None),
-    };
-    let visible = partition.visible(fetch.committed);
-    let mut result = visible.read(shard, fetch.offset, max_bytes, first).await;
-    partition.traffic.read(result.bytes);
-    result.preferred = preferred.filter(|_| result.error == ErrorCode::None);
-    result
 }
 
 /// Validates the client's leader epoch against the broker's (KIP-320); -1 skips the check.
@@ -281,52 +267,16 @@ pub(crate) fn check_epoch(client_epoch: i32, leader_epoch: LeaderEpoch) -> Resul
     }
 }
 
-impl PartitionFetchResult {
-    /// Converts the result so that it can be sent to another shard.
-    fn pack(mut self) -> SendableResult {
-        let records = self.pieces.drain(..).map(RecordSlice::into_bytes).collect();
-        let offsets = [self.high_watermark, self.last_stable_offset, self.log_start_offset];
-        SendableResult {
-            error: self.error,
-            offsets,
-            records,
-            bytes: self.bytes,
-            aborted: self.aborted,
-            preferred: self.preferred,
-            tier: self.tier,
-        }
-    }
-}
-
-impl SendableResult {
-    fn unpack(self) -> PartitionFetchResult {
-        let [high_watermark, last_stable_offset, log_start_offset] = self.offsets;
-        PartitionFetchResult {
-            error: self.error,
-            high_watermark,
-            last_stable_offset,
-            log_start_offset,
-            pieces: self.records.into_iter().map(RecordSlice::Bytes).collect(),
-            bytes: self.bytes,
-            aborted: self.aborted,
-            preferred: self.preferred,
-            tier: self.tier,
-        }
-    }
-}
-
-/// Waits until a partition has new records, the deadline passes, the broker stops, or the client
-/// disconnects.
-async fn wait(
+/// Returns futures of which one completes when a partition has more than its result shows.
+fn wakeups<'a>(
     shard: &Rc<Shard>,
-    fetches: &[PartitionFetch],
-    results: &[PartitionFetchResult],
-    (deadline, client): (Nanos, &Rc<CancellationToken>),
-) {
-    let mut wakeups: Vec<LocalFuture<()>> = Vec::with_capacity(fetches.len() + 3);
+    read: impl Iterator<Item = (&'a PartitionFetch, &'a PartitionFetchResult)>,
+    deadline: Nanos,
+) -> Vec<LocalFuture<()>> {
+    let mut wakeups: Vec<LocalFuture<()>> = Vec::new();
     let mut remote: Map<ShardId, Vec<Awaited>> = Map::default();
-    for (fetch, result) in fetches.iter().zip(results) {
-        let seen = if fetch.committed { result.last_stable_offset } else { result.high_watermark };
+    for (fetch, result) in read {
+        let seen = result.visible_end(fetch.committed);
         let awaited = match result.tier {
             Tier::Loading => Awaited::Loaded(fetch.partition, fetch.offset),
             Tier::Local | Tier::Remote => Awaited::Records(fetch.partition, seen, fetch.committed),
@@ -343,7 +293,7 @@ async fn wait(
         };
         wakeups.push(Box::pin(remote::wait(Rc::clone(shard), owner, deadline, make_wakeups)));
     }
-    wait_for_any(shard, wakeups, (deadline, client)).await;
+    wakeups
 }
 
 /// Waits until one of `wakeups` completes, the deadline passes, the broker stops, or the client

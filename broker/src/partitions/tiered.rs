@@ -175,7 +175,10 @@ pub(crate) async fn commit(
 ) -> Result<(), CommandError> {
     let leader_epoch = partition.epoch();
     let change = RemoteLogChange { partition: partition.id, leader_epoch, start, segment };
-    match shard.decide(Command::ChangeRemoteLog(change)).await {
+    let decided = shard.decide(Command::ChangeRemoteLog(change)).await;
+    // The log start offset may have changed.
+    partition.log.notify_watchers();
+    match decided {
         Ok(Reply::Tiered(result)) => result,
         Ok(_) => Err(CommandError::new(ErrorCode::UnknownServerError, "unexpected reply")),
         Err(error) => Err(CommandError::new(ErrorCode::RequestTimedOut, error.to_string())),

@@ -26,6 +26,7 @@ pub(crate) fn sample(shard: &Shard) {
     ] {
         limits::record(shard, limit, used as u64, max as u64);
     }
+    shard.reads.sessions.record_usage(shard);
     if let Some((used, max)) = shard.producer_ids.usage(shard.world.now()) {
         limits::record(shard, Limit::ProducerIdRate, used, max);
     }

@@ -98,6 +98,12 @@ counters! {
         "Bytes of records sent to consumers by this broker as a follower (KIP-392).";
     FetchWaits "corelog_fetch_waits_total"
         "Fetch requests that waited for records.";
+    IncrementalFetches "corelog_fetch_incremental_total"
+        "Fetch requests that continued a fetch session (KIP-227).";
+    FetchSessionsCreated "corelog_fetch_sessions_created_total"
+        "Fetch sessions created.";
+    FetchSessionEvictions "corelog_fetch_session_evictions_total"
+        "Fetch sessions evicted because the session cache was full.";
     OffsetCommits "corelog_offset_commits_total"
         "OffsetCommit requests.";
     TransactionsCommitted "corelog_transactions_committed_total"

@@ -215,6 +215,11 @@ pub(crate) fn replica_lag_max(at_start: &ConfigMap) -> Duration {
     Duration::from_millis(start_number(at_start, "replica.lag.time.max.ms").unwrap_or(30_000))
 }
 
+/// The maximum number of fetch sessions of the broker.
+pub(crate) fn fetch_sessions_max(at_start: &ConfigMap) -> usize {
+    start_number(at_start, "max.incremental.fetch.session.cache.slots").unwrap_or(1_000) as usize
+}
+
 /// Reads a numeric setting that cannot change after startup.
 fn start_number(at_start: &ConfigMap, name: &str) -> Option<u64> {
     Layers::new(&Image::new(), None, at_start).number(name)

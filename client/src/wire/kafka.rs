@@ -6,6 +6,7 @@ mod admin;
 mod authorized;
 mod data;
 mod deleted_topics;
+mod fetch_session;
 mod formats;
 mod groups;
 mod inspect;
@@ -68,6 +69,7 @@ struct Shared {
     transaction_version: TransactionVersion,
     client_id: String,
     timeout: Duration,
+    fetch_session: fetch_session::SessionSlot,
 }
 
 /// An undecoded response frame and its API version.
@@ -103,6 +105,7 @@ impl KafkaConnection {
             transaction_version: TransactionVersion::V1,
             client_id: config.client_id.clone(),
             timeout: config.request_timeout,
+            fetch_session: fetch_session::SessionSlot::default(),
         };
         (shared.versions, shared.transaction_version) = shared.negotiate_versions().await?;
         let connection = Self { shared: Rc::new(shared) };

@@ -198,6 +198,8 @@ keys! {
         => "Per-address overrides of `max.connections.per.ip`, as `address:connections` items.";
     "max.decompressed.message.bytes": Int = "2147483639", Between(1, 2_147_483_639), Dynamic, Always
         => "Default for a topic's config of the same name.";
+    "max.incremental.fetch.session.cache.slots": Int = "1000", AtLeast(0), Static, Always
+        => "The maximum number of fetch sessions, at most one per connection. Further consumers fetch without a session; 0 turns sessions off.";
     "max.request.partition.size.limit": Int = "2000", AtLeast(1), Static, Always
         => "How many partitions one DescribeTopicPartitions response may hold.";
     "message.max.bytes": Int = "1048588", AtLeast(0), Dynamic, Always

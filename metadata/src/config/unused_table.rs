@@ -331,9 +331,6 @@ unused! {
     ignored "the lz4 encoder has only one level" {
         "compression.lz4.level": Int = "9", Between(1, 17), Dynamic, Always;
     }
-    ignored "no fetch sessions are kept" {
-        "max.incremental.fetch.session.cache.slots": Int = "1000", AtLeast(0), Static, Always;
-    }
     ignored "the operating system chooses socket buffer sizes" {
         "socket.receive.buffer.bytes": Int = "102400", Any, Static, Always;
         "socket.send.buffer.bytes": Int = "102400", Any, Static, Always;

@@ -33,6 +33,7 @@ impl Log {
         let mut state = self.0.state.borrow_mut();
         state.high_watermark = state.high_watermark.max(to.get()).min(state.end);
         self.0.committed.set(Some(state.high_watermark));
+        self.notify_watchers();
     }
 
     /// The log's largest epoch at or below `epoch`, and its end offset (OffsetForLeaderEpoch,

@@ -48,10 +48,12 @@ impl Log {
         self.0.readers.set(readers);
     }
 
-    /// Starts a new maintenance interval, and forgets the reads before the previous one.
+    /// Starts a new maintenance interval, and forgets the reads before the previous one. A
+    /// watcher is a reader that waits at the end of the log, however long ago it has read.
     pub(crate) fn age_readers(&self) {
         let readers = self.0.readers.get();
-        self.0.readers.set(Readers { lags: [None, readers.lags[0]], ..readers });
+        let waiting = self.prune_watchers().then_some(0);
+        self.0.readers.set(Readers { lags: [waiting, readers.lags[0]], ..readers });
     }
 
     /// The lowest offset that a recent reader is expected to read.

@@ -74,6 +74,7 @@ impl Log {
         };
         let advanced = self.0.state.borrow_mut().trim(start);
         if advanced {
+            self.notify_watchers();
             store.queue_entry(self, &Entry::LogStart { log: self.id(), to: start });
         }
         let state = self.0.state.borrow();

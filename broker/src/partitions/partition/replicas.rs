@@ -307,6 +307,7 @@ impl Partition {
     pub(crate) fn resign(&self) {
         self.resigned.set(true);
         self.resigning.notify_all();
+        self.log.notify_watchers();
         if let Some(replicas) = self.replicas.get() {
             self.log.set_observer(None);
             replicas.changed.notify_all();
@@ -322,6 +323,7 @@ impl Partition {
         let has_other_in_sync = replicas.leader.borrow().has_other_in_sync_replicas();
         self.is_isolated.set(is_isolated && has_other_in_sync);
         replicas.changed.notify_all();
+        self.log.notify_watchers();
     }
 
     /// Returns true if other replicas must acknowledge commits and could take over as leader.

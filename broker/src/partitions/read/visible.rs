@@ -47,6 +47,7 @@ impl VisibleLog<'_> {
             aborted: Vec::new(),
             preferred: None,
             tier: Tier::Local,
+            is_watched: false,
         };
         if offset < result.log_start_offset || offset > log.log_end_offset().get() {
             result.error = ErrorCode::OffsetOutOfRange;

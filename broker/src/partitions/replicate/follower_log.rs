@@ -339,6 +339,7 @@ impl FollowerLog {
     pub(super) fn end(&self) {
         self.has_ended.set(true);
         self.changed.notify_all();
+        self.log.notify_watchers();
         self.log.set_observer(None);
     }
 }

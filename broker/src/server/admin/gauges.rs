@@ -36,6 +36,7 @@ fn sample(shard: &Shard) -> Vec<(&'static str, &'static str, f64)> {
     let pool = shard.world.pool_stats();
     let count = |value: u64| value as f64;
     let shares = shard.shares.counts().map(|count| count as f64);
+    let sessions = shard.reads.sessions.usage();
     vec![
         ("corelog_connections", "Open connections.", shard.network.connections.len() as f64),
         ("corelog_partitions", "Partitions owned by the shard.", shard.partition_count() as f64),
@@ -64,6 +65,12 @@ fn sample(shard: &Shard) -> Vec<(&'static str, &'static str, f64)> {
             "corelog_waiting_fetches",
             "Fetches waiting for records.",
             shard.reads.waiting_fetches.get() as f64,
+        ),
+        ("corelog_fetch_sessions", "Open fetch sessions (KIP-227).", sessions.sessions as f64),
+        (
+            "corelog_fetch_session_partitions",
+            "Partitions in the open fetch sessions.",
+            sessions.partitions as f64,
         ),
         (
             "corelog_listeners_stale",

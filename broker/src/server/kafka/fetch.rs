@@ -2,21 +2,23 @@
 //! them.
 //!
 //! `read_committed` consumers get records up to the last stable offset, plus the list of aborted
-//! transactions (KIP-98). Fetch sessions (version 7) are not kept: every response has session id 0,
-//! which all clients accept. Version 11 redirects consumers to a follower in their rack (KIP-392);
-//! version 12 is flexible; version 13 identifies topics by id.
+//! transactions (KIP-98). Version 7 adds fetch sessions (KIP-227, `fetch/incremental.rs`); version
+//! 11 redirects consumers to a follower in their rack (KIP-392); version 12 is flexible; version 13
+//! identifies topics by id.
 
 use std::time::Duration;
 
+use metadata::Image;
 use metadata::acl::Operation;
 use protocol::kafka::fetch::head::{FetchHead, FetchWriter};
 use protocol::kafka::fetch::{self, FetchRequest, LeaderIdAndEpoch, NodeEndpoint, PartitionData};
-use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
+use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use runtime::sync::Permit;
 use storage::AbortedTransaction;
 
 use super::{Request, RequestError, with_length};
-use crate::partitions::closest_replica::{self, ReadSource};
+use crate::partitions::closest_replica;
+use crate::partitions::read::session::{PartitionResponse, TopicKey};
 use crate::partitions::read::{self, FetchLimits, PartitionFetch, PartitionFetchResult, WAIT_MAX};
 use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
@@ -25,188 +27,241 @@ use crate::server::client_quotas::ClientQuotas;
 use crate::server::endpoints::{BrokerEndpoint, LeaderHints};
 use crate::shard::metrics::Count;
 
+mod incremental;
+
+use incremental::FetchKind;
+
 /// The wire value of the `read_committed` isolation level.
 const READ_COMMITTED: i8 = 1;
+/// The usual size of a partition in a response, without its records.
+const PARTITION_BYTES: usize = 48;
 
 /// Reads the partitions, waits for records if necessary, and builds the response.
 pub(super) async fn handle(
     request: &Request,
     authorizer: &Authorizer,
 ) -> Result<EncodedResponse, RequestError> {
-    let shard = &request.shard;
-    shard.metrics.add(Count::FetchRequests, 1);
+    request.shard.metrics.add(Count::FetchRequests, 1);
     let body = request.decode::<FetchRequest<'_>>()?;
-    // This broker never creates fetch sessions, so any existing session id is unknown.
-    let session_error = match (body.session_id, body.session_epoch) {
-        (0, _) | (_, -1) => ErrorCode::None,
-        _ => ErrorCode::FetchSessionIdNotFound,
-    };
-    let Plan { fetches, rejected } = plan(request, authorizer, &body);
-    let (mut result, permit) = if session_error == ErrorCode::None {
-        let is_redirected =
-            |fetch_entry: &PartitionFetch| matches!(fetch_entry.source, ReadSource::Preferred(_));
-        let is_urgent = !rejected.is_empty() || fetches.iter().any(is_redirected);
-        let mut bounds = bounds(request, &body, is_urgent);
-        if let Some(client_quotas) = &request.client_quotas {
-            client_quotas.limit_fetch(shard.world.now(), &mut bounds);
+    let fetch = Fetch { request, authorizer, body: &body };
+    match incremental::classify(&fetch) {
+        FetchKind::Session(session) => incremental::fetch(&fetch, session).await,
+        FetchKind::Sessionless => fetch.without_session().await,
+        FetchKind::Empty(error_code) => {
+            fetch.respond(FetchHead { error_code, ..FetchHead::default() }, Vec::new(), None)
         }
-        read::read(shard, &fetches, bounds, &request.client).await
-    } else {
-        (Vec::new(), None)
-    };
-    if let Some(client_quotas) = &request.client_quotas {
-        client_quotas.charge_fetch(shard.world.now(), &mut result);
     }
-    respond(request, &body, session_error, Records { results: result, rejected, permit })
 }
 
-/// The partitions of a request, in request order.
+/// A decoded request and its sender.
+struct Fetch<'a> {
+    request: &'a Request,
+    authorizer: &'a Authorizer,
+    body: &'a FetchRequest<'a>,
+}
+
+impl Fetch<'_> {
+    fn has_topic_ids(&self) -> bool {
+        self.request.version.number >= 13
+    }
+
+    fn is_committed(&self) -> bool {
+        self.body.isolation_level == READ_COMMITTED
+    }
+
+    fn is_replica(&self) -> bool {
+        self.body.replica_id >= 0 || self.body.replica_state.replica_id >= 0
+    }
+
+    /// Selects the name or the id, whichever this version of the request has.
+    fn topic_key<'k>(&self, name: &'k str, id: TopicId) -> TopicKey<'k> {
+        if self.has_topic_ids() { TopicKey::Id(id) } else { TopicKey::Name(name) }
+    }
+
+    /// Looks up and authorizes a topic. Returns its id, or the error of all its partitions.
+    fn resolve(&self, image: &Image, topic: TopicKey<'_>) -> Result<TopicId, ErrorCode> {
+        let (name, known, unknown) = match topic {
+            TopicKey::Id(id) => ("", image.topic(id), ErrorCode::UnknownTopicId),
+            TopicKey::Name(name) => {
+                (name, image.topic_by_name(name), ErrorCode::UnknownTopicOrPartition)
+            }
+        };
+        // A replica may read every topic, so a client that claims to be one needs ClusterAction.
+        let allowed = match self.is_replica() {
+            true => self.authorizer.authorize_cluster(Operation::ClusterAction),
+            false => self.authorizer.authorize_topic_name(Operation::Read, name, known),
+        };
+        if !allowed {
+            return Err(ErrorCode::TopicAuthorizationFailed);
+        }
+        let id = known.ok_or(unknown)?.id;
+        self.request.caller.stats.on_fetched(id);
+        Ok(id)
+    }
+
+    fn bounds(&self) -> FetchLimits {
+        let Self { request, body, .. } = self;
+        let limit = request.shard.config.limits.fetch_max_bytes;
+        let wait = Duration::from_millis(u64::try_from(body.max_wait_ms).unwrap_or(0));
+        let mut bounds = FetchLimits {
+            max_bytes: u32::try_from(body.max_bytes).unwrap_or(0).min(limit),
+            min_bytes: u32::try_from(body.min_bytes).unwrap_or(0),
+            max_wait: wait.min(WAIT_MAX),
+        };
+        if let Some(client_quotas) = &request.client_quotas {
+            client_quotas.limit_fetch(request.shard.world.now(), &mut bounds);
+        }
+        bounds
+    }
+
+    /// Charges the client's quota, which removes the records if the client has exceeded it.
+    fn charge(&self, results: &mut [PartitionFetchResult]) {
+        if let Some(client_quotas) = &self.request.client_quotas {
+            client_quotas.charge_fetch(self.request.shard.world.now(), results);
+        }
+    }
+
+    /// Reads and returns exactly the partitions of the request.
+    async fn without_session(&self) -> Result<EncodedResponse, RequestError> {
+        let Plan { fetches, rejected } = self.plan();
+        let mut bounds = self.bounds();
+        // The request that closes a session has no partitions.
+        if !rejected.is_empty() || fetches.is_empty() {
+            bounds.max_wait = Duration::ZERO;
+        }
+        let Request { shard, client, .. } = self.request;
+        let (mut results, permit) = read::read(shard, &fetches, bounds, client).await;
+        self.charge(&mut results);
+        let mut partitions = Vec::with_capacity(fetches.len() + rejected.len());
+        let (mut results, mut rejected) = (results.into_iter(), rejected.into_iter().peekable());
+        for (topic_number, topic) in (0..).zip(&self.body.topics) {
+            let key = self.topic_key(topic.topic, topic.topic_id);
+            for partition in &topic.partitions {
+                let result = match rejected.next_if(|(at, _)| *at == partitions.len()) {
+                    Some((_, code)) => PartitionFetchResult::error(code),
+                    None => results.next().expect("a partition that is not rejected has a result"),
+                };
+                let index = partition.partition;
+                partitions.push(PartitionResponse { topic: key, topic_number, index, result });
+            }
+        }
+        self.respond(FetchHead::default(), partitions, permit)
+    }
+
+    fn plan(&self) -> Plan {
+        let (shard, body) = (&self.request.shard, self.body);
+        let image = shard.view.image();
+        let slots = body.topics.iter().map(|topic| topic.partitions.len()).sum();
+        let mut plan = Plan { fetches: Vec::with_capacity(slots), rejected: Vec::new() };
+        for topic in &body.topics {
+            let resolved = self.resolve(&image, self.topic_key(topic.topic, topic.topic_id));
+            for partition in &topic.partitions {
+                let index = PartitionIndex::new(partition.partition);
+                let id = resolved.and_then(|topic| {
+                    let index = index.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+                    Ok(TopicPartition { topic, index })
+                });
+                match id {
+                    Ok(id) => plan.fetches.push(PartitionFetch {
+                        partition: id,
+                        offset: partition.fetch_offset,
+                        max_bytes: u32::try_from(partition.partition_max_bytes).unwrap_or(0),
+                        current_epoch: partition.current_leader_epoch,
+                        source: closest_replica::source(
+                            &image,
+                            shard.node.broker_id,
+                            body.rack_id,
+                            id,
+                        ),
+                        committed: self.is_committed(),
+                        watch: None,
+                    }),
+                    Err(code) => {
+                        plan.rejected.push((plan.fetches.len() + plan.rejected.len(), code));
+                    }
+                }
+            }
+        }
+        plan
+    }
+
+    /// Encodes the response. `head` has its error code and session id, and `permit` covers the
+    /// memory of the records.
+    fn respond(
+        &self,
+        mut head: FetchHead,
+        mut partitions: Vec<PartitionResponse<'_>>,
+        permit: Option<Permit>,
+    ) -> Result<EncodedResponse, RequestError> {
+        let (request, shard) = (self.request, &self.request.shard);
+        let same_topic =
+            |a: &PartitionResponse<'_>, b: &PartitionResponse<'_>| a.topic_number == b.topic_number;
+        request.count_outcome(head.error_code);
+        head.throttle_time_ms = request.throttle_time_ms(ClientQuotas::throttle_time);
+        head.topic_count = partitions.chunk_by(same_topic).count();
+        let mut bytes = request.response_header();
+        bytes.reserve((partitions.len() + head.topic_count) * PARTITION_BYTES);
+        let mut writer = FetchWriter::begin(&mut bytes, request.version, head)?;
+        let piece_count = partitions.iter().map(|it| it.result.pieces.len()).sum();
+        let mut pieces = Vec::with_capacity(piece_count);
+        let image = shard.view.image();
+        let mut hints = LeaderHints::new(&image, &request.caller.listener.name);
+        for topic in partitions.chunk_by_mut(same_topic) {
+            let key = topic[0].topic;
+            match key {
+                TopicKey::Name(name) => writer.topic(name, TopicId::ZERO, topic.len())?,
+                TopicKey::Id(id) => writer.topic("", id, topic.len())?,
+            }
+            for PartitionResponse { index, result, .. } in topic {
+                request.count_outcome(result.error);
+                let mut data = self.partition_data(*index, result);
+                if result.error != ErrorCode::None {
+                    request.caller.stats.on_result(result.error);
+                    let name = match key {
+                        TopicKey::Name(name) => name,
+                        TopicKey::Id(id) => image.topic(id).map_or("", |known| &known.name),
+                    };
+                    let id = scatter::find(&image, name, *index);
+                    if let Some((leader_id, leader_epoch)) = hints.leader(shard, id, result.error) {
+                        data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
+                    }
+                }
+                let at = writer.partition(&data, result.bytes)?;
+                pieces.extend(result.pieces.drain(..).map(|piece| (at, piece)));
+            }
+        }
+        let more_bytes = writer.end(&hints.endpoints().map(endpoint).collect::<Vec<_>>())?;
+        shard.metrics.add(Count::FetchBytes, more_bytes as u64);
+        Ok(EncodedResponse::with_pieces(with_length(bytes, more_bytes), pieces, permit))
+    }
+
+    fn partition_data(&self, index: i32, result: &PartitionFetchResult) -> PartitionData<'static> {
+        let aborted = |it: &AbortedTransaction| fetch::AbortedTransaction {
+            producer_id: it.producer,
+            first_offset: it.first.get(),
+        };
+        PartitionData {
+            partition_index: index,
+            error_code: result.error,
+            high_watermark: result.high_watermark,
+            last_stable_offset: result.last_stable_offset,
+            log_start_offset: result.log_start_offset,
+            // As in Kafka, `read_uncommitted` consumers get no list of aborted transactions.
+            aborted_transactions: self
+                .is_committed()
+                .then(|| result.aborted.iter().map(aborted).collect()),
+            preferred_read_replica: result.preferred.map_or(-1, BrokerId::get),
+            ..PartitionData::default()
+        }
+    }
+}
+
+/// The partitions of a request without a session, in request order.
 struct Plan {
     /// The partitions that can be read.
     fetches: Vec<PartitionFetch>,
     /// The request position and error code of each other partition.
     rejected: Vec<(usize, ErrorCode)>,
-}
-
-fn plan(request: &Request, authorizer: &Authorizer, body: &FetchRequest<'_>) -> Plan {
-    let image = request.shard.view.image();
-    let by_id = request.version.number >= 13;
-    let broker = request.shard.node.broker_id;
-    // A replica may read every topic, so a client that claims to be one needs ClusterAction.
-    let is_replica = body.replica_id >= 0 || body.replica_state.replica_id >= 0;
-    let may_replicate = !is_replica || authorizer.authorize_cluster(Operation::ClusterAction);
-    let slots = body.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let mut plan = Plan { fetches: Vec::with_capacity(slots), rejected: Vec::new() };
-    for topic in &body.topics {
-        let known =
-            if by_id { image.topic(topic.topic_id) } else { image.topic_by_name(topic.topic) };
-        let allowed = match is_replica {
-            true => may_replicate,
-            false => authorizer.authorize_topic_name(Operation::Read, topic.topic, known),
-        };
-        if !allowed {
-            let first = plan.fetches.len() + plan.rejected.len();
-            let slots = first..first + topic.partitions.len();
-            plan.rejected.extend(slots.map(|at| (at, ErrorCode::TopicAuthorizationFailed)));
-            continue;
-        }
-        if let Some(known) = known {
-            request.caller.stats.on_fetched(known.id);
-        }
-        for partition in &topic.partitions {
-            let id = known.zip(PartitionIndex::new(partition.partition));
-            let Some((topic, index)) = id else {
-                let code = if by_id && known.is_none() {
-                    ErrorCode::UnknownTopicId
-                } else {
-                    ErrorCode::UnknownTopicOrPartition
-                };
-                plan.rejected.push((plan.fetches.len() + plan.rejected.len(), code));
-                continue;
-            };
-            let id = TopicPartition { topic: topic.id, index };
-            plan.fetches.push(PartitionFetch {
-                partition: id,
-                offset: partition.fetch_offset,
-                max_bytes: u32::try_from(partition.partition_max_bytes).unwrap_or(0),
-                current_epoch: partition.current_leader_epoch,
-                source: closest_replica::source(&image, broker, body.rack_id, id),
-                committed: body.isolation_level == READ_COMMITTED,
-            });
-        }
-    }
-    plan
-}
-
-fn bounds(request: &Request, body: &FetchRequest<'_>, is_urgent: bool) -> FetchLimits {
-    let limit = request.shard.config.limits.fetch_max_bytes;
-    let wait = Duration::from_millis(u64::try_from(body.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
-    FetchLimits {
-        max_bytes: u32::try_from(body.max_bytes).unwrap_or(0).min(limit),
-        min_bytes: u32::try_from(body.min_bytes).unwrap_or(0),
-        max_wait: if is_urgent { Duration::ZERO } else { wait },
-    }
-}
-
-/// The fetch results, the rejected partitions (see [`Plan`]), and the memory permit for the
-/// records.
-struct Records {
-    results: Vec<PartitionFetchResult>,
-    rejected: Vec<(usize, ErrorCode)>,
-    permit: Option<Permit>,
-}
-
-fn respond(
-    request: &Request,
-    body: &FetchRequest<'_>,
-    session_error: ErrorCode,
-    records: Records,
-) -> Result<EncodedResponse, RequestError> {
-    let topics = if session_error == ErrorCode::None { &body.topics[..] } else { &[] };
-    request.count_outcome(session_error);
-    let mut bytes = request.response_header();
-    let head = FetchHead {
-        throttle_time_ms: request.throttle_time_ms(ClientQuotas::throttle_time),
-        error_code: session_error,
-        topic_count: topics.len(),
-        ..FetchHead::default()
-    };
-    let mut writer = FetchWriter::begin(&mut bytes, request.version, head)?;
-    let mut pieces = Vec::new();
-    let mut results = records.results.into_iter();
-    let mut rejected = records.rejected.into_iter().peekable();
-    let mut slot = 0;
-    let shard = &request.shard;
-    let image = shard.view.image();
-    let mut hints = LeaderHints::new(&image, &request.caller.listener.name);
-    for topic in topics {
-        let by_id = request.version.number >= 13;
-        let name = match image.topic(topic.topic_id) {
-            Some(known) if by_id => &known.name,
-            _ => topic.topic,
-        };
-        writer.topic(topic.topic, topic.topic_id, topic.partitions.len())?;
-        for partition in &topic.partitions {
-            let part = match rejected.next_if(|(at, _)| *at == slot) {
-                Some((_, code)) => PartitionFetchResult::error(code),
-                None => results.next().expect("every partition that was not rejected has a result"),
-            };
-            slot += 1;
-            request.caller.stats.on_result(part.error);
-            request.count_outcome(part.error);
-            let leader = if part.error == ErrorCode::None {
-                None
-            } else {
-                let id = scatter::find(&image, name, partition.partition);
-                hints.leader(shard, id, part.error)
-            };
-            let (leader_id, leader_epoch) = leader.unwrap_or((-1, -1));
-            // As in Kafka, `read_uncommitted` consumers get no list of aborted transactions.
-            let aborted = (body.isolation_level == READ_COMMITTED).then(|| {
-                let one = |it: &AbortedTransaction| fetch::AbortedTransaction {
-                    producer_id: it.producer,
-                    first_offset: it.first.get(),
-                };
-                part.aborted.iter().map(one).collect()
-            });
-            let data = PartitionData {
-                partition_index: partition.partition,
-                error_code: part.error,
-                high_watermark: part.high_watermark,
-                last_stable_offset: part.last_stable_offset,
-                log_start_offset: part.log_start_offset,
-                aborted_transactions: aborted,
-                preferred_read_replica: part.preferred.map_or(-1, BrokerId::get),
-                current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
-                ..PartitionData::default()
-            };
-            let at = writer.partition(&data, part.bytes)?;
-            pieces.extend(part.pieces.into_iter().map(|piece| (at, piece)));
-        }
-    }
-    let more_bytes = writer.end(&hints.endpoints().map(endpoint).collect::<Vec<_>>())?;
-    shard.metrics.add(Count::FetchBytes, more_bytes as u64);
-    Ok(EncodedResponse::with_pieces(with_length(bytes, more_bytes), pieces, records.permit))
 }
 
 fn endpoint<'a>(broker: &BrokerEndpoint<'a>) -> NodeEndpoint<'a> {

@@ -33,6 +33,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, Nat
             current_epoch: entry.leader_epoch,
             source: ReadSource::Leader,
             committed: body.read_committed(),
+            watch: None,
         })
         .collect();
     let payload_max = u32::try_from(PAYLOAD_BYTES_MAX).unwrap_or(u32::MAX);

@@ -101,6 +101,7 @@ async fn fetch(
         current_epoch: -1,
         source: ReadSource::Leader,
         committed: true,
+        watch: None,
     }];
     let limits = FetchLimits { max_bytes: FETCH_BYTES, min_bytes: 0, max_wait: Duration::ZERO };
     let (mut results, _permit) = read::read(shard, &fetch, limits, &Rc::default()).await;

@@ -71,6 +71,7 @@ pub(super) fn memory_advice(bytes: u64, allowance: &ResourceLimits) -> Option<St
 /// Derives from the available memory the limits whose keys are not `explicit` in the file.
 ///
 /// Requests and responses under way get an eighth each at most, so that they fit beside the caches.
+/// Fetch sessions get a quarter of that.
 /// Counts that Kafka does not limit grow with the memory, and never fall below their defaults.
 /// Connections take at most half of `open_files`, because logs need file descriptors too.
 pub(super) fn limits(
@@ -90,6 +91,10 @@ pub(super) fn limits(
         }
     }
     let eighth = usize::try_from(allowance.memory_bytes / 8).unwrap_or(usize::MAX);
+    if !explicit.contains("fetch-session-memory-bytes") {
+        let limit = &mut limits.fetch_session_memory_bytes;
+        *limit = (eighth / 4 / shards).min(*limit);
+    }
     let connections = (eighth / 2 / CONNECTION_BYTES).min(open_files / 2);
     let ids = eighth / TRANSACTIONAL_ID_BYTES;
     // A tenth of the ids may be open or be created in a minute, as with the fixed defaults.

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use protocol::kafka::Api;
-use protocol::kafka::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use protocol::kafka::fetch::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
 use protocol::kafka::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::kafka::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::Version;
 
 use super::super::{
-    AbortedTransaction, Acks, Admission, ChannelError, ClientError, Expect, FetchLimits, FetchPart,
-    FetchedPart, Isolation, OffsetPart, OffsetResult, Pending, ProducePart, ProduceResult,
-    TransactionVersion, TransactionalWriter,
+    Acks, Admission, ChannelError, ClientError, Expect, FetchLimits, FetchPart, FetchedPart,
+    Isolation, OffsetPart, OffsetResult, Pending, ProducePart, ProduceResult, TransactionVersion,
+    TransactionalWriter,
 };
 use super::{KafkaConnection, Reply, TopicKey, check_error_code, version_of};
 use crate::view::TopicRef;
@@ -143,57 +143,57 @@ impl KafkaConnection {
         let has_ids = parts.iter().all(|part| !part.topic.id.is_zero());
         let version = by_id_or_older(negotiated, Api::Fetch, FETCH_BY_ID, has_ids);
         let by_id = version.number >= FETCH_BY_ID;
-        let grouped = Grouped::new(parts.iter().map(|it| (&*it.topic, it.partition)), by_id);
-        let partition = |index: &usize| FetchPartition {
-            partition: parts[*index].partition,
-            current_leader_epoch: parts[*index].leader_epoch,
-            fetch_offset: parts[*index].offset,
-            partition_max_bytes: limits.partition_bytes_max,
-            ..Default::default()
-        };
-        let topics = grouped.topics.values().map(|(topic, indexes)| FetchTopic {
-            topic: if by_id { "" } else { &topic.name },
-            topic_id: topic.id,
-            partitions: indexes.iter().map(partition).collect(),
-        });
-        let request = FetchRequest {
-            max_wait_ms: limits.wait_ms,
-            min_bytes: limits.bytes_min,
-            max_bytes: limits.bytes_max,
-            isolation_level: level(limits.isolation),
-            topics: topics.collect(),
-            ..Default::default()
-        };
+        let mut session = self.shared.fetch_session.take(version.number, by_id);
         let wait = std::time::Duration::from_millis(limits.wait_ms.unsigned_abs().into());
-        let admission = self.channel().admit().await;
-        let pending = self.shared.submit(admission, Expect::Response, &request, version)?;
-        let timeout = self.shared.timeout + wait;
-        let reply: Reply<FetchRequest<'_>> = self.shared.reply(pending, version, timeout).await?;
-        let body = self.shared.read(&reply, Reply::body)?;
-        check_error_code(body.error_code, None)?;
-        let mut outcomes = vec![None; parts.len()];
-        for topic in &body.responses {
-            let key = key_of(by_id, topic.topic_id, topic.topic);
-            for result in &topic.partitions {
-                let Some(index) = grouped.index_of(key, result.partition_index) else { continue };
-                let records = result.records.unwrap_or_default();
-                let aborted =
-                    result.aborted_transactions.iter().flatten().map(|it| AbortedTransaction {
-                        producer_id: it.producer_id,
-                        first_offset: it.first_offset,
-                    });
-                outcomes[index] = Some(FetchedPart {
-                    error: result.error_code,
-                    readable_end: match limits.isolation {
-                        Isolation::Uncommitted => result.high_watermark,
-                        Isolation::Committed => result.last_stable_offset,
-                    },
-                    aborted: aborted.collect(),
-                    records: reply.frame.slice_ref(records),
-                });
+        loop {
+            let changes = session.next_request(parts, limits.partition_bytes_max);
+            let listed = changes.listed.iter().map(|index| &parts[*index]);
+            let grouped = Grouped::new(listed.map(|it| (&*it.topic, it.partition)), by_id);
+            let partition = |at: &usize| {
+                let part = &parts[changes.listed[*at]];
+                FetchPartition {
+                    partition: part.partition,
+                    current_leader_epoch: part.leader_epoch,
+                    fetch_offset: part.offset,
+                    partition_max_bytes: limits.partition_bytes_max,
+                    ..Default::default()
+                }
+            };
+            let topics = grouped.topics.values().map(|(topic, indexes)| FetchTopic {
+                topic: if by_id { "" } else { &topic.name },
+                topic_id: topic.id,
+                partitions: indexes.iter().map(partition).collect(),
+            });
+            let forgotten = changes.forgotten.iter().map(|(topic, partitions)| ForgottenTopic {
+                topic: if by_id { "" } else { &topic.name },
+                topic_id: topic.id,
+                partitions: partitions.clone(),
+            });
+            let request = FetchRequest {
+                max_wait_ms: limits.wait_ms,
+                min_bytes: limits.bytes_min,
+                max_bytes: limits.bytes_max,
+                isolation_level: level(limits.isolation),
+                session_id: changes.session_id,
+                session_epoch: changes.epoch,
+                topics: topics.collect(),
+                forgotten_topics_data: forgotten.collect(),
+                ..Default::default()
+            };
+            let admission = self.channel().admit().await;
+            let pending = self.shared.submit(admission, Expect::Response, &request, version)?;
+            let timeout = self.shared.timeout + wait;
+            let reply: Reply<FetchRequest<'_>> =
+                self.shared.reply(pending, version, timeout).await?;
+            let body = self.shared.read(&reply, Reply::body)?;
+            if body.error_code.is_error() && changes.is_incremental() {
+                // The broker may have evicted the session, so list all partitions again.
+                session.restart();
+                continue;
             }
+            check_error_code(body.error_code, None)?;
+            return Ok(session.on_response(&body, &reply.frame, limits.isolation, parts.len()));
         }
-        Ok(outcomes)
     }
 
     pub(crate) async fn list_offsets(

@@ -1,8 +1,12 @@
 //! The size of the cache follows the readers.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use super::*;
+use crate::{ReadWatcher, VisibleEnd};
 
 const BATCH_BYTES: usize = 512 << 10;
 const MIB: u64 = 1 << 20;
@@ -73,4 +77,40 @@ fn cache_does_not_grow_for_a_reader_that_it_cannot_serve() {
         run(&store, &log, 70, Some(40)).await;
         assert!(store.stats().cached_bytes < 12 * MIB, "{:?}", store.stats());
     });
+}
+
+/// Counts its notifications.
+#[derive(Default)]
+struct Watcher {
+    changes: AtomicUsize,
+    is_closed: AtomicBool,
+}
+
+impl ReadWatcher for Watcher {
+    fn changed(&self, _key: u32) {
+        self.changes.fetch_add(1, Relaxed);
+    }
+
+    fn is_closed(&self) -> bool {
+        self.is_closed.load(Relaxed)
+    }
+}
+
+#[test]
+fn a_watcher_counts_as_a_reader_until_it_is_notified_or_closed() {
+    for is_closed in [false, true] {
+        with_log(256 * MIB, async |_world, store, log| {
+            let watcher = Arc::new(Watcher { is_closed: is_closed.into(), ..Watcher::default() });
+            log.note_reader(Offset::ZERO);
+            log.watch(Arc::<Watcher>::clone(&watcher), 0, VisibleEnd::Durable);
+            for _ in 0..4 {
+                store.tick(1_700_000_000_000).await.unwrap();
+            }
+            run(&store, &log, 40, None).await;
+            let limit = ReadLimit { max_bytes: 1, end: log.log_end_offset(), at_least_one: true };
+            assert_eq!(log.try_read(Offset::ZERO, limit).unwrap().is_some(), !is_closed);
+            assert_eq!(watcher.changes.load(Relaxed), usize::from(!is_closed));
+            assert_eq!(Arc::strong_count(&watcher), 1);
+        });
+    }
 }
