@@ -1,11 +1,22 @@
+# Generated from deploy/helm/corelog by deploy/helm/render. Do not edit.
+# A broker is ready only when all its replicas are in sync, so the next eviction waits for that.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: corelog-broker
+  labels: {app: "corelog", part: broker}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app: "corelog", part: broker}}
+---
 # The bootstrap service for clients.
 apiVersion: v1
 kind: Service
 metadata:
   name: corelog
-  labels: {app: corelog, part: broker}
+  labels: {app: "corelog", part: broker}
 spec:
-  selector: {app: corelog, part: broker}
+  selector: {app: "corelog", part: broker}
   ports:
     - {name: kafka, port: 9092}
 ---
@@ -14,66 +25,56 @@ apiVersion: v1
 kind: Service
 metadata:
   name: corelog-brokers
-  labels: {app: corelog, part: broker}
+  labels: {app: "corelog", part: broker}
 spec:
   clusterIP: None
   # A broker becomes ready by replicating from the others, so its name must resolve before then.
   publishNotReadyAddresses: true
-  selector: {app: corelog, part: broker}
+  selector: {app: "corelog", part: broker}
   ports:
     - {name: kafka, port: 9092}
     - {name: native, port: 9192}
     - {name: admin, port: 9644}
 ---
-# A broker is ready only when all its replicas are in sync, so the next eviction waits for that.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: corelog-broker
-  labels: {app: corelog, part: broker}
-spec:
-  maxUnavailable: 1
-  selector: {matchLabels: {app: corelog, part: broker}}
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: corelog-broker
-  labels: {app: corelog, part: broker}
+  labels: {app: "corelog", part: broker}
 spec:
   serviceName: corelog-brokers
   replicas: 3
   ordinals: {start: 1}
   # After a full outage, a broker may need another one to be running before it can become ready.
   podManagementPolicy: Parallel
-  selector: {matchLabels: {app: corelog, part: broker}}
+  selector: {matchLabels: {app: "corelog", part: broker}}
   template:
     metadata:
-      labels: {app: corelog, part: broker}
+      labels: {app: "corelog", part: broker}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
       # Leadership transfer during controlled shutdown takes a few seconds.
       terminationGracePeriodSeconds: 60
+      automountServiceAccountToken: false
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile:
+          type: RuntimeDefault
       # At most one pod per node, if there are enough nodes.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
-          labelSelector: {matchLabels: {app: corelog, part: broker}}
+          labelSelector: {matchLabels: {app: "corelog", part: broker}}
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
-          labelSelector: {matchLabels: {app: corelog, part: broker}}
+          labelSelector: {matchLabels: {app: "corelog", part: broker}}
       containers:
         - name: broker
-          image: corelog
-          imagePullPolicy: IfNotPresent
+          # The advertised address includes the namespace, so that it resolves in other namespaces.
           args:
             - broker
             - --id=$(POD)
@@ -107,10 +108,15 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 10
             failureThreshold: 6
-          # Use whole CPUs: the broker runs one thread per CPU.
+          image: corelog:latest
+          imagePullPolicy: IfNotPresent
           resources:
-            requests: {cpu: "1", memory: 2Gi}
-            limits: {cpu: "1", memory: 2Gi}
+            limits:
+              cpu: "1"
+              memory: 2Gi
+            requests:
+              cpu: "1"
+              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -1,43 +1,43 @@
-# The Raft quorum that manages cluster metadata. It needs two of the three coordinators.
-apiVersion: v1
-kind: Service
+# Generated from deploy/helm/corelog by deploy/helm/render. Do not edit.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
 metadata:
-  name: corelog-coordinators
-  labels: {app: corelog, part: coordinator}
+  name: corelog-coordinator
+  labels: {app: "corelog", part: coordinator}
 spec:
-  clusterIP: None
-  # The coordinators must resolve each other before any of them is ready.
-  publishNotReadyAddresses: true
-  selector: {app: corelog, part: coordinator}
-  ports:
-    - {name: native, port: 9292}
+  maxUnavailable: 1
+  selector: {matchLabels: {app: "corelog", part: coordinator}}
 ---
-# New topics have three replicas, and accept acks=all writes while one broker is down.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: corelog-coordinator
-  labels: {app: corelog, part: coordinator}
+  labels: {app: "corelog", part: coordinator}
 data:
   coordinator.toml: |
     [defaults]
     "default.replication.factor" = 3
     "min.insync.replicas" = 2
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
+# The Raft quorum that manages cluster metadata. It needs a majority of the coordinators.
+apiVersion: v1
+kind: Service
 metadata:
-  name: corelog-coordinator
-  labels: {app: corelog, part: coordinator}
+  name: corelog-coordinators
+  labels: {app: "corelog", part: coordinator}
 spec:
-  maxUnavailable: 1
-  selector: {matchLabels: {app: corelog, part: coordinator}}
+  clusterIP: None
+  # The coordinators must resolve each other before any of them is ready.
+  publishNotReadyAddresses: true
+  selector: {app: "corelog", part: coordinator}
+  ports:
+    - {name: native, port: 9292}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: corelog-coordinator
-  labels: {app: corelog, part: coordinator}
+  labels: {app: "corelog", part: coordinator}
 spec:
   serviceName: corelog-coordinators
   replicas: 3
@@ -47,33 +47,38 @@ spec:
   podManagementPolicy: Parallel
   # In a rolling update, let a restarted coordinator catch up before the next one stops.
   minReadySeconds: 10
-  selector: {matchLabels: {app: corelog, part: coordinator}}
+  selector: {matchLabels: {app: "corelog", part: coordinator}}
   template:
     metadata:
-      labels: {app: corelog, part: coordinator}
+      labels: {app: "corelog", part: coordinator}
+      annotations:
+        # A changed configuration restarts the pods, one at a time.
+        checksum/config: "60d345031cbfc02ae77c5ccf51e854384f4a309437b4e8225b354a3b09cfb8c1"
     spec:
+      terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile:
+          type: RuntimeDefault
       # At most one pod per node, if there are enough nodes.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
-          labelSelector: {matchLabels: {app: corelog, part: coordinator}}
+          labelSelector: {matchLabels: {app: "corelog", part: coordinator}}
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
-          labelSelector: {matchLabels: {app: corelog, part: coordinator}}
+          labelSelector: {matchLabels: {app: "corelog", part: coordinator}}
+      volumes:
+        - name: config
+          configMap: {name: corelog-coordinator}
       containers:
         - name: coordinator
-          image: corelog
-          imagePullPolicy: IfNotPresent
           args:
             - coordinator
             - --id=$(POD)
@@ -101,9 +106,14 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 10
             failureThreshold: 6
+          image: corelog:latest
+          imagePullPolicy: IfNotPresent
           resources:
-            requests: {cpu: 250m, memory: 512Mi}
-            limits: {memory: 512Mi}
+            limits:
+              memory: 512Mi
+            requests:
+              cpu: 250m
+              memory: 512Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -111,9 +121,6 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/corelog}
             - {name: config, mountPath: /etc/corelog-coordinator, readOnly: true}
-      volumes:
-        - name: config
-          configMap: {name: corelog-coordinator}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

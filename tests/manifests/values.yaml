@@ -1,0 +1,35 @@
+# Sets every optional value of the Helm chart, so that ci/manifests renders all of its templates.
+image: {repository: registry.example.com/corelog, tag: "1", pullPolicy: Always, pullSecrets: [{name: registry}]}
+seccompProfile: {type: Localhost, localhostProfile: corelog.json}
+broker:
+  replicas: 5
+  storage: {size: 1Ti, className: fast}
+  registry: true
+  config: |
+    authorization = "acl"
+    super-users = ["User:admin"]
+
+    [[listeners]]
+    name = "SECURE"
+    address = "0.0.0.0:9093"
+    protocol = "SASL_SSL"
+    certificate = "/etc/corelog-secret/tls.crt"
+    key = "/etc/corelog-secret/tls.key"
+  ports: [{name: secure, port: 9093}]
+  secret: corelog-tls
+  args: [--log-format=json]
+  env: [{name: CORELOG_LOG, value: debug}]
+  podAnnotations: {prometheus.io/port: "9644"}
+  nodeSelector: {disk: nvme}
+  tolerations: [{key: dedicated, operator: Exists}]
+  affinity:
+    nodeAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        nodeSelectorTerms: [{matchExpressions: [{key: disk, operator: Exists}]}]
+coordinator:
+  replicas: 5
+  defaults: {log.retention.ms: 2592000000, auto.create.topics.enable: false, log.cleanup.policy: delete}
+  config: session-ms = 3000
+  secret: corelog-tls
+  args: [--log-format=json]
+  env: [{name: CORELOG_LOG, value: debug}]
