@@ -1,4 +1,4 @@
-//! Verifies the Kubernetes instructions in `deploy/README.md` on a real Kubernetes cluster.
+//! Verifies the Kubernetes instructions in `docs/user/kubernetes.md` on a real cluster.
 //!
 //! The single-broker test runs the guide's commands from an empty cluster to a consumed record,
 //! which must survive replacing the pod. The cluster test runs standard clients while a rollout

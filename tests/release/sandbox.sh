@@ -44,7 +44,7 @@ runtime = "runc"
 cgroup_manager = "cgroupfs"
 events_logger = "file"
 lock_type = "file"
-helper_binaries_dir = ["$tools/compose/debian/usr/lib/podman", "/usr/lib/podman"]
+helper_binaries_dir = ["$tools/compose/root/usr/lib/podman", "/usr/lib/podman"]
 [network]
 network_config_dir = "$work/networks"
 END
