@@ -18,12 +18,12 @@ use crate::fixture::{Fixture, is_apache_kafka};
 
 const SASL_HANDSHAKE: i16 = 17;
 const SASL_AUTHENTICATE: i16 = 36;
-const PASSWORD: &str = "open sesame";
+pub(crate) const PASSWORD: &str = "open sesame";
 /// All Kafka API keys, plus some unassigned ones.
 const KEYS: std::ops::Range<i16> = 0..100;
 
 /// Starts a broker with a SASL listener, and also returns that listener's port.
-fn start(name: &str, more: &str) -> (Fixture, u16) {
+pub(crate) fn start(name: &str, more: &str) -> (Fixture, u16) {
     let mut seeded = SeededRng::new(u64::from(std::process::id()) << 8 | name.len() as u64);
     let port = paths::free_port(&mut seeded).unwrap();
     let config = format!(

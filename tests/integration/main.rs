@@ -14,6 +14,7 @@ mod admin;
 mod authentication;
 mod batches;
 mod client_quotas;
+mod client_versions;
 mod clients;
 mod cluster_admin;
 mod compaction;

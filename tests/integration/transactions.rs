@@ -68,7 +68,7 @@ pub(crate) struct Producer {
 }
 
 /// Retries a request while it fails with a transient error, such as `ConcurrentTransactions`.
-fn with_retries(mut request: impl FnMut() -> ErrorCode) -> ErrorCode {
+pub(crate) fn with_retries(mut request: impl FnMut() -> ErrorCode) -> ErrorCode {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let code = request();
@@ -88,7 +88,7 @@ fn with_retries(mut request: impl FnMut() -> ErrorCode) -> ErrorCode {
 }
 
 /// Finds the transaction coordinator. The first call creates the transaction state topic.
-fn find_coordinator(client: &mut Client, id: &str) {
+pub(crate) fn find_coordinator(client: &mut Client, id: &str) {
     let request =
         FindCoordinatorRequest { key_type: 1, coordinator_keys: vec![id], ..Default::default() };
     let found = with_retries(|| {
