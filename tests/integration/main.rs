@@ -4,6 +4,7 @@
 //! `BROKER=kafka` runs the protocol tests against Apache Kafka.
 #![expect(
     clippy::unwrap_used,
+    clippy::panic,
     clippy::print_stdout,
     reason = "test helpers may panic and print like tests"
 )]
