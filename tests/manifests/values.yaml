@@ -28,7 +28,7 @@ broker:
         nodeSelectorTerms: [{matchExpressions: [{key: disk, operator: Exists}]}]
 coordinator:
   replicas: 5
-  defaults: {log.retention.ms: 2592000000, auto.create.topics.enable: false, log.cleanup.policy: delete}
+  defaults: {num.partitions: 6, unclean.leader.election.enable: false}
   config: session-ms = 3000
   secret: corelog-tls
   args: [--log-format=json]

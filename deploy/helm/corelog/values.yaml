@@ -47,7 +47,9 @@ coordinator:
     requests: {cpu: 250m, memory: 512Mi}
     limits: {memory: 512Mi}
   storage: {size: 5Gi, className: ""}
-  # Cluster-wide Kafka settings. With these, topics accept acks=all writes while one broker is down.
+  # The Kafka settings that the controller applies, such as num.partitions. Put others, such as
+  # retention, under [defaults] in broker.config. With these two, topics accept acks=all writes
+  # while one broker is down.
   defaults:
     default.replication.factor: 3
     min.insync.replicas: 2
