@@ -38,7 +38,7 @@ pub use self::transactions::{OpenTransaction, TransactionListing, TransactionVie
 use crate::call::{ApiStatus, EARLIEST, LATEST, MAX_TIMESTAMP, OffsetPart};
 use crate::cluster::Cluster;
 use crate::config::Isolation;
-use crate::error::ClientError;
+use crate::error::{ChannelError, ClientError};
 use crate::view::{ClusterView, TopicView};
 use crate::wire::Peer;
 
@@ -273,7 +273,11 @@ impl Admin {
             let outcome = attempt().await;
             let is_retriable = match &outcome {
                 Err(ClientError::Rejected { code, .. }) => code.retriable(),
-                Err(ClientError::NoLeader { .. }) => true,
+                // The metadata names a crashed leader until the controller has replaced it.
+                Err(
+                    ClientError::NoLeader { .. }
+                    | ClientError::Channel(ChannelError::Connect { .. } | ChannelError::Lost { .. }),
+                ) => true,
                 Ok(_) | Err(_) => false,
             };
             if !is_retriable || world.now() >= deadline {

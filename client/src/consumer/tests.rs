@@ -222,3 +222,17 @@ fn paused_partition_is_skipped_until_resumed() {
         assert_eq!(read(&consumer, 20).await[0], expected(0..20));
     });
 }
+
+#[test]
+fn offset_lookup_is_retried_after_the_connection_to_the_leader_fails() {
+    with_fake_broker(5, async |fake, cluster| {
+        let mut faults = [Fault::Close, Fault::Close].into_iter();
+        fake.plan(move |api| match api {
+            Api::ListOffsets => faults.next().unwrap_or(Fault::None),
+            _ => Fault::None,
+        });
+        let admin = crate::Admin::new(&cluster);
+        let listed = admin.list_offset("t", 0, crate::OffsetQuery::Latest).await.unwrap();
+        assert_eq!(listed.offset, Some(5));
+    });
+}
