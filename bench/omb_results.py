@@ -154,7 +154,7 @@ class Results:
     def sample_report(self, binary):
         with tempfile.TemporaryDirectory() as work:
             files = []
-            for broker, own, _ in self.compared():
+            for broker, own, _ in reversed(self.compared()):
                 files.append(Path(work) / f"{broker.split()[-1].lower()}.json")
                 files[-1].write_text(json.dumps(own))
             title = "Corelog {revision} and Apache Kafka {kafka}".format(**self.conditions)
@@ -163,6 +163,6 @@ class Results:
             subprocess.run(
                 [browser, *(["--no-sandbox"] if os.geteuid() == 0 else []), "--disable-gpu",
                  "--disable-background-networking", "--hide-scrollbars", f"--user-data-dir={work}/profile",
-                 "--window-size=1200,1500", f"--screenshot={PICTURE}", REPORT.as_uri()],
+                 "--window-size=1200,1320", f"--screenshot={PICTURE}", REPORT.as_uri()],
                 check=True, capture_output=True, timeout=120)
         print(f"wrote {REPORT} and {PICTURE}", file=sys.stderr)
