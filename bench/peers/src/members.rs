@@ -94,7 +94,7 @@ impl Members {
         match self {
             Self::Corelog(cluster) => cluster.brokers[broker_index(id)].kill()?,
             Self::Kafka(members) => {
-                members[broker_index(id)].1.take().map_or(Ok(()), Broker::kill)?
+                members[broker_index(id)].1.take().map_or(Ok(()), Broker::kill)?;
             }
         }
         Ok(())

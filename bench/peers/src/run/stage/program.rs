@@ -157,7 +157,7 @@ impl Process {
         let used = Usage::of_all(&pids)?.since(&broker);
         let client = Usage::of(self.child.id())?.since(&client);
         let report: RunReport = serde_json::from_str(&line)
-            .map_err(|error| PeersError::Client(format!("{error}: {report}")))?;
+            .map_err(|error| PeersError::Client(format!("{error}: {line}")))?;
         self.expect_line("closed")?;
         let after = sample_idle(IDLE_SAMPLE)?;
 
