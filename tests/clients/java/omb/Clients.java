@@ -45,7 +45,7 @@ final class Clients {
     private static final long TIMEOUT_SECONDS = 180;
 
     private final JsonNode workload;
-    private final String topic = "java-" + System.currentTimeMillis();
+    private final String topic;
     private final Admin admin;
     private final List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();
     private final List<Thread> consumers = new ArrayList<>();
@@ -55,7 +55,8 @@ final class Clients {
     private volatile boolean producing;
     private volatile boolean consuming = true;
 
-    Clients(String bootstrap, JsonNode workload, JsonNode driver) throws Exception {
+    Clients(String bootstrap, String topic, JsonNode workload, JsonNode driver) throws Exception {
+        this.topic = topic;
         this.workload = workload;
         var only = Map.of("topics", "1", "subscriptionsPerTopic", "1", "keyDistributor", "NO_KEY",
                 "consumerBacklogSizeGB", "0", "useRandomizedPayloads", "true");

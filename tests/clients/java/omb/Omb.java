@@ -14,7 +14,7 @@ import java.util.Map;
  * and prints one JSON object for each. A failure ends the process with a stack trace.
  *
  * <pre>
- * {"command": "open", "bootstrap": ADDRESS, "workload": FILE, "driver": FILE}
+ * {"command": "open", "bootstrap": ADDRESS, "topic": NAME, "workload": FILE, "driver": FILE}
  * {"command": "run", "bootstrap": ADDRESS, "pid": BROKER, "warmUp": SECONDS, "duration": SECONDS}
  * {"command": "close", "bootstrap": ADDRESS}
  * </pre>
@@ -36,6 +36,7 @@ public class Omb {
             switch (request.required("command").asText()) {
                 case "open" -> open.put(bootstrap, new Clients(
                         bootstrap,
+                        request.required("topic").asText(),
                         yaml.readTree(new File(request.required("workload").asText())),
                         yaml.readTree(new File(request.required("driver").asText()))));
                 case "run" -> response = open.get(bootstrap).run(
