@@ -155,10 +155,11 @@ class Results:
         with tempfile.TemporaryDirectory() as work:
             files = []
             for broker, own, _ in reversed(self.compared()):
-                files.append(Path(work) / f"{broker.split()[-1].lower()}.json")
-                files[-1].write_text(json.dumps(own))
+                files.append(f"{broker.split()[-1].lower()}.json")
+                Path(work, files[-1]).write_text(json.dumps(own))
             title = "Corelog {revision} and Apache Kafka {kafka}".format(**self.conditions)
-            subprocess.run([binary, "bench", "report", *files, "--title", title, "-o", REPORT], check=True)
+            subprocess.run([binary, "bench", "report", *files, "--title", title, "-o", REPORT],
+                           cwd=work, check=True)
             browser = shutil.which("chromium-headless-shell") or sys.exit("no Chromium; run ci/tools packages")
             subprocess.run(
                 [browser, *(["--no-sandbox"] if os.geteuid() == 0 else []), "--disable-gpu",
