@@ -14,6 +14,7 @@
 //! recorder      latencies and counts (the `usage` crate reads OS statistics)
 //! report, hdr_log, svg   output: a JSON row and a table, an HdrHistogram log, a chart
 //! html, chart   the page of `corelog bench report`, and the line charts of both outputs
+//! workload      `bench run`: workloads of the OpenMessaging Benchmark, on several threads
 //! ```
 
 mod chart;
@@ -33,6 +34,7 @@ mod svg;
 mod template;
 mod transactions;
 mod wire;
+pub mod workload;
 
 pub use client::{WireProtocol, block_on};
 pub use hdr_log::HdrLog;
@@ -72,6 +74,9 @@ pub enum BenchError {
     /// The resource usage of the broker's process cannot be read.
     #[error("process {pid}: {error}")]
     Process { pid: u32, error: std::io::Error },
+    /// The process received a stop signal.
+    #[error("interrupted")]
+    Interrupted,
     /// A local I/O or operating system error.
     #[error(transparent)]
     Machine(#[from] std::io::Error),

@@ -10,7 +10,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -79,6 +81,13 @@ pub(crate) struct Admission(Permit);
 /// A response that has not arrived yet.
 pub(crate) struct Pending {
     reply: OneshotReceiver<Bytes>,
+}
+
+impl Pending {
+    /// Polls for the response frame, which is `None` if the connection closed first.
+    pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        Pin::new(&mut self.reply).poll(context).map(Result::ok)
+    }
 }
 
 /// Whether a request has a response.
@@ -206,6 +215,11 @@ impl Channel {
         let what = what.into();
         self.0.shared.end(&what);
         ChannelError::Malformed { address: self.0.shared.address.clone(), what }
+    }
+
+    /// Returns the error for a request whose response will not arrive.
+    pub(crate) fn lost(&self) -> ChannelError {
+        self.0.shared.lost_now()
     }
 
     /// Returns whether the connection is still open.

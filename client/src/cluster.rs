@@ -279,6 +279,17 @@ impl Cluster {
 
     /// Returns a connection to the broker with id `broker`.
     pub(crate) async fn peer(&self, broker: i32) -> Result<Peer, ClientError> {
+        Ok(self.peer_at(&self.address_of(broker)?).await?)
+    }
+
+    /// Returns the `host:port` at which this client reaches the broker with id `broker`.
+    pub(crate) fn reachable_address_of(&self, broker: i32) -> Result<String, ClientError> {
+        let address = self.address_of(broker)?;
+        Ok(self.0.config.address_overrides.get(&address).cloned().unwrap_or(address))
+    }
+
+    /// Returns the advertised `host:port` of the broker with id `broker`.
+    fn address_of(&self, broker: i32) -> Result<String, ClientError> {
         let address = {
             let view = self.0.view.borrow();
             let found = view.brokers.iter().find(|known| known.id == broker);
@@ -290,7 +301,7 @@ impl Cluster {
                 message: Some(format!("broker {broker} is not part of the cluster at the moment")),
             });
         };
-        Ok(self.peer_at(&address).await?)
+        Ok(address)
     }
 
     /// Returns the connection to `address`, opening it if needed. Concurrent callers share one

@@ -57,8 +57,10 @@ pub struct ClusterConfig {
     pub in_flight_max: usize,
     /// If set, connect with TLS using these CA certificates and optional client certificate.
     pub trust: Option<Trust>,
-    /// If set, authenticate with SASL/SCRAM-SHA-512 using these credentials.
+    /// If set, authenticate with SASL using these credentials.
     pub credentials: Option<Credentials>,
+    /// The SASL mechanism for `credentials`. Default: SCRAM-SHA-512.
+    pub mechanism: SaslMechanism,
     /// If set instead of `credentials`, authenticate with SASL/OAUTHBEARER using this token. The
     /// token is not renewed, so the broker closes the connections when it expires.
     pub token: Option<Secret>,
@@ -66,7 +68,19 @@ pub struct ClusterConfig {
     pub address_overrides: BTreeMap<String, String>,
 }
 
-/// A user name and password for SASL/SCRAM authentication (RFC 5802).
+/// A SASL mechanism that authenticates with a user name and a password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum SaslMechanism {
+    /// `PLAIN` (RFC 4616), which sends the password itself and therefore needs TLS.
+    Plain,
+    /// `SCRAM-SHA-256` (RFC 7677).
+    ScramSha256,
+    /// `SCRAM-SHA-512`.
+    #[default]
+    ScramSha512,
+}
+
+/// A user name and password for SASL authentication.
 #[derive(Debug, Clone)]
 pub struct Credentials {
     /// The user's name.
@@ -90,6 +104,7 @@ impl Default for ClusterConfig {
             in_flight_max: 256,
             trust: None,
             credentials: None,
+            mechanism: SaslMechanism::default(),
             token: None,
             address_overrides: BTreeMap::new(),
         }

@@ -27,6 +27,7 @@
 //! | Consume in a consumer group | [`GroupConsumer`] |
 //! | Consume a queue in a share group | [`ShareConsumer`], [`AcknowledgeType`] |
 //! | Manage topics and groups | [`Admin`], [`NewTopic`] |
+//! | Send Kafka requests directly | [`RawConnection`] |
 //! | Connect from one node to another | [`Peer`] |
 
 mod accumulator;
@@ -68,7 +69,7 @@ pub use admin::{AuthorizedResource, BatchFetch, FetchedBatches};
 pub use cluster::Cluster;
 pub use config::{
     Acks, ClusterConfig, Compression, ConsumerConfig, Credentials, Isolation, ProducerConfig,
-    WireProtocol,
+    SaslMechanism, WireProtocol,
 };
 pub use consumer::position::{OutOfRange, Seek};
 pub use consumer::{Consumer, Fetched, RecordView};
@@ -85,3 +86,4 @@ pub use security::tls::Trust;
 pub use share::{AcknowledgeType, AcquiredRecords, ShareConfig, ShareConsumer};
 pub use transaction::GroupMetadata;
 pub use view::{Broker, ClusterView, PartitionView, TopicView};
+pub use wire::{PendingResponse, RawConnection, RawResponse};

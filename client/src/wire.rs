@@ -15,6 +15,7 @@ use metadata::acl::{Acl, AclFilter};
 use protocol::native::configs::Resource;
 use runtime::World;
 
+pub use self::kafka::raw::{PendingResponse, RawConnection, RawResponse};
 use self::transactions::KeyType;
 use crate::accumulator::ProducerIdAndEpoch;
 use crate::admin::formats::FormatLevels;

@@ -21,10 +21,28 @@ use crate::support::size::{self, Size};
 
 mod explain;
 mod report;
+mod workload;
 
 /// Subcommands of `corelog bench`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
+    /// Run an OpenMessaging Benchmark workload: producers and consumer groups, on any Kafka cluster.
+    #[command(after_help = "\
+The run creates its own topics and deletes them afterwards. It fails if a record is lost or cannot be delivered.
+Connection flags override the driver file. Workloads and drivers are in bench/workloads of the source tree.
+
+Examples:
+  corelog bench run bench/workloads/16-partitions-50k.yaml --warm-up 10s --duration 30s
+  corelog bench run max-rate.yaml --driver drivers/three-replicas.yaml -b broker-1:9092 --json result.json
+  corelog bench run 1000-partitions-1m.yaml --share 1/2 --run-id monday -b broker-1:9092 --json 1.json")]
+    Run(workload::RunArgs),
+    /// Merge the results of the machines that shared one `bench run`.
+    #[command(after_help = "\
+Counts and latency histograms are added; percentiles are computed from the sums.
+
+Examples:
+  corelog bench merge 1.json 2.json --json result.json")]
+    Merge(workload::MergeArgs),
     /// Produce records at a fixed rate, or as fast as they are acknowledged.
     #[command(after_help = "\
 At a fixed rate latency is measured from each record's scheduled send time, so a broker stall shows in
@@ -271,6 +289,8 @@ pub(crate) fn run(command: BenchCommand, out: &mut impl Write) -> Result<(), Cli
             let produce = produce_plan(&args.load, args.rate)?;
             (args.common, Some(produce), Some(consume_plan(&args.read)?), args.load.warm_up)
         }
+        BenchCommand::Run(args) => return workload::run(&args, out),
+        BenchCommand::Merge(args) => return workload::merge(&args, out),
         BenchCommand::Matrix(args) => return Err(matrix(&args)),
         BenchCommand::Report(args) => return report::run(&args, out),
     };

@@ -143,6 +143,24 @@ pub(crate) struct Registered {
     pub(crate) definition: Definition,
 }
 
+/// An HTTP client for the server of `uri`. The default for `ca` is the system's trust store.
+pub(crate) fn http_agent(uri: &Uri, ca: Option<&Path>) -> Result<ureq::Agent, CliError> {
+    let is_https = uri.scheme_str() == Some("https");
+    let roots = if is_https { root_certificates(ca)? } else { Vec::new() };
+    let tls = TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(security::provider())
+        .root_certs(RootCerts::new_with_certs(&roots));
+    let is_local = uri.host().is_some_and(is_loopback);
+    let config = ureq::Agent::config_builder()
+        .tls_config(tls.build())
+        .proxy(ureq::Proxy::try_from_env().filter(|_| !is_local))
+        .http_status_as_error(false)
+        .max_redirects(0)
+        .timeout_connect(Some(CONNECT_TIMEOUT))
+        .timeout_global(Some(REQUEST_TIMEOUT));
+    Ok(config.build().into())
+}
+
 /// A connection pool to one registry. Clones share it.
 #[derive(Clone)]
 pub(crate) struct RegistryClient {
@@ -186,21 +204,9 @@ impl RegistryClient {
                          credentials with --registry-user";
             CliError::Usage(usage.to_owned())
         })?;
-        let is_https = uri.scheme_str() == Some("https");
-        let roots = if is_https { root_certificates(ca)? } else { Vec::new() };
-        let tls = TlsConfig::builder()
-            .unversioned_rustls_crypto_provider(security::provider())
-            .root_certs(RootCerts::new_with_certs(&roots));
-        let is_local = uri.host().is_some_and(is_loopback);
-        let config = ureq::Agent::config_builder()
-            .tls_config(tls.build())
-            .proxy(ureq::Proxy::try_from_env().filter(|_| !is_local))
-            .http_status_as_error(false)
-            .max_redirects(0)
-            .timeout_connect(Some(CONNECT_TIMEOUT))
-            .timeout_global(Some(REQUEST_TIMEOUT));
-        let is_confidential = is_https || is_local;
-        Ok(Self { agent: config.build().into(), url, authorization: None, is_confidential })
+        let is_confidential =
+            uri.scheme_str() == Some("https") || uri.host().is_some_and(is_loopback);
+        Ok(Self { agent: http_agent(&uri, ca)?, url, authorization: None, is_confidential })
     }
 
     /// A client that authenticates as `user`, unless the password would cross a network

@@ -13,6 +13,7 @@ mod inspect;
 mod member;
 mod placement;
 mod quotas;
+pub(super) mod raw;
 mod shares;
 mod streams;
 mod tiering;
@@ -110,7 +111,7 @@ impl KafkaConnection {
         (shared.versions, shared.transaction_version) = shared.negotiate_versions().await?;
         let connection = Self { shared: Rc::new(shared) };
         if let Some(credentials) = &config.credentials {
-            authenticate(world, &connection, credentials).await?;
+            authenticate(world, &connection, credentials, config.mechanism).await?;
         } else if let Some(token) = &config.token {
             authenticate_with_token(&connection, token).await?;
         }
@@ -233,7 +234,18 @@ impl Shared {
         request: &Q,
         version: Version,
     ) -> Result<Pending, ChannelError> {
-        let mut frame = Vec::with_capacity(256);
+        self.submit_in(Vec::with_capacity(256), admission, expect, request, version)
+    }
+
+    /// Like [`Self::submit`], and encodes the request into the empty buffer `frame`.
+    fn submit_in<'q, Q: Request + Wire<'q>>(
+        &self,
+        mut frame: Vec<u8>,
+        admission: Admission,
+        expect: Expect,
+        request: &Q,
+        version: Version,
+    ) -> Result<Pending, ChannelError> {
         let client_id = Some(self.client_id.as_str());
         let header = RequestHeader { api: Q::API, version, correlation_id: 0, client_id };
         header.encode_frame(&mut frame, request).map_err(|error| {

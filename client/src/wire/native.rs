@@ -69,7 +69,7 @@ impl NativeConnection {
             other => connection.channel().malformed(format!("the handshake was rejected: {other}")),
         })?;
         if let Some(credentials) = &config.credentials {
-            authenticate(world, &connection, credentials).await?;
+            authenticate(world, &connection, credentials, config.mechanism).await?;
         } else if let Some(token) = &config.token {
             authenticate_with_token(&connection, token).await?;
         }

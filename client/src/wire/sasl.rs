@@ -1,5 +1,5 @@
-//! SASL authentication with SCRAM-SHA-512 or OAUTHBEARER, and SCRAM re-authentication before the
-//! session expires (KIP-368). Both wire protocols use Kafka's messages for this.
+//! SASL authentication with SCRAM, PLAIN or OAUTHBEARER, and re-authentication with a password
+//! before the session expires (KIP-368). Both wire protocols use Kafka's messages for this.
 
 use std::time::Duration;
 
@@ -17,10 +17,8 @@ use security::scram::Client;
 use security::secret::Secret;
 
 use crate::channel::Channel;
-use crate::config::Credentials;
+use crate::config::{Credentials, SaslMechanism};
 use crate::error::{ChannelError, ClientError};
-
-const MECHANISM: ScramMechanism = ScramMechanism::Sha512;
 
 /// Minimum time before session expiry at which to re-authenticate, since the requests may queue
 /// behind a long-polling fetch.
@@ -49,11 +47,17 @@ pub(super) async fn authenticate<C: KafkaTransport>(
     world: &World,
     transport: &C,
     credentials: &Credentials,
+    mechanism: SaslMechanism,
 ) -> Result<(), ChannelError> {
-    if let Some(lifetime) = scram_exchange(transport, credentials).await? {
+    if let Some(lifetime) = password_exchange(transport, credentials, mechanism).await? {
         let ended = transport.channel().until_end();
-        let renewing =
-            reauthenticate(world.clone(), transport.downgrade(), credentials.clone(), lifetime);
+        let renewing = reauthenticate(
+            world.clone(),
+            transport.downgrade(),
+            credentials.clone(),
+            mechanism,
+            lifetime,
+        );
         world.spawn(TaskClass::Background, or(renewing, ended));
     }
     Ok(())
@@ -81,13 +85,14 @@ async fn reauthenticate<C: KafkaTransport>(
     world: World,
     upgrade: impl Fn() -> Option<C>,
     credentials: Credentials,
+    mechanism: SaslMechanism,
     mut lifetime: Duration,
 ) {
     loop {
         let margin = REAUTHENTICATION_MARGIN.max(lifetime.mul_f64(0.15)).min(lifetime / 2);
         world.sleep(lifetime - margin).await;
         let Some(transport) = upgrade() else { return };
-        match scram_exchange(&transport, &credentials).await {
+        match password_exchange(&transport, &credentials, mechanism).await {
             Ok(Some(next)) => lifetime = next,
             Ok(None) => return,
             Err(error) => return tracing::warn!(%error, "SASL re-authentication failed"),
@@ -95,13 +100,36 @@ async fn reauthenticate<C: KafkaTransport>(
     }
 }
 
-/// Runs one SCRAM exchange. Returns the session lifetime, or `None` if the session does not expire.
+/// Authenticates once. Returns the session lifetime, or `None` if the session does not expire.
+async fn password_exchange<C: KafkaTransport>(
+    transport: &C,
+    credentials: &Credentials,
+    mechanism: SaslMechanism,
+) -> Result<Option<Duration>, ChannelError> {
+    let scram = match mechanism {
+        SaslMechanism::Plain => None,
+        SaslMechanism::ScramSha256 => Some(ScramMechanism::Sha256),
+        SaslMechanism::ScramSha512 => Some(ScramMechanism::Sha512),
+    };
+    let lifetime_ms = if let Some(scram) = scram {
+        scram_exchange(transport, credentials, scram).await?
+    } else {
+        handshake(transport, "PLAIN").await?;
+        let Credentials { user, password } = credentials;
+        let message = Secret::new(format!("\0{user}\0{}", password.reveal()));
+        send_message(transport, message.reveal()).await?.1
+    };
+    Ok(u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis))
+}
+
+/// Runs one SCRAM exchange. Returns the session lifetime in milliseconds.
 async fn scram_exchange<C: KafkaTransport>(
     transport: &C,
     credentials: &Credentials,
-) -> Result<Option<Duration>, ChannelError> {
-    handshake(transport, MECHANISM.name()).await?;
-    let (client, first) = Client::begin(MECHANISM, &credentials.user, &credentials.password);
+    mechanism: ScramMechanism,
+) -> Result<i64, ChannelError> {
+    handshake(transport, mechanism.name()).await?;
+    let (client, first) = Client::begin(mechanism, &credentials.user, &credentials.password);
     let (response, _) = send_message(transport, &first).await?;
     let proven = client.prove(&response);
     let (proof, expected) =
@@ -110,7 +138,7 @@ async fn scram_exchange<C: KafkaTransport>(
     if response != expected.as_bytes() {
         return Err(authentication_error(transport, "the broker's SCRAM signature is invalid"));
     }
-    Ok(u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis))
+    Ok(lifetime_ms)
 }
 
 async fn handshake<C: KafkaTransport>(transport: &C, mechanism: &str) -> Result<(), ChannelError> {
