@@ -62,3 +62,4 @@ mod tokens;
 mod transactions;
 mod upgrade;
 mod wire;
+mod workloads;

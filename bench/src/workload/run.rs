@@ -19,6 +19,9 @@ use crate::BenchError;
 /// How long share 1 waits for the consumers of other shares to leave their groups.
 const LEAVE_TIMEOUT: Micros = 5 * SECOND;
 
+/// The phase before the warm-up.
+const STARTING: &str = "starting";
+
 /// A report on a run in progress.
 #[derive(Debug, Clone, Copy)]
 pub enum Progress<'a> {
@@ -101,6 +104,7 @@ async fn measure(
         open_slices: BTreeMap::new(),
         slices: Vec::new(),
         shown: (clock.now(world), Counts::default()),
+        shown_phase: STARTING,
     };
     let ((), usage) = join(main.run(), monitor::watch(world, clock, &timeline, sources)).await;
     workers.join()?;
@@ -132,6 +136,7 @@ struct Main<'a> {
     slices: Vec<EncodedSlice>,
     /// When the state was last shown, and the totals at that time.
     shown: (Micros, Counts),
+    shown_phase: &'static str,
 }
 
 impl Main<'_> {
@@ -219,37 +224,45 @@ impl Main<'_> {
         }
     }
 
+    /// The name of the current phase, and its start and end if it has a planned length.
+    fn phase(&self, now: Micros) -> (&'static str, Option<(Micros, Micros)>) {
+        let timeline = &self.supervisor.timeline;
+        match (timeline.start.zip(timeline.measure), timeline.end) {
+            _ if timeline.outcome.error.is_some() => ("stopping", None),
+            (None, _) => (STARTING, None),
+            (Some((start, _)), _) if now < start => (STARTING, None),
+            (Some((start, measure)), _) if now < measure => ("warming up", Some((start, measure))),
+            (_, Some(end)) if now >= end => ("waiting for the last records", None),
+            (Some((_, measure)), Some(end)) => ("measuring", Some((measure, end))),
+            _ if timeline.outcome.backlog_build_seconds.is_some() => ("draining the backlog", None),
+            _ if self.plan.workload.backlog_records() > 0 => ("building the backlog", None),
+            _ => ("measuring until Ctrl-C", None),
+        }
+    }
+
     fn show_state(&mut self, now: Micros, total: &Status) {
+        let (phase, span) = self.phase(now);
+        if std::mem::replace(&mut self.shown_phase, phase) != phase {
+            (self.progress)(Progress::Event(phase));
+        }
         let (since, before) = self.shown;
         if now / SECOND == since / SECOND {
             return;
         }
         self.shown = (now, total.counts);
-        let timeline = &self.supervisor.timeline;
-        let elapsed = |from: Micros| now.saturating_sub(from) / SECOND;
-        let length = |from: Micros, to: Micros| to.saturating_sub(from).div_ceil(SECOND);
-        let has_backlog = self.plan.workload.backlog_records() > 0;
-        let phase = match (timeline.start.zip(timeline.measure), timeline.end) {
-            _ if timeline.outcome.error.is_some() => "stopping".to_owned(),
-            (None, _) => {
-                let state = format!("waiting for {} clients or shares to be ready", total.starting);
-                return (self.progress)(Progress::State(&state));
-            }
-            (Some((start, measure)), _) if now < measure => {
-                format!("warming up, {} of {} s", elapsed(start), length(start, measure))
-            }
-            (_, Some(end)) if now >= end => "waiting for the last records".to_owned(),
-            (Some((_, measure)), Some(end)) => {
-                format!("measuring, {} of {} s", elapsed(measure), length(measure, end))
-            }
-            _ if timeline.is_paused => "building the backlog".to_owned(),
-            _ if has_backlog => "draining the backlog".to_owned(),
-            (Some((_, measure)), None) => format!("measuring until Ctrl-C, {} s", elapsed(measure)),
-        };
+        if phase == STARTING {
+            let state = format!("waiting for {} clients or shares to be ready", total.starting);
+            return (self.progress)(Progress::State(&state));
+        }
+        let position = span.map(|(from, to)| {
+            let [done, all] = [now, to].map(|time| time.saturating_sub(from) / SECOND);
+            format!(", {done} of {all} s")
+        });
         let rate =
             |after: u64, before: u64| after.saturating_sub(before) as f64 / seconds(now - since);
         (self.progress)(Progress::State(&format!(
-            "{phase}: published {:.0}/s, consumed {:.0}/s, backlog {}",
+            "{phase}{}: published {:.0}/s, consumed {:.0}/s, backlog {}",
+            position.unwrap_or_default(),
             rate(total.counts.published, before.published),
             rate(total.counts.consumed, before.consumed),
             total.counts.backlog(self.plan.workload.subscriptions_per_topic),

@@ -94,8 +94,8 @@ impl ConnectionSettings {
         let read = |path: &str| {
             read_text(Path::new(path)).map_err(|error| format!("PEM file {path}: {error}"))
         };
-        let system = || SYSTEM_CA_FILES.into_iter().find(|path| Path::new(path).exists());
-        let ca = self.trust_store.as_deref().or_else(|| system());
+        let system = SYSTEM_CA_FILES.into_iter().find(|path| Path::new(path).exists());
+        let ca = self.trust_store.as_deref().or(system);
         let ca = read(ca.ok_or("TLS needs ssl.truststore.location or --ca")?)?;
         let own = self.key_store.as_deref().map(read).transpose()?;
         Trust::new(ca.as_bytes(), own.as_ref().map(|pem| (pem.as_bytes(), pem.as_bytes())))
