@@ -26,7 +26,7 @@ mod workload;
 /// Subcommands of `corelog bench`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
-    /// Run an OpenMessaging Benchmark workload: producers and consumer groups, on any Kafka cluster.
+    /// Run a workload of the OpenMessaging Benchmark: producers and consumer groups together.
     #[command(after_help = "\
 The run creates its own topics and deletes them afterwards. It fails if a record is lost or cannot be delivered.
 Connection flags override the driver file. Workloads and drivers are in bench/workloads of the source tree.
