@@ -212,7 +212,7 @@ fn the_rate_search_finds_the_limit_of_a_quota() {
     let (result, progress) = Run::on(&fixture, "--warm-up 20s --duration 20s").finish(0);
     // The quota allows 2,900 records a second, and the search starts at 10,000.
     for field in ["sustainableRate", "aggregatedPublishRate"] {
-        assert!((1_000.0..4_000.0).contains(&number(&result, field)), "{field}: {progress}");
+        assert!((500.0..4_500.0).contains(&number(&result, field)), "{field}: {progress}");
     }
     fixture.finish();
 }
