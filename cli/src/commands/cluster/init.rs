@@ -135,18 +135,28 @@ pub(super) fn init(args: &InitArgs, out: &mut dyn Write) -> Result<(), CliError>
         });
         return print_line(out, &report.to_string());
     }
+    let is_on_one_machine =
+        args.hosts.iter().all(|host| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()));
     let mut lines: Vec<String> = nodes
         .map(|(_, host, dir)| {
-            format!("{}: copy its files to /etc/corelog on {host}", dir.display())
+            let dir = dir.display();
+            if is_on_one_machine {
+                format!("{dir}: start it with: corelog server --config {dir}/server.toml")
+            } else {
+                format!("{dir}: copy its files to /etc/corelog on {host}")
+            }
         })
         .collect();
     let ca = args.out.join("ca");
     lines.extend([
         format!("{}: the keys of the CAs; keep them off the hosts", ca.display()),
         format!("the certificates expire on {expires}"),
-        "on each host, run: corelog server --config /etc/corelog/server.toml".to_owned(),
-        format!("then connect with: corelog cluster health --config {}", client_config.display()),
     ]);
+    if !is_on_one_machine {
+        lines.push("on each host, run: corelog server --config /etc/corelog/server.toml".into());
+    }
+    let client_config = client_config.display();
+    lines.push(format!("then connect with: corelog cluster health --config {client_config}"));
     print_line(out, &lines.join("\n"))
 }
 
