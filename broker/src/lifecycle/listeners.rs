@@ -10,7 +10,7 @@ use runtime::{PortClaim, ShardId, TaskClass, World};
 use security::tls::{Contents, FilesDigest, FilesError, Identity, TlsFiles};
 use security::validity::ValidityError;
 
-use crate::config::{BrokerConfig, ListenerConfig, StartError};
+use crate::config::{Authorization, BrokerConfig, ListenerConfig, StartError};
 use crate::shard::Shard;
 use crate::shard::listener::{KAFKA_LISTENER, NATIVE_LISTENER, Reloadable};
 
@@ -38,8 +38,9 @@ pub(super) async fn prepare(
         let is_protected = what == "native" && config.membership.cluster_tls.is_some();
         if !at.ip().is_loopback() && !is_protected {
             tracing::warn!(
-                "{what} {at}: any client that reaches this address can read, write and delete everything; \
-                 docs/user/security.md explains how to secure it"
+                "{what} {at}: any client that reaches this address {}; \
+                 docs/user/security.md explains how to secure it",
+                anonymous_access(config.authorization.as_ref())
             );
         }
     }
@@ -57,6 +58,17 @@ pub(super) async fn prepare(
         prepared.push(PreparedListener { config: listener.clone(), identity, version });
     }
     Ok(prepared.into())
+}
+
+/// Describes what an unauthenticated client may do, for the warning about a built-in listener.
+fn anonymous_access(authorization: Option<&Authorization>) -> &'static str {
+    match authorization.filter(|it| !it.super_users.contains("User:ANONYMOUS")) {
+        None => "can read, write and delete everything",
+        Some(it) if it.allow_everyone_if_no_acl_found => {
+            "has the permissions of User:ANONYMOUS, and full access to every resource without an ACL"
+        }
+        Some(_) => "has the permissions of User:ANONYMOUS, without TLS or authentication",
+    }
 }
 
 async fn load(world: &World, files: &TlsFiles) -> Result<(Identity, FilesDigest), FilesError> {
