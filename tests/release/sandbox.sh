@@ -20,6 +20,8 @@ require() {
 
 if [ -z "${work:-}" ]; then
     require podman runc unshare ip iptables dpkg-shlibdeps
+    # deploy/notices reads the crates' sources, and the namespace has no network.
+    cargo fetch --locked --quiet --manifest-path "$repository/Cargo.toml"
     export work
     work=$(mktemp -d -p /var/tmp containers.XXXXXX)
     # A cgroup outlives the namespaces, and can be removed only after its last process has exited.
