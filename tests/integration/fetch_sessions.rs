@@ -273,6 +273,26 @@ fn a_session_belongs_to_its_connection_and_ends_with_it() {
 }
 
 #[test]
+fn a_session_stores_no_name_that_is_too_long_for_a_topic() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (server, _wire) = start("1", 1, "");
+    for (length, is_stored) in [(249, true), (250, false)] {
+        let name: &'static str = "x".repeat(length).leak();
+        let mut session = Session::open(&server, BY_NAME, 1);
+        session.ids.insert(name, TopicId::new([1; 16]));
+        let response = session.fetch(&[((name, 0), 0)], &[]);
+        assert_eq!(response.error == ErrorCode::FetchSessionIdNotFound, !is_stored);
+
+        session.request.session_epoch = 0;
+        let response = session.fetch(&[((name, 0), 0)], &[]);
+        assert_eq!(response.partitions[&(name, 0)].error, ErrorCode::UnknownTopicOrPartition);
+        assert_eq!(response.session_id != 0, is_stored);
+    }
+}
+
+#[test]
 fn a_waiting_fetch_is_woken_from_every_shard() {
     if is_apache_kafka() {
         return;

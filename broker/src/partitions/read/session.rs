@@ -344,7 +344,7 @@ impl FetchSession {
     fn drop_inactive(&mut self) {
         let topics = std::mem::take(&mut self.topics);
         let partitions = std::mem::take(&mut self.partitions);
-        (self.topics_by_name, self.topics_by_id) = Default::default();
+        (self.topics_by_name, self.topics_by_id, self.reading) = Default::default();
         self.size.bytes = 0;
         for slot in std::mem::take(&mut self.queue) {
             let old = &partitions[slot as usize];

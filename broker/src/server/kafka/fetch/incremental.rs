@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use futures_lite::future::or;
+use metadata::topic_name;
 use protocol::ErrorCode;
 use protocol::kafka::fetch::head::FetchHead;
 
@@ -50,6 +51,10 @@ pub(super) fn classify(fetch: &Fetch<'_>) -> FetchKind {
         cache.put_back(connection, session, shard.world.now());
         return FetchKind::Empty(code);
     }
+    if has_overlong_name(fetch) {
+        cache.remove(shard, connection);
+        return FetchKind::Empty(ErrorCode::FetchSessionIdNotFound);
+    }
     shard.metrics.add(Count::IncrementalFetches, 1);
     update(fetch, &mut session);
     for topic in &body.forgotten_topics_data {
@@ -66,7 +71,7 @@ pub(super) fn classify(fetch: &Fetch<'_>) -> FetchKind {
     }
 }
 
-/// Replaces the connection's session. Returns `None` if the cache has no capacity.
+/// Replaces the connection's session. Returns `None` if the request must be served without one.
 fn open(fetch: &Fetch<'_>) -> Option<Box<FetchSession>> {
     let (shard, client) = (&fetch.request.shard, &fetch.request.client);
     let (cache, connection) = (&shard.reads.sessions, fetch.request.caller.stats.id);
@@ -75,7 +80,7 @@ fn open(fetch: &Fetch<'_>) -> Option<Box<FetchSession>> {
     let size = FetchSession::size_of(
         topics.map(|it| (fetch.topic_key(it.topic, it.topic_id), it.partitions.len())),
     );
-    if size.partitions == 0 || client.is_cancelled() {
+    if size.partitions == 0 || client.is_cancelled() || has_overlong_name(fetch) {
         return None;
     }
     let id = cache.insert(shard, connection, size)?;
@@ -88,6 +93,12 @@ fn open(fetch: &Fetch<'_>) -> Option<Box<FetchSession>> {
     let mut session = Box::new(FetchSession::new(id, fetch.has_topic_ids()));
     update(fetch, &mut session);
     Some(session)
+}
+
+/// Whether the request lists a name that is longer than any topic's. A session must not store such
+/// a name: its memory counts once, but a response may repeat it for every partition.
+fn has_overlong_name(fetch: &Fetch<'_>) -> bool {
+    fetch.body.topics.iter().any(|it| it.topic.len() > topic_name::LENGTH_MAX)
 }
 
 fn update(fetch: &Fetch<'_>, session: &mut FetchSession) {
