@@ -324,6 +324,19 @@ fn a_waiting_fetch_is_woken_from_every_shard() {
 }
 
 #[test]
+fn the_wait_of_a_fetch_that_reads_nothing_is_not_counted_as_latency() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (server, _wire) = start("1", 2, "");
+    let mut session = Session::open(&server, BY_ID, 2);
+    session.request.max_wait_ms = 200;
+    assert!(session.fetch(&[], &[]).partitions.is_empty());
+    let series = "corelog_request_stage_seconds_count{api=\"fetch\",stage=\"poll\"}";
+    until("the wait is reported", || server.plan.get("/metrics").unwrap().contains(series));
+}
+
+#[test]
 fn partitions_take_turns_when_a_response_holds_only_one() {
     let (server, mut wire) = start("3", 6, "");
     (0..6).for_each(|index| produce(&mut wire, ("t", index), 1_000));

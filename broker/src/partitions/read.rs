@@ -206,8 +206,9 @@ impl<'a> LongPoll<'a> {
             }
             results = shards::read(shard, fetches, bounds.max_bytes as usize, signal).await;
             self.now = shard.world.now();
-            shard.latency.note(Note::Ended(Stage::Read, self.now));
         }
+        // Even if nothing was read: without this stage, the wait would count as handling time.
+        shard.latency.note(Note::Ended(Stage::Read, self.now));
         let bytes: usize = results.iter().map(|result| result.bytes).sum();
         let is_complete = bytes >= bounds.min_bytes as usize
             || results.iter().any(PartitionFetchResult::is_urgent)

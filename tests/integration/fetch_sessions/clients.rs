@@ -20,9 +20,21 @@ use crate::wire::Client;
 
 const PARTITIONS: i32 = 6;
 /// One session of `LARGE_SESSION` partitions fills a shard's cache.
-const LIMITS: &str =
-    "[limits]\nfetch-session-memory-bytes = 51713\nfetch-session-eviction-ms = 0\n";
+const CONFIG: &str = "[defaults]\n\"auto.create.topics.enable\" = false\n\
+                      [limits]\nfetch-session-memory-bytes = 51713\nfetch-session-eviction-ms = 0\n";
 const LARGE_SESSION: i32 = 200;
+
+/// The consumers that do not recover from an event by themselves, and are restarted after it.
+const RESTARTED: &[(&str, &str)] = &[
+    // See `findings/franz-go-topic-recreated.sh`.
+    ("franz-go", "recreation"),
+    // `corelog consume` exits when its topic does not exist.
+    ("corelog", "recreation"),
+    // After two rebalances in quick succession, it can keep an empty assignment and send no fetch.
+    ("kafka-python", "recreation"),
+    // It uses no sessions, and can stop fetching some partitions after a broker has restarted.
+    ("kafkajs", "restart"),
+];
 
 /// The consumers, each with whether it uses fetch sessions.
 fn programs() -> Vec<(Program, bool)> {
@@ -53,7 +65,8 @@ struct Run {
     cluster: Cluster,
     /// Each consumer is alone in its group. An event is the key of a record.
     members: Members<String>,
-    names: Vec<&'static str>,
+    /// The program of each member.
+    programs: Vec<Program>,
 }
 
 impl Run {
@@ -70,6 +83,14 @@ impl Run {
         });
     }
 
+    fn join(&mut self, program: &Program) {
+        let group = format!("{}.{}", program.name, self.programs.len());
+        // Some programs take only one address, and this broker is never stopped.
+        let command = program.command(&[&self.cluster.brokers[2].plan.bootstrap(), &group, "t"]);
+        self.members.join(command, &self.cluster.dir.join(format!("{group}.log"))).unwrap();
+        self.programs.push(program.clone());
+    }
+
     fn await_record(&mut self, key: &str) {
         let mut missing = BTreeSet::from_iter(self.members.running());
         let seen = self.members.wait(key, |members| {
@@ -78,11 +99,18 @@ impl Run {
             }
             missing.is_empty()
         });
-        let missing: Vec<_> = missing.iter().map(|member| self.names[*member]).collect();
+        let missing: Vec<_> = missing.iter().map(|member| self.programs[*member].name).collect();
         assert_eq!(seen, Ok(()), "not read by {missing:?}");
     }
 
     fn check(&mut self, event: &str) {
+        for member in self.members.running() {
+            let program = self.programs[member].clone();
+            if RESTARTED.contains(&(program.name, event)) {
+                self.members.kill(member).unwrap();
+                self.join(&program);
+            }
+        }
         for index in 0..PARTITIONS {
             let key = format!("{event}-{index}");
             self.produce(index, &key);
@@ -117,19 +145,14 @@ fn real_consumers_miss_no_record() {
     if is_apache_kafka() {
         return;
     }
-    let cluster = start_cluster("session-clients", 3, LIMITS);
+    let cluster = start_cluster("session-clients", 3, CONFIG);
     create_topic(&cluster, PARTITIONS);
     let key = |line: &str| Some(line.strip_prefix("R ")?.rsplit(' ').next()?.to_owned());
-    let mut run = Run { cluster, members: Members::new(TIMEOUT, key), names: Vec::new() };
+    let mut run = Run { cluster, members: Members::new(TIMEOUT, key), programs: Vec::new() };
     run.produce(0, "first");
     let mut sessions = 0;
     for (program, uses_sessions) in programs() {
-        // Some programs take only one address, and this broker is never stopped.
-        let command =
-            program.command(&[&run.cluster.brokers[2].plan.bootstrap(), program.name, "t"]);
-        let log = run.cluster.dir.join(format!("{}.log", program.name));
-        run.members.join(command, &log).unwrap();
-        run.names.push(program.name);
+        run.join(&program);
         run.await_record("first");
         // Each broker leads two of the partitions.
         sessions += 3 * u64::from(uses_sessions);
@@ -137,6 +160,12 @@ fn real_consumers_miss_no_record() {
         println!("{}: {} sessions", program.name, run.metric("sessions"));
     }
     run.check("start");
+    run.check("more");
+
+    // The new partitions stay shorter than the old ones, so all positions are out of range.
+    super::model::delete_topic(&mut Client::connect(run.cluster.brokers[0].plan.kafka), "t");
+    create_topic(&run.cluster, PARTITIONS);
+    run.check("recreation");
 
     move_leaders(&run.cluster);
     run.check("new-leaders");
@@ -156,11 +185,6 @@ fn real_consumers_miss_no_record() {
     run.cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
     move_leaders(&run.cluster);
     run.check("restart");
-
-    // The new partitions stay shorter than the old ones, so all positions are out of range.
-    super::model::delete_topic(&mut Client::connect(run.cluster.brokers[0].plan.kafka), "t");
-    create_topic(&run.cluster, PARTITIONS);
-    run.check("recreation");
 
     assert!(run.metric("incremental_total") > 0 || sessions == 0);
     drop(run.members);

@@ -27,7 +27,6 @@ pub(super) fn start_cluster(name: &str, brokers: usize, config: &str) -> Cluster
     let shape = ClusterSpec {
         coordinators: 1,
         arguments: arguments.map(str::to_owned).to_vec(),
-        defaults: vec![("offsets.topic.num.partitions", 2)],
         ..ClusterSpec::default()
     };
     let mut cluster = Cluster::start(&dir, shape, &mut seeded).unwrap();
