@@ -32,6 +32,9 @@ const RESTARTED: &[(&str, &str)] = &[
     ("corelog", "recreation"),
     // After two rebalances in quick succession, it can keep an empty assignment and send no fetch.
     ("kafka-python", "recreation"),
+    // These use no sessions, and do not always find the new topic in time.
+    ("aiokafka", "recreation"),
+    ("confluent-kafka", "recreation"),
     // It uses no sessions, and can stop fetching some partitions after a broker has restarted.
     ("kafkajs", "restart"),
 ];
