@@ -111,7 +111,25 @@ class Results:
                 "parentheses show the lowest and highest ratio.").format(**self.conditions)
         header = ["Workload", "Pairs", "Broker CPU, cores", "Ratio", "Stretch target", "Publish p99, ms",
                   "End-to-end p50, ms"]
-        return table(text, header, rows) + (["\n".join(notes)] if notes else [])
+        return table(text, header, rows) + (["\n".join(notes)] if notes else []) + self.distortions()
+
+    def distortions(self):
+        rows = []
+        for name in WORKLOADS:
+            pairs = list(zip(self.select(name, CORELOG, JAVA), self.select(name, KAFKA, JAVA)))
+            if not pairs:
+                continue
+            ours, theirs = zip(*pairs)
+            total = lambda runs, field: sum(run[field] for run in runs)
+            own, other = total(ours, "brokerCpuSeconds"), total(theirs, "brokerCpuSeconds")
+            paused, compiled = total(ours, "brokerPauseCpuSeconds"), total(theirs, "brokerCompileSeconds")
+            rows.append([ours[0]["workload"], f"{own:.1f}", f"{paused:.1f}", f"{other:.1f}",
+                         f"{compiled:.1f}", f"{(own + paused) / (other - compiled):.2f}"])
+        text = ("Short runs can favor Corelog in two ways: Corelog can defer work to the pauses between "
+                "its runs, and Kafka's JVM may still be compiling. The table has the CPU seconds of all "
+                "runs. Its ratio adds Corelog's pauses and subtracts Kafka's compilation.")
+        header = ["Workload", "Corelog", "Corelog's pauses", "Kafka", "Of that, compilation", "Adjusted ratio"]
+        return table(text, header, rows)
 
     def generator(self):
         field, rows = "generatorCpuMicrosPerRecord", []
@@ -139,6 +157,8 @@ class Results:
 
     def publish(self, binary):
         """Stores the results, writes the tables into the page, and renders the sample report."""
+        if not self.brokers():
+            sys.exit(f"{self.path} has no complete pair of runs to publish")
         if self.path.resolve() != RESULTS:
             shutil.copyfile(self.path, RESULTS)
         tables = self.tables(["brokers", "generator", "agreement"])

@@ -16,6 +16,8 @@ const STYLE: &str = include_str!("html/style.css");
 const CHART_PIXELS: (u32, u32) = (390, 210);
 /// Strings from result files are shortened to this many characters.
 const TEXT_CHARS_MAX: usize = 500;
+/// A producer's delay below this many milliseconds causes no warning about coordinated omission.
+const OMITTED_MS_MIN: f64 = 10.0;
 const MIB: f64 = 1_048_576.0;
 
 /// Why results cannot be rendered.
@@ -218,6 +220,16 @@ fn warnings(entries: &[Entry<'_>]) -> Result<String, ReportError> {
         }
         if result.get("failedRecords").is_none() && result.peak("publishErrorRate")? > Some(0.0) {
             texts.push("Some records failed.".to_owned());
+        }
+        let sent = result.number("aggregatedPublishLatency99pct")?;
+        if let Some(scheduled) = result.number("aggregatedScheduledPublishLatency99pct")?
+            && sent.is_some_and(|sent| scheduled > (2.0 * sent).max(sent + OMITTED_MS_MIN))
+        {
+            texts.push(format!(
+                "The producers fell behind their schedule, which the publish latency omits. From \
+                 the scheduled time, its p99 is {} ms.",
+                format_number(scheduled)
+            ));
         }
         let merged = result.list("machines").len();
         if let Some(shares) = result.number("shares")?.filter(|shares| *shares > merged as f64) {

@@ -52,6 +52,16 @@ fn result_of_omb_shows_only_what_it_has() {
 }
 
 #[test]
+fn a_publish_latency_that_omits_a_stall_has_a_warning() {
+    let page = |ms: f64| {
+        let fields = json!({"aggregatedScheduledPublishLatency99pct": ms});
+        page(&[with(omb_result(), &fields)]).unwrap()
+    };
+    assert!(page(1_900.0).contains("From the scheduled time, its p99 is 1,900 ms."));
+    assert!(!page(9.0).contains("class=\"warning\""));
+}
+
+#[test]
 fn results_of_one_workload_share_a_section() {
     let measured = |cores: f64, acks: &str| {
         let fields = json!({
