@@ -523,27 +523,25 @@ impl Shard {
 
     /// Processes cross-shard messages until the shard stops.
     pub(crate) async fn serve_messages(self: Rc<Self>) {
-        let mut messages = Vec::new();
-        loop {
-            self.mailbox.mesh.recv(&mut messages).await;
-            for (from, message) in messages.drain(..) {
-                match message {
-                    ShardMessage::Call { token, work } => {
-                        // Call the closure here, in message order; only its future runs as a
-                        // separate task.
-                        let running = work(Rc::clone(&self));
-                        let shard = Rc::clone(&self);
-                        self.world.spawn(TaskClass::Serve, async move {
-                            let value = running.await;
-                            shard.send_result(from, ShardMessage::Return { token, value }).await;
-                        });
-                    }
-                    ShardMessage::Return { token, value } => {
-                        let waiting = self.mailbox.calls.borrow_mut().remove(&token);
-                        // The caller may have stopped waiting; the result is then dropped.
-                        drop(waiting.map(|waiting| waiting.send(value)));
-                    }
-                }
+        let shard = Rc::clone(&self);
+        self.mailbox.mesh.for_each(move |from, message| shard.on_message(from, message)).await;
+    }
+
+    fn on_message(self: &Rc<Self>, from: ShardId, message: ShardMessage) {
+        match message {
+            ShardMessage::Call { token, work } => {
+                // Call the closure here, in message order; only its future runs as a separate task.
+                let running = work(Rc::clone(self));
+                let shard = Rc::clone(self);
+                self.world.spawn(TaskClass::Serve, async move {
+                    let value = running.await;
+                    shard.send_result(from, ShardMessage::Return { token, value }).await;
+                });
+            }
+            ShardMessage::Return { token, value } => {
+                let waiting = self.mailbox.calls.borrow_mut().remove(&token);
+                // The caller may have stopped waiting; the result is then dropped.
+                drop(waiting.map(|waiting| waiting.send(value)));
             }
         }
     }

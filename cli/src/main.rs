@@ -32,6 +32,7 @@ mod commands {
 /// Code that the subcommands share. It imports no subcommand (`ci/src/layers.rs`).
 mod support {
     pub(crate) mod advertised;
+    pub(crate) mod allocator;
     pub(crate) mod args;
     pub(crate) mod client_summary;
     pub(crate) mod configs;
@@ -93,10 +94,11 @@ use crate::commands::tier::{self, TierCommand};
 use crate::commands::topic::{self, TopicCommand};
 use crate::commands::transaction::{self, TransactionCommand};
 use crate::commands::user::{self, UserCommand};
+use crate::support::allocator::Allocator;
 use crate::support::error::CliError;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
 
 /// A Kafka-compatible streaming broker that acknowledges a record only once it is on disk.
 #[derive(Debug, Parser)]

@@ -136,6 +136,7 @@ impl Chunk {
     ///
     /// # Errors
     /// Fails, appending nothing, if `bytes` exceeds the remaining capacity.
+    #[inline]
     pub fn push(&self, bytes: &[u8]) -> Result<usize, ChunkFull> {
         let start = self.claim(bytes.len())?;
         // SAFETY: `claim` checked that [start, start + len) is inside the allocation. `bytes`
@@ -214,6 +215,7 @@ impl Chunk {
     }
 
     /// The published bytes.
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         // SAFETY: published bytes are initialized, inside the allocation, and immutable during this
         // borrow (invariant 1): `unique` and `clear` require `&mut` on the sole reference.
@@ -221,6 +223,7 @@ impl Chunk {
     }
 
     /// Bytes published so far.
+    #[inline]
     pub fn len(&self) -> usize {
         self.0.len.get()
     }
@@ -229,10 +232,12 @@ impl Chunk {
         self.len() == 0
     }
     /// Capacity in bytes: at least the requested size, and a multiple of [`BLOCK_BYTES`].
+    #[inline]
     pub fn capacity(&self) -> usize {
         self.0.capacity
     }
     /// Bytes that can still be appended.
+    #[inline]
     pub fn remaining(&self) -> usize {
         self.0.capacity - self.len()
     }
@@ -261,6 +266,7 @@ impl Chunk {
     }
 
     /// Checks that `count` more bytes fit, pre-faults them, and returns their offset.
+    #[inline]
     fn claim(&self, count: usize) -> Result<usize, ChunkFull> {
         assert!(!self.0.appending.get(), "re-entrant append to a chunk");
         if count > self.remaining() {
@@ -271,6 +277,7 @@ impl Chunk {
     }
 
     /// Pre-faults the memory below `end`, which must be within the capacity.
+    #[inline]
     fn prefault_up_to(&self, end: usize) {
         let paged = self.0.paged.get();
         if end > paged {
@@ -281,6 +288,7 @@ impl Chunk {
         }
     }
 
+    #[inline]
     fn publish(&self, len: usize) {
         self.0.len.set(len);
     }
@@ -348,6 +356,7 @@ impl ChunkSlice {
 
 impl Deref for ChunkSlice {
     type Target = [u8];
+    #[inline]
     fn deref(&self) -> &[u8] {
         &self.chunk.as_bytes()[self.start..self.end]
     }

@@ -5,7 +5,6 @@
 //! cannot deadlock on each other's full rings. The receiver takes all pending messages at once.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::fmt;
 use std::rc::Rc;
 
@@ -108,14 +107,28 @@ impl<M: Send + 'static> Mesh<M> {
     pub async fn recv(&self, into: &mut Vec<(ShardId, M)>) {
         match &*self.0 {
             MeshKind::Real(mesh) => mesh.recv(into).await,
-            MeshKind::Sim(mesh) => mesh.recv(into).await,
+            MeshKind::Sim(mesh) => sim::apart::uncounted(mesh.recv(into)).await,
+        }
+    }
+
+    /// Passes every message and its sender to `handle`, until the future is dropped. On a real
+    /// shard, the task that reads the rings calls `handle`, which saves one wake-up per message
+    /// compared with [`Self::recv`]. No other task may receive meanwhile.
+    pub async fn for_each(&self, mut handle: impl FnMut(ShardId, M) + 'static) {
+        if let MeshKind::Real(mesh) = &*self.0 {
+            return mesh.for_each(Box::new(handle)).await;
+        }
+        let mut messages = Vec::new();
+        loop {
+            self.recv(&mut messages).await;
+            messages.drain(..).for_each(|(from, message)| handle(from, message));
         }
     }
 }
 
 /// Messages that have arrived at a shard.
 pub(crate) struct Inbox<M> {
-    messages: RefCell<VecDeque<(ShardId, M)>>,
+    messages: RefCell<Vec<(ShardId, M)>>,
     arrived: Notify,
 }
 
@@ -124,15 +137,19 @@ impl<M> Inbox<M> {
         Rc::new(Self { messages: RefCell::default(), arrived: Notify::new() })
     }
     pub(crate) fn push(&self, from: ShardId, message: M) {
-        self.messages.borrow_mut().push_back((from, message));
+        self.messages.borrow_mut().push((from, message));
     }
     pub(crate) fn notify(&self) {
         self.arrived.notify_one();
+    }
+    /// Exchanges the messages for `empty`.
+    pub(crate) fn swap(&self, empty: &mut Vec<(ShardId, M)>) {
+        std::mem::swap(&mut *self.messages.borrow_mut(), empty);
     }
     pub(crate) async fn take(&self, into: &mut Vec<(ShardId, M)>) {
         while self.messages.borrow().is_empty() {
             self.arrived.notified().await;
         }
-        into.extend(self.messages.borrow_mut().drain(..));
+        into.append(&mut self.messages.borrow_mut());
     }
 }

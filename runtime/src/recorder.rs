@@ -105,31 +105,37 @@ struct CoreTime {
 }
 
 impl CoreTime {
+    #[inline]
     fn task(&mut self, name: &'static str) -> &mut TaskTime {
         let hash = (name.as_ptr().addr() as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 57;
-        let recent = &mut self.recent.as_flattened_mut()[hash as usize];
-        let mut index = usize::from(*recent);
+        let mut index = usize::from(self.recent.as_flattened()[hash as usize]);
         if !self.tasks.get(index).is_some_and(|task| std::ptr::eq(task.name, name)) {
-            let known = self.tasks.iter().position(|task| std::ptr::eq(task.name, name));
-            index = known.unwrap_or(self.tasks.len());
-            if known.is_none() {
-                // Bounded by the number of places in the code that spawn a task.
-                let period_start = Nanos::ZERO;
-                self.tasks.push(TaskTime { name, total: 0, in_period: 0, period_start });
-            }
-            *recent = index as u8;
+            index = self.find_or_add(name);
+            self.recent.as_flattened_mut()[hash as usize] = index as u8;
         }
         &mut self.tasks[index]
     }
 
+    #[cold]
+    fn find_or_add(&mut self, name: &'static str) -> usize {
+        self.tasks.iter().position(|task| std::ptr::eq(task.name, name)).unwrap_or_else(|| {
+            // Bounded by the number of places in the code that spawn a task.
+            self.tasks.push(TaskTime { name, total: 0, in_period: 0, period_start: Nanos::ZERO });
+            self.tasks.len() - 1
+        })
+    }
+
     /// Ends the current busy period, and returns it if it was long enough.
+    #[inline]
     fn end_period(&mut self) -> Option<BusyPeriod> {
         let span = std::mem::take(&mut self.period);
         let (polls, ready_max) =
             (std::mem::take(&mut self.polls), std::mem::take(&mut self.ready_max));
-        if span.nanos() < STALL_MIN {
-            return None;
-        }
+        (span.nanos() >= STALL_MIN).then(|| self.describe_period(span, polls, ready_max))
+    }
+
+    #[cold]
+    fn describe_period(&self, span: Span, polls: u64, ready_max: u64) -> BusyPeriod {
         let mut tasks = [("", 0); 3];
         for task in self.tasks.iter().filter(|task| task.period_start == span.start) {
             if task.in_period > tasks[2].1 {
@@ -137,7 +143,7 @@ impl CoreTime {
                 tasks.sort_by_key(|(_, time)| std::cmp::Reverse(*time));
             }
         }
-        Some(BusyPeriod { span, queue_time: span.nanos() / polls.max(1) * ready_max, tasks })
+        BusyPeriod { span, queue_time: span.nanos() / polls.max(1) * ready_max, tasks }
     }
 }
 
@@ -299,6 +305,7 @@ impl Recorder {
 
     /// Accounts a poll of the task `name` while `ready` tasks were queued. If the poll lasted
     /// [`STALL_MIN`], the caller must also report it to [`Self::stalled`].
+    #[inline]
     pub(crate) fn polled(&self, name: &'static str, span: Span, ready: usize) {
         let mut core = self.core.borrow_mut();
         let is_long = span.nanos() >= STALL_MIN;

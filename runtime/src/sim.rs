@@ -49,6 +49,7 @@ pub(crate) struct Inner {
     random: RefCell<Rng>,
     pool: Rc<Pool>,
     wall_origin_ms: Cell<i64>,
+    mesh_messages: Cell<u64>,
 }
 
 /// Identifies a simulated node.
@@ -139,6 +140,7 @@ impl Sim {
             random: RefCell::new(Rng::new(seed, salt::WORLD)),
             pool: Pool::new(Paging::OnTouch, 64 << 20),
             wall_origin_ms: Cell::new(1_700_000_000_000),
+            mesh_messages: Cell::new(0),
         }))
     }
 
@@ -303,6 +305,11 @@ impl Sim {
     /// `sim/apart.rs`.
     pub fn measure(&self, node: Option<NodeId>) {
         self.0.executor.measure(node);
+    }
+
+    /// The number of cross-shard messages that all nodes have sent.
+    pub fn mesh_messages(&self) -> u64 {
+        self.0.mesh_messages.get()
     }
 
     /// Virtual time.

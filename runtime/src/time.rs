@@ -26,6 +26,7 @@ impl Nanos {
         self.0
     }
     /// Time elapsed from `earlier` to `self`, or zero if `earlier` is later.
+    #[inline]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -33,6 +34,7 @@ impl Nanos {
 
 impl Add<Duration> for Nanos {
     type Output = Self;
+    #[inline]
     fn add(self, duration: Duration) -> Self {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(nanos))
@@ -41,6 +43,7 @@ impl Add<Duration> for Nanos {
 
 impl Sub for Nanos {
     type Output = Duration;
+    #[inline]
     fn sub(self, earlier: Self) -> Duration {
         self.since(earlier)
     }

@@ -97,6 +97,7 @@ impl From<BlockingPanicked> for io::Error {
 
 impl World {
     /// Monotonic time.
+    #[inline]
     pub fn now(&self) -> Nanos {
         match &self.0 {
             WorldKind::Real(_) => real::clock::now(),

@@ -5,7 +5,7 @@
 #[path = "support/backends.rs"]
 mod backends;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -27,6 +27,7 @@ on_every_backend! {
     dropped_write_keeps_its_buffer_until_completion
     write_from_middle_of_chunk_takes_no_other_chunk
     no_wake_up_from_another_thread_is_lost
+    mesh_handler_gets_early_own_and_overflowing_messages_in_order
     mesh_loses_no_message_when_shards_sleep
     timers_fire_in_order_never_early_and_not_after_drop
     end_of_stream_arriving_with_last_bytes_is_detected
@@ -147,6 +148,44 @@ fn no_wake_up_from_another_thread_is_lost(io: IoBackend) {
             assert_eq!(world.blocking(move || round).await, Ok(round));
         }
     });
+}
+
+fn mesh_handler_gets_early_own_and_overflowing_messages_in_order(io: IoBackend) {
+    // More than a ring holds, from more shards than one word of a bitmap covers.
+    const COUNT: u32 = 1500;
+    let count = if io == IoBackend::Epoll { 66 } else { 3 };
+    let builder = MeshBuilder::<u32>::new(count, COUNT as usize);
+    let senders = [0, 1, count - 1];
+    let outcome = run_shards(&shards(io, count), move |context| {
+        let builder = builder.clone();
+        async move {
+            let (mesh, world) = (builder.join(&context.world).await, context.world);
+            if senders.contains(&context.shard.index()) {
+                (0..COUNT).for_each(|number| mesh.send(ShardId(0), number).unwrap());
+            }
+            if context.shard == ShardId(0) {
+                let (next, done) = (Rc::new(RefCell::new(vec![0; count])), Queue::new(3));
+                let (expected, finished) = (next.clone(), done.clone());
+                let handling = mesh.for_each(move |from, number| {
+                    let expected = &mut expected.borrow_mut()[from.index()];
+                    assert_eq!(std::mem::replace(expected, number + 1), number);
+                    if number + 1 == COUNT {
+                        finished.try_push(()).unwrap();
+                    }
+                });
+                let all = async {
+                    for _ in senders {
+                        done.pop().await;
+                    }
+                };
+                let received = futures_lite::future::or(handling, all);
+                world.timeout(Duration::from_secs(60), received).await.unwrap();
+                assert_eq!(Rc::strong_count(&next), 1, "the handler is dropped with its future");
+            }
+            mesh.flushed().await;
+        }
+    });
+    outcome.unwrap();
 }
 
 fn mesh_loses_no_message_when_shards_sleep(io: IoBackend) {

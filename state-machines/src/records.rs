@@ -23,6 +23,9 @@ impl Key for GroupKey<'_> {
     }
 }
 
+/// Enough for a committed offset, which is encoded field by field.
+const RECORD_BYTES_USUAL: usize = 128;
+
 /// Records that must be written atomically, in the same batch.
 #[derive(Debug, Default)]
 pub struct Records {
@@ -43,6 +46,7 @@ impl Records {
         key: &impl Key,
         value: Option<impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>>,
     ) -> Result<(), EncodeError> {
+        self.bytes.reserve(RECORD_BYTES_USUAL);
         key.encode(&mut self.bytes)?;
         let key_end = self.bytes.len();
         let value_end = match value {

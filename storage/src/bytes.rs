@@ -98,3 +98,13 @@ impl Encode for Vec<u8> {
         self.extend_from_slice(bytes);
     }
 }
+
+/// Fills a buffer of known size from the front. Panics if the values do not fit.
+impl Encode for &mut [u8] {
+    #[inline]
+    fn put(&mut self, bytes: &[u8]) {
+        let (front, rest) = std::mem::take(self).split_at_mut(bytes.len());
+        front.copy_from_slice(bytes);
+        *self = rest;
+    }
+}

@@ -15,19 +15,50 @@ pub(crate) fn seed(journal: &[u8; 16], position: u64) -> u32 {
 /// The reflected Castagnoli polynomial.
 const POLY: u32 = 0x82f6_3b78;
 
-/// Computes a·b modulo the polynomial. Bit 31 is x^0, as in reflected CRCs. Branch-free, because
-/// the branches would be unpredictable.
-const fn multiply(mut a: u32, mut b: u32) -> u32 {
+/// Computes a·b modulo the polynomial. Bit 31 is x^0, as in reflected CRCs.
+const fn multiply(a: u32, b: u32) -> u32 {
+    // A carry-less product from integer products. With only every fourth bit of the factors set, at
+    // most 8 terms add up in one place, so the carries stay within the three bits in between.
+    const EVERY_FOURTH: u64 = 0x1111_1111_1111_1111;
+    let (a, b) = (a as u64, b as u64);
     let mut product = 0;
-    let mut bits = 32;
-    while bits > 0 {
-        product ^= b & (a >> 31).wrapping_neg();
-        a <<= 1;
-        b = b >> 1 ^ POLY & (b & 1).wrapping_neg();
-        bits -= 1;
+    let mut place = 0;
+    while place < 4 {
+        let (mut terms, mut i) = (0, 0);
+        while i < 4 {
+            let j = (place + 4 - i) % 4;
+            terms ^= (a & EVERY_FOURTH << i).wrapping_mul(b & EVERY_FOURTH << j);
+            i += 1;
+        }
+        product |= terms & EVERY_FOURTH << place;
+        place += 1;
     }
-    product
+    // Bit 62 is x^0 now. After the shift, the lower half holds the multiples of x^32.
+    let product = product << 1;
+    let excess = (product as u32).to_le_bytes();
+    (product >> 32) as u32
+        ^ TIMES_X32[0][excess[0] as usize]
+        ^ TIMES_X32[1][excess[1] as usize]
+        ^ TIMES_X32[2][excess[2] as usize]
+        ^ TIMES_X32[3][excess[3] as usize]
 }
+
+/// For each byte k of a value and each value i of it: that part times x^32 modulo the polynomial.
+static TIMES_X32: [[u32; 256]; 4] = {
+    let mut table = [[0; 256]; 4];
+    let mut entry = 0;
+    while entry < 4 * 256 {
+        let (k, i) = (entry / 256, entry % 256);
+        let (mut value, mut bits) = ((i as u32) << (8 * k), 32);
+        while bits > 0 {
+            value = value >> 1 ^ POLY & (value & 1).wrapping_neg();
+            bits -= 1;
+        }
+        table[k][i] = value;
+        entry += 1;
+    }
+    table
+};
 
 /// x^8 and its inverse modulo the polynomial.
 const X8: u32 = 1 << 23;

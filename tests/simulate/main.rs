@@ -23,6 +23,7 @@ mod machines;
 mod renewal;
 mod replicas;
 mod script;
+mod shard_script;
 mod tiering;
 mod witness;
 
@@ -91,6 +92,8 @@ struct Options {
     /// with callgrind.
     #[arg(long)]
     script: Option<script::Script>,
+    #[command(flatten)]
+    sharded: shard_script::ShardOptions,
     /// Number of the script's requests to count.
     #[arg(long, default_value_t = 100)]
     requests: u64,
@@ -124,6 +127,10 @@ fn main() -> ExitCode {
     if let Ok(filter) = std::env::var("CORELOG_LOG") {
         let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_timer(VirtualTime);
         subscriber.with_writer(io::stderr).with_ansi(false).init();
+    }
+    if let Some(chosen) = options.sharded.shard_script {
+        print_line(&shard_script::play(chosen, &options.sharded, options.requests));
+        return ExitCode::SUCCESS;
     }
     if let Some(chosen) = options.script {
         script::play(chosen, options.requests, options.rules, !options.without_recorder);

@@ -226,7 +226,8 @@ impl PendingProduce {
             let (acks, author, timeout) = (self.acks, self.author, self.timeout);
             let response = shard.send(owner, move |shard: Rc<Shard>| {
                 let appended = shard.append_in_order(move |shard| {
-                    let mut produce = Self { timeout, ..Self::new(acks, author) };
+                    // Boxed, because the futures below would hold several copies.
+                    let mut produce = Box::new(Self { timeout, ..Self::new(acks, author) });
                     produce.append_remote_batches(shard, remote_batches);
                     produce
                 });
@@ -263,17 +264,23 @@ impl PendingProduce {
 
     /// Waits for the results from other shards. With acks=0 these do not wait for the disk.
     pub(crate) async fn settle_other_shards(&mut self, shard: &Shard) {
-        let waiting_since = shard.world.now();
-        for (response, slots) in std::mem::take(&mut self.remote) {
-            // If the owning shard has stopped, the placeholder errors remain.
-            let Ok(value) = response.await else { continue };
+        let mut has_waited = false;
+        for (mut response, slots) in std::mem::take(&mut self.remote) {
+            let value = match response.try_take() {
+                Some(value) => value,
+                None => {
+                    has_waited = true;
+                    // If the owning shard has stopped, the placeholder errors remain.
+                    let Ok(value) = response.await else { continue };
+                    value
+                }
+            };
             let Ok(result) = value.downcast::<(Vec<PartitionProduceResult>, WriteTimes)>() else {
                 continue;
             };
             let (outcomes, times) = *result;
             if times.finished() >= self.times.finished() {
                 // A result that was ready before this call has waited for earlier responses.
-                let has_waited = waiting_since <= times.finished();
                 let returned = if has_waited { shard.world.now() } else { Nanos::ZERO };
                 self.times = WriteTimes { returned, ..times };
             }
@@ -309,6 +316,18 @@ impl PendingProduce {
             self.times.target.group = group.sequence;
             (self.times.submitted, self.times.durable) = (group.span.start, durable);
         }
+        if !self.uncommitted.is_empty() {
+            self.settle_replication(shard).await;
+        }
+        if self.awaits_other_shards() {
+            self.settle_other_shards(shard).await;
+        }
+        self.settled = true;
+        self.count_errors(shard);
+    }
+
+    /// Waits until the other in-sync replicas have the batches, or the request times out.
+    async fn settle_replication(&mut self, shard: &Shard) {
         let since = if self.ordered_at > Nanos::ZERO { self.ordered_at } else { shard.world.now() };
         let deadline = since + self.timeout;
         for batch in std::mem::take(&mut self.uncommitted) {
@@ -323,11 +342,6 @@ impl PendingProduce {
                 self.times.target.batch = Some((batch.partition.id, base_offset));
             }
         }
-        if self.awaits_other_shards() {
-            self.settle_other_shards(shard).await;
-        }
-        self.settled = true;
-        self.count_errors(shard);
     }
 
     /// Adds the failed partitions to the metrics. Called once, when the results are final.

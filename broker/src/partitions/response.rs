@@ -98,8 +98,14 @@ impl EncodedResponse {
     /// Fails if the peer has closed the connection or no longer accepts data.
     pub(crate) async fn send_all<'a>(
         sender: &mut Sender,
-        responses: impl Iterator<Item = &'a Self>,
+        responses: impl ExactSizeIterator<Item = &'a Self> + Clone,
     ) -> io::Result<usize> {
+        if responses.len() == 1
+            && let Some(only) = responses.clone().find(|it| it.pieces.is_empty())
+        {
+            sender.send(&mut [IoSlice::new(&only.head)]).await?;
+            return Ok(only.bytes);
+        }
         let mut slices = Vec::with_capacity(INITIAL_SLICE_CAPACITY);
         let mut bytes = 0;
         for response in responses {

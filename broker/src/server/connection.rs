@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use futures_lite::future::or;
 use protocol::frame::{self, FrameError};
 use runtime::recorder::Span;
@@ -193,15 +193,18 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
 impl Connection {
     async fn read_all(self: Rc<Self>, mut receiver: Receiver) {
         let mut receive_buffer = ReceiveBuffer::new();
+        let mut read_at = None;
         let reason = loop {
-            if let Err(reason) = self.take_frames(&mut receive_buffer, &mut receiver).await {
+            let taken = self.take_frames(&mut receive_buffer, &mut receiver, read_at).await;
+            if let Err(reason) = taken {
                 break reason;
             }
             if !self.sending.get() || self.shard.is_stopping() || self.client.is_cancelled() {
                 break String::new();
             }
             let read = receive_buffer.read(&self.shard.world, &mut receiver).await;
-            if !self.on_read(read) {
+            read_at = self.on_read(read);
+            if read_at.is_none() {
                 break String::new();
             }
         };
@@ -215,33 +218,36 @@ impl Connection {
         self.changed.notify_all();
     }
 
-    /// Records the result of a read. Returns false if the connection has ended.
-    fn on_read(&self, read: io::Result<usize>) -> bool {
+    /// Records the result of a read. Returns the time, or `None` if the connection has ended.
+    fn on_read(&self, read: io::Result<usize>) -> Option<Nanos> {
         match read {
-            Ok(0) => return false,
+            Ok(0) => return None,
             Ok(count) => self.registration.on_received(count),
             Err(error) => {
                 self.registration.on_lost(self.peer, &error);
-                return false;
+                return None;
             }
         }
         let now = self.shard.world.now();
         self.registration.touch(now);
         self.tracer.on_read(now);
-        true
+        Some(now)
     }
 
     /// Handles every complete frame, then reserves buffer space for the rest of the next one.
+    /// `read_at` is the time of a read that has just ended, which saves reading the clock again.
     async fn take_frames(
         self: &Rc<Self>,
         receive_buffer: &mut ReceiveBuffer,
         receiver: &mut Receiver,
+        mut read_at: Option<Nanos>,
     ) -> Result<(), String> {
         loop {
             match receive_buffer.take(|bytes| self.frame_bytes(bytes))? {
                 NextFrame::Frame(frame) => {
                     self.registration.frame_ended();
-                    self.handle_and_watch(frame, receive_buffer, receiver).await?;
+                    let arrived = read_at.take().unwrap_or_else(|| self.shard.world.now());
+                    self.handle_and_watch(frame, arrived, receive_buffer, receiver).await?;
                     self.wait_for_capacity().await;
                     self.throttle().await;
                 }
@@ -300,10 +306,11 @@ impl Connection {
     async fn handle_and_watch(
         self: &Rc<Self>,
         frame: Bytes,
+        arrived: Nanos,
         receive_buffer: &mut ReceiveBuffer,
         receiver: &mut Receiver,
     ) -> Result<(), String> {
-        let (shard, arrived) = (&self.shard, self.shard.world.now());
+        let shard = &self.shard;
         self.tracer.begin(shard, frame.len(), receive_buffer.has_more(), arrived);
         let mut handling = pin!(self.handle(frame, arrived));
         let mut poll_handling = |context: &mut Context<'_>| {
@@ -316,7 +323,7 @@ impl Connection {
             return self.on_handled(outcome);
         }
         let mut listening = pin!(async {
-            while self.on_read(receive_buffer.read_ahead(receiver).await) {}
+            while self.on_read(receive_buffer.read_ahead(receiver).await).is_some() {}
             self.client.cancel();
             pending::<()>().await;
         });
@@ -349,11 +356,14 @@ impl Connection {
         }
     }
 
-    async fn handle(self: &Rc<Self>, frame: Bytes, arrived: Nanos) -> RequestOutcome {
+    async fn handle(self: &Rc<Self>, mut frame: Bytes, arrived: Nanos) -> RequestOutcome {
         let is_first_use =
             self.is_unused.get() && (self.is_native || !kafka::is_api_versions(&frame));
         let handled = match self.is_native {
-            false => kafka::handle(self, frame.slice(frame::PREFIX_BYTES..), arrived).await,
+            false => {
+                frame.advance(frame::PREFIX_BYTES);
+                kafka::handle(self, frame, arrived).await
+            }
             true => native::handle(self, frame, arrived).await,
         };
         self.shard.metrics.add(Count::Requests, 1);

@@ -60,9 +60,10 @@ pub(super) fn put_length<L: PlainLength>(
 }
 
 pub(super) fn put_null<L: PlainLength>(into: &mut Vec<u8>, version: Version) {
-    into.resize(into.len() + if version.flexible { 1 } else { size_of::<L>() }, {
-        if version.flexible { 0 } else { 0xff }
-    });
+    match version.flexible {
+        true => into.push(0),
+        false => into.extend_from_slice(&[0xff; 8][..size_of::<L>()]),
+    }
 }
 
 pub(super) fn min_length<L>(version: Version) -> usize {

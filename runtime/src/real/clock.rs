@@ -1,29 +1,50 @@
 //! System clocks and kernel randomness.
-#![expect(unsafe_code, reason = "std has no safe wrapper for getrandom")]
+#![expect(unsafe_code, reason = "getrandom, and clock readings without std's conversions")]
 
 use std::io;
 use std::sync::OnceLock;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use crate::Nanos;
 
-static ORIGIN: OnceLock<Instant> = OnceLock::new();
+static ORIGIN: OnceLock<u64> = OnceLock::new();
+
+/// Reads a clock, in nanoseconds. A request reads the clock about 20 times, and the checked
+/// conversions of `Instant::elapsed` take over 100 instructions each time.
+#[inline]
+fn read(clock: libc::clockid_t) -> u64 {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `time` is valid for writing. The call cannot fail for the clocks used here.
+    unsafe { libc::clock_gettime(clock, &raw mut time) };
+    nanos_of(time)
+}
+
+/// Converts a reading of a clock. Linux keeps its clocks between 0 and `i64::MAX` nanoseconds.
+#[inline]
+pub(super) fn nanos_of(time: libc::timespec) -> u64 {
+    (time.tv_sec as u64).wrapping_mul(1_000_000_000).wrapping_add(time.tv_nsec as u64)
+}
 
 /// Monotonic time since the first call in this process. All shards share the same origin.
+#[inline]
 pub(crate) fn now() -> Nanos {
-    let origin = *ORIGIN.get_or_init(Instant::now);
-    Nanos::new(u64::try_from(origin.elapsed().as_nanos()).unwrap_or(u64::MAX))
+    let origin = *ORIGIN.get_or_init(|| read(libc::CLOCK_MONOTONIC));
+    Nanos::new(read(libc::CLOCK_MONOTONIC).saturating_sub(origin))
 }
 
-/// Milliseconds since the Unix epoch. Not monotonic.
+/// Nanoseconds since the Unix epoch. Not monotonic.
+#[inline]
+pub(crate) fn wall_nanos() -> u64 {
+    read(libc::CLOCK_REALTIME)
+}
+
+/// Like [`wall_nanos`], in milliseconds.
 pub(crate) fn wall_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    (wall_nanos() / 1_000_000).cast_signed()
 }
 
-/// Like [`wall_ms`], in microseconds.
+/// Like [`wall_nanos`], in microseconds.
 pub(crate) fn wall_us() -> u64 {
-    u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
+    wall_nanos() / 1_000
 }
 
 /// Returns 32 cryptographically secure random bytes from the kernel.

@@ -1,7 +1,8 @@
 //! A shard's event loop: run the ready tasks, poll for I/O, repeat.
 //!
 //! ```text
-//!   ┌─▶ each task that was ready at the start of the round runs once
+//!   ┌─▶ each task that was ready at the start of the round runs once; so do the tasks that they
+//!   │     wake, until the next system call is due
 //!   │   I/O is polled: at most one system call (two with epoll) submits new operations, reaps
 //!   │     completions, and sleeps until the next timer if no task is ready
 //!   └── completions, timers and other threads wake tasks
@@ -10,6 +11,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::Future;
+use std::ops::ControlFlow;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -20,7 +22,7 @@ use super::observer::EVENT_LOOP;
 use super::task::{self, BoxedTask, MAIN_TAG, NextTask, TaskId, Tasks, poll_task};
 use super::{World, clock};
 use crate::lag::LagHistogram;
-use crate::recorder::{DISK_SUBMIT, TaskTag};
+use crate::recorder::{DISK_SUBMIT, Span, TaskTag};
 use crate::{Nanos, TaskClass};
 
 /// Maximum duration of a round. Bounds the I/O latency when many tasks are ready.
@@ -28,7 +30,7 @@ pub(super) const ROUND_MAX: Duration = Duration::from_micros(500);
 /// Minimum interval between system calls while tasks are ready. Tasks often wake other tasks, so
 /// this batches their submissions.
 const SYSCALL_INTERVAL_MIN: Duration = Duration::from_micros(50);
-/// Number of tasks run between two clock reads.
+/// Number of tasks run between two clock reads while the flight recorder is off.
 const CLOCK_CHECK_INTERVAL: usize = 8;
 /// `should_yield` returns true once this much time has passed since the last I/O poll.
 const YIELD_AFTER: Duration = Duration::from_micros(200);
@@ -86,10 +88,10 @@ pub(super) fn run<F: Future>(world: &World, main: F) -> F::Output {
     world.0.loop_state.polled_at.set(now);
     world.0.loop_state.started_at.set(now);
     loop {
-        if let Some(value) = world.round(main.as_mut()) {
-            return value;
+        match world.round(main.as_mut()) {
+            ControlFlow::Break(value) => return value,
+            ControlFlow::Continue(now) => world.poll_io(now),
         }
-        world.poll_io();
     }
 }
 
@@ -116,79 +118,116 @@ impl Drop for Entered<'_> {
     }
 }
 
+/// Whether more than `limit` passed between `start` and `end`.
+#[inline]
+fn exceeds(start: Nanos, end: Nanos, limit: Duration) -> bool {
+    Span::new(start, end).nanos() > limit.as_nanos() as u64
+}
+
 impl World {
-    /// Runs the tasks that are ready now. Returns the output of `main` if it completes.
-    fn round<T>(&self, mut main: Pin<&mut dyn Future<Output = T>>) -> Option<T> {
+    /// Runs the ready tasks. Returns the output of `main` if it completes, and otherwise the time,
+    /// up to which everything has been reported to the flight recorder.
+    fn round<T>(&self, mut main: Pin<&mut dyn Future<Output = T>>) -> ControlFlow<T, Nanos> {
         let inner = &*self.0;
         let (tasks, rounds) = (&inner.tasks, &inner.loop_state);
         let started_at = rounds.started_at.get();
-        let ready = tasks.ready(TaskClass::Serve);
-        inner.recorder.begin_round(started_at);
-        self.account(EVENT_LOOP, 0);
-        for count in 1..=ready {
-            match tasks.next(TaskClass::Serve) {
-                Some(NextTask::Task(id, tag, task)) => self.run_task(id, tag, task, ready),
-                Some(NextTask::Main(id)) => {
-                    let waker = id.waker();
-                    inner.recorder.set_purpose(MAIN_TAG.purpose);
-                    let outcome = poll_task(main.as_mut(), &mut Context::from_waker(&waker));
-                    self.account(MAIN_TAG.name, ready);
-                    if let Poll::Ready(value) = outcome {
-                        return Some(value);
+        let mut now = started_at;
+        let mut ready = tasks.ready(TaskClass::Serve);
+        let is_quiet = ready == 0;
+        // Waking a few tasks takes less time than measuring it, so that time counts as theirs.
+        if is_quiet || ready > CLOCK_CHECK_INTERVAL {
+            now = self.account(EVENT_LOOP, 0);
+        }
+        'round: while ready > 0 {
+            inner.recorder.begin_round(now);
+            for left in (0..ready).rev() {
+                let name = match tasks.next(TaskClass::Serve) {
+                    Some(NextTask::Task(id, tag, task)) => self.run_task(id, tag, task),
+                    Some(NextTask::Main(id)) => {
+                        inner.recorder.set_purpose(MAIN_TAG.purpose);
+                        let waker = id.waker();
+                        match poll_task(main.as_mut(), &mut Context::from_waker(&waker)) {
+                            Poll::Ready(value) => return ControlFlow::Break(value),
+                            Poll::Pending => MAIN_TAG.name,
+                        }
+                    }
+                    None => {
+                        now = self.account(EVENT_LOOP, 0);
+                        break 'round;
+                    }
+                };
+                if inner.recorder.is_enabled() || left % CLOCK_CHECK_INTERVAL == 0 {
+                    now = self.account(name, ready);
+                    if exceeds(started_at, now, ROUND_MAX) {
+                        break 'round;
                     }
                 }
-                None => break,
             }
-            if count % CLOCK_CHECK_INTERVAL == 0 && clock::now().since(started_at) > ROUND_MAX {
+            ready = tasks.ready(TaskClass::Serve);
+            if ready > 0 && self.is_poll_due(now) {
                 break;
             }
         }
         if tasks.ready(TaskClass::Background) > 0 {
-            self.background_round(ready == 0);
+            now = self.background_round(is_quiet, now);
         }
-        None
+        ControlFlow::Continue(now)
     }
 
-    /// Polls a spawned task, one of `ready` in this round.
-    fn run_task(&self, id: TaskId, tag: TaskTag, task: BoxedTask, ready: usize) {
+    /// Whether I/O must be polled although tasks are ready.
+    #[inline]
+    fn is_poll_due(&self, now: Nanos) -> bool {
+        let rounds = &self.0.loop_state;
+        exceeds(rounds.polled_at.get(), now, SYSCALL_INTERVAL_MIN)
+            || !rounds.yielded.borrow().is_empty()
+    }
+
+    /// Polls a spawned task and returns its name.
+    #[inline]
+    fn run_task(&self, id: TaskId, tag: TaskTag, task: BoxedTask) -> &'static str {
         self.0.recorder.set_purpose(tag.purpose);
         self.0.tasks.run(id, task, &self.0.recorder);
-        self.account(tag.name, ready);
+        tag.name
     }
 
-    /// Reports to the flight recorder that `name` has run since the previous report.
-    fn account(&self, name: &'static str, ready: usize) {
+    /// Reports to the flight recorder that `name` has run since the previous report, while `ready`
+    /// tasks were queued. Returns the time.
+    #[inline]
+    fn account(&self, name: &'static str, ready: usize) -> Nanos {
+        let now = clock::now();
         if self.0.recorder.is_enabled() {
-            self.0.observer.ran(&self.0.recorder, name, clock::now(), ready);
+            self.0.observer.ran(&self.0.recorder, name, now, ready);
         }
+        now
     }
 
     /// Runs one background task if no serving task was ready or background tasks have credit.
-    fn background_round(&self, quiet: bool) {
+    /// Returns the time afterwards.
+    fn background_round(&self, quiet: bool, started_at: Nanos) -> Nanos {
         let (tasks, rounds) = (&self.0.tasks, &self.0.loop_state);
-        let started_at = clock::now();
         let nanos = |from: Nanos, to: Nanos| to.since(from).as_nanos() as i64;
         let earned = nanos(rounds.started_at.get(), started_at) / BACKGROUND_SHARE;
         let credit = (rounds.credit.get() + earned).min(CREDIT_MAX);
         rounds.credit.set(credit);
         if !quiet && credit <= 0 {
-            return;
+            return started_at;
         }
-        if let Some(NextTask::Task(id, tag, task)) = tasks.next(TaskClass::Background) {
-            self.run_task(id, tag, task, 1);
-        }
+        let Some(NextTask::Task(id, tag, task)) = tasks.next(TaskClass::Background) else {
+            return started_at;
+        };
+        self.0.recorder.begin_round(started_at);
+        let now = self.account(self.run_task(id, tag, task), 1);
         if !quiet {
-            rounds.credit.set((credit - nanos(started_at, clock::now())).max(-DEBT_MAX));
+            rounds.credit.set((credit - nanos(started_at, now)).max(-DEBT_MAX));
         }
+        now
     }
 
     /// Polls for I/O and wakes tasks for completions, expired timers and cross-thread wake-ups.
-    fn poll_io(&self) {
+    fn poll_io(&self, mut now: Nanos) {
         let inner = &*self.0;
         let rounds = &inner.loop_state;
         self.drain_remote_wakeups();
-        let mut now = clock::now();
-        let waited = now.since(rounds.polled_at.get());
         let mut wait = self.wait(now);
         if inner.recorder.is_enabled() {
             inner.observer.end_round(&inner.recorder, now);
@@ -199,12 +238,12 @@ impl World {
                 Wait::AtMost(time) => Wait::AtMost(time.min(SLEEP_WITH_IO_MAX)),
             };
         }
-        let yielded = rounds.yielded.take();
-        if wait == Wait::No && yielded.is_empty() && waited < SYSCALL_INTERVAL_MIN {
+        let may_sleep = !matches!(wait, Wait::No);
+        if !may_sleep && !self.is_poll_due(now) {
             inner.kernel.reap();
         } else {
-            rounds.lag.record(now, waited);
-            let sleeps = wait != Wait::No && !self.spin(wait, now) && inner.remote().sleep();
+            rounds.lag.record(now, now.since(rounds.polled_at.get()));
+            let sleeps = may_sleep && !self.spin(wait, now) && inner.remote().sleep();
             if sleeps {
                 inner.kernel.poll_wakeups(inner.remote().event());
             }
@@ -216,7 +255,7 @@ impl World {
                 inner.observer.ran(&inner.recorder, DISK_SUBMIT, blocked.end, 0);
                 sleep_start = blocked.end;
             }
-            if wait != Wait::No {
+            if may_sleep {
                 inner.remote().awake();
                 let deadline =
                     if let Wait::AtMost(time) = wait { sleep_start + time } else { Nanos::MAX };
@@ -224,15 +263,20 @@ impl World {
                 if inner.recorder.is_enabled() {
                     inner.observer.slept(now, deadline);
                 }
+            } else {
+                now = self.account(EVENT_LOOP, 0);
             }
             rounds.polled_at.set(now);
+            self.drain_remote_wakeups();
         }
         inner.kernel.dispatch();
         if let Some(late) = inner.timers.expire(now) {
             rounds.lag.record(now, late);
         }
-        yielded.into_iter().for_each(Waker::wake);
-        self.resume_idle_waiter(now, || inner.tasks.ready(TaskClass::Serve) == 0);
+        if rounds.has_yielded() {
+            rounds.yielded.take().into_iter().for_each(Waker::wake);
+            self.resume_idle_waiter(now, || inner.tasks.ready(TaskClass::Serve) == 0);
+        }
         rounds.started_at.set(now);
     }
 
@@ -283,12 +327,18 @@ impl World {
         false
     }
 
+    #[inline]
     fn drain_remote_wakeups(&self) {
         if self.0.remote().is_notified() {
-            let mut called = self.0.loop_state.remote_wakeups.borrow_mut();
-            self.0.remote().take(&mut called);
-            called.drain(..).for_each(|id| self.0.tasks.wake(id));
+            self.take_remote_wakeups();
         }
+    }
+
+    #[inline(never)]
+    fn take_remote_wakeups(&self) {
+        let mut called = self.0.loop_state.remote_wakeups.borrow_mut();
+        self.0.remote().take(&mut called);
+        called.drain(..).for_each(|id| self.0.tasks.wake(id));
     }
 
     /// Wakes the task as described for [`crate::World::yield_until_idle`].
@@ -316,7 +366,7 @@ const WINDOW: Duration = Duration::from_millis(5);
 impl Lag {
     pub(super) fn record(&self, now: Nanos, waited: Duration) {
         self.longest.set(self.longest.get().max(waited));
-        if now.since(self.since.get()) >= WINDOW {
+        if exceeds(self.since.get(), now, WINDOW) {
             self.all.record(now, self.longest.take());
             self.since.set(now);
         }

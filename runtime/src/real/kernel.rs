@@ -208,10 +208,12 @@ impl Kernel {
 
     /// Wakes the waiters of all reaped completions.
     pub(super) fn dispatch(&self) {
-        let mut reaped = self.reaped.take();
-        for completion in reaped.drain(..) {
-            self.complete(completion);
+        if self.reaped.borrow().is_empty() {
+            return;
         }
+        let mut reaped = self.reaped.take();
+        reaped.iter().for_each(|completion| self.complete(*completion));
+        reaped.clear();
         // Reuse the allocation, unless a destructor reaped more completions in the meantime.
         if self.reaped.borrow().is_empty() {
             self.reaped.replace(reaped);

@@ -1,16 +1,17 @@
 //! Cross-shard channels built on single-producer single-consumer rings.
 //!
-//! Sending costs one ring push and one flag check. The first message after the receiver last
-//! drained its rings sets the flag and wakes the receiving task; later messages find the flag
-//! already set.
+//! A sender pushes to the ring, sets its bit in the receiver's bitmap, and checks a flag. The first
+//! message after the receiver last drained its rings sets the flag and wakes the receiving task;
+//! later messages find the flag already set. The receiver reads only the rings whose bits are set,
+//! so the cost of a message does not grow with the number of shards.
 
 mod notifier;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
 
@@ -37,12 +38,19 @@ impl<M: Send> Clone for Builder<M> {
 struct Shared<M: Send> {
     endpoints: Mutex<Vec<Option<Endpoint<M>>>>,
     /// One notifier per shard.
-    notifiers: Vec<Notifier>,
+    notifiers: Vec<Padded<Notifier>>,
+    /// For each receiver, a bitmap of the senders whose rings may hold messages.
+    pending: Vec<Vec<Padded<AtomicU64>>>,
     /// One flag per ring, set by the sender when the ring is full. Indexed by sender, then
     /// receiver.
     ring_full: Vec<AtomicBool>,
     barrier: Mutex<JoinBarrier>,
 }
+
+/// Keeps a value that other cores write out of the cache lines of its neighbors.
+#[derive(Default)]
+#[repr(align(128))]
+struct Padded<T>(T);
 
 #[derive(Default)]
 struct JoinBarrier {
@@ -74,7 +82,10 @@ impl<M: Send + 'static> Builder<M> {
         }
         Self(Arc::new(Shared {
             endpoints: Mutex::new(endpoints.into_iter().map(Some).collect()),
-            notifiers: (0..shards).map(|_| Notifier::default()).collect(),
+            notifiers: (0..shards).map(|_| Padded::default()).collect(),
+            pending: (0..shards)
+                .map(|_| (0..shards.div_ceil(64)).map(|_| Padded::default()).collect())
+                .collect(),
             ring_full: (0..shards * shards).map(|_| AtomicBool::new(false)).collect(),
             barrier: Mutex::default(),
         }))
@@ -90,7 +101,9 @@ impl<M: Send + 'static> Builder<M> {
             shared: self.0.clone(),
             peers,
             inbox: Inbox::new(),
+            handler: RefCell::new(None),
             overflow_max,
+            may_have_overflow: Cell::new(false),
             drained: Notify::new(),
         });
         let receivers = Receivers { rings: endpoint.receivers, shared: self.0.clone() };
@@ -101,6 +114,17 @@ impl<M: Send + 'static> Builder<M> {
 }
 
 impl<M: Send> Shared<M> {
+    fn notifier(&self, shard: ShardId) -> &Notifier {
+        &self.notifiers[shard.index()].0
+    }
+
+    /// Makes `to` read the ring from `from`. The notifier's fences order the bit against its flag.
+    fn announce(&self, from: ShardId, to: ShardId) {
+        let word = &self.pending[to.index()][from.index() / 64].0;
+        word.fetch_or(1 << (from.index() % 64), Ordering::Release);
+        self.notifier(to).notify();
+    }
+
     fn ring_full(&self, from: ShardId, to: ShardId) -> &AtomicBool {
         &self.ring_full[from.index() * self.notifiers.len() + to.index()]
     }
@@ -119,7 +143,7 @@ impl<M: Send> Shared<M> {
     }
 
     fn register(&self, shard: ShardId, task: &Waker) {
-        if self.notifiers[shard.index()].task.set(task.clone()).is_ok() {
+        if self.notifier(shard).task.set(task.clone()).is_ok() {
             let mut barrier = lock(&self.barrier);
             barrier.count += 1;
             let all = barrier.count == self.notifiers.len();
@@ -136,12 +160,18 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 
 pub(crate) struct Mesh<M: Send>(Rc<Channels<M>>);
 
+type Handler<M> = Box<dyn FnMut(ShardId, M)>;
+
 struct Channels<M: Send> {
     shard: ShardId,
     shared: Arc<Shared<M>>,
     peers: Vec<Option<Peer<M>>>,
     inbox: Rc<Inbox<M>>,
+    /// Takes the messages from the inbox while [`Mesh::for_each`] runs.
+    handler: RefCell<Option<Handler<M>>>,
     overflow_max: usize,
+    /// False if every overflow queue is empty.
+    may_have_overflow: Cell<bool>,
     drained: Notify,
 }
 
@@ -193,7 +223,7 @@ struct Receivers<M: Send> {
 impl<M: Send> Drop for Receivers<M> {
     fn drop(&mut self) {
         self.rings.clear();
-        self.shared.notifiers.iter().for_each(Notifier::notify);
+        self.shared.notifiers.iter().for_each(|notifier| notifier.0.notify());
     }
 }
 
@@ -202,41 +232,60 @@ impl<M: Send + 'static> Channels<M> {
     async fn run(self: Rc<Self>, mut receivers: Receivers<M>) {
         poll_fn(|context| {
             self.shared.register(self.shard, context.waker());
-            self.shared.notifiers[self.shard.index()].reset();
-            if self.take(&mut receivers.rings) {
-                context.waker().wake_by_ref();
+            Poll::Ready(())
+        })
+        .await;
+        let mut messages = Vec::new();
+        poll_fn(|_context| {
+            self.shared.notifier(self.shard).reset();
+            self.take(&mut receivers.rings);
+            if let Some(handle) = &mut *self.handler.borrow_mut() {
+                self.inbox.swap(&mut messages);
+                messages.drain(..).for_each(|(from, message)| handle(from, message));
             }
-            self.refill();
+            if self.may_have_overflow.get() {
+                self.refill();
+            }
             Poll::<()>::Pending
         })
         .await;
     }
 
-    /// Moves received messages to the inbox. Returns true if more may be pending.
-    fn take(&self, receivers: &mut [Option<Consumer<M>>]) -> bool {
-        let (mut any, mut more) = (false, false);
-        for (from, ring) in ShardId::all(receivers.len()).zip(receivers) {
-            let Some(ring) = ring else { continue };
-            let mut taken = 0;
-            while taken < BATCH_MAX
-                && let Ok(message) = ring.pop()
-            {
-                self.inbox.push(from, message);
-                taken += 1;
-            }
-            any |= taken > 0;
-            more |= taken == BATCH_MAX;
-            fence(Ordering::SeqCst);
-            let is_full = self.shared.ring_full(from, self.shard);
-            if taken > 0 && is_full.load(Ordering::Relaxed) {
-                is_full.store(false, Ordering::Relaxed);
-                self.shared.notifiers[from.index()].notify();
+    /// Moves received messages to the inbox.
+    fn take(&self, rings: &mut [Option<Consumer<M>>]) {
+        for (index, word) in self.shared.pending[self.shard.index()].iter().enumerate() {
+            let mut senders = word.0.swap(0, Ordering::Acquire);
+            while senders != 0 {
+                let from = ShardId((index * 64) as u16 + senders.trailing_zeros() as u16);
+                senders &= senders - 1;
+                if let Some(ring) = &mut rings[from.index()] {
+                    self.take_from(from, ring);
+                }
             }
         }
-        if any {
-            self.inbox.notify();
+    }
+
+    fn take_from(&self, from: ShardId, ring: &mut Consumer<M>) {
+        let mut taken = 0;
+        while taken < BATCH_MAX
+            && let Ok(message) = ring.pop()
+        {
+            self.inbox.push(from, message);
+            taken += 1;
         }
-        more
+        if taken == 0 {
+            return;
+        }
+        self.inbox.notify();
+        if taken == BATCH_MAX {
+            self.shared.announce(from, self.shard);
+        }
+        fence(Ordering::SeqCst);
+        let is_full = self.shared.ring_full(from, self.shard);
+        if is_full.load(Ordering::Relaxed) {
+            is_full.store(false, Ordering::Relaxed);
+            self.shared.notifier(from).notify();
+        }
     }
 
     fn refill(&self) {
@@ -245,10 +294,11 @@ impl<M: Send + 'static> Channels<M> {
             let Some(peer) = peer else { continue };
             let is_full = self.shared.ring_full(self.shard, to);
             if !peer.overflow.borrow().is_empty() && peer.refill(is_full) {
-                self.shared.notifiers[to.index()].notify();
+                self.shared.announce(self.shard, to);
             }
             has_overflow |= !peer.overflow.borrow().is_empty();
         }
+        self.may_have_overflow.set(has_overflow);
         if !has_overflow {
             self.drained.notify_all();
         }
@@ -260,13 +310,14 @@ impl<M: Send + 'static> Mesh<M> {
         let Some(peer) = &self.0.peers[to.index()] else {
             self.0.inbox.push(self.0.shard, message);
             self.0.inbox.notify();
+            self.0.shared.notifier(to).notify();
             return Ok(());
         };
         let mut overflow = peer.overflow.borrow_mut();
         let message = if overflow.is_empty() {
             match peer.ring.borrow_mut().push(message) {
                 Ok(()) => {
-                    self.0.shared.notifiers[to.index()].notify();
+                    self.0.shared.announce(self.0.shard, to);
                     return Ok(());
                 }
                 Err(PushError::Full(message)) => message,
@@ -278,9 +329,10 @@ impl<M: Send + 'static> Mesh<M> {
             return Err(MeshFull(message));
         }
         overflow.push_back(message);
+        self.0.may_have_overflow.set(true);
         // Wake this shard's channel task: the receiver may have just drained the ring, and would
         // then send no wake-up.
-        self.0.shared.notifiers[self.0.shard.index()].notify();
+        self.0.shared.notifier(self.0.shard).notify();
         Ok(())
     }
 
@@ -288,6 +340,21 @@ impl<M: Send + 'static> Mesh<M> {
         while self.0.peers.iter().flatten().any(|peer| !peer.overflow.borrow().is_empty()) {
             self.0.drained.notified().await;
         }
+    }
+
+    pub(crate) async fn for_each(&self, handle: Handler<M>) {
+        /// Removes the handler, which may own this mesh.
+        struct Installed<'a, M>(&'a RefCell<Option<Handler<M>>>);
+        impl<M> Drop for Installed<'_, M> {
+            fn drop(&mut self) {
+                drop(self.0.take());
+            }
+        }
+        self.0.handler.replace(Some(handle));
+        let _installed = Installed(&self.0.handler);
+        // Messages may have arrived already.
+        self.0.shared.notifier(self.0.shard).notify();
+        pending::<()>().await;
     }
 
     pub(crate) async fn recv(&self, into: &mut Vec<(ShardId, M)>) {

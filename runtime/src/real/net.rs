@@ -261,11 +261,10 @@ impl Socket {
         Ok(got)
     }
 
-    /// Records that the bytes that were just read had been in the kernel for `age`.
-    fn record_age(&self, age: Option<Duration>, waiting_since: Nanos) {
+    /// Records that the bytes that were just read had been in the kernel for `age` nanoseconds.
+    fn record_age(&self, age: Option<u64>, waiting_since: Nanos) {
         let Some(age) = age else { return self.received_at.set(None) };
         let (now, inner) = (clock::now(), &self.world.0);
-        let age = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
         // The age comes from the wall clock. After a step it can reach back before the last read.
         let received_at = now.get().checked_sub(age).map(Nanos::new);
         let earliest = self.received_at.get().unwrap_or(Nanos::ZERO);

@@ -55,16 +55,22 @@ impl Observer {
     }
 
     /// Accounts the time since the previous call to the task `name`.
+    #[inline]
     pub(super) fn ran(&self, recorder: &Recorder, name: &'static str, now: Nanos, ready: usize) {
         let span = Span::new(self.accounted_to.replace(now), now);
         recorder.polled(name, span, ready);
         if span.nanos() < STALL_MIN {
             self.awake.set(self.awake.get() + span.nanos());
-            return;
+        } else {
+            self.ran_long(recorder, name, span);
         }
+    }
+
+    #[cold]
+    fn ran_long(&self, recorder: &Recorder, name: &'static str, span: Span) {
         // The sample also covers the time before this poll, in which the awake shard used the CPU.
         let earlier_cpu = self.awake.get();
-        let mut rest = self.sample(now);
+        let mut rest = self.sample(span.end);
         let cpu = rest.cpu.saturating_sub(earlier_cpu).min(span.nanos());
         let off_cpu = span.nanos() - cpu;
         let (run_delay, throttled) = (rest.run_delay.min(off_cpu), rest.throttled.min(off_cpu));
@@ -77,9 +83,8 @@ impl Observer {
         recorder.stalled(Stall { span, task: Some(name), usage });
     }
 
-    /// Called between rounds, when no task is running.
+    /// Called between rounds, when no task is running and the time until `now` is accounted.
     pub(super) fn end_round(&self, recorder: &Recorder, now: Nanos) {
-        self.ran(recorder, EVENT_LOOP, now, 0);
         let (sleep, sampled_at) = (self.sleep.get(), self.sampled_at.get());
         let is_late = Span::new(sleep.due, sleep.recorded_from).nanos() >= STALL_MIN;
         let is_suspect = recorder.take_suspicion() && sleep.span.end > sampled_at;

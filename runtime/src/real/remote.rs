@@ -6,9 +6,11 @@
 
 mod calls;
 
+use std::cell::RefCell;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, Weak};
 
 use self::calls::WakeupQueue;
 use super::signal::{event, raise};
@@ -19,10 +21,18 @@ use super::threads;
 pub(crate) struct Remote {
     woken: WakeupQueue<TaskId>,
     event: OwnedFd,
+    /// Cleared before the engine number can be reused.
+    is_registered: AtomicBool,
 }
 
 /// All event loops of this process, indexed by engine number.
 static ENGINES: RwLock<Vec<Option<Arc<Remote>>>> = RwLock::new(Vec::new());
+
+thread_local! {
+    /// The entries of `ENGINES` that this thread has used. Even a read lock is a write to one cache
+    /// line, for which all shards would compete on every cross-shard message.
+    static KNOWN: RefCell<Vec<Weak<Remote>>> = const { RefCell::new(Vec::new()) };
+}
 
 /// An event loop's entry in `ENGINES`. Removed on drop.
 pub(super) struct Registration {
@@ -32,7 +42,8 @@ pub(super) struct Registration {
 
 impl Registration {
     pub(super) fn register() -> io::Result<Self> {
-        let remote = Arc::new(Remote { woken: WakeupQueue::new(), event: event()? });
+        let is_registered = AtomicBool::new(true);
+        let remote = Arc::new(Remote { woken: WakeupQueue::new(), event: event()?, is_registered });
         let mut engines = ENGINES.write().unwrap_or_else(PoisonError::into_inner);
         let at = engines.iter().position(Option::is_none).unwrap_or(engines.len());
         let engine = u16::try_from(at).map_err(|_too_large| io::Error::other("too many shards"))?;
@@ -47,16 +58,34 @@ impl Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         let mut engines = ENGINES.write().unwrap_or_else(PoisonError::into_inner);
+        self.remote.is_registered.store(false, Ordering::Release);
         engines[usize::from(self.engine)] = None;
     }
 }
 
 /// Wakes a task that belongs to another thread's event loop. Does nothing if that loop has exited.
+#[inline(never)]
 pub(super) fn wake(task: TaskId) {
-    let engines = ENGINES.read().unwrap_or_else(PoisonError::into_inner);
-    if let Some(Some(remote)) = engines.get(usize::from(task.engine())) {
+    let engine = usize::from(task.engine());
+    let known = KNOWN.try_with(|known| known.borrow().get(engine)?.upgrade()).ok().flatten();
+    let known = known.filter(|remote| remote.is_registered.load(Ordering::Acquire));
+    if let Some(remote) = known.or_else(|| look_up(engine)) {
         remote.wake(task);
     }
+}
+
+#[cold]
+fn look_up(engine: usize) -> Option<Arc<Remote>> {
+    let remote = ENGINES.read().unwrap_or_else(PoisonError::into_inner).get(engine)?.clone()?;
+    // Fails only while the thread exits.
+    let _cached = KNOWN.try_with(|known| {
+        let mut known = known.borrow_mut();
+        if known.len() <= engine {
+            known.resize_with(engine + 1, Weak::new);
+        }
+        known[engine] = Arc::downgrade(&remote);
+    });
+    Some(remote)
 }
 
 impl Remote {
@@ -80,6 +109,7 @@ impl Remote {
     }
 
     /// Whether a wake-up arrived since the last [`Remote::take`].
+    #[inline]
     pub(super) fn is_notified(&self) -> bool {
         self.woken.any()
     }

@@ -79,6 +79,9 @@ impl Source {
             self.ended.set(true);
         }
         side.ready.set(true);
+        if side.waiting.borrow().is_empty() {
+            return;
+        }
         let mut waiting = side.waiting.take();
         waiting.drain(..).for_each(Waker::wake);
         // Reuse the allocation.

@@ -38,6 +38,10 @@ impl TaskId {
     pub(super) fn engine(self) -> u16 {
         (self.0 >> 48) as u16
     }
+    /// The id of the next task in the same slot.
+    fn successor(self) -> Self {
+        Self::new(self.engine(), ((self.0 >> SLOT_BITS) as u32).wrapping_add(1), self.slot())
+    }
     fn slot(self) -> usize {
         self.0 as usize % SLOTS_MAX
     }
@@ -97,7 +101,8 @@ struct TaskTable {
 }
 
 struct Slot {
-    generation: u32,
+    /// The id of the slot's task, or of its next task if the slot is free.
+    id: TaskId,
     class: TaskClass,
     tag: TaskTag,
     /// Whether the task is in its class's run queue.
@@ -135,11 +140,17 @@ impl Tasks {
         self.all.borrow_mut().wake(id);
     }
 
+    #[inline]
     pub(super) fn ready(&self, class: TaskClass) -> usize {
-        self.all.borrow_mut().queue(class).len()
+        let all = self.all.borrow();
+        match class {
+            TaskClass::Serve => all.serve.len(),
+            TaskClass::Background => all.background.len(),
+        }
     }
 
     /// Takes the next ready task of a class out of its slot, to be polled.
+    #[inline]
     pub(super) fn next(&self, class: TaskClass) -> Option<NextTask> {
         let mut all = self.all.borrow_mut();
         loop {
@@ -156,6 +167,7 @@ impl Tasks {
     }
 
     /// Polls a task once. If it completes, it is dropped before this returns.
+    #[inline(always)]
     pub(super) fn run(&self, id: TaskId, mut task: BoxedTask, recorder: &Recorder) {
         let waker = id.waker();
         let outcome = poll_task(task.as_mut(), &mut Context::from_waker(&waker));
@@ -197,7 +209,7 @@ impl TaskTable {
     /// The slot of a task that has not ended.
     fn live(&mut self, id: TaskId) -> Option<&mut Slot> {
         let slot = self.slots.get_mut(id.slot())?;
-        (TaskId::new(id.engine(), slot.generation, id.slot()) == id).then_some(slot)
+        (slot.id == id).then_some(slot)
     }
 
     fn insert(
@@ -210,11 +222,12 @@ impl TaskTable {
         let at = self.free.pop().unwrap_or(self.slots.len());
         assert!(at < SLOTS_MAX, "a shard has at most 16 million tasks");
         if at == self.slots.len() {
-            self.slots.push(Slot { generation: 0, class, tag, queued: false, task: None });
+            let id = TaskId::new(engine, 0, at);
+            self.slots.push(Slot { id, class, tag, queued: false, task: None });
         }
         let slot = &mut self.slots[at];
         (slot.class, slot.tag, slot.queued, slot.task) = (class, tag, true, task);
-        let id = TaskId::new(engine, slot.generation, at);
+        let id = slot.id;
         self.queue(class).push_back(id);
         id
     }
@@ -229,7 +242,7 @@ impl TaskTable {
 
     fn remove(&mut self, id: TaskId) {
         if let Some(slot) = self.live(id) {
-            slot.generation = slot.generation.wrapping_add(1);
+            slot.id = id.successor();
             self.free.push(id.slot());
         }
     }

@@ -13,6 +13,8 @@ use crate::Nanos;
 #[derive(Default)]
 pub(crate) struct Timers {
     waiting: RefCell<BTreeMap<(Nanos, u64), Waker>>,
+    /// The first deadline in `waiting`, which the event loop reads twice per round.
+    earliest: Cell<Option<Nanos>>,
     count: Cell<u64>,
 }
 
@@ -25,16 +27,26 @@ impl Timers {
 
     /// The earliest deadline.
     pub(super) fn next(&self) -> Option<Nanos> {
-        self.waiting.borrow().first_key_value().map(|((deadline, _), _)| *deadline)
+        self.earliest.get()
+    }
+
+    fn update_earliest(&self, waiting: &BTreeMap<(Nanos, u64), Waker>) {
+        self.earliest.set(waiting.first_key_value().map(|((deadline, _), _)| *deadline));
     }
 
     /// Wakes all expired timers and returns how late the earliest one was.
     pub(super) fn expire(&self, now: Nanos) -> Option<std::time::Duration> {
         let first = self.next().filter(|first| *first <= now)?;
+        self.wake_expired(now);
+        Some(now.since(first))
+    }
+
+    #[inline(never)]
+    fn wake_expired(&self, now: Nanos) {
         loop {
             let mut waiting = self.waiting.borrow_mut();
             let Some(entry) = waiting.first_entry().filter(|entry| entry.key().0 <= now) else {
-                return Some(now.since(first));
+                return self.update_earliest(&waiting);
             };
             let waker = entry.remove();
             drop(waiting);
@@ -59,6 +71,7 @@ impl Future for Sleep<'_> {
             let key = (self.deadline, self.timers.count.get());
             self.timers.count.set(key.1 + 1);
             waiting.insert(key, context.waker().clone());
+            self.timers.update_earliest(&waiting);
             drop(waiting);
             self.key = Some(key);
             return Poll::Pending;
@@ -79,7 +92,9 @@ impl Future for Sleep<'_> {
 impl Drop for Sleep<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key {
-            self.timers.waiting.borrow_mut().remove(&key);
+            let mut waiting = self.timers.waiting.borrow_mut();
+            waiting.remove(&key);
+            self.timers.update_earliest(&waiting);
         }
     }
 }

@@ -44,6 +44,7 @@ struct State {
     faults: RefCell<DiskFaults>,
     rng: RefCell<Rng>,
     ops: Cell<u64>,
+    writes: Cell<u64>,
     /// When the transfers queued against the bandwidth limit will have finished.
     busy_until: Cell<Nanos>,
     /// The times up to which the operation budget and the byte budget are spent.
@@ -69,6 +70,7 @@ impl SimDisk {
             faults: RefCell::new(faults),
             rng: RefCell::new(Rng::new(seed, salt::DISK)),
             ops: Cell::new(0),
+            writes: Cell::new(0),
             busy_until: Cell::default(),
             spent_until: Default::default(),
             halted: Cell::new(false),
@@ -119,6 +121,11 @@ impl SimDisk {
     /// Number of operations started so far.
     pub fn ops(&self) -> u64 {
         self.0.ops.get()
+    }
+
+    /// How many of [`Self::ops`] were writes.
+    pub fn writes(&self) -> u64 {
+        self.0.writes.get()
     }
 
     /// Cuts the power now. No operation completes afterwards.

@@ -58,6 +58,7 @@ impl<M> Mesh<M> {
         let last = in_flight.back().map_or(Nanos::ZERO, |(at, _)| *at);
         let at = (self.world.now() + Duration::from_micros(micros)).max(last);
         in_flight.push_back((at, message));
+        self.world.0.sim.0.mesh_messages.update(|count| count + 1);
         if let Some(waker) = inbox.waker.take() {
             waker.wake();
         }

@@ -4,7 +4,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
-use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 /// Maximum capacity of the waiter queue that is kept for reuse after `notify_all`.
@@ -21,25 +20,9 @@ pub struct Notify {
     generation: Cell<u64>,
     /// Set by a `notify_one` that found no waiter.
     permit: Cell<bool>,
-    waiters: RefCell<VecDeque<Rc<Waiter>>>,
-    /// A finished waiter, kept for reuse to avoid an allocation.
-    spare: Cell<Option<Rc<Waiter>>>,
-}
-
-struct Waiter {
-    waker: RefCell<Waker>,
-    notified: Cell<bool>,
-}
-
-impl Waiter {
-    fn new(waker: &Waker) -> Self {
-        Self { waker: RefCell::new(waker.clone()), notified: Cell::new(false) }
-    }
-
-    fn notify(&self) {
-        self.notified.set(true);
-        self.waker.borrow().wake_by_ref();
-    }
+    /// The waiters that have not been notified, by ascending ticket.
+    waiters: RefCell<VecDeque<(u64, Waker)>>,
+    next_ticket: Cell<u64>,
 }
 
 impl Notify {
@@ -49,40 +32,55 @@ impl Notify {
     }
 
     /// Returns a future that completes at the next notification after this call.
+    #[inline]
     pub fn notified(&self) -> Notified<'_> {
-        Notified { notify: self, generation: self.generation.get(), waiter: None }
+        Notified { notify: self, generation: self.generation.get(), ticket: None }
     }
 
     /// Wakes the oldest waiter. If there is none, the next wait completes immediately.
     pub fn notify_one(&self) {
         let first = self.waiters.borrow_mut().pop_front();
         match first {
-            Some(waiter) => waiter.notify(),
+            Some((_, waker)) => waker.wake(),
             None => self.permit.set(true),
         }
     }
 
     /// Wakes all current waiters. Does not store a permit.
+    #[inline]
     pub fn notify_all(&self) {
         self.generation.set(self.generation.get().wrapping_add(1));
-        if self.waiters.borrow().is_empty() {
-            return;
+        if self.waiting() > 0 {
+            self.wake_all();
         }
+    }
+
+    fn wake_all(&self) {
         // Take the queue first: a waker may run arbitrary code that re-enters this `Notify`.
-        let mut waiters = std::mem::take(&mut *self.waiters.borrow_mut());
-        while let Some(waiter) = waiters.pop_front() {
-            waiter.notify();
+        let mut waiters = self.waiters.take();
+        while let Some((_, waker)) = waiters.pop_front() {
+            waker.wake();
         }
         // The same tasks usually wait again, so reuse the allocation.
         let mut next = self.waiters.borrow_mut();
         if next.capacity() == 0 && waiters.capacity() <= RETAINED_CAPACITY_MAX {
-            *next = waiters;
+            std::mem::swap(&mut *next, &mut waiters);
         }
     }
 
     /// Number of registered waiters.
+    #[inline]
     pub fn waiting(&self) -> usize {
         self.waiters.borrow().len()
+    }
+
+    /// The index of a waiter in the queue, or `None` if it has been notified.
+    fn position(&self, ticket: u64) -> Option<usize> {
+        let waiters = self.waiters.borrow();
+        if waiters.front()?.0 > ticket {
+            return None;
+        }
+        waiters.binary_search_by_key(&ticket, |(ticket, _)| *ticket).ok()
     }
 }
 
@@ -92,18 +90,40 @@ impl Notify {
 pub struct Notified<'a> {
     notify: &'a Notify,
     generation: u64,
-    waiter: Option<Rc<Waiter>>,
+    /// Identifies the waiter in the queue, from the first poll on.
+    ticket: Option<u64>,
 }
 
 impl Notified<'_> {
-    /// Completes the wait and keeps the waiter for reuse.
-    fn end(&mut self) {
-        let only_ours = |waiter: &Rc<Waiter>| Rc::strong_count(waiter) == 1;
-        if let Some(waiter) = self.waiter.take().filter(only_ours) {
-            // Clear the waker so that the spare waiter does not keep a finished task alive.
-            waiter.waker.replace(Waker::noop().clone());
-            waiter.notified.set(false);
-            self.notify.spare.set(Some(waiter));
+    #[inline]
+    fn has_seen_notify_all(&self) -> bool {
+        self.generation != self.notify.generation.get()
+    }
+
+    /// Polls a future that no `notify_all` has completed.
+    fn poll_queue(&mut self, waker: &Waker) -> Poll<()> {
+        let notify = self.notify;
+        match self.ticket.map(|ticket| notify.position(ticket)) {
+            Some(Some(at)) => notify.waiters.borrow_mut()[at].1.clone_from(waker),
+            Some(None) => {
+                self.ticket = None;
+                return Poll::Ready(());
+            }
+            None if notify.permit.take() => return Poll::Ready(()),
+            None => {
+                let ticket = notify.next_ticket.replace(notify.next_ticket.get() + 1);
+                notify.waiters.borrow_mut().push_back((ticket, waker.clone()));
+                self.ticket = Some(ticket);
+            }
+        }
+        Poll::Pending
+    }
+
+    fn cancel(&self, ticket: u64) {
+        match self.notify.position(ticket) {
+            Some(at) => drop(self.notify.waiters.borrow_mut().remove(at)),
+            // This future received a `notify_one` but was not polled again, so pass it on.
+            None => self.notify.notify_one(),
         }
     }
 }
@@ -111,44 +131,17 @@ impl Notified<'_> {
 impl Future for Notified<'_> {
     type Output = ();
 
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        if self.generation != self.notify.generation.get() {
-            self.end();
-            return Poll::Ready(());
-        }
-        match &self.waiter {
-            Some(waiter) if waiter.notified.get() => {
-                self.end();
-                return Poll::Ready(());
-            }
-            Some(waiter) => waiter.waker.borrow_mut().clone_from(context.waker()),
-            None => {
-                if self.notify.permit.take() {
-                    return Poll::Ready(());
-                }
-                let waiter = match self.notify.spare.take() {
-                    Some(waiter) => {
-                        waiter.waker.borrow_mut().clone_from(context.waker());
-                        waiter
-                    }
-                    None => Rc::new(Waiter::new(context.waker())),
-                };
-                self.notify.waiters.borrow_mut().push_back(waiter.clone());
-                self.waiter = Some(waiter);
-            }
-        }
-        Poll::Pending
+        if self.has_seen_notify_all() { Poll::Ready(()) } else { self.poll_queue(context.waker()) }
     }
 }
 
 impl Drop for Notified<'_> {
+    #[inline]
     fn drop(&mut self) {
-        let Some(waiter) = self.waiter.take() else { return };
-        if !waiter.notified.get() {
-            self.notify.waiters.borrow_mut().retain(|other| !Rc::ptr_eq(other, &waiter));
-        } else if self.generation == self.notify.generation.get() {
-            // This future received a `notify_one` but was not polled again, so pass it on.
-            self.notify.notify_one();
+        if let Some(ticket) = self.ticket.filter(|_| !self.has_seen_notify_all()) {
+            self.cancel(ticket);
         }
     }
 }

@@ -55,6 +55,22 @@ fn notify_one_is_stored_once_and_passed_on_when_waiter_is_dropped() {
 }
 
 #[test]
+fn notify_one_skips_cancelled_waiters_and_keeps_the_order() {
+    let notify = Notify::new();
+    let mut waiters: Vec<_> = (0..5).map(|_| Box::pin(notify.notified())).collect();
+    assert!(waiters.iter_mut().all(|waiter| poll(waiter.as_mut()).is_pending()));
+    drop((waiters.remove(2), waiters.remove(0)));
+    assert_eq!(notify.waiting(), 3);
+    for _ in 0..3 {
+        notify.notify_one();
+        let mut oldest = waiters.remove(0);
+        assert!(waiters.iter_mut().all(|waiter| poll(waiter.as_mut()).is_pending()));
+        assert!(poll(oldest.as_mut()).is_ready());
+    }
+    assert!(poll(pin!(notify.notified())).is_pending(), "a completed waiter passes nothing on");
+}
+
+#[test]
 fn oneshot_delivers_value_or_reports_dropped_half() {
     let (sender, receiver) = oneshot();
     sender.send(7).unwrap();

@@ -1,9 +1,13 @@
 //! The header of a journal group (the entries of one journal write), and its table of the previous
 //! group's offset ranges (`docs/internals/format.md`, section 3.2).
 
+use std::ops::Range;
+
 use crate::bytes::{DecodeError, Decoder, Encode};
-use crate::checksum::seed;
+use crate::checksum::{COMBINE_MIN_BYTES, combine, seed};
 use crate::limits::{BLOCK_BYTES, GROUP_HEADER_BYTES, TABLE_ROW_BYTES};
+use crate::segment::walk::batch_bytes;
+use protocol::batch::{BatchHeader, CRC_COVERS_FROM};
 use protocol::crc::crc32c_append;
 use protocol::mutation::{self, Bug};
 
@@ -59,10 +63,26 @@ impl GroupHeader {
     /// Computes the checksums and writes the header into the first 128 bytes of `group`, which must
     /// already contain the padded payload. Returns the journal group's hash.
     pub(crate) fn seal(&mut self, journal: &JournalId, group: &mut [u8]) -> u64 {
+        self.seal_with_batches(journal, group, &[])
+    }
+
+    /// Like [`Self::seal`]. `runs` are ascending ranges of `group` that hold whole batches whose
+    /// own checksums have been verified, so that large ones need not be read again.
+    pub(crate) fn seal_with_batches(
+        &mut self,
+        journal: &JournalId,
+        group: &mut [u8],
+        runs: &[Range<usize>],
+    ) -> u64 {
         let payload_end = GROUP_HEADER_BYTES + self.payload_bytes as usize;
         let seeded = seed(journal, self.position);
-        let payload_crc = crc32c_append(seeded, &group[GROUP_HEADER_BYTES..payload_end]);
-        let mut header = Vec::with_capacity(GROUP_HEADER_BYTES);
+        let payload_crc = payload_crc(seeded, &group[..payload_end], runs);
+        debug_assert_eq!(
+            payload_crc,
+            crc32c_append(seeded, &group[GROUP_HEADER_BYTES..payload_end])
+        );
+        let mut bytes = [0; GROUP_HEADER_BYTES];
+        let mut header = &mut bytes[..];
         header.put(&MAGIC);
         header.put_u16(VERSION);
         header.put_u16(GROUP_HEADER_BYTES as u16);
@@ -80,10 +100,9 @@ impl GroupHeader {
         header.put_u32(self.previous_count);
         header.put_u32(self.entry_count);
         header.put_i64(self.wall_ms);
-        header.resize(GROUP_HEADER_BYTES, 0);
-        let header_crc = crc32c_append(seeded, &header);
-        header[8..12].copy_from_slice(&header_crc.to_le_bytes());
-        group[..GROUP_HEADER_BYTES].copy_from_slice(&header);
+        let header_crc = crc32c_append(seeded, &bytes);
+        bytes[8..12].copy_from_slice(&header_crc.to_le_bytes());
+        group[..GROUP_HEADER_BYTES].copy_from_slice(&bytes);
         self.hash = hash_of(header_crc, payload_crc);
         self.hash
     }
@@ -156,6 +175,25 @@ impl GroupHeader {
         }
         Ok(Ok(group))
     }
+}
+
+/// Extends `crc` over the part of `group` after its header; see [`GroupHeader::seal_with_batches`].
+fn payload_crc(mut crc: u32, group: &[u8], runs: &[Range<usize>]) -> u32 {
+    let mut done = GROUP_HEADER_BYTES;
+    for run in runs {
+        let mut at = run.start;
+        while let Some(header) = BatchHeader::peek(&group[at..run.end])
+            && let Some(bytes) = batch_bytes(header).filter(|bytes| at + bytes <= run.end)
+        {
+            if bytes >= COMBINE_MIN_BYTES {
+                crc = crc32c_append(crc, &group[done..at + CRC_COVERS_FROM]);
+                crc = combine(crc, header.crc(), (bytes - CRC_COVERS_FROM) as u32);
+                done = at + bytes;
+            }
+            at += bytes;
+        }
+    }
+    if done < group.len() { crc32c_append(crc, &group[done..]) } else { crc }
 }
 
 /// Size in blocks of a journal group with `payload_bytes` of payload.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use protocol::batch::{Attributes, BatchHeader, HEADER_BYTES, NO_PRODUCER};
-use protocol::crc::crc32c_append;
+use protocol::crc::{crc32c, crc32c_append};
 use protocol::ids::TopicPartition;
 
 use crate::checksum::{COMBINE_MIN_BYTES, combine};
@@ -143,7 +143,10 @@ pub(crate) fn crc_over_pieces(
 /// first 21 bytes.
 pub(crate) fn crc_from_header(crc: u32, header: &[u8], batch_bytes: u32, batch_crc: u32) -> u32 {
     let front = protocol::batch::CRC_COVERS_FROM;
-    combine(crc32c_append(crc, &header[..front]), batch_crc, batch_bytes - front as u32)
+    // Starting a checksum is cheaper than resuming one, and a large batch often starts a region.
+    let crc =
+        if crc == 0 { crc32c(&header[..front]) } else { crc32c_append(crc, &header[..front]) };
+    combine(crc, batch_crc, batch_bytes - front as u32)
 }
 
 impl LogState {

@@ -422,8 +422,13 @@ impl SegmentTail {
         if range.is_empty() { crc } else { self.bytes(range).fold(crc, crc32c_append) }
     }
 
+    #[inline]
     fn chunks_from(&self, position: u32) -> impl Iterator<Item = &TailChunk> {
-        let first = self.chunks.partition_point(|entry| entry.end() <= position);
+        // The journal writer, and consumers that keep up, read the last chunk.
+        let first = match self.chunks.back() {
+            Some(last) if (last.start..last.end()).contains(&position) => self.chunks.len() - 1,
+            _ => self.chunks.partition_point(|entry| entry.end() <= position),
+        };
         self.chunks.range(first..)
     }
 

@@ -60,19 +60,19 @@ impl StoreInner {
             self.durability.last_group_latency.set(took);
             add(&self.counters.group_nanos, took.as_nanos() as u64);
         }
-        let mut completed = Vec::new();
-        while let Some(group) = self.journal.in_flight.borrow_mut().pop_front_if(|it| it.done) {
+        let next_done = || self.journal.in_flight.borrow_mut().pop_front_if(|it| it.done);
+        let before = self.durability.durable_sequence.get();
+        while let Some(group) = next_done() {
             self.world.recorder().group_durable(group.sequence, now);
-            completed.push(group);
+            let previous = self.durability.durable_sequence.replace(group.sequence);
+            debug_assert_eq!(group.sequence, previous + 1, "a group overtook an earlier one");
+            self.durability.durable_position.set(group.end);
+            for run in &group.runs {
+                run.log.became_durable(run.segment, run.to, run.next);
+            }
         }
-        let Some(last) = completed.last() else { return };
-        let follows =
-            last.sequence == self.durability.durable_sequence.get() + completed.len() as u64;
-        debug_assert!(follows, "group {} is durable before one that precedes it", last.sequence);
-        self.durability.durable_sequence.set(last.sequence);
-        self.durability.durable_position.set(last.end);
-        for run in completed.iter().flat_map(|it| &it.runs) {
-            run.log.became_durable(run.segment, run.to, run.next);
+        if self.durability.durable_sequence.get() == before {
+            return;
         }
         self.wake_waiting(self.durability.durable_sequence.get());
         self.memory.io_progress.notify_all();

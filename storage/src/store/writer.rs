@@ -2,12 +2,16 @@
 //! next pending group and writes it. Large runs of batches are written directly to their segments
 //! at the same time.
 
-use std::future::Future;
+use std::cell::RefCell;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::ops::Range;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use protocol::batch::{BatchHeader, HEADER_BYTES};
 use protocol::mutation::{self, Bug};
 use runtime::recorder::{Purpose, StoreWaitKind};
@@ -18,9 +22,13 @@ use crate::bytes::Encode;
 use crate::checksum::{COMBINE_MIN_BYTES, remove_suffix};
 use crate::config::Tuning;
 use crate::device::Cost;
-use crate::journal::entry::{BytesKind, EXTENT_FIXED, Run, put_bytes_front, put_header};
+use crate::journal::entry::{
+    BYTES_FIXED, BytesKind, EXTENT_FIXED, Run, put_bytes_front, put_header,
+};
 use crate::journal::group::{GroupHeader, TableRow, group_blocks};
-use crate::limits::{BLOCK_BYTES, GROUP_HEADER_BYTES, round_down};
+use crate::limits::{
+    BLOCK_BYTES, ENTRY_HEADER_BYTES, GROUP_HEADER_BYTES, TABLE_ROW_BYTES, round_down,
+};
 use crate::log::Log;
 use crate::log::state::crc_from_header;
 use crate::log::tail::WritePiece;
@@ -51,6 +59,8 @@ struct EncodedGroup {
     rows: Vec<TableRow>,
     runs: Vec<InFlightRun>,
     marks: Vec<(Log, i64, u32, u32)>,
+    /// The ranges of `chunk` with runs of whole batches that may contain a large batch.
+    large_runs: Vec<Range<usize>>,
     directs: Vec<DirectWrite>,
     /// The cost of `directs`.
     direct_cost: Cost,
@@ -81,8 +91,28 @@ impl EncodedGroup {
 /// threshold is 256 KiB, which cloud volumes count as one I/O operation.
 const SMALL_PART: usize = 8;
 
-/// The writer task. Runs until the store stops.
+/// The writes of the journal groups in flight.
+type Writes = RefCell<Vec<Pin<Box<dyn Future<Output = ()>>>>>;
+
+/// The writer task. Runs until the store has stopped and its writes have ended.
+///
+/// This task also polls the writes, of which there are only a few, because a task for each would
+/// cost one more poll per journal group.
 pub(crate) async fn run(inner: Rc<StoreInner>) {
+    let writes = Writes::default();
+    let mut submitting = pin!(submit_groups(inner, &writes));
+    let mut has_stopped = false;
+    poll_fn(|context| {
+        has_stopped = has_stopped || submitting.as_mut().poll(context).is_ready();
+        let mut writes = writes.borrow_mut();
+        writes.retain_mut(|write| write.as_mut().poll(context).is_pending());
+        if has_stopped && writes.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+}
+
+/// Adds the write of each journal group to `writes`, until the store stops.
+async fn submit_groups(inner: Rc<StoreInner>, writes: &Writes) {
     let Tuning { group_interval, group_bytes, .. } = inner.config.tuning;
     let mut due = Nanos::ZERO;
     let mut pacer = GroupPacer::default();
@@ -129,7 +159,8 @@ pub(crate) async fn run(inner: Rc<StoreInner>) {
         let Some((location, file)) = allocate_location(&inner, blocks, sequence).await else {
             return;
         };
-        submit(&inner, encoded, location, file, sequence);
+        let write = submit(&inner, encoded, location, file, sequence);
+        writes.borrow_mut().push(write);
     }
 }
 
@@ -188,26 +219,26 @@ impl PendingRun {
 /// Encodes a pending journal group into one memory chunk and prepares its direct writes.
 fn build(inner: &Rc<StoreInner>, pending_group: PendingGroup) -> EncodedGroup {
     let rows_before = std::mem::take(&mut inner.journal.ring.borrow_mut().rows);
-    let mut front = Vec::with_capacity(rows_before.len() * 24);
-    for row in &rows_before {
-        row.encode(&mut front);
-    }
+    let table_bytes = rows_before.len() * TABLE_ROW_BYTES;
     let items = pending_group.items.len();
     let mut encoded = EncodedGroup {
-        chunk: inner.world.chunk(GROUP_HEADER_BYTES + front.len() + pending_group.bytes + 512),
+        chunk: inner.world.chunk(GROUP_HEADER_BYTES + table_bytes + pending_group.bytes + 512),
         payload_bytes: 0,
         all_bytes: pending_group.bytes,
         previous_count: rows_before.len() as u32,
         entry_count: 0,
-        rows: Vec::with_capacity(items),
+        rows: rows_before,
         runs: Vec::with_capacity(items),
         marks: Vec::with_capacity(items),
+        large_runs: Vec::with_capacity(items.min(pending_group.bytes / COMBINE_MIN_BYTES)),
         directs: Vec::new(),
         direct_cost: Cost::default(),
         directs_done: None,
     };
-    encoded.chunk.push_with(GROUP_HEADER_BYTES, |bytes| bytes.fill(0)).expect("a fresh chunk");
-    push(&encoded.chunk, &front);
+    push(&encoded.chunk, &[0; GROUP_HEADER_BYTES]);
+    for row in encoded.rows.drain(..) {
+        push_encoded::<TABLE_ROW_BYTES>(&encoded.chunk, |out| row.encode(out));
+    }
     let mut policy = DirectWritePolicy::new(inner, &pending_group);
     for item in pending_group.items {
         match item {
@@ -231,6 +262,16 @@ fn build(inner: &Rc<StoreInner>, pending_group: PendingGroup) -> EncodedGroup {
 
 fn push(chunk: &Chunk, bytes: &[u8]) {
     chunk.push(bytes).expect("the chunk was sized for the pending group");
+}
+
+/// Appends the `N` bytes that `encode` writes.
+#[inline]
+fn push_encoded<const N: usize>(chunk: &Chunk, encode: impl FnOnce(&mut &mut [u8])) {
+    let mut bytes = [0; N];
+    let mut rest = &mut bytes[..];
+    encode(&mut rest);
+    debug_assert!(rest.is_empty(), "fewer than {N} bytes were encoded");
+    push(chunk, &bytes);
 }
 
 fn add_run(
@@ -258,15 +299,20 @@ fn add_run(
     }
     let (start, continues) = fragment;
     if start < to || !continues {
-        let mut front = Vec::with_capacity(64);
         let kind = if continues { BytesKind::Continues } else { BytesKind::Whole };
-        put_bytes_front(&mut front, &run, start, kind, (to - start) as usize);
-        push(&encoded.chunk, &front);
+        push_encoded::<{ ENTRY_HEADER_BYTES + BYTES_FIXED }>(&encoded.chunk, |out| {
+            put_bytes_front(out, &run, start, kind, (to - start) as usize);
+        });
+        let data_at = encoded.chunk.len();
         log.with_tail(run.segment, |tail| {
             for bytes in tail.bytes(start..to) {
                 push(&encoded.chunk, bytes);
             }
         });
+        let data = data_at..encoded.chunk.len();
+        if !continues && data.len() >= COMBINE_MIN_BYTES {
+            encoded.large_runs.push(data);
+        }
         encoded.entry_count += 1;
     }
     encoded.rows.push(TableRow { log: run.log, first: run.first, next: run.next });
@@ -368,14 +414,14 @@ async fn allocate_location(
     }
 }
 
-/// Writes the journal group's header for its location and submits the write.
+/// Writes the journal group's header for its location. Returns the write, which must be polled.
 fn submit(
     inner: &Rc<StoreInner>,
     mut encoded: EncodedGroup,
     location: GroupLocation,
     file: Rc<File>,
     sequence: u64,
-) {
+) -> Pin<Box<dyn Future<Output = ()>>> {
     let mut header = {
         let ring = inner.journal.ring.borrow();
         debug_assert_eq!(ring.next.sequence, sequence);
@@ -394,7 +440,8 @@ fn submit(
         }
     };
     let group = encoded.chunk.unique().expect("the group's chunk is not shared yet");
-    let hash = header.seal(&inner.journal.superblock.borrow().journal, group);
+    let journal = inner.journal.superblock.borrow().journal;
+    let hash = header.seal_with_batches(&journal, group, &encoded.large_runs);
     inner.journal.ring.borrow_mut().advance(header.end(), hash, encoded.rows);
     for (log, segment, from, to) in &encoded.marks {
         inner.mark_journaled(log, *segment, location.generation, *from, *to);
@@ -424,14 +471,13 @@ fn submit(
         inner.group_done(sequence);
     }
     let inner = inner.clone();
-    let world = inner.world.clone();
-    world.spawn(TaskClass::Serve, async move {
+    Box::pin(async move {
         let written = write(&file, &encoded.chunk, at, encoded.directs_done).await;
         match written {
             Ok(()) => inner.group_done(sequence),
             Err(error) => inner.fence("write the journal", error),
         }
-    });
+    })
 }
 
 /// Writes a journal group and waits for its direct writes. Everything is durable on success.
@@ -486,21 +532,12 @@ pub(crate) async fn join_all<F>(futures: impl IntoIterator<Item = F>) -> io::Res
 where
     F: Future<Output = io::Result<()>>,
 {
-    let mut running: Vec<_> = futures.into_iter().map(Box::pin).collect();
+    // Each future has its own waker, so one completion does not poll a whole flush round.
+    let mut running: FuturesUnordered<F> = futures.into_iter().collect();
     let mut outcome = Ok(());
-    std::future::poll_fn(|context| {
-        running.retain_mut(|future| match future.as_mut().poll(context) {
-            std::task::Poll::Ready(result) => {
-                if outcome.is_ok() {
-                    outcome = result;
-                }
-                false
-            }
-            std::task::Poll::Pending => true,
-        });
-        if running.is_empty() { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
-    })
-    .await;
+    while let Some(result) = running.next().await {
+        outcome = outcome.and(result);
+    }
     outcome
 }
 

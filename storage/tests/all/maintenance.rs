@@ -53,6 +53,7 @@ fn compaction_respects_io_rate_limit() {
                     .await
                     .unwrap();
                 for mark in 0..50 {
+                    store.wait_for_capacity().await.unwrap();
                     let ticket = append(&log, &batch(mark, 1, 2_000, None)).unwrap().ticket;
                     store.durable(ticket).await.unwrap();
                 }

@@ -55,12 +55,12 @@ const THROTTLED_MAX: Duration = Duration::from_secs(10);
 /// failed. No offset takes effect.
 pub(crate) async fn commit(
     shard: &Rc<Shard>,
-    commit: CommitOffsets,
+    commit: Box<CommitOffsets>,
 ) -> Result<Duration, ErrorCode> {
     let group = commit.group.clone();
     with_coordinator(shard, &group, move |owner_shard, context: Rc<GroupPartition>| {
         // Queue outside the future, so that commits are processed in arrival order.
-        let queued = queue(&owner_shard, &context, commit);
+        let queued = queue(&owner_shard, &context, *commit);
         async move {
             let Some((done, throttle_time)) = queued? else { return Ok(Duration::ZERO) };
             done.await.map_err(|_closed| ErrorCode::NotCoordinator)??;
@@ -95,7 +95,7 @@ fn queue(
     let expire_ms =
         commit.retention_ms.and_then(|retention_ms| commit_ms.checked_add(retention_ms));
     let mut records = Records::default();
-    let mut changes = Vec::new();
+    let mut changes = Vec::with_capacity(commit.topics.iter().map(|it| it.partitions.len()).sum());
     for TopicOffsets { topic, topic_id, partitions } in commit.topics {
         let topic: Rc<str> = Rc::from(topic);
         for (partition, offset, leader_epoch, metadata) in partitions {
@@ -136,6 +136,9 @@ fn queue(
         context.write(shard, records, completion);
     }
     let per_second = context.machine.settings.commits_per_second;
+    if per_second == 0 {
+        return Ok(Some((response, Duration::ZERO)));
+    }
     let mut groups = context.machine.groups.borrow_mut();
     let group = groups.get_mut(id);
     let throttle_time = group.map(|group| group.throttle_commit(per_second, shard.world.now()));

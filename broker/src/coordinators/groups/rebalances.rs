@@ -55,7 +55,7 @@ impl RebalanceLog {
 
     /// Records the start or the end of a rebalance if the operation caused one. Changes during a
     /// rebalance count as part of it.
-    pub(super) fn after(&mut self, before: Phase, kind: &GroupKind, wall_ms: i64) {
+    pub(super) fn after(&mut self, before: Phase, kind: &GroupKind, wall_ms: impl Fn() -> i64) {
         let (phase, is_timer) = (Phase::of(kind), std::mem::take(&mut self.is_timer_due));
         if self.rebalances.front().is_none_or(|last| last.duration_ms.is_some()) {
             if phase == before {
@@ -67,7 +67,7 @@ impl RebalanceLog {
             self.members = Some(known);
             self.rebalances.truncate(REBALANCES_MAX - 1);
             self.rebalances.push_front(Rebalance {
-                at_ms: wall_ms,
+                at_ms: wall_ms(),
                 cause: cause.to_owned(),
                 member_id,
                 client_id,
@@ -77,7 +77,7 @@ impl RebalanceLog {
         let Some(current) = self.rebalances.front_mut() else { return };
         (current.generation, current.members) = (phase.epoch, kind.size());
         if matches!(kind.state(), "Stable" | "Empty") {
-            current.duration_ms = Some(u64::try_from(wall_ms - current.at_ms).unwrap_or(0));
+            current.duration_ms = Some(u64::try_from(wall_ms() - current.at_ms).unwrap_or(0));
             self.members = Some(members(kind));
         }
     }

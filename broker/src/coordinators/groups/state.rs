@@ -86,9 +86,6 @@ impl Group {
     /// Charges one offset commit to the group's quota. Returns how long the response must be
     /// delayed.
     pub(crate) fn throttle_commit(&mut self, per_second: u32, now: Nanos) -> Duration {
-        if per_second == 0 {
-            return Duration::ZERO;
-        }
         self.commit_quota
             .get_or_insert_with(|| Quota::new(f64::from(per_second), quota::BURST))
             .charge(now, 1)
@@ -428,7 +425,7 @@ impl GroupPartition {
         let group = groups.get_mut(&id).ok_or(ErrorCode::GroupIdNotFound)?;
         let phase = group.rebalances.before(&group.kind);
         let output = work(group).ok_or(ErrorCode::GroupIdNotFound)?;
-        group.rebalances.after(phase, &group.kind, shard.world.wall_ms());
+        group.rebalances.after(phase, &group.kind, || shard.world.wall_ms());
         self.schedule_group(&id, group);
         Ok((id, output))
     }

@@ -3,16 +3,16 @@
 //! Version 5 drops the retention time and version 10 names topics by id. The response is sent once
 //! the offsets are durable.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use metadata::Topic;
 use metadata::acl::{Operation, ResourceType};
-use protocol::ErrorCode;
-use protocol::PartitionIndex;
 use protocol::kafka::offset_commit::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
 };
+use protocol::{ErrorCode, PartitionIndex, TopicId};
 
 use super::{Request, close};
 use crate::coordinators::groups::{self, CommitOffsets, TopicOffsets};
@@ -28,31 +28,41 @@ const WAITING_BYTES: usize = 1024;
 
 /// Commits the valid offsets and rejects the others individually. The next request may start before
 /// the commit is durable.
+#[expect(
+    clippy::needless_pass_by_value,
+    reason = "queued handlers all take their arguments by value"
+)]
 pub(super) fn handle(request: Request, authorizer: Authorizer) -> RequestOutcome {
     request.shard.metrics.add(Count::OffsetCommits, 1);
-    // Decode now, because a malformed request must close the connection immediately.
-    if let Err(error) = request.decode::<OffsetCommitRequest<'_>>() {
-        return close(&error.into());
-    }
+    let (commit, topics) = match request.decode::<OffsetCommitRequest<'_>>() {
+        Ok(body) => validate(&request, &authorizer, &body),
+        Err(error) => return close(&error.into()),
+    };
     let bytes = request.frame.len() + WAITING_BYTES;
-    RequestOutcome::Respond(PendingResponse::Deferred(DeferredResponse::begin(
-        commit(request, authorizer),
-        bytes,
-    )))
+    let response = commit_and_respond(request.without_body(), commit, topics);
+    RequestOutcome::Respond(PendingResponse::Deferred(DeferredResponse::begin(response, bytes)))
 }
 
-async fn commit(request: Request, authorizer: Authorizer) -> EncodedResponse {
-    let body =
-        request.decode::<OffsetCommitRequest<'_>>().expect("the request was already decoded once");
+/// A topic of the response, with the validation error of each partition in request order.
+struct TopicReply {
+    name: Rc<str>,
+    id: TopicId,
+    partitions: Vec<OffsetCommitResponsePartition>,
+}
+
+/// Returns the valid offsets, or `None` if the client may not use the group, and the response.
+fn validate(
+    request: &Request,
+    authorizer: &Authorizer,
+    body: &OffsetCommitRequest<'_>,
+) -> (Option<Box<CommitOffsets>>, Vec<TopicReply>) {
     let shard = &request.shard;
     let may_group = authorizer.authorize(Operation::Read, ResourceType::Group, body.group_id);
     let image = shard.view.image();
     let by_id = request.version.number >= 10;
     let metadata_max = shard.groups.settings.metadata_bytes_max;
-    // Each partition's validation error, in request order. If the commit itself fails, its error
-    // applies to all valid partitions.
-    let mut codes = Vec::new();
-    let mut topics = Vec::new();
+    let mut replies = Vec::with_capacity(body.topics.len());
+    let mut topics = Vec::with_capacity(body.topics.len());
     for topic in &body.topics {
         let known =
             if by_id { image.topic(topic.topic_id) } else { image.topic_by_name(topic.name) };
@@ -60,27 +70,31 @@ async fn commit(request: Request, authorizer: Authorizer) -> EncodedResponse {
             if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
         let allowed =
             !may_group || authorizer.authorize_topic_name(Operation::Read, topic.name, known);
+        let mut results = Vec::with_capacity(topic.partitions.len());
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
-            let code = match known {
+            let partition_index = partition.partition_index;
+            let error_code = match known {
                 _ if !may_group => ErrorCode::GroupAuthorizationFailed,
                 _ if !allowed => ErrorCode::TopicAuthorizationFailed,
                 None => unknown,
                 Some(known) => {
-                    let text = partition.committed_metadata;
-                    check(known, partition.partition_index, text, metadata_max)
+                    check(known, partition_index, partition.committed_metadata, metadata_max)
                 }
             };
-            codes.push(code);
-            if code == ErrorCode::None {
+            results.push(OffsetCommitResponsePartition { partition_index, error_code });
+            if error_code == ErrorCode::None {
                 partitions.push((
-                    partition.partition_index,
+                    partition_index,
                     partition.committed_offset,
                     partition.committed_leader_epoch,
                     partition.committed_metadata.unwrap_or_default().to_owned(),
                 ));
             }
         }
+        // Versions that identify topics by id do not encode the name.
+        let name = known.map_or_else(|| Rc::from(topic.name), |known| Rc::clone(&known.name));
+        replies.push(TopicReply { name, id: topic.topic_id, partitions: results });
         if let Some(known) = known
             && !partitions.is_empty()
         {
@@ -91,7 +105,7 @@ async fn commit(request: Request, authorizer: Authorizer) -> EncodedResponse {
             });
         }
     }
-    let commit = CommitOffsets {
+    let commit = || CommitOffsets {
         group: body.group_id.to_owned(),
         member_id: body.member_id.to_owned(),
         instance_id: body.group_instance_id.map(str::to_owned),
@@ -101,33 +115,34 @@ async fn commit(request: Request, authorizer: Authorizer) -> EncodedResponse {
         transaction: None,
         topics,
     };
+    (may_group.then(commit).map(Box::new), replies)
+}
+
+async fn commit_and_respond(
+    request: Request,
+    commit: Option<Box<CommitOffsets>>,
+    mut topics: Vec<TopicReply>,
+) -> EncodedResponse {
     // Read the throttle time now: by the time the response is built, the connection may have
     // applied and reset it.
     let for_request_ms = request.throttle_time_ms(ClientQuotas::throttle_time);
-    let committed =
-        if may_group { groups::commit(shard, commit).await } else { Ok(Duration::ZERO) };
-    let (failed, throttle_time) = match committed {
-        Ok(throttle_time) => (None, throttle_time),
-        Err(code) => (Some(code), Duration::ZERO),
+    let committed = match commit {
+        Some(commit) => groups::commit(&request.shard, commit).await,
+        None => Ok(Duration::ZERO),
     };
-    let mut codes = codes.into_iter();
-    let topic_responses = body.topics.iter().map(|topic| OffsetCommitResponseTopic {
-        name: topic.name,
-        topic_id: topic.topic_id,
-        partitions: topic
-            .partitions
-            .iter()
-            .zip(codes.by_ref())
-            .map(|(partition, code)| OffsetCommitResponsePartition {
-                partition_index: partition.partition_index,
-                error_code: if code == ErrorCode::None { failed.unwrap_or(code) } else { code },
-            })
-            .collect(),
+    if let Err(code) = committed {
+        let all = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        all.filter(|it| it.error_code == ErrorCode::None).for_each(|it| it.error_code = code);
+    }
+    let topic_responses = topics.iter_mut().map(|topic| OffsetCommitResponseTopic {
+        partitions: std::mem::take(&mut topic.partitions),
+        name: &topic.name,
+        topic_id: topic.id,
     });
+    let for_group_ms = i32::try_from(committed.unwrap_or_default().as_millis()).unwrap_or(i32::MAX);
     let response = OffsetCommitResponse {
         topics: topic_responses.collect(),
-        throttle_time_ms: for_request_ms
-            .max(i32::try_from(throttle_time.as_millis()).unwrap_or(i32::MAX)),
+        throttle_time_ms: for_request_ms.max(for_group_ms),
     };
     request.encode_response(&response).expect("names came from a request and fit in a response")
 }

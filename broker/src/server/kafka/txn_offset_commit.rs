@@ -144,7 +144,7 @@ async fn commit(
         transaction: Some(producer),
         topics,
     };
-    groups::commit(shard, commit).await?;
+    groups::commit(shard, Box::new(commit)).await?;
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use super::transfer::{Operation, OperationKind};
 use crate::real::signal::event;
 
 /// Maximum number of operations submitted with one system call.
-const BATCH_MAX: usize = 32;
+pub(super) const BATCH_MAX: usize = 32;
 
 const READ: u16 = 0;
 const WRITE: u16 = 1;
@@ -85,15 +85,15 @@ impl Aio {
         self.event.as_raw_fd()
     }
 
-    /// Submits operations until the kernel rejects one, and returns the number accepted. An error
-    /// refers to the first operation. Buffers and files must stay valid until [`Aio::reap`] reports
-    /// the completion.
-    pub(super) fn submit<'a>(
+    /// Submits up to `N` operations until the kernel rejects one, and returns the number accepted.
+    /// An error refers to the first operation. Buffers and files must stay valid until
+    /// [`Aio::reap`] reports the completion.
+    pub(super) fn submit<'a, const N: usize>(
         &self,
         operations: impl Iterator<Item = &'a (u32, Operation)>,
     ) -> io::Result<usize> {
-        let mut requests = [Request::default(); BATCH_MAX];
-        let mut list = [std::ptr::null_mut::<Request>(); BATCH_MAX];
+        let mut requests = [Request::default(); N];
+        let mut list = [std::ptr::null_mut::<Request>(); N];
         let mut count = 0;
         for ((request, pointer), (slot, operation)) in
             requests.iter_mut().zip(&mut list).zip(operations)

@@ -112,7 +112,7 @@ impl Epoll {
             self.has_pwait2.set(false);
         }
         // Round up, so that timers may fire late but never early.
-        let millis = time.as_nanos().div_ceil(1_000_000);
+        let millis = time.as_millis() + u128::from(!time.subsec_nanos().is_multiple_of(1_000_000));
         self.wait_for_events(events, i32::try_from(millis).unwrap_or(i32::MAX))
     }
 

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Completion;
-use super::aio::Aio;
+use super::aio::{Aio, BATCH_MAX};
 use super::transfer::{Operation, OperationKind};
 use crate::Map;
 use crate::real::blocking::BlockingPool;
@@ -87,15 +87,20 @@ impl Files {
         while self.submitted.borrow().len() < IN_FLIGHT_MAX && !self.queued.borrow().is_empty() {
             let free_slots = IN_FLIGHT_MAX - self.submitted.borrow().len();
             let began = clock::now();
-            let taken = aio.submit(self.queued.borrow().iter().take(free_slots));
+            // A single journal write is the usual case.
+            let taken = match &*self.queued.borrow() {
+                queued if queued.len() == 1 => aio.submit::<1>(queued.iter()),
+                queued => aio.submit::<BATCH_MAX>(queued.iter().take(free_slots)),
+            };
             match taken {
                 Ok(count @ 1..) => {
-                    let taken = self.queued.borrow_mut().drain(..count).collect::<Vec<_>>();
                     let span = Span::new(began, clock::now());
-                    if span.nanos() >= STALL_MIN {
-                        self.long_submit.set(taken.last().map(|(slot, _)| (span, *slot)));
+                    for (slot, operation) in std::iter::from_fn(|| self.next()).take(count) {
+                        if span.nanos() >= STALL_MIN {
+                            self.long_submit.set(Some((span, slot)));
+                        }
+                        self.submitted.borrow_mut().insert(slot, operation);
                     }
-                    self.submitted.borrow_mut().extend(taken);
                 }
                 // AIO rejected the first operation, so run it on a thread.
                 _ => {

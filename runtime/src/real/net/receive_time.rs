@@ -6,10 +6,10 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::os::fd::{AsRawFd, RawFd};
-use std::time::{Duration, UNIX_EPOCH};
 
 use super::socket::set_option_of;
 use crate::net::PathStats;
+use crate::real::clock;
 
 /// Makes [`receive`] return timestamps. Connections inherit the option from their listener.
 pub(super) fn enable(socket: RawFd) -> bool {
@@ -21,12 +21,12 @@ pub(in crate::real) fn supports_receive_time() -> bool {
     UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).is_ok_and(|socket| enable(socket.as_raw_fd()))
 }
 
-/// Like `recv` without blocking. Also returns how long ago the kernel received the newest of the
-/// bytes, if it reports that.
+/// Like `recv` without blocking. Also returns how many nanoseconds ago the kernel received the
+/// newest of the bytes, if it reports that.
 pub(super) fn receive(
     socket: RawFd,
     into: &mut [MaybeUninit<u8>],
-) -> io::Result<(usize, Option<Duration>)> {
+) -> io::Result<(usize, Option<u64>)> {
     /// One control message that holds a timestamp.
     #[repr(C)]
     struct Control {
@@ -46,8 +46,7 @@ pub(super) fn receive(
     if (header.cmsg_level, header.cmsg_type) != (libc::SOL_SOCKET, libc::SCM_TIMESTAMPNS) {
         return Ok((got, None));
     }
-    let stamp = Duration::new(time.tv_sec as u64, time.tv_nsec as u32);
-    Ok((got, UNIX_EPOCH.elapsed().ok().and_then(|now| now.checked_sub(stamp))))
+    Ok((got, clock::wall_nanos().checked_sub(clock::nanos_of(time))))
 }
 
 /// Reads `struct tcp_info` of `linux/tcp.h`. Fields that an older kernel lacks stay 0.

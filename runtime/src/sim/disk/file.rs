@@ -117,6 +117,7 @@ impl File {
             number
         };
         self.disk.throttle(&self.world, bytes.len()).await;
+        self.disk.0.writes.update(|count| count + 1);
         self.disk.begin(&self.world, DiskOp::Write, &self.path).await?;
         let sync_is_noop = self.disk.0.faults.borrow().sync_is_noop;
         let synchronous = synced && !sync_is_noop;

@@ -1,5 +1,8 @@
 //! Tests of group header encoding and corruption detection.
 
+use protocol::Compression;
+use protocol::batch::builder::BatchBuilder;
+
 use super::*;
 
 fn sealed(position: u64, payload: &[u8]) -> (GroupHeader, Vec<u8>) {
@@ -29,6 +32,32 @@ fn sealed_group_round_trips() {
         let (header, group) = sealed(40_960, &vec![0xab; size]);
         assert_eq!(GroupHeader::parse(&[5; 16], &group), Ok(header), "{size}");
         assert_eq!(header.end(), 40_960 + group.len() as u64);
+    }
+}
+
+#[test]
+fn checksum_from_the_batches_equals_the_checksum_of_the_bytes() {
+    let mut payload = Vec::new();
+    let mut runs = Vec::new();
+    for run in [&[5000][..], &[10, 9000, 4096, 20], &[10], &[70_000, 70_000]] {
+        payload.extend_from_slice(b"an entry header");
+        let start = GROUP_HEADER_BYTES + payload.len();
+        for bytes in run {
+            let mut builder = BatchBuilder::new(Compression::None);
+            builder.append(None, Some(&vec![payload.len() as u8; *bytes]), &[], 1).unwrap();
+            let mut batch = Vec::new();
+            builder.build(&mut batch).unwrap();
+            payload.extend_from_slice(&batch);
+        }
+        runs.push(start..GROUP_HEADER_BYTES + payload.len());
+    }
+    let (mut header, expected) = sealed(4096, &payload);
+    // A run that ends within a batch must not use that batch's checksum.
+    let cut_short = runs[0].start..runs[0].end - 1;
+    for runs in [&runs[..], &runs[1..2], std::slice::from_ref(&cut_short)] {
+        let mut group = expected.clone();
+        header.seal_with_batches(&[5; 16], &mut group, runs);
+        assert!(group == expected, "{runs:?}");
     }
 }
 

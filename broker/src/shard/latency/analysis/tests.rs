@@ -100,7 +100,7 @@ impl Case {
             ["request", api, ref rest @ ..] => *self = Self::new(request(api, rest)),
             ["blocker", api, ref rest @ ..] => self.slow.blocker = Some(request(api, rest).into()),
             ["previous", id, until] => {
-                self.slow.previous = (id.parse().unwrap(), span("0", until).end)
+                self.slow.previous = (id.parse().unwrap(), span("0", until).end);
             }
             ["wait", from, to, ref reason @ ..] => {
                 let reason = match *reason {
