@@ -55,6 +55,7 @@ pub(crate) struct Inner {
     pub(crate) stop: Stop,
     pub(crate) recorder: Recorder,
     observer: observer::Observer,
+    wall_offset: clock::WallOffset,
     registration: remote::Registration,
     tasks: Rc<task::Tasks>,
     timers: timer::Timers,
@@ -98,6 +99,7 @@ impl World {
             stop: Stop::default(),
             recorder: Recorder::default(),
             observer: observer::Observer::default(),
+            wall_offset: clock::WallOffset::default(),
             tasks: task::Tasks::new(registration.engine),
             kernel: kernel::Kernel::new(config, setup, &registration.remote, &blocking)?,
             registration,
@@ -119,6 +121,12 @@ impl World {
             return engine.spawn(class, task);
         }
         self.0.tasks.spawn(class, tag, task);
+    }
+
+    /// The wall clock at the last I/O poll, in milliseconds since the Unix epoch.
+    pub(crate) fn recent_wall_ms(&self) -> i64 {
+        let polled_at = self.0.loop_state.polled_at.get();
+        (polled_at.get().wrapping_add(self.0.wall_offset.at(polled_at)) / 1_000_000).cast_signed()
     }
 
     /// Prepares the event loop for the flight recorder, and returns the available sources.

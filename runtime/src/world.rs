@@ -114,6 +114,15 @@ impl World {
         }
     }
 
+    /// Like [`Self::wall_ms`], but without reading the clock: the time of the shard's last I/O
+    /// poll, which is usually less than a millisecond ago.
+    pub fn recent_wall_ms(&self) -> i64 {
+        match &self.0 {
+            WorldKind::Real(world) => world.recent_wall_ms(),
+            WorldKind::Sim(world) => world.wall_ms(),
+        }
+    }
+
     /// Like [`Self::wall_ms`], in microseconds.
     pub fn wall_us(&self) -> u64 {
         match &self.0 {

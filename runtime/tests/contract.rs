@@ -381,6 +381,7 @@ fn sleep_and_timeout_expire() {
         assert!(world.timeout(Duration::from_millis(5), never).await.is_err());
         assert_eq!(world.timeout(Duration::from_secs(60), async { 7 }).await, Ok(7));
         assert!(world.wall_ms() > 1_600_000_000_000);
+        assert!(world.recent_wall_ms().abs_diff(world.wall_ms()) < 60_000);
     });
 }
 

@@ -243,8 +243,8 @@ impl Socket {
         let waiting_since = recorder.woken_by().filter(|_| !is_first).unwrap_or(Nanos::ZERO);
         let receive = || {
             if recorder.is_enabled() {
-                let (got, age) = receive_time::receive(self.watched.raw(), into)?;
-                self.record_age(age, waiting_since);
+                let (got, timestamp) = receive_time::receive(self.watched.raw(), into)?;
+                self.record_receive_time(timestamp, waiting_since);
                 return Ok(got);
             }
             let (memory, size) = (into.as_mut_ptr().cast(), into.len());
@@ -261,14 +261,20 @@ impl Socket {
         Ok(got)
     }
 
-    /// Records that the bytes that were just read had been in the kernel for `age` nanoseconds.
-    fn record_age(&self, age: Option<u64>, waiting_since: Nanos) {
-        let Some(age) = age else { return self.received_at.set(None) };
-        let (now, inner) = (clock::now(), &self.world.0);
-        // The age comes from the wall clock. After a step it can reach back before the last read.
-        let received_at = now.get().checked_sub(age).map(Nanos::new);
+    /// Records when the kernel received the bytes that were just read. `timestamp` is in
+    /// nanoseconds since the Unix epoch.
+    fn record_receive_time(&self, timestamp: Option<u64>, waiting_since: Nanos) {
+        let Some(timestamp) = timestamp else { return self.received_at.set(None) };
+        let inner = &self.world.0;
+        let convert = |now| Nanos::new(timestamp.wrapping_sub(inner.wall_offset.at(now)));
+        // The bytes usually arrived before this poll began, and then the clock need not be read.
+        let mut now = inner.observer.poll_began();
+        if convert(now) > now {
+            now = clock::now();
+        }
+        // After a step of the wall clock, the time can be in the future or before the last read.
         let earliest = self.received_at.get().unwrap_or(Nanos::ZERO);
-        let received_at = received_at.map_or(now, |at| at.max(earliest));
+        let received_at = convert(now).min(now).max(earliest);
         self.received_at.set(Some(received_at));
         if Span::new(received_at, now).nanos() >= STALL_MIN {
             inner.observer.read_late(&inner.recorder, received_at, waiting_since);

@@ -54,6 +54,12 @@ impl Observer {
         sources
     }
 
+    /// The time at which the running task's poll began; zero if the observer has not been started.
+    #[inline]
+    pub(super) fn poll_began(&self) -> Nanos {
+        self.accounted_to.get()
+    }
+
     /// Accounts the time since the previous call to the task `name`.
     #[inline]
     pub(super) fn ran(&self, recorder: &Recorder, name: &'static str, now: Nanos, ready: usize) {

@@ -435,7 +435,7 @@ fn submit(
             durable_upto: inner.durability.durable_position.get(),
             previous_count: encoded.previous_count,
             entry_count: encoded.entry_count,
-            wall_ms: inner.world.wall_ms(),
+            wall_ms: inner.world.recent_wall_ms(),
             hash: 0,
         }
     };

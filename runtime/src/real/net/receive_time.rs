@@ -21,8 +21,8 @@ pub(in crate::real) fn supports_receive_time() -> bool {
     UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).is_ok_and(|socket| enable(socket.as_raw_fd()))
 }
 
-/// Like `recv` without blocking. Also returns how many nanoseconds ago the kernel received the
-/// newest of the bytes, if it reports that.
+/// Like `recv` without blocking. Also returns when the kernel received the newest of the bytes, in
+/// nanoseconds since the Unix epoch, if it reports that.
 pub(super) fn receive(
     socket: RawFd,
     into: &mut [MaybeUninit<u8>],
@@ -46,7 +46,7 @@ pub(super) fn receive(
     if (header.cmsg_level, header.cmsg_type) != (libc::SOL_SOCKET, libc::SCM_TIMESTAMPNS) {
         return Ok((got, None));
     }
-    Ok((got, clock::wall_nanos().checked_sub(clock::nanos_of(time))))
+    Ok((got, Some(clock::nanos_of(time))))
 }
 
 /// Reads `struct tcp_info` of `linux/tcp.h`. Fields that an older kernel lacks stay 0.
