@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use client::{ClusterConfig, WireProtocol};
-use protocol::batch::HEADER_BYTES;
+use protocol::batch::{Compression, HEADER_BYTES};
 
 use super::file::{KeyDistributor, read_bytes};
 use super::{Driver, Scraper, Workload};
@@ -16,6 +16,11 @@ const KEY_BYTES: usize = 10;
 
 const SHARES_MAX: u32 = 1_000;
 const THREADS_MAX: usize = 1_024;
+/// The load that one thread gets by default: clients, and records and bytes a second that are sent
+/// or received.
+const THREAD_CLIENTS: usize = 4;
+const THREAD_RECORDS: f64 = 200e3;
+const THREAD_BYTES: f64 = 128e6;
 
 /// One machine's part of a run: share `number` of `count`, written as `2/3`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +45,8 @@ impl FromStr for Share {
 /// The settings of a run that are in neither file.
 pub struct Options {
     /// The number of worker threads, from 1 to 1,024. No more are started than there are clients.
-    pub threads: usize,
+    /// `None` starts as many as the workload needs, up to one per CPU.
+    pub threads: Option<usize>,
     /// This machine's part of the workload; `None` runs all of it.
     pub share: Option<Share>,
     /// Names the topics and groups. It must be the same for all shares.
@@ -99,7 +105,7 @@ impl Plan {
         let mut plan = Self {
             values: values(&workload, &mut random).map_err(BenchError::Plan)?,
             keys: keys(&workload, &mut random),
-            threads: options.threads,
+            threads: options.threads.unwrap_or(1),
             notes: Vec::new(),
             workload,
             driver,
@@ -108,6 +114,10 @@ impl Plan {
             share,
         };
         plan.validate().map_err(BenchError::Plan)?;
+        if plan.options.threads.is_none() {
+            let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+            plan.threads = plan.threads_needed().min(cpus);
+        }
         plan.threads = plan.threads.min(plan.clients().count());
         if plan.driver.requests_reset {
             let note =
@@ -142,6 +152,23 @@ impl Plan {
         } else {
             return Ok(());
         })
+    }
+
+    /// How many threads this machine's clients need. Clients on one thread share its wake-ups,
+    /// which are a large part of the cost of a light load.
+    fn threads_needed(&self) -> usize {
+        let (workload, clients) = (&self.workload, self.clients().count());
+        let is_unbounded = workload.producer_rate == 0 || workload.consumer_backlog_size_gb > 0.0;
+        let is_plain =
+            self.driver.producer.compression == Compression::None && self.cluster.trust.is_none();
+        if is_unbounded || !is_plain {
+            return clients;
+        }
+        let copies = 1.0 + f64::from(workload.subscriptions_per_topic);
+        let records = workload.producer_rate as f64 * copies / f64::from(self.share.count);
+        let bytes = records * f64::from(workload.message_size);
+        let for_rate = (records / THREAD_RECORDS).max(bytes / THREAD_BYTES).ceil() as usize;
+        for_rate.max(clients.div_ceil(THREAD_CLIENTS))
     }
 
     /// The size of a record in a batch, rounded up by a few bytes.
@@ -236,7 +263,7 @@ pub(super) mod tests {
 
     fn build(workload: Workload, driver: Driver, share: &str) -> Result<Plan, BenchError> {
         let options = Options {
-            threads: 3,
+            threads: Some(3),
             share: Some(share.parse().unwrap()),
             run_id: "test".to_owned(),
             label: None,
@@ -262,6 +289,26 @@ pub(super) mod tests {
         clients.sort_unstable();
         let consumers = (0..12).map(|index| Client::Consumer(index / 4));
         assert_eq!(clients, (0..15).map(Client::Producer).chain(consumers).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn the_number_of_threads_follows_the_load() {
+        let needed = |producers: u32, rate: u64, size: u32, share| {
+            let lines = [
+                format!("producersPerTopic: {producers}"),
+                format!("producerRate: {rate}"),
+                format!("messageSize: {size}"),
+            ];
+            let mut changes = lines.each_ref().map(String::as_str).to_vec();
+            changes.extend(["topics: 1", "subscriptionsPerTopic: 1", "consumerPerSubscription: 1"]);
+            plan(&changes, Driver::default(), share).threads_needed()
+        };
+        assert_eq!(needed(1, 50_000, 1_024, "1/1"), 1);
+        assert_eq!(needed(9, 1_000, 1_024, "1/1"), 3);
+        assert_eq!(needed(9, 1_000_000, 100, "1/1"), 10);
+        assert_eq!(needed(9, 1_000_000, 100, "1/2"), 5);
+        assert_eq!(needed(9, 30_000, 10_000, "1/1"), 5);
+        assert_eq!(needed(9, 0, 100, "1/1"), 10);
     }
 
     #[test]

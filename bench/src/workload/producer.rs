@@ -20,7 +20,7 @@ use protocol::kafka::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
 
-use super::accumulator::{Accumulator, Batch, Readiness, Schedule};
+use super::accumulator::{Accumulator, Batch, Readiness, Record, Schedule};
 use super::driver::ProducerSettings;
 use super::meter::Latency;
 use super::plan::Client;
@@ -351,9 +351,12 @@ impl<'w> Producer<'w> {
             self.accumulator.acknowledge(&batch);
             let mut slice = self.worker.slice_at(now);
             slice.counts.published += batch.records.len() as u64;
+            let delay = |record: &Record| record.sent.saturating_sub(record.due);
+            for run in batch.records.chunk_by(|first, second| delay(first) == delay(second)) {
+                slice.record(Latency::Delay, delay(&run[0]), run.len() as u64);
+            }
             for record in &batch.records {
                 slice.record(Latency::Publish, now.saturating_sub(record.sent), 1);
-                slice.record(Latency::Delay, record.sent.saturating_sub(record.due), 1);
                 slice.record(Latency::Scheduled, now.saturating_sub(record.due), 1);
             }
         }

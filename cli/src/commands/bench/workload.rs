@@ -46,7 +46,8 @@ pub(crate) struct RunArgs {
     /// summary.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Number of threads, each with at least one producer or consumer [default: one per CPU].
+    /// Number of threads, each with at least one producer or consumer [default: as many as the
+    /// load needs, up to one per CPU].
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
     /// Name of the result in reports.
@@ -98,10 +99,9 @@ pub(super) fn run(args: &RunArgs, out: &mut impl Write) -> Result<(), CliError> 
     };
     driver.configure(&mut config, has_bootstrap).map_err(CliError::Usage)?;
     let scrapers = args.broker_metrics.iter().map(|url| scraper(url, &args.cluster));
-    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let unique = || format!("{:x}-{}", jiff::Timestamp::now().as_millisecond(), std::process::id());
     let options = Options {
-        threads: args.threads.unwrap_or(cpus),
+        threads: args.threads,
         share: args.share,
         run_id: args.run_id.clone().unwrap_or_else(unique),
         label: args.label.clone(),
