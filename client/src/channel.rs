@@ -29,6 +29,8 @@ use crate::error::ChannelError;
 
 /// Maximum number of slices in one vectored write; the kernel's limit is 1024.
 const SLICES_MAX: usize = 256;
+/// How many bytes of responses wake the reader after [`Channel::read_in_batches`].
+const READ_BATCH_BYTES: usize = 1024;
 
 /// A handle to a connection, which is closed when the last handle is dropped.
 #[derive(Clone)]
@@ -53,6 +55,9 @@ struct Shared {
     /// Wakes the send task when a request is queued or the connection closes.
     wake: Notify,
     ended: Notify,
+    reads_in_batches: Cell<bool>,
+    /// Wakes the receive task of a channel that reads in batches when a response is awaited.
+    awaited: Rc<Notify>,
 }
 
 #[derive(Default)]
@@ -143,10 +148,18 @@ impl Channel {
             in_flight: Semaphore::new(config.in_flight_max.max(1) as u64),
             wake: Notify::new(),
             ended: Notify::new(),
+            reads_in_batches: Cell::new(false),
+            awaited: Rc::new(Notify::new()),
         });
         world.spawn(TaskClass::Serve, send_all(Rc::clone(&shared), sender));
         world.spawn(TaskClass::Serve, receive_all(Rc::clone(&shared), world.clone(), receiver));
         Self(Rc::new(Handle { shared }))
+    }
+
+    /// Leaves responses in the socket until [`READ_BATCH_BYTES`] have arrived or a caller waits in
+    /// [`Self::response`], which saves a wake-up for each. Has no effect with TLS.
+    pub(crate) fn read_in_batches(&self) {
+        self.0.shared.reads_in_batches.set(true);
     }
 
     /// Waits until the number of in-flight requests is below the limit.
@@ -199,6 +212,11 @@ impl Channel {
         timeout: Duration,
     ) -> Result<Bytes, ChannelError> {
         let shared = &self.0.shared;
+        // The receive task counts these references to learn whether a response is awaited.
+        let awaited = Rc::clone(&shared.awaited);
+        if shared.reads_in_batches.get() {
+            awaited.notify_all();
+        }
         match world.timeout(timeout, pending.reply).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(_dropped)) => Err(shared.lost_now()),
@@ -376,11 +394,25 @@ async fn receive_all(shared: Rc<Shared>, world: World, mut receiver: Receiver) {
             },
             Err(reason) => break reason,
         }
+        let is_batched = shared.reads_in_batches.get() && matches!(receiver, Receiver::Plain(_));
+        if is_batched {
+            let is_awaited = Rc::strong_count(&shared.awaited) > 1;
+            receiver.expect(if is_awaited { 1 } else { READ_BATCH_BYTES });
+        }
         let interrupted = async {
             shared.until_end().await;
-            Ok(0)
+            Some(Ok(0))
         };
-        match or(receive_buffer.read(&mut receiver), interrupted).await {
+        let awaited = async {
+            if !is_batched {
+                std::future::pending::<()>().await;
+            }
+            shared.awaited.notified().await;
+            None
+        };
+        let read = async { Some(receive_buffer.read(&mut receiver).await) };
+        let Some(read) = or(read, or(interrupted, awaited)).await else { continue };
+        match read {
             Ok(0) if receive_buffer.is_empty() => break "the peer closed it".to_owned(),
             Ok(0) => break "the peer closed it in the middle of a response".to_owned(),
             Ok(_) => {}

@@ -22,6 +22,12 @@ use crate::payload::Random;
 /// The first bytes of a value hold the record's scheduled time, if the value is long enough.
 pub(super) const STAMP_BYTES: usize = size_of::<Micros>();
 
+/// The capacity to allocate for `bytes`. With few distinct sizes, the allocator returns memory that
+/// is still in the CPU's cache.
+pub(super) fn buffer_bytes(bytes: usize) -> usize {
+    bytes.next_power_of_two()
+}
+
 /// Evenly spaced send times.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Schedule {
@@ -323,7 +329,7 @@ impl Accumulator {
             let appended = self.builder.append(key, Some(&self.value), &[], timestamp);
             appended.expect("a batch is at most 1 GiB");
         }
-        let mut bytes = Vec::with_capacity(self.builder.uncompressed_bytes());
+        let mut bytes = Vec::with_capacity(buffer_bytes(self.builder.uncompressed_bytes()));
         self.builder.build(&mut bytes).expect("the batch has records, and encoders do not fail");
         Batch { partition: index, records, bytes, attempts: 0, was_first: true, position }
     }

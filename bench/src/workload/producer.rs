@@ -20,7 +20,7 @@ use protocol::kafka::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
 
-use super::accumulator::{Accumulator, Batch, Readiness, Record, Schedule};
+use super::accumulator::{Accumulator, Batch, Readiness, Record, Schedule, buffer_bytes};
 use super::driver::ProducerSettings;
 use super::meter::Latency;
 use super::plan::Client;
@@ -237,7 +237,7 @@ impl<'w> Producer<'w> {
         };
         let version_max = if topic_id.is_zero() { PRODUCE_BY_NAME } else { i16::MAX };
         let size = 512 + batches.iter().map(|batch| batch.bytes.len() + 16).sum::<usize>();
-        match connection.send(&request, version_max, size, self.settings.acks != 0) {
+        match connection.send(&request, version_max, buffer_bytes(size), self.settings.acks != 0) {
             Ok(response) => {
                 requests.push_back(InFlight { response, batches, sent_at: now });
                 Ok(())

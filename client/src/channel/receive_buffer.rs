@@ -11,7 +11,7 @@ use security::stream::Receiver;
 
 use super::framing::Framing;
 
-/// Read size when no large response is being received.
+/// The smallest read size after a response that is not large.
 const READ_BYTES: usize = 64 << 10;
 /// Read size after a large response. The next one is probably large too, and these bytes would have
 /// to be copied.
@@ -24,12 +24,13 @@ pub(super) struct ReceiveBuffer {
     buffer: BytesMut,
     /// The large response being received, if any; `buffer` is empty in that case.
     large: Option<Frame>,
-    was_large: bool,
+    /// The space to reserve for the next response. A response that outgrows it is copied.
+    read_bytes: usize,
 }
 
 impl ReceiveBuffer {
     pub(super) fn new() -> Self {
-        Self { buffer: BytesMut::new(), large: None, was_large: false }
+        Self { buffer: BytesMut::new(), large: None, read_bytes: READ_BYTES }
     }
 
     /// Removes the next complete response. If there is none, reserves space for the missing bytes.
@@ -39,19 +40,25 @@ impl ReceiveBuffer {
         framing: Framing,
     ) -> Result<Option<Bytes>, String> {
         if let Some(large) = self.large.take_if(|large| large.received() == large.bytes()) {
-            self.was_large = true;
+            self.read_bytes = READ_BYTES_MIN;
             return Ok(Some(large.finish()));
         }
         if self.large.is_some() {
             return Ok(None);
         }
         let Some(total) = framing.frame_bytes(&self.buffer)? else {
-            self.buffer.reserve(if self.was_large { READ_BYTES_MIN } else { READ_BYTES });
+            self.buffer.reserve(self.read_bytes);
             return Ok(None);
         };
         let have = self.buffer.len();
         if have >= total {
-            self.was_large = false;
+            self.read_bytes = match framing {
+                Framing::Kafka { .. } => {
+                    (2 * total.min(LARGE_BYTES / 2)).next_power_of_two().max(READ_BYTES)
+                }
+                // More could take in a large response whose payload is to be aligned.
+                Framing::Native { .. } => READ_BYTES,
+            };
             return Ok(Some(self.buffer.split_to(total).freeze()));
         }
         match framing.payload_at(&self.buffer).filter(|_| total >= LARGE_BYTES) {

@@ -66,6 +66,12 @@ impl RawConnection {
         Self::open(cluster, broker).await
     }
 
+    /// Reads responses only when 1 KiB of them has arrived or a [`Self::call`] is waiting. This
+    /// saves wake-ups if the responses of [`Self::send`] are not urgent. Has no effect with TLS.
+    pub fn read_in_batches(&self) {
+        self.0.channel().read_in_batches();
+    }
+
     /// Queues `request` in the highest version that both sides support, up to `version_max`.
     /// `size_hint` is its expected size in bytes. Without `has_response` (Produce with `acks=0`),
     /// the result resolves once the request is written to the socket and must not be decoded.
