@@ -17,6 +17,9 @@ CORELOG, KAFKA = "Corelog", "Apache Kafka"
 JAVA, BENCH_RUN = "Java clients", "bench run"
 # The workload files, and the stretch target for Corelog's CPU divided by Kafka's on each.
 WORKLOADS = {"16-partitions-50k": 0.35, "100-partitions-20k": 0.25, "2000-partitions-10k": 0.15}
+FIRST = next(iter(WORKLOADS))
+# The first workload at a rate at which the clients and the broker do not compete for two cores.
+LIGHT = "16-partitions-5k"
 GENERATOR_TARGET = 0.33
 # The figures on which both clients should agree, and by what fraction they may differ.
 AGREEMENT = [("publish rate, records/s", "aggregatedPublishRate", 0.05),
@@ -25,6 +28,7 @@ AGREEMENT = [("publish rate, records/s", "aggregatedPublishRate", 0.05),
              ("end-to-end p50, ms", "aggregatedEndToEndLatency50pct", 0.25)]
 
 RESULTS = ROOT / "bench/results/omb.jsonl"
+GENERATOR_RESULTS = ROOT / "bench/results/omb-generator.jsonl"
 PAGE = ROOT / "docs/user/performance.md"
 REPORT = ROOT / "docs/user/sample-report.html"
 PICTURE = ROOT / "docs/user/images/bench-report.png"
@@ -77,12 +81,11 @@ class Results:
     def select(self, name, broker, client):
         return [run for key, run in self.runs.items() if key[:3] == (name, broker, client)]
 
-    def compared(self):
-        """Returns (broker, run of `bench run`, runs of the Java clients) on the first workload."""
-        first = next(iter(WORKLOADS))
+    def compared(self, name=FIRST):
+        """Returns (broker, run of `bench run`, runs of the Java clients) on a workload."""
         return [(broker, own, java) for broker in (CORELOG, KAFKA)
-                for own in self.select(first, broker, BENCH_RUN)
-                if (java := self.select(first, broker, JAVA))]
+                for own in self.select(name, broker, BENCH_RUN)
+                if (java := self.select(name, broker, JAVA))]
 
     def brokers(self):
         rows, notes = [], []
@@ -138,38 +141,43 @@ class Results:
             rows.append([broker, number(own[field]), number(middle(java, field)), f"**{ratio:.2f}**",
                          f"{GENERATOR_TARGET}: {status(ratio, GENERATOR_TARGET)}"])
         text = ("The load generator's own CPU time on the first workload, in µs per record produced and "
-                "consumed, after warm-up. `corelog bench run` ran once on each broker, for "
-                "{benchDuration} s.").format(**self.conditions)
+                "consumed, after warm-up. `corelog bench run` of revision {revision} ran once on each "
+                "broker, for {benchDuration} s, between runs of the Java clients.").format(**self.conditions)
         return table(text, ["Broker", "`bench run`", JAVA, "Ratio", "Target"], rows)
 
     def agreement(self):
         rows = []
-        for broker, own, java in self.compared():
+        for broker, own, java in self.compared() + self.compared(LIGHT):
             for title, field, limit in AGREEMENT:
                 difference = own[field] / middle(java, field) - 1
-                rows.append([f"{broker}: {title}", number(own[field]), number(middle(java, field)),
+                rows.append([f"{broker}: {title}", number(java[0]["producerRate"]), number(own[field]), number(middle(java, field)),
                              f"{difference * 100:+.1f} %", f"{limit * 100:.0f} %: {status(abs(difference), limit)}"])
-        text = "What the two load generators report for the first workload, with the same settings:"
-        return table(text, ["Figure", "`bench run`", JAVA, "Difference", "Target"], rows)
+        text = "What the two load generators report with the same settings, on 16 partitions:"
+        return table(text, ["Figure", "Records/s", "`bench run`", JAVA, "Difference", "Target"], rows)
 
     def tables(self, parts):
         return "\n\n".join(block for part in parts for block in getattr(self, part)())
 
-    def publish(self, binary):
-        """Stores the results, writes the tables into the page, and renders the sample report."""
-        if not self.brokers():
+    def publish(self, binary, parts):
+        """Stores the results, writes the tables of `parts` into the page, and renders the sample report."""
+        if "brokers" in parts:
+            self.publish_section("omb", RESULTS, ["brokers"])
+        if {"generator", "agreement"} <= set(parts):
+            self.publish_section("omb-generator", GENERATOR_RESULTS, ["generator", "agreement"])
+            self.sample_report(binary)
+
+    def publish_section(self, marker, destination, parts):
+        tables = self.tables(parts)
+        if not tables:
             sys.exit(f"{self.path} has no complete pair of runs to publish")
-        if self.path.resolve() != RESULTS:
-            shutil.copyfile(self.path, RESULTS)
-        tables = self.tables(["brokers", "generator", "agreement"])
-        between_markers = re.compile(r"(?<=<!-- omb: begin -->\n).*(?=\n<!-- omb: end -->)", re.S)
+        if self.path.resolve() != destination:
+            shutil.copyfile(self.path, destination)
+        between_markers = re.compile(rf"(?<=<!-- {marker}: begin -->\n).*(?=\n<!-- {marker}: end -->)", re.S)
         page, found = between_markers.subn(lambda _: tables, PAGE.read_text())
         if not found:
-            sys.exit(f"{PAGE} has no omb markers")
+            sys.exit(f"{PAGE} has no {marker} markers")
         PAGE.write_text(page)
-        print(f"wrote {RESULTS} and {PAGE}", file=sys.stderr)
-        if self.compared():
-            self.sample_report(binary)
+        print(f"wrote {destination} and {PAGE}", file=sys.stderr)
 
     def sample_report(self, binary):
         with tempfile.TemporaryDirectory() as work:
