@@ -91,3 +91,35 @@ fn large_response_payloads_are_block_aligned() {
         assert_eq!((payload.len(), payload.as_ptr().addr() % BLOCK_BYTES), (bytes, 0));
     }
 }
+
+#[test]
+fn batched_responses_are_read_when_a_later_one_is_awaited() {
+    let scenario = |world: World| async move {
+        let listener = world.listen("127.0.0.1:0".parse().unwrap(), ListenOptions::default());
+        let listener = listener.await.unwrap();
+        let address = listener.local_addr().to_string();
+        // A request holds only its correlation id, so its echo is a valid response.
+        world.spawn(TaskClass::Serve, async move {
+            let (mut receiver, mut sender) = listener.accept().await.unwrap().split();
+            let mut bytes = [0; 64];
+            while let Ok(count @ 1..) = receiver.read(&mut bytes).await {
+                sender.send_all(&bytes[..count]).await.unwrap();
+            }
+        });
+        let config = ClusterConfig::default();
+        let channel = Channel::connect(&world, &address, KAFKA, &config).await.unwrap();
+        channel.read_in_batches();
+        let submit = || {
+            let encode = |id: i32| Ok(vec![[4i32.to_be_bytes(), id.to_be_bytes()].concat().into()]);
+            channel.submit(channel.try_admit().unwrap(), Expect::Response, encode).unwrap()
+        };
+        let mut context = Context::from_waker(std::task::Waker::noop());
+        let mut unawaited = submit();
+        world.sleep(Duration::from_millis(50)).await;
+        assert!(unawaited.poll(&mut context).is_pending());
+
+        channel.response(&world, submit(), Duration::from_secs(30)).await.unwrap();
+        assert!(matches!(unawaited.poll(&mut context), Poll::Ready(Some(_))));
+    };
+    runtime::block_on(scenario).unwrap();
+}
