@@ -162,7 +162,7 @@ class Results:
         """Stores the results, writes the tables of `parts` into the page, and renders the sample report."""
         if "brokers" in parts:
             self.publish_section("omb", RESULTS, ["brokers"])
-        if {"generator", "agreement"} <= set(parts):
+        if {"generator", "agreement"} <= set(parts) and self.compared():
             self.publish_section("omb-generator", GENERATOR_RESULTS, ["generator", "agreement"])
             self.sample_report(binary)
 
