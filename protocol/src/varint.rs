@@ -88,6 +88,7 @@ fn take_long(bytes: &[u8], bytes_max: usize) -> Option<(u64, &[u8])> {
     None
 }
 
+#[inline(always)]
 fn put_u64(mut value: u64, out: &mut Vec<u8>) {
     while value >= 0x80 {
         out.push((value & 0x7f) as u8 | 0x80);

@@ -10,8 +10,9 @@ mod tests;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use protocol::batch::HEADER_BYTES;
+use bytes::Bytes;
 use protocol::batch::builder::BatchBuilder;
+use protocol::batch::{Compression, HEADER_BYTES};
 use protocol::epoch::ProducerEpoch;
 use protocol::ids::ProducerId;
 
@@ -22,11 +23,8 @@ use crate::payload::Random;
 /// The first bytes of a value hold the record's scheduled time, if the value is long enough.
 pub(super) const STAMP_BYTES: usize = size_of::<Micros>();
 
-/// The capacity to allocate for `bytes`. With few distinct sizes, the allocator returns memory that
-/// is still in the CPU's cache.
-pub(super) fn buffer_bytes(bytes: usize) -> usize {
-    bytes.next_power_of_two()
-}
+/// The most bytes of capacity that a producer keeps in buffers for later batches.
+const SPARE_BYTES_MAX: usize = 2 << 20;
 
 /// Evenly spaced send times.
 #[derive(Debug, Clone, Copy)]
@@ -74,7 +72,7 @@ pub(super) struct Record {
 pub(super) struct Batch {
     pub(super) partition: usize,
     pub(super) records: Vec<Record>,
-    pub(super) bytes: Vec<u8>,
+    pub(super) bytes: Bytes,
     pub(super) attempts: u64,
     /// Whether no earlier batch of the partition was in flight when this one was last sent.
     pub(super) was_first: bool,
@@ -136,6 +134,9 @@ pub(super) struct Accumulator {
     pub(super) identity: Option<(ProducerId, ProducerEpoch)>,
     builder: BatchBuilder,
     value: Vec<u8>,
+    /// The buffers of acknowledged batches. The last one is the most likely to be in a CPU cache.
+    spares: Vec<Vec<u8>>,
+    spare_bytes: usize,
 }
 
 impl Accumulator {
@@ -156,6 +157,8 @@ impl Accumulator {
             identity: None,
             builder: BatchBuilder::new(settings.compression),
             value: Vec::new(),
+            spares: Vec::new(),
+            spare_bytes: 0,
             plan,
         }
     }
@@ -253,12 +256,15 @@ impl Accumulator {
             let (is_ready, wake_at) = if retry.is_some() {
                 (now >= partition.retry_at, partition.retry_at)
             } else {
-                // The Java producer compares whole milliseconds, so it may send early when a
-                // response wakes it.
+                // The Java producer computes the remaining time in whole milliseconds whenever it
+                // wakes, so a response makes it send either early or late. With keys, most
+                // records wake it by starting a batch, and it is not late.
                 let expiry = first.sent + linger;
-                let is_expired = now / MILLISECOND >= expiry / MILLISECOND;
+                let remaining_ms = (expiry / MILLISECOND).saturating_sub(now / MILLISECOND);
+                let has_keys = !self.plan.keys.is_empty();
+                let wake_at = if has_keys { expiry } else { now + remaining_ms * MILLISECOND };
                 longest = longest.max(partition.queue.len());
-                (is_expired || partition.queue.len() >= self.batch_records, expiry)
+                (remaining_ms == 0 || partition.queue.len() >= self.batch_records, wake_at)
             };
             if is_ready {
                 readiness.brokers.push(leader);
@@ -314,13 +320,19 @@ impl Accumulator {
         let records: Vec<Record> = partition.queue.drain(..count).collect();
         let position = partition.next_position;
         partition.next_position += count as u64;
-        self.builder.clear();
         if let Some((id, epoch)) = self.identity {
             // Sequence numbers wrap from `i32::MAX` to 0.
             self.builder.set_producer(id, epoch, (position % (1 << 31)) as i32);
         }
+        self.builder.reserve(count * self.plan.record_bytes());
+        // Consecutive values take half as long to read, but would change the compression ratio.
+        let is_consecutive = self.plan.driver.producer.compression == Compression::None;
+        let values = self.plan.value_count();
+        let mut next = self.random.below(values);
         for record in &records {
-            self.value.clone_from(&self.plan.values[self.random.below(self.plan.values.len())]);
+            self.value.clear();
+            self.value.extend_from_slice(self.plan.value(next));
+            next = if is_consecutive { (next + 1) % values } else { self.random.below(values) };
             if let Some(stamp) = self.value.first_chunk_mut::<STAMP_BYTES>() {
                 *stamp = record.due.to_be_bytes();
             }
@@ -329,17 +341,26 @@ impl Accumulator {
             let appended = self.builder.append(key, Some(&self.value), &[], timestamp);
             appended.expect("a batch is at most 1 GiB");
         }
-        let mut bytes = Vec::with_capacity(buffer_bytes(self.builder.uncompressed_bytes()));
-        self.builder.build(&mut bytes).expect("the batch has records, and encoders do not fail");
+        let spare = self.spares.pop().unwrap_or_default();
+        self.spare_bytes -= spare.capacity();
+        let bytes = self.builder.take(spare);
+        let bytes = bytes.expect("the batch has records, and encoders do not fail").into();
         Batch { partition: index, records, bytes, attempts: 0, was_first: true, position }
     }
 
     /// Releases the buffer space of an acknowledged batch.
-    pub(super) fn acknowledge(&mut self, batch: &Batch) {
+    pub(super) fn acknowledge(&mut self, batch: Batch) {
         let partition = &mut self.partitions[batch.partition];
         partition.in_flight -= 1;
         partition.has_acknowledgement = true;
         self.buffered -= batch.records.len() as u64;
+        if batch.bytes.is_unique() {
+            let spare = Vec::from(batch.bytes);
+            if self.spare_bytes + spare.capacity() <= SPARE_BYTES_MAX {
+                self.spare_bytes += spare.capacity();
+                self.spares.push(spare);
+            }
+        }
     }
 
     /// Queues a failed batch to be sent again at `retry_at`, before the partition's later batches.

@@ -254,7 +254,7 @@ impl<'w> Member<'w> {
             ..Default::default()
         };
         // If the connection is closed, the next heartbeat replaces it and the offsets remain.
-        if let Ok(pending) = connection.send(&request, COMMIT_BY_NAME, 512, true) {
+        if let Ok(pending) = connection.send(&request, COMMIT_BY_NAME) {
             // Only failures are counted, so a response need not wake this thread.
             connection.read_in_batches();
             commits.push_back(pending);

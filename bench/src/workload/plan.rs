@@ -72,7 +72,8 @@ pub struct Plan {
     pub(super) threads: usize,
     /// Settings that have no effect, and why.
     pub(super) notes: Vec<String>,
-    pub(super) values: Vec<Vec<u8>>,
+    /// The pool of values, each of `messageSize` bytes.
+    values: Vec<u8>,
     /// Each key with its partition. Empty if records have no keys.
     pub(super) keys: Vec<([u8; KEY_BYTES], u32)>,
 }
@@ -171,6 +172,17 @@ impl Plan {
         for_rate.max(clients.div_ceil(THREAD_CLIENTS))
     }
 
+    /// The number of values in the pool; at least 1.
+    pub(super) fn value_count(&self) -> usize {
+        self.values.len().checked_div(self.workload.message_size as usize).unwrap_or(1)
+    }
+
+    /// The value at `index` of the pool.
+    pub(super) fn value(&self, index: usize) -> &[u8] {
+        let size = self.workload.message_size as usize;
+        &self.values[index * size..][..size]
+    }
+
     /// The size of a record in a batch, rounded up by a few bytes.
     pub(super) fn record_bytes(&self) -> usize {
         let value = self.workload.message_size as usize;
@@ -223,25 +235,25 @@ impl Plan {
     }
 }
 
-fn values(workload: &Workload, random: &mut Random) -> Result<Vec<Vec<u8>>, String> {
+fn values(workload: &Workload, random: &mut Random) -> Result<Vec<u8>, String> {
     let size = workload.message_size as usize;
-    let mut value = |random_bytes: usize| {
-        let mut value = vec![0; size];
-        for chunk in value[..random_bytes].chunks_mut(8) {
-            chunk.copy_from_slice(&random.next().to_le_bytes()[..chunk.len()]);
+    let mut generate = |count: usize, random_bytes: usize| {
+        let mut values = vec![0; count * size];
+        for value in values.chunks_mut(size.max(1)) {
+            for chunk in value[..random_bytes].chunks_mut(8) {
+                chunk.copy_from_slice(&random.next().to_le_bytes()[..chunk.len()]);
+            }
         }
-        value
+        values
     };
     if workload.use_randomized_payloads {
         let random_bytes = (size as f64 * workload.random_bytes_ratio) as usize;
-        return Ok((0..workload.randomized_payload_pool_size)
-            .map(|_| value(random_bytes))
-            .collect());
+        return Ok(generate(workload.randomized_payload_pool_size as usize, random_bytes));
     }
-    let Some(path) = &workload.payload_file else { return Ok(vec![value(size)]) };
+    let Some(path) = &workload.payload_file else { return Ok(generate(1, size)) };
     let named = |what: String| format!("payloadFile {}: {what}", path.display());
     match read_bytes(path, 100_000_000).map_err(named)? {
-        bytes if bytes.len() == size => Ok(vec![bytes]),
+        bytes if bytes.len() == size => Ok(bytes),
         bytes => Err(named(format!("it has {} bytes, but messageSize is {size}", bytes.len()))),
     }
 }
@@ -318,7 +330,8 @@ pub(super) mod tests {
             "randomBytesRatio: 0.25",
             "randomizedPayloadPoolSize: 7",
         ];
-        let values = plan(&changes, Driver::default(), "1/1").values;
+        let plan = plan(&changes, Driver::default(), "1/1");
+        let values: Vec<_> = (0..plan.value_count()).map(|index| plan.value(index)).collect();
         assert_eq!(values.iter().collect::<std::collections::BTreeSet<_>>().len(), 7);
         for value in values {
             assert!(value[..256].iter().filter(|byte| **byte != 0).count() > 240);
@@ -333,7 +346,7 @@ pub(super) mod tests {
         let line = format!("payloadFile: {}", file.path().display());
         assert_eq!(
             plan(&[&line, "messageSize: 10"], Driver::default(), "1/1").values,
-            [b"0123456789"]
+            b"0123456789"
         );
         let error = build(workload(&[&line]), Driver::default(), "1/1").err().unwrap();
         assert!(error.to_string().contains("10 bytes, but messageSize is 1024"), "{error}");

@@ -16,11 +16,9 @@ use futures_lite::future::or;
 use protocol::epoch::ProducerEpoch;
 use protocol::ids::ProducerId;
 use protocol::kafka::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use protocol::kafka::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use protocol::kafka::produce::ProduceResponse;
 
-use super::accumulator::{Accumulator, Batch, Readiness, Record, Schedule, buffer_bytes};
+use super::accumulator::{Accumulator, Batch, Readiness, Record, Schedule};
 use super::driver::ProducerSettings;
 use super::meter::Latency;
 use super::plan::Client;
@@ -28,8 +26,6 @@ use super::supervisor::TICK;
 use super::worker::{Worker, check, is_transient, wire_ms};
 use super::{Micros, SECOND};
 
-/// The last Produce version that identifies topics by name.
-const PRODUCE_BY_NAME: i16 = 12;
 /// The last InitProducerId version before two-phase commit.
 const INIT_PRODUCER_ID_MAX: i16 = 5;
 /// The shortest sleep before checking whether a batch has become full.
@@ -223,21 +219,9 @@ impl<'w> Producer<'w> {
             return Ok(());
         };
         let batches = self.accumulator.drain(broker, now);
-        let partition_data = batches.iter().map(|batch| PartitionProduceData {
-            index: batch.partition as i32,
-            records: Some(&batch.bytes),
-        });
-        let (name, topic_id) = (self.topic.name(), self.topic.id());
-        let topic = TopicProduceData { name, topic_id, partition_data: partition_data.collect() };
-        let request = ProduceRequest {
-            transactional_id: None,
-            acks: self.settings.acks,
-            timeout_ms: wire_ms(self.settings.request_timeout),
-            topic_data: vec![topic],
-        };
-        let version_max = if topic_id.is_zero() { PRODUCE_BY_NAME } else { i16::MAX };
-        let size = 512 + batches.iter().map(|batch| batch.bytes.len() + 16).sum::<usize>();
-        match connection.send(&request, version_max, buffer_bytes(size), self.settings.acks != 0) {
+        let encoded = batches.iter().map(|batch| (batch.partition as i32, &batch.bytes));
+        let timeout_ms = wire_ms(self.settings.request_timeout);
+        match connection.produce(&self.topic, self.settings.acks, timeout_ms, encoded) {
             Ok(response) => {
                 requests.push_back(InFlight { response, batches, sent_at: now });
                 Ok(())
@@ -348,7 +332,6 @@ impl<'w> Producer<'w> {
                 self.retry(batch, &error)?;
                 continue;
             }
-            self.accumulator.acknowledge(&batch);
             let mut slice = self.worker.slice_at(now);
             slice.counts.published += batch.records.len() as u64;
             let delay = |record: &Record| record.sent.saturating_sub(record.due);
@@ -359,6 +342,7 @@ impl<'w> Producer<'w> {
                 slice.record(Latency::Publish, now.saturating_sub(record.sent), 1);
                 slice.record(Latency::Scheduled, now.saturating_sub(record.due), 1);
             }
+            self.accumulator.acknowledge(batch);
         }
         Ok(())
     }

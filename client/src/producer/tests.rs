@@ -184,6 +184,29 @@ fn producer_follows_leader_change() {
 }
 
 #[test]
+fn small_and_large_batches_of_several_topics_share_a_request() {
+    with_fake_broker(1, async |fake, cluster| {
+        let topics = ["b", "a"];
+        topics.iter().for_each(|topic| fake.add_topic(topic, 4));
+        let config = ProducerConfig { linger: Duration::from_secs(5), ..fast_config() };
+        let producer = Producer::new(&cluster, config).unwrap();
+        let value = |topic: &str, partition: i32| {
+            topic.repeat([9_000, 5, 5_000, 4_200][partition as usize])
+        };
+        let all =
+            || [2, 0, 3, 1].into_iter().flat_map(|partition| topics.map(|it| (it, partition)));
+        for (topic, partition) in all() {
+            let value = value(topic, partition);
+            producer.send(Record::to(topic).partition(partition).value(&value)).await.unwrap();
+        }
+        producer.close().await.unwrap();
+        for (topic, partition) in all() {
+            assert_eq!(fake.values(topic, partition), [value(topic, partition)]);
+        }
+    });
+}
+
+#[test]
 fn batch_above_topic_limit_is_split() {
     with_fake_broker(6, async |fake, cluster| {
         fake.0.batch_bytes_max.set(400);

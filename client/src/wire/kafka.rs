@@ -25,6 +25,7 @@ use std::marker::PhantomData;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use metadata::control::TRANSACTION_VERSION;
 use protocol::epoch::ProducerEpoch;
 use protocol::error_code::ErrorCode;
@@ -34,9 +35,10 @@ use protocol::kafka::init_producer_id::InitProducerIdRequest;
 use protocol::kafka::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
+use protocol::kafka::produce::{self, ProduceRequest};
 use protocol::kafka::{Api, Request, RequestHeader, ResponseHeader};
 use protocol::reader::{DecodeError, Reader};
-use protocol::wire::{Version, Wire};
+use protocol::wire::{EncodeError, Version, Wire};
 
 pub(super) use self::data::PendingProduce;
 use super::sasl::{KafkaTransport, authenticate, authenticate_with_token};
@@ -50,6 +52,8 @@ use crate::view::{Broker, ClusterView, PartitionView, TopicMetadata, TopicRef, T
 
 /// Byte offset of the correlation id in a request frame, after the length, API key and version.
 const CORRELATION_AT: usize = 8;
+/// A smaller batch costs less to copy into its request than to send as a separate segment.
+const COPIED_BATCH_BYTES: usize = 4 << 10;
 
 /// The `transaction.version` level from which the epoch is bumped after every transaction
 /// (KIP-890).
@@ -234,30 +238,59 @@ impl Shared {
         request: &Q,
         version: Version,
     ) -> Result<Pending, ChannelError> {
-        self.submit_in(Vec::with_capacity(256), admission, expect, request, version)
-    }
-
-    /// Like [`Self::submit`], and encodes the request into the empty buffer `frame`.
-    fn submit_in<'q, Q: Request + Wire<'q>>(
-        &self,
-        mut frame: Vec<u8>,
-        admission: Admission,
-        expect: Expect,
-        request: &Q,
-        version: Version,
-    ) -> Result<Pending, ChannelError> {
-        let client_id = Some(self.client_id.as_str());
-        let header = RequestHeader { api: Q::API, version, correlation_id: 0, client_id };
-        header.encode_frame(&mut frame, request).map_err(|error| {
-            // Nothing was sent, so the connection is still usable.
-            let api = Q::API.name();
-            tracing::debug!(api, %error, "a request cannot be encoded in the negotiated version");
-            ChannelError::Unsupported { address: self.channel.address().to_owned(), api }
-        })?;
+        let mut frame = Vec::with_capacity(256);
+        let encoded = self.header(Q::API, version).encode_frame(&mut frame, request);
+        encoded.map_err(|error| self.unencodable(Q::API, error))?;
         self.channel.submit(admission, expect, |correlation| {
             frame[CORRELATION_AT..CORRELATION_AT + 4].copy_from_slice(&correlation.to_be_bytes());
             Ok(vec![frame.into()])
         })
+    }
+
+    /// Like [`Self::submit`], without copying large batches. `batches` yields the `records` of
+    /// every partition of `request`, in order.
+    fn submit_batches<'b>(
+        &self,
+        admission: Admission,
+        request: &ProduceRequest<'_>,
+        version: Version,
+        batches: impl Iterator<Item = &'b Bytes> + Clone,
+    ) -> Result<Pending, ChannelError> {
+        let expect = if request.acks == 0 { Expect::Nothing } else { Expect::Response };
+        let is_copied = |batch: &Bytes| batch.len() < COPIED_BATCH_BYTES;
+        let mut head = Vec::with_capacity(256);
+        let positions =
+            produce::head::write(&mut head, &self.header(Api::Produce, version), request)
+                .map_err(|error| self.unencodable(Api::Produce, error))?;
+        self.channel.submit(admission, expect, |correlation| {
+            head[CORRELATION_AT..CORRELATION_AT + 4].copy_from_slice(&correlation.to_be_bytes());
+            let copied: usize = batches.clone().filter(|it| is_copied(it)).map(Bytes::len).sum();
+            let mut rest = BytesMut::with_capacity(head.len() + copied);
+            let (mut segments, mut from) = (Vec::new(), 0);
+            for (at, batch) in positions.into_iter().zip(batches) {
+                rest.extend_from_slice(&head[std::mem::replace(&mut from, at)..at]);
+                if is_copied(batch) {
+                    rest.extend_from_slice(batch);
+                } else {
+                    segments.extend([rest.split().freeze(), batch.clone()]);
+                }
+            }
+            rest.extend_from_slice(&head[from..]);
+            segments.push(rest.freeze());
+            Ok(segments)
+        })
+    }
+
+    /// A request header whose correlation id is filled in later.
+    fn header(&self, api: Api, version: Version) -> RequestHeader<'_> {
+        RequestHeader { api, version, correlation_id: 0, client_id: Some(&self.client_id) }
+    }
+
+    /// Nothing was sent, so the connection is still usable.
+    fn unencodable(&self, api: Api, error: EncodeError) -> ChannelError {
+        let api = api.name();
+        tracing::debug!(api, %error, "a request cannot be encoded in the negotiated version");
+        ChannelError::Unsupported { address: self.channel.address().to_owned(), api }
     }
 
     async fn reply<Q: Request>(

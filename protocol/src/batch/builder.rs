@@ -26,7 +26,8 @@ use zerocopy::IntoBytes;
 pub struct BatchBuilder {
     compression: Compression,
     level: Option<i32>,
-    records: Vec<u8>,
+    /// Space for the header, followed by the uncompressed records. Empty without records.
+    buffer: Vec<u8>,
     record_count: i32,
     base_offset: i64,
     leader_epoch: i32,
@@ -67,7 +68,7 @@ impl BatchBuilder {
         Self {
             compression,
             level: None,
-            records: Vec::new(),
+            buffer: Vec::new(),
             record_count: 0,
             base_offset: 0,
             leader_epoch: LeaderEpoch::NONE,
@@ -153,12 +154,15 @@ impl BatchBuilder {
         let base_timestamp = if index == 0 { timestamp } else { self.base_timestamp };
         let timestamp_delta = timestamp.wrapping_sub(base_timestamp);
         let body = body_bytes(index, timestamp_delta, key, value, headers)?;
-        let total = self.records.len().saturating_add(body).saturating_add(HEADER_BYTES + 5);
+        let total = self.uncompressed_bytes().saturating_add(body).saturating_add(5);
         if i32::try_from(total).is_err() || index == i32::MAX {
             return Err(BuildError::TooLarge);
         }
-        let out = &mut self.records;
-        out.reserve(body + 5);
+        let out = &mut self.buffer;
+        out.reserve(total - out.len());
+        if index == 0 {
+            out.extend_from_slice(&[0; HEADER_BYTES]);
+        }
         put_i32(length_of(body)?, out);
         let body_at = out.len();
         out.push(0);
@@ -182,6 +186,11 @@ impl BatchBuilder {
         Ok(index.cast_unsigned())
     }
 
+    /// Allocates space for `bytes` more bytes of uncompressed records.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.buffer.reserve(self.uncompressed_bytes() - self.buffer.len() + bytes);
+    }
+
     /// Returns the number of records appended so far.
     pub const fn record_count(&self) -> u32 {
         self.record_count.cast_unsigned()
@@ -194,7 +203,7 @@ impl BatchBuilder {
 
     /// Returns the uncompressed size of the batch in bytes, including the header.
     pub const fn uncompressed_bytes(&self) -> usize {
-        HEADER_BYTES + self.records.len()
+        if self.is_empty() { HEADER_BYTES } else { self.buffer.len() }
     }
 
     /// Returns an upper bound on the uncompressed size of a record, in bytes.
@@ -221,19 +230,36 @@ impl BatchBuilder {
         }
         let at = out.len();
         out.resize(at + HEADER_BYTES, 0);
-        let appended = compress(self.compression, &self.records, self.level, out);
-        let size = out.len() - at;
-        let length = match (appended, i32::try_from(size - LENGTH_COVERS_FROM)) {
-            (Ok(()), Ok(length)) => length,
-            (Err(error), _) => {
-                out.truncate(at);
-                return Err(error.into());
-            }
-            (Ok(()), Err(_)) => {
-                out.truncate(at);
-                return Err(BuildError::TooLarge);
-            }
-        };
+        let built = compress(self.compression, &self.buffer[HEADER_BYTES..], self.level, out)
+            .map_err(BuildError::from)
+            .and_then(|()| self.write_header(&mut out[at..]));
+        if built.is_err() {
+            out.truncate(at);
+        }
+        built.map(|()| out.len() - at)
+    }
+
+    /// Returns the encoded batch and removes its records from the builder. Unlike [`Self::build`],
+    /// it does not copy uncompressed records. The allocation of `spare` is reused, for this batch
+    /// or the next one, and its contents are discarded.
+    ///
+    /// # Errors
+    /// As [`Self::build`]. The builder then keeps its records.
+    pub fn take(&mut self, mut spare: Vec<u8>) -> Result<Vec<u8>, BuildError> {
+        spare.clear();
+        if self.compression == Compression::None && self.level.is_none() && !self.is_empty() {
+            std::mem::swap(&mut self.buffer, &mut spare);
+            self.write_header(&mut spare).expect("`append` has checked the size");
+        } else {
+            self.build(&mut spare)?;
+        }
+        self.clear();
+        Ok(spare)
+    }
+
+    /// Fills in the header at the start of `batch`, which the encoded records follow.
+    fn write_header(&self, batch: &mut [u8]) -> Result<(), BuildError> {
+        let length = length_of(batch.len() - LENGTH_COVERS_FROM)?;
         let mut header = BatchHeader {
             base_offset: self.base_offset.into(),
             length: length.into(),
@@ -249,15 +275,15 @@ impl BatchBuilder {
             base_sequence: self.base_sequence.into(),
             record_count: self.record_count.into(),
         };
-        out[at..at + HEADER_BYTES].copy_from_slice(header.as_bytes());
-        header.crc = crc32c(&out[at + CRC_COVERS_FROM..]).into();
-        out[at..at + HEADER_BYTES].copy_from_slice(header.as_bytes());
-        Ok(size)
+        batch[..HEADER_BYTES].copy_from_slice(header.as_bytes());
+        header.crc = crc32c(&batch[CRC_COVERS_FROM..]).into();
+        batch[..HEADER_BYTES].copy_from_slice(header.as_bytes());
+        Ok(())
     }
 
     /// Removes all records, keeping the other settings and the allocated buffer.
     pub fn clear(&mut self) {
-        self.records.clear();
+        self.buffer.clear();
         self.record_count = 0;
         self.base_timestamp = NO_TIMESTAMP;
         self.max_timestamp = NO_TIMESTAMP;
@@ -306,6 +332,7 @@ fn length_of(bytes: usize) -> Result<i32, BuildError> {
     i32::try_from(bytes).map_err(|_too_large| BuildError::TooLarge)
 }
 
+#[inline(always)]
 fn body_bytes(
     index: i32,
     timestamp_delta: i64,
@@ -326,6 +353,7 @@ fn body_bytes(
     Ok(bytes)
 }
 
+#[inline(always)]
 fn put_field(field: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), BuildError> {
     match field {
         None => put_i32(-1, out),

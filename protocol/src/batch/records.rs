@@ -99,6 +99,7 @@ impl<'a> Records<'a> {
         self.rest
     }
 
+    #[inline]
     fn take(&mut self) -> Result<Record<'a>, RecordFault> {
         let (length, rest) = take_i32(self.rest).ok_or_else(|| length_fault(self.rest))?;
         let length = usize::try_from(length).map_err(|_negative| RecordFault::Length)?;
@@ -131,6 +132,7 @@ impl<'a> Records<'a> {
 impl<'a> Iterator for Records<'a> {
     type Item = Result<Record<'a>, RecordError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let outcome = match self.state {
             State::Ended => return None,
@@ -173,6 +175,7 @@ impl<'a> Headers<'a> {
     }
 
     /// Parses a header count followed by that many headers, which must consume all of `bytes`.
+    #[inline]
     fn take(bytes: &'a [u8]) -> Result<Self, RecordFault> {
         let (count, bytes) = take_i32(bytes).ok_or(RecordFault::Varint)?;
         // A header takes at least two bytes.
@@ -227,6 +230,7 @@ fn take_header(bytes: &[u8]) -> Result<(Header<'_>, &[u8]), RecordFault> {
 }
 
 /// Parses a nullable field: a varint length (-1 for null) followed by the bytes.
+#[inline]
 fn take_field(bytes: &[u8], fault: RecordFault) -> Result<(Option<&[u8]>, &[u8]), RecordFault> {
     let (length, bytes) = take_i32(bytes).ok_or(RecordFault::Varint)?;
     if length == -1 {

@@ -286,6 +286,12 @@ fn empty_builder_fails_and_cleared_builder_is_reusable() {
     let mut out = vec![1, 2, 3];
     assert!(matches!(builder.build(&mut out), Err(builder::BuildError::Compress(_))));
     assert_eq!(out, [1, 2, 3], "a failed build leaves the buffer as it was");
+    assert!(builder.take(Vec::new()).is_err());
+    assert_eq!(builder.record_count(), 1);
+    let mut empty = BatchBuilder::new(Compression::None);
+    empty.reserve(100);
+    assert_eq!(empty.uncompressed_bytes(), HEADER_BYTES);
+    assert_eq!(empty.take(Vec::new()), Err(builder::BuildError::Empty));
 }
 
 /// A generated test record.
@@ -326,6 +332,16 @@ fn build_batch(codec: Compression, records: &[TestRecord]) -> BatchBuilder {
 }
 
 proptest! {
+    #[test]
+    fn taken_batch_equals_the_built_one(codec in codec(), made in proptest::collection::vec(arbitrary_record(), 1..10)) {
+        let mut builder = build_batch(codec, &made);
+        for _ in 0..2 {
+            let built = bytes_of(&builder);
+            prop_assert_eq!(builder.take(vec![7; 90]).unwrap(), built);
+            prop_assert_eq!(builder.append(None, Some(b"next"), &[], 5), Ok(0));
+        }
+    }
+
     #[test]
     fn arbitrary_records_round_trip(codec in codec(), made in proptest::collection::vec(arbitrary_record(), 1..40)) {
         let bytes = bytes_of(&build_batch(codec, &made));

@@ -196,7 +196,7 @@ impl ResponseFrame {
     }
 }
 
-fn end_frame(
+pub(super) fn end_frame(
     into: &mut Vec<u8>,
     start: usize,
     outside_bytes: usize,

@@ -5,6 +5,7 @@
 //! current leader (KIP-951); v12 implicit transaction partitions (KIP-890); v13 topic ids
 //! (KIP-516).
 
+pub mod head;
 pub mod walk;
 
 use crate::error_code::ErrorCode;

@@ -1,4 +1,6 @@
 use protocol::batch::RawBatch;
+use protocol::batch::compress::decompress_into;
+use protocol::batch::records::Records;
 
 use super::*;
 use crate::workload::driver::tests::with_producer;
@@ -30,7 +32,7 @@ fn a_batch_is_sent_when_it_has_lingered_or_is_full() {
     accumulator.append(&mut schedule, 400, 400, 400);
     let waiting =
         Readiness { brokers: vec![], wake_at: Some(5_000), records_until_full: 6, oldest: Some(0) };
-    assert_eq!(accumulator.readiness(4_999, false, |_| true), waiting);
+    assert_eq!(accumulator.readiness(4_000, false, |_| true), waiting);
     assert_eq!(accumulator.readiness(5_000, false, |_| true).brokers, [1]);
     accumulator.append(&mut schedule, 1_000, 1_000, 1_000);
     assert_eq!(accumulator.readiness(1_000, false, |_| true).brokers, [1]);
@@ -38,6 +40,59 @@ fn a_batch_is_sent_when_it_has_lingered_or_is_full() {
     let batches = accumulator.drain(1, 1_000);
     assert_eq!((batches.len(), batches[0].records.len()), (1, 10));
     assert!(batches[0].bytes.len() <= 10_600);
+}
+
+#[test]
+fn the_remaining_linger_time_is_counted_in_whole_milliseconds() {
+    for (keys, late) in [("NO_KEY", 2_900), ("KEY_ROUND_ROBIN", 2_600)] {
+        let (mut accumulator, _) =
+            producer(&[&format!("keyDistributor: {keys}")], &["linger.ms=2"]);
+        accumulator.append(&mut Schedule::new(600, 1.0, 0, 1), 601, 601, 601);
+        let readiness = |now| accumulator.readiness(now, false, |_| true);
+        assert_eq!(readiness(600).wake_at, Some(2_600));
+        assert_eq!(readiness(1_900).wake_at, Some(late));
+        assert_eq!(readiness(2_000).brokers, [1]);
+    }
+}
+
+#[test]
+fn batches_in_reused_buffers_hold_values_of_the_pool() {
+    let pool =
+        ["useRandomizedPayloads: true", "randomBytesRatio: 1", "randomizedPayloadPoolSize: 7"];
+    for codec in ["none", "lz4"] {
+        let (mut accumulator, mut schedule) =
+            producer(&pool, &[&format!("compression.type={codec}")]);
+        let (plan, mut used) = (Arc::clone(&accumulator.plan), [false; 7]);
+        for now in [1_000, 1_300, 2_000, 2_100, 3_000, 4_000, 5_000, 6_000] {
+            accumulator.append(&mut schedule, now, now, now);
+            for batch in accumulator.drain(1, now) {
+                let checked = RawBatch(&batch.bytes).check().unwrap();
+                let mut bytes = Vec::new();
+                decompress_into(checked.compression(), checked.record_bytes(), 1 << 20, &mut bytes)
+                    .unwrap();
+                let records: Vec<_> = Records::new(checked.header(), &bytes).collect();
+                assert_eq!(records.len(), batch.records.len());
+                for (record, queued) in records.into_iter().zip(&batch.records) {
+                    let (stamp, rest) = record.unwrap().value.unwrap().split_at(STAMP_BYTES);
+                    assert_eq!(stamp, queued.due.to_be_bytes());
+                    used[(0..7).find(|index| plan.value(*index).ends_with(rest)).unwrap()] = true;
+                }
+                accumulator.acknowledge(batch);
+                assert_eq!(accumulator.spares.len(), 1);
+            }
+        }
+        assert_eq!(used, [true; 7]);
+    }
+}
+
+#[test]
+fn values_may_be_empty() {
+    let (mut accumulator, mut schedule) = producer(&["messageSize: 0"], &[]);
+    accumulator.append(&mut schedule, 300, 300, 300);
+    let batch = accumulator.drain(1, 300).remove(0);
+    let checked = RawBatch(&batch.bytes).check_produced().unwrap();
+    let values: Vec<_> = checked.records().map(|record| record.unwrap().value).collect();
+    assert_eq!(values, [Some(&[][..]); 3]);
 }
 
 #[test]
@@ -64,7 +119,7 @@ fn records_that_wait_for_buffer_space_keep_their_scheduled_time() {
     accumulator.append(&mut schedule, 9_000, 9_000, 9_000);
     assert_eq!((accumulator.buffered(), schedule.overdue(9_000)), (5, 85));
     let batch = accumulator.drain(1, 9_000).remove(0);
-    accumulator.acknowledge(&batch);
+    accumulator.acknowledge(batch);
     accumulator.append(&mut schedule, 20_000, 0, 20_000);
     let record = accumulator.drain(1, 20_000)[0].records[0];
     assert_eq!((record.due, record.sent), (500, 20_000));
@@ -76,7 +131,7 @@ fn failed_batches_are_retried_in_order_with_their_sequence_numbers() {
     accumulator.append(&mut schedule, 4_000, 4_000, 4_000);
     let first = accumulator.drain(1, 4_000).remove(0);
     assert!(accumulator.drain(1, 4_000).is_empty(), "the first batch is sent alone");
-    accumulator.acknowledge(&first);
+    accumulator.acknowledge(first);
     let [second, third] = [(); 2].map(|()| accumulator.drain(1, 4_000).remove(0));
     accumulator.retry(third, 5_000);
     assert!(accumulator.drain(1, 6_000).is_empty(), "the second batch is still in flight");
@@ -85,7 +140,7 @@ fn failed_batches_are_retried_in_order_with_their_sequence_numbers() {
     for expected in [10, 20, 30] {
         let batch = accumulator.drain(1, 7_000).remove(0);
         assert_eq!(sequence(&batch), expected);
-        accumulator.acknowledge(&batch);
+        accumulator.acknowledge(batch);
     }
     assert_eq!(accumulator.buffered(), 0);
 }

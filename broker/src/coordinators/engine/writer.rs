@@ -187,9 +187,7 @@ async fn append<T>(
             builder.append(Some(key), value, header.as_slice(), now_ms).map_err(too_large)?;
         }
     }
-    let mut bytes = Vec::new();
-    builder.build(&mut bytes).map_err(too_large)?;
-    let frame = Bytes::from(bytes);
+    let frame = Bytes::from(builder.take(Vec::new()).map_err(too_large)?);
     let mut appending = PendingProduce::new(Acks::InSync, BatchOrigin::Broker);
     appending.set_timeout(COMMIT_TIMEOUT_MS);
     appending.append(shard, partition, &frame, &frame);

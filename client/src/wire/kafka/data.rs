@@ -17,7 +17,7 @@ use super::{KafkaConnection, Reply, TopicKey, check_error_code, version_of};
 use crate::view::TopicRef;
 
 /// The first API versions that identify topics by id.
-const PRODUCE_BY_ID: i16 = 13;
+pub(super) const PRODUCE_BY_ID: i16 = 13;
 const FETCH_BY_ID: i16 = 13;
 
 /// The last Produce version that does not add partitions to a transaction implicitly (KIP-890).
@@ -96,7 +96,9 @@ impl KafkaConnection {
             topic_data: topics.collect(),
         };
         let expect = if acks == Acks::None { Expect::Nothing } else { Expect::Response };
-        let pending = self.shared.submit(admission, expect, &request, version)?;
+        let indexes = grouped.topics.values().flat_map(|(_, indexes)| indexes);
+        let batches = indexes.map(|index| &parts[*index].batch);
+        let pending = self.shared.submit_batches(admission, &request, version, batches)?;
         Ok(PendingProduce { pending, version, expect })
     }
 

@@ -6,12 +6,15 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::kafka::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::kafka::{Api, Request, ResponseHeader};
 use protocol::reader::{DecodeError, Reader};
 use protocol::wire::{Version, Wire};
 
+use super::data::PRODUCE_BY_ID;
 use super::{KafkaConnection, version_of};
-use crate::channel::{Expect, Pending};
+use crate::TopicView;
+use crate::channel::{Admission, Expect, Pending};
 use crate::cluster::Cluster;
 use crate::config::WireProtocol;
 use crate::error::{ChannelError, ClientError};
@@ -73,8 +76,6 @@ impl RawConnection {
     }
 
     /// Queues `request` in the highest version that both sides support, up to `version_max`.
-    /// `size_hint` is its expected size in bytes. Without `has_response` (Produce with `acks=0`),
-    /// the result resolves once the request is written to the socket and must not be decoded.
     ///
     /// # Errors
     /// [`ChannelError::Lost`] if the connection is closed or already has
@@ -84,16 +85,50 @@ impl RawConnection {
         &self,
         request: &Q,
         version_max: i16,
-        size_hint: usize,
-        has_response: bool,
+    ) -> Result<PendingResponse, ChannelError> {
+        self.submit(Q::API, version_max, |admission, version| {
+            self.0.shared.submit(admission, Expect::Response, request, version)
+        })
+    }
+
+    /// Queues a Produce request for one topic, without copying large batches. `batches` yields
+    /// each partition's index and encoded batch. With `acks` 0, the result resolves once the
+    /// request is written to the socket, and must not be decoded.
+    ///
+    /// # Errors
+    /// As [`Self::send`].
+    pub fn produce<'b>(
+        &self,
+        topic: &TopicView,
+        acks: i16,
+        timeout_ms: i32,
+        batches: impl Iterator<Item = (i32, &'b Bytes)> + Clone,
+    ) -> Result<PendingResponse, ChannelError> {
+        let data = |(index, batch): (i32, &'b Bytes)| PartitionProduceData {
+            index,
+            records: Some(&batch[..]),
+        };
+        let (name, topic_id) = (topic.name(), topic.id());
+        let partition_data = batches.clone().map(data).collect();
+        let topic_data = vec![TopicProduceData { name, topic_id, partition_data }];
+        let request = ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data };
+        let version_max = if topic_id.is_zero() { PRODUCE_BY_ID - 1 } else { i16::MAX };
+        self.submit(Api::Produce, version_max, |admission, version| {
+            self.0.shared.submit_batches(admission, &request, version, batches.map(|it| it.1))
+        })
+    }
+
+    fn submit(
+        &self,
+        api: Api,
+        version_max: i16,
+        submit: impl FnOnce(Admission, Version) -> Result<Pending, ChannelError>,
     ) -> Result<PendingResponse, ChannelError> {
         let shared = &self.0.shared;
-        let version = version_of(Q::API, shared.version(Q::API)?.number.min(version_max));
+        let version = version_of(api, shared.version(api)?.number.min(version_max));
         let admission = shared.channel.try_admit().ok_or_else(|| shared.channel.lost())?;
-        let expect = if has_response { Expect::Response } else { Expect::Nothing };
-        let frame = Vec::with_capacity(size_hint);
-        let pending = shared.submit_in(frame, admission, expect, request, version)?;
-        Ok(PendingResponse { connection: self.0.clone(), pending, api: Q::API, version })
+        let pending = submit(admission, version)?;
+        Ok(PendingResponse { connection: self.0.clone(), pending, api, version })
     }
 
     /// Like [`Self::send`], and waits for the response.
@@ -108,7 +143,7 @@ impl RawConnection {
         timeout: Duration,
     ) -> Result<RawResponse, ChannelError> {
         let PendingResponse { connection, pending, api, version } =
-            self.send(request, version_max, 256, true)?;
+            self.send(request, version_max)?;
         let shared = &self.0.shared;
         let frame = shared.channel.response(&shared.world, pending, timeout).await?;
         Ok(RawResponse { connection, frame, api, version })
