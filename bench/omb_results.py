@@ -15,6 +15,8 @@ from launcher import ROOT
 
 CORELOG, KAFKA = "Corelog", "Apache Kafka"
 JAVA, BENCH_RUN = "Java clients", "bench run"
+# A longer `bench run`, which only the sample report uses.
+SAMPLE = "sample"
 # The workload files, and the stretch target for Corelog's CPU divided by Kafka's on each.
 WORKLOADS = {"16-partitions-50k": 0.35, "100-partitions-20k": 0.25, "2000-partitions-10k": 0.15}
 FIRST = next(iter(WORKLOADS))
@@ -25,7 +27,8 @@ GENERATOR_TARGET = 0.33
 AGREEMENT = [("publish rate, records/s", "aggregatedPublishRate", 0.05),
              ("consume rate, records/s", "aggregatedConsumeRate", 0.05),
              ("publish p50, ms", "aggregatedPublishLatency50pct", 0.25),
-             ("end-to-end p50, ms", "aggregatedEndToEndLatency50pct", 0.25)]
+             ("end-to-end p50, ms", "aggregatedEndToEndLatency50pct", 0.25),
+             ("records per Produce request", "recordsPerProduceRequest", None)]
 
 RESULTS = ROOT / "bench/results/omb.jsonl"
 GENERATOR_RESULTS = ROOT / "bench/results/omb-generator.jsonl"
@@ -82,10 +85,14 @@ class Results:
         return [run for key, run in self.runs.items() if key[:3] == (name, broker, client)]
 
     def compared(self, name=FIRST):
-        """Returns (broker, run of `bench run`, runs of the Java clients) on a workload."""
-        return [(broker, own, java) for broker in (CORELOG, KAFKA)
-                for own in self.select(name, broker, BENCH_RUN)
-                if (java := self.select(name, broker, JAVA))]
+        """Returns (broker, runs of `bench run`, runs of the Java clients) of the complete pairs."""
+        found = []
+        for broker in CORELOG, KAFKA:
+            pairs = [(own, java) for own in self.select(name, broker, BENCH_RUN)
+                     if (java := self.runs.get((name, broker, JAVA, own["pair"])))]
+            if pairs:
+                found.append((broker, *zip(*pairs)))
+        return found
 
     def brokers(self):
         rows, notes = [], []
@@ -137,22 +144,28 @@ class Results:
     def generator(self):
         field, rows = "generatorCpuMicrosPerRecord", []
         for broker, own, java in self.compared():
-            ratio = own[field] / middle(java, field)
-            rows.append([broker, number(own[field]), number(middle(java, field)), f"**{ratio:.2f}**",
-                         f"{GENERATOR_TARGET}: {status(ratio, GENERATOR_TARGET)}"])
+            ratios = [ours[field] / theirs[field] for ours, theirs in zip(own, java)]
+            rows.append([broker, str(len(ratios)), number(middle(own, field)), number(middle(java, field)),
+                         f"**{median(ratios):.3f}** ({min(ratios):.2f} to {max(ratios):.2f})",
+                         f"{GENERATOR_TARGET}: {status(median(ratios), GENERATOR_TARGET)}"])
         text = ("The load generator's own CPU time on the first workload, in µs per record produced and "
-                "consumed, after warm-up. `corelog bench run` of revision {revision} ran once on each "
-                "broker, for {benchDuration} s, between runs of the Java clients.").format(**self.conditions)
-        return table(text, ["Broker", "`bench run`", JAVA, "Ratio", "Target"], rows)
+                "consumed, after warm-up. `corelog bench run` of revision {revision} and the Java clients "
+                "alternate in runs of {duration} s. Cells show medians, and the parentheses show the "
+                "lowest and highest ratio.").format(**self.conditions)
+        return table(text, ["Broker", "Pairs", "`bench run`", JAVA, "Ratio", "Target"], rows)
 
     def agreement(self):
         rows = []
         for broker, own, java in self.compared() + self.compared(LIGHT):
             for title, field, limit in AGREEMENT:
-                difference = own[field] / middle(java, field) - 1
-                rows.append([f"{broker}: {title}", number(java[0]["producerRate"]), number(own[field]), number(middle(java, field)),
-                             f"{difference * 100:+.1f} %", f"{limit * 100:.0f} %: {status(abs(difference), limit)}"])
-        text = "What the two load generators report with the same settings, on 16 partitions:"
+                if field not in own[0]:
+                    continue
+                ours, theirs = middle(own, field), middle(java, field)
+                difference = ours / theirs - 1
+                target = f"{limit * 100:.0f} %: {status(abs(difference), limit)}" if limit else "none"
+                rows.append([f"{broker}: {title}", number(java[0]["producerRate"]), number(ours),
+                             number(theirs), f"{difference * 100:+.1f} %", target])
+        text = "The medians of what the two load generators report with the same settings, on 16 partitions:"
         return table(text, ["Figure", "Records/s", "`bench run`", JAVA, "Difference", "Target"], rows)
 
     def tables(self, parts):
@@ -182,9 +195,10 @@ class Results:
     def sample_report(self, binary):
         with tempfile.TemporaryDirectory() as work:
             files = []
-            for broker, own, _ in reversed(self.compared()):
+            for broker in KAFKA, CORELOG:
+                sample = self.select(FIRST, broker, SAMPLE) or sys.exit(f"{self.path} has no sample of {broker}")
                 files.append(f"{broker.split()[-1].lower()}.json")
-                Path(work, files[-1]).write_text(json.dumps(own))
+                Path(work, files[-1]).write_text(json.dumps(sample[0]))
             title = "Corelog {revision} and Apache Kafka {kafka}".format(**self.conditions)
             subprocess.run([binary, "bench", "report", *files, "--title", title, "-o", REPORT],
                            cwd=work, check=True)
