@@ -89,7 +89,7 @@ class Results:
         found = []
         for broker in CORELOG, KAFKA:
             pairs = [(own, java) for own in self.select(name, broker, BENCH_RUN)
-                     if (java := self.runs.get((name, broker, JAVA, own["pair"])))]
+                     if (java := self.runs.get((name, broker, JAVA, own.get("pair"))))]
             if pairs:
                 found.append((broker, *zip(*pairs)))
         return found

@@ -200,6 +200,7 @@ fn small_and_large_batches_of_several_topics_share_a_request() {
             producer.send(Record::to(topic).partition(partition).value(&value)).await.unwrap();
         }
         producer.close().await.unwrap();
+        assert_eq!(fake.count(Api::Produce), 1);
         for (topic, partition) in all() {
             assert_eq!(fake.values(topic, partition), [value(topic, partition)]);
         }
