@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::mpsc::channel;
+use std::sync::{Arc, OnceLock};
 
 use runtime::{RunningShards, ShardsConfig, block_on, start_shards};
 
@@ -29,6 +30,10 @@ impl EmbeddedCoordinator {
     /// Starts the coordinator and blocks until it has joined or created its cluster. If it fails
     /// after that, it sends SIGTERM to the process, and [`Self::stop`] returns the error.
     ///
+    /// Once the coordinator has joined, SIGTERM and SIGINT stay blocked in the calling thread.
+    /// Otherwise that SIGTERM would end the process without an error if it arrived before or after
+    /// the caller's [`runtime::run_shards`], which receives the blocked signals.
+    ///
     /// # Errors
     /// Fails if the thread cannot be started, the address cannot be bound, the data directory is
     /// unusable, or the coordinator stops before joining.
@@ -37,8 +42,10 @@ impl EmbeddedCoordinator {
         let (io, pool_bytes) = (config.io, POOL_BYTES);
         let shards = ShardsConfig { name, io, pool_bytes, ..ShardsConfig::default() };
         let (sender, events) = channel();
+        let signals_blocked = Arc::new(OnceLock::new());
+        let blocked = Arc::clone(&signals_blocked);
         let running = start_shards(&shards, move |context| {
-            let (config, sender) = (config.clone(), sender.clone());
+            let (config, sender, blocked) = (config.clone(), sender.clone(), Arc::clone(&blocked));
             async move {
                 let has_joined = Rc::new(Cell::new(false));
                 let joined = Rc::clone(&has_joined);
@@ -52,6 +59,7 @@ impl EmbeddedCoordinator {
                     && has_joined.get()
                 {
                     tracing::error!(%error, "the coordinator failed; stopping the process");
+                    blocked.wait();
                     runtime::send_stop_signal();
                 }
                 outcome
@@ -62,7 +70,12 @@ impl EmbeddedCoordinator {
         while let Ok(event) = events.recv() {
             match event {
                 Event::Listening(listening) => address = Some(listening),
-                Event::Joined(joined) => cluster_id = Some(joined),
+                Event::Joined(joined) => {
+                    let blocked = runtime::block_stop_signals();
+                    signals_blocked.get_or_init(|| ());
+                    blocked.map_err(StartError::Machine)?;
+                    cluster_id = Some(joined);
+                }
             }
             if let (Some(address), Some(cluster_id)) = (address, &cluster_id) {
                 return Ok(Self { running, address, cluster_id: cluster_id.clone() });

@@ -149,9 +149,14 @@ fn dev_exits_when_its_coordinator_fails() {
     // Without this file, the coordinator has to write it after it has started.
     fs::remove_file(fixture.plan.dir.join("coordinator/quorum")).unwrap();
     volume.fill();
-    let status = Broker::launch(&fixture.plan).unwrap().wait(TIMEOUT).unwrap();
-    assert!(!status.success(), "{}", fixture.log());
-    fixture.await_log("No space left on device");
+    // The broker fails too, before or after the coordinator. Neither order may end the process by a
+    // signal, which systemd takes for a clean stop.
+    for _ in 0..10 {
+        fs::write(&fixture.plan.log, "").unwrap();
+        let status = Broker::launch(&fixture.plan).unwrap().wait(TIMEOUT).unwrap();
+        assert_eq!(status.code(), Some(1), "{status}: {}", fixture.log());
+        fixture.await_log("No space left on device");
+    }
     drop(volume);
     fixture.clean_up();
 }
