@@ -24,8 +24,7 @@ fn a_transactional_id_cannot_forge_a_log_line() {
     let mut producer = Producer::over(client, "x\nFORGED", TxnVersion::V1, 1);
     // The transaction may time out before the record arrives.
     producer.send("x");
-    fixture.await_log("FORGED");
-    assert!(fixture.log().contains(r#""x\nFORGED""#), "{}", fixture.log());
+    fixture.await_log(r#""x\nFORGED""#);
     assert!(!fixture.log().contains("\nFORGED"), "{}", fixture.log());
     fixture.finish();
 }

@@ -202,7 +202,7 @@ fn small_and_large_batches_of_several_topics_share_a_request() {
         producer.close().await.unwrap();
         assert_eq!(fake.count(Api::Produce), 1);
         for (topic, partition) in all() {
-            assert_eq!(fake.values(topic, partition), [value(topic, partition)]);
+            assert_eq!(fake.values(topic, partition as usize), [value(topic, partition)]);
         }
     });
 }
