@@ -55,6 +55,8 @@ fn configs_without_effect_are_stored_and_documented() {
     set(&mut client, THIS, "sasl.jaas.config", "hunter2");
     set(&mut client, ALL, "background.threads", " +007 ");
     set(&mut client, (GROUP, "g"), "share.auto.offset.reset", "earliest");
+    // A kill discards the lines that are still queued.
+    let log_before_kill = if server.is_kafka() { String::new() } else { server.log() };
     server.kill_and_restart();
     let mut client = server.connect();
     let resource = DescribeConfigsResource {
@@ -97,7 +99,7 @@ fn configs_without_effect_are_stored_and_documented() {
         );
         let log = server.log();
         assert!(
-            log.contains(&format!("have no effect: {relogin} (authentication is configured per `[[listeners]]` entry in the configuration file)")),
+            log_before_kill.contains(&format!("have no effect: {relogin} (authentication is configured per `[[listeners]]` entry in the configuration file)")),
             "{log}"
         );
         assert!(!log.contains("hunter2"), "a secret is in the log");

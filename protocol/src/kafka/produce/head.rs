@@ -37,7 +37,7 @@ fn write_body(
     if version.number >= 3 {
         request.transactional_id.encode(into, version)?;
     } else if request.transactional_id.is_some() {
-        let field = "ProduceRequest.transactional_id";
+        let field = "transactional_id";
         return Err(EncodeError::NotInVersion { field, version: version.number });
     }
     request.acks.encode(into, version)?;
