@@ -16,6 +16,7 @@ use crate::support::registry_client::{RegistryClient, RegistryClientArgs, split_
 pub(super) struct EncodeArgs {
     /// Read each value as JSON and encode it with a registered schema: SUBJECT[:VERSION], or a
     /// version of TOPIC-value [default: its latest].
+    #[expect(rustdoc::broken_intra_doc_links, reason = "the brackets are help text")]
     #[arg(long, value_name = "SCHEMA", num_args = 0..=1, default_missing_value = "latest")]
     #[arg(conflicts_with_all = ["format", "chunk"])]
     schema: Option<String>,
