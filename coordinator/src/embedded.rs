@@ -30,9 +30,9 @@ impl EmbeddedCoordinator {
     /// Starts the coordinator and blocks until it has joined or created its cluster. If it fails
     /// after that, it sends SIGTERM to the process, and [`Self::stop`] returns the error.
     ///
-    /// Once the coordinator has joined, SIGTERM and SIGINT stay blocked in the calling thread.
-    /// Otherwise that SIGTERM would end the process without an error if it arrived before or after
-    /// the caller's [`runtime::run_shards`], which receives the blocked signals.
+    /// On success, SIGTERM and SIGINT remain blocked in the calling thread, and the caller must
+    /// receive them with [`runtime::run_shards`]. If they were not blocked, a coordinator failure
+    /// before or after that call would kill the process before the error is logged.
     ///
     /// # Errors
     /// Fails if the thread cannot be started, the address cannot be bound, the data directory is

@@ -55,7 +55,7 @@ fn configs_without_effect_are_stored_and_documented() {
     set(&mut client, THIS, "sasl.jaas.config", "hunter2");
     set(&mut client, ALL, "background.threads", " +007 ");
     set(&mut client, (GROUP, "g"), "share.auto.offset.reset", "earliest");
-    // A kill discards the lines that are still queued.
+    // The broker writes its log asynchronously, so SIGKILL can lose the newest log lines.
     let log_before_kill = if server.is_kafka() { String::new() } else { server.log() };
     server.kill_and_restart();
     let mut client = server.connect();

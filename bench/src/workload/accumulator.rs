@@ -23,7 +23,7 @@ use crate::payload::Random;
 /// The first bytes of a value hold the record's scheduled time, if the value is long enough.
 pub(super) const STAMP_BYTES: usize = size_of::<Micros>();
 
-/// The most bytes of capacity that a producer keeps in buffers for later batches.
+/// The maximum total capacity, in bytes, of the batch buffers that a producer keeps for reuse.
 const SPARE_BYTES_MAX: usize = 2 << 20;
 
 /// Evenly spaced send times.
@@ -134,8 +134,10 @@ pub(super) struct Accumulator {
     pub(super) identity: Option<(ProducerId, ProducerEpoch)>,
     builder: BatchBuilder,
     value: Vec<u8>,
-    /// The buffers of acknowledged batches. The last one is the most likely to be in a CPU cache.
+    /// The buffers of acknowledged batches, kept for reuse. The newest is reused first, because it
+    /// is the most likely to be in a CPU cache.
     spares: Vec<Vec<u8>>,
+    /// The total capacity of `spares`.
     spare_bytes: usize,
 }
 
@@ -256,9 +258,10 @@ impl Accumulator {
             let (is_ready, wake_at) = if retry.is_some() {
                 (now >= partition.retry_at, partition.retry_at)
             } else {
-                // The Java producer computes the remaining time in whole milliseconds whenever it
-                // wakes, so a response makes it send either early or late. With keys, most
-                // records wake it by starting a batch, and it is not late.
+                // Whenever the Java producer's sender thread wakes, it recomputes the remaining
+                // linger time in whole milliseconds. A response can therefore make a batch up to
+                // 1 ms early or late. Keyed records start new batches often, and each new batch
+                // wakes that thread, so their batches are not late.
                 let expiry = first.sent + linger;
                 let remaining_ms = (expiry / MILLISECOND).saturating_sub(now / MILLISECOND);
                 let has_keys = !self.plan.keys.is_empty();
@@ -325,7 +328,8 @@ impl Accumulator {
             self.builder.set_producer(id, epoch, (position % (1 << 31)) as i32);
         }
         self.builder.reserve(count * self.plan.record_bytes());
-        // Consecutive values take half as long to read, but would change the compression ratio.
+        // OMB picks each payload from the pool at random. Reading the pool in order has fewer cache
+        // misses, but changes the compression ratio, so only uncompressed batches do that.
         let is_consecutive = self.plan.driver.producer.compression == Compression::None;
         let values = self.plan.value_count();
         let mut next = self.random.below(values);

@@ -72,7 +72,7 @@ pub struct Plan {
     pub(super) threads: usize,
     /// Settings that have no effect, and why.
     pub(super) notes: Vec<String>,
-    /// The pool of values, each of `messageSize` bytes.
+    /// The payload pool: record values of `messageSize` bytes each, concatenated.
     values: Vec<u8>,
     /// Each key with its partition. Empty if records have no keys.
     pub(super) keys: Vec<([u8; KEY_BYTES], u32)>,
@@ -172,12 +172,12 @@ impl Plan {
         for_rate.max(clients.div_ceil(THREAD_CLIENTS))
     }
 
-    /// The number of values in the pool; at least 1.
+    /// The number of record values in the payload pool; at least 1.
     pub(super) fn value_count(&self) -> usize {
         self.values.len().checked_div(self.workload.message_size as usize).unwrap_or(1)
     }
 
-    /// The value at `index` of the pool.
+    /// The record value at `index` of the payload pool. Panics unless `index < value_count()`.
     pub(super) fn value(&self, index: usize) -> &[u8] {
         let size = self.workload.message_size as usize;
         &self.values[index * size..][..size]

@@ -52,7 +52,8 @@ use crate::view::{Broker, ClusterView, PartitionView, TopicMetadata, TopicRef, T
 
 /// Byte offset of the correlation id in a request frame, after the length, API key and version.
 const CORRELATION_AT: usize = 8;
-/// A smaller batch costs less to copy into its request than to send as a separate segment.
+/// A batch below this size is copied into its Produce request. A larger batch is passed to the
+/// vectored write as a separate slice.
 const COPIED_BATCH_BYTES: usize = 4 << 10;
 
 /// The `transaction.version` level from which the epoch is bumped after every transaction
@@ -286,7 +287,8 @@ impl Shared {
         RequestHeader { api, version, correlation_id: 0, client_id: Some(&self.client_id) }
     }
 
-    /// Nothing was sent, so the connection is still usable.
+    /// Logs and returns the error for a request that cannot be encoded. Nothing was sent, so the
+    /// connection stays open.
     fn unencodable(&self, api: Api, error: EncodeError) -> ChannelError {
         let api = api.name();
         tracing::debug!(api, %error, "a request cannot be encoded in the negotiated version");

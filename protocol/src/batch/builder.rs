@@ -244,7 +244,8 @@ impl BatchBuilder {
     /// or the next one, and its contents are discarded.
     ///
     /// # Errors
-    /// As [`Self::build`]. The builder then keeps its records.
+    /// Fails if there are no records, the codec rejects the compression level, or the batch exceeds
+    /// 2 GiB. After a failure, the builder still has its records.
     pub fn take(&mut self, mut spare: Vec<u8>) -> Result<Vec<u8>, BuildError> {
         spare.clear();
         if self.compression == Compression::None && self.level.is_none() && !self.is_empty() {

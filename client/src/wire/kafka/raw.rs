@@ -96,7 +96,8 @@ impl RawConnection {
     /// request is written to the socket, and must not be decoded.
     ///
     /// # Errors
-    /// As [`Self::send`].
+    /// [`ChannelError::Lost`] if the connection is closed or has too many requests in flight;
+    /// [`ChannelError::Unsupported`] if the broker has no suitable Produce version.
     pub fn produce<'b>(
         &self,
         topic: &TopicView,
