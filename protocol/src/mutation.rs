@@ -69,6 +69,14 @@ bugs! {
     PendingUploadSwept,
     /// A block from the object store is served without checking its checksum.
     RemoteChecksumIgnored,
+    /// Replay creates a deleted log again from its `Adopt` entry.
+    DeletedLogRevived,
+    /// Each replica removes tombstones and transaction markers without regard to the others.
+    CompactionIgnoresReplicas,
+    /// The controller keeps a leader that none of its followers can reach.
+    UnreachableLeaderKept,
+    /// A follower that sends no fetches rejoins the ISR on its last reported offset (KAFKA-19996).
+    SilentFollowerJoinsIsr,
     /// Every produced batch is copied once more. Only `ci/instructions` detects this.
     ExtraRecordCopy,
 }

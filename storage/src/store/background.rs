@@ -172,8 +172,9 @@ impl StoreInner {
         // directory may then belong to another log, possibly on another shard.
         let shard = u32::from(self.config.shard.0);
         let removed = self.queue_entry(&log, &Entry::Disown { log: log.id(), shard });
+        // A checkpoint that is newer than the entry must not list the log.
+        self.by_id.borrow_mut().remove(&log.id());
         if self.durable(removed.0).await.is_ok() {
-            self.by_id.borrow_mut().remove(&log.id());
             self.deleting.borrow_mut().remove(&log.partition());
         }
     }

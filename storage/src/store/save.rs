@@ -33,7 +33,8 @@ impl StoreInner {
             // Close the open journal group, so that the record reflects exactly the groups below
             // `as_of`.
             as_of = self.journal.pending_groups.borrow_mut().close_group();
-            for log in batch {
+            // A log may have been disowned while this task yielded.
+            for log in batch.iter().filter(|log| self.by_id.borrow().contains_key(&log.id())) {
                 log.with_state(|state| writer.add(state, as_of));
             }
             self.world.yield_if_needed().await;

@@ -5,6 +5,7 @@ use std::ops::Range;
 use protocol::batch::{BatchHeader, HEADER_BYTES};
 use protocol::crc::crc32c_append;
 use protocol::ids::{PartitionIndex, TopicId, TopicPartition};
+use protocol::mutation::{self, Bug};
 
 use super::{GroupContext, Replay};
 use crate::bytes::Decoder;
@@ -58,7 +59,7 @@ impl Replay {
             }
             Entry::Create { log, topic, partition, epoch, first } => {
                 let Some(index) = PartitionIndex::new(partition) else { return };
-                if self.log(log).is_none() && log >= self.inner.next_log.get() {
+                if self.is_unused(log) {
                     let partition = TopicPartition { topic: TopicId::new(topic), index };
                     let mut state = LogState::new(log, partition, epoch, first);
                     state.epochs.assign(epoch, first);
@@ -120,15 +121,27 @@ impl Replay {
             Entry::Cleaned { log, to } => {
                 self.update_state(log, at, |state| state.mark_cleaned(to));
             }
-            Entry::Disown { log, .. } => self.update_log(log, at, |log, inner| {
-                let logs = &mut *inner.logs.borrow_mut();
-                if logs.get(&log.partition()).is_some_and(|it| it.id() == log.id()) {
-                    logs.remove(&log.partition());
-                }
-                inner.by_id.borrow_mut().remove(&log.id());
-                inner.deleting.borrow_mut().remove(&log.partition());
-            }),
+            Entry::Disown { log, .. } => self.disown(log),
         }
+    }
+
+    /// Whether no log has had this id yet. An id that is used but unknown belongs to a deleted log,
+    /// whose entries must be skipped: its partition may have another log by now.
+    fn is_unused(&self, id: u32) -> bool {
+        id >= self.inner.next_log.get()
+    }
+
+    /// Replays a `Disown` journal entry, even if the checkpoint is newer: a checkpoint of an older
+    /// release can still list the log as being deleted. Deleting it again would remove the files of
+    /// the partition's next log.
+    fn disown(&self, id: u32) {
+        let Some(log) = self.inner.by_id.borrow_mut().remove(&id) else { return };
+        log.set_lifecycle(Lifecycle::Deleting);
+        let logs = &mut *self.inner.logs.borrow_mut();
+        if logs.get(&log.partition()).is_some_and(|it| it.id() == id) {
+            logs.remove(&log.partition());
+        }
+        self.inner.deleting.borrow_mut().remove(&log.partition());
     }
 
     /// Runs `change` unless the checkpoint already reflects the entry.
@@ -215,7 +228,10 @@ impl Replay {
             return;
         }
         let Some(log) = self.log(state.id) else {
-            self.add_log(state);
+            // An unused id means that the log's `Create` entry was in a damaged journal group.
+            if self.is_unused(state.id) || mutation::on(Bug::DeletedLogRevived) {
+                self.add_log(state);
+            }
             return;
         };
         let world = self.inner.world.clone();

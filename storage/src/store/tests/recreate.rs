@@ -3,6 +3,9 @@
 
 use std::time::Duration;
 
+use protocol::epoch::ProducerEpoch;
+use protocol::ids::ProducerId;
+
 use super::*;
 
 /// Opens the store of a second shard in the same directory.
@@ -94,4 +97,71 @@ fn failed_directory_removal_is_retried() {
         world.now().since(began)
     });
     assert!(removed.unwrap() >= Duration::from_secs(1), "the injected failure did not occur");
+}
+
+/// The first log's `Adopt` entry is still in the journal, but the checkpoint has only the second log.
+#[test]
+fn deleted_log_is_not_revived_by_its_adopt_entry() {
+    crash_scenario(
+        async |world| {
+            let (store, _) = open(&world).await;
+            let leader = create(&store, 1).await;
+            let mut builder = BatchBuilder::new(Compression::None);
+            builder.set_producer(ProducerId::new(7).unwrap(), ProducerEpoch::new(0).unwrap(), 0);
+            builder.append(None, Some(b"v"), &[], 1_700_000_000_000).unwrap();
+            let mut batch = Vec::new();
+            builder.build(&mut batch).unwrap();
+            append_batch(&leader, &batch);
+            let start = leader.log_end_offset();
+            let first = create(&store, 0).await;
+            first.start_copy(start, &leader.producers_before(start)).await.unwrap();
+            store.delete(partition(0)).await.unwrap();
+            until_removed(&world, &store).await;
+            append(&store, &create(&store, 0).await, 100).await;
+            checkpoint_without_releasing(&store).await;
+        },
+        |_disk| {},
+        async |world| {
+            let (store, _) = open(&world).await;
+            let log = store.log(partition(0)).expect("the second log survives");
+            assert_eq!(read_all(&log).await, (1, vec![]));
+        },
+    );
+}
+
+/// Takes a checkpoint after which replay still starts at the same position.
+async fn checkpoint_without_releasing(store: &Store) {
+    let anchor = store.0.journal.superblock.borrow().replay;
+    store.0.checkpoint(anchor).await.unwrap();
+}
+
+/// The checkpoint is taken at each point of the deletion, also while `Disown` is being written.
+#[test]
+fn checkpoint_during_a_deletion_does_not_repeat_it_on_another_shards_log() {
+    let mut is_deleting = true;
+    for delay in (0..).map(|step| Duration::from_micros(50 * step)) {
+        if !is_deleting {
+            return assert!(delay > Duration::from_micros(200), "the deletion took no time");
+        }
+        let sim = Sim::new(1);
+        let before = sim.run(async |world| {
+            let (first, second) = (open(&world).await.0, open_second(&world).await);
+            append(&first, &create(&first, 0).await, 100).await;
+            first.begin_delete(partition(0)).unwrap();
+            world.sleep(delay).await;
+            is_deleting = first.has_files_of(partition(0));
+            checkpoint_without_releasing(&first).await;
+            until_removed(&world, &first).await;
+            append(&second, &create(&second, 0).await, 100).await;
+            second.flush().await.unwrap();
+        });
+        before.unwrap();
+        sim.end_process(NodeId(0));
+        let after = sim.run(async |world| {
+            until_removed(&world, &open(&world).await.0).await;
+            let second = open_second(&world).await;
+            read_all(&second.log(partition(0)).unwrap()).await
+        });
+        assert_eq!(after.unwrap(), (1, vec![]), "checkpoint after {delay:?}");
+    }
 }
