@@ -23,7 +23,7 @@ use crate::config::CoordinatorConfig;
 use crate::formats::raised_formats;
 use crate::log_ends::LogEnds;
 use crate::node::{Node, PendingProposal};
-use crate::rules::{Controller as Rules, Decision, topics_to_purge};
+use crate::rules::{Controller as Rules, Decision, Unreachable, topics_to_purge};
 use crate::state::encode_records;
 
 /// Maximum interval between checks of the broker sessions.
@@ -36,6 +36,8 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(3);
 const ENTRY_BYTES: usize = 8 << 20;
 /// How long a broker that has registered but sent no heartbeat yet keeps its advertised addresses.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a report of an unreachable broker counts. Brokers repeat it at least every 2.5 s.
+const UNREACHABLE_FOR: Duration = Duration::from_secs(6);
 
 /// The component that processes metadata commands while this node is the leader.
 pub(crate) struct Controller {
@@ -49,6 +51,8 @@ pub(crate) struct Controller {
     /// When each broker that has sent no heartbeat since then requested its registration.
     registered_at: RefCell<BTreeMap<BrokerId, Nanos>>,
     log_ends: RefCell<LogEnds>,
+    /// When each broker last reported that it cannot reach another.
+    unreachable: RefCell<BTreeMap<(BrokerId, BrokerId), Nanos>>,
     /// Notified when a session change requires a broker state change.
     wake: Notify,
     session_timeout: Duration,
@@ -100,6 +104,7 @@ impl Controller {
             id: config.id,
             at_start: config.settings.clone(),
             partitions_max: config.partitions_max,
+            unreachable: Unreachable::new(),
         };
         Self {
             node: Rc::clone(node),
@@ -109,6 +114,7 @@ impl Controller {
             sessions: RefCell::default(),
             registered_at: RefCell::default(),
             log_ends: RefCell::default(),
+            unreachable: RefCell::default(),
             wake: Notify::new(),
             session_timeout: config.session_timeout,
             reconnect_timeout: config.reconnect_timeout,
@@ -152,8 +158,9 @@ impl Controller {
         };
         let seed = node.world.random();
         let raised = raised_formats(&command, &image);
+        let rules = Rules { unreachable: self.unreachable(&command, &image), ..self.rules.clone() };
         let Decision { records, reply } =
-            self.rules.step_at(node.world.wall_ms(), command, &image, seed);
+            rules.step_at(node.world.wall_ms(), command, &image, seed);
         if matches!(reply, Reply::UpdatedFeatures(Ok(())))
             && let Some(error) = raised.and_then(|level| self.check_format_upgrade(level, &image))
         {
@@ -170,6 +177,25 @@ impl Controller {
         }
         let version = image.version().plus(u32::try_from(records.len()).unwrap_or(u32::MAX));
         Ok((reply, version))
+    }
+
+    /// Records `command` if it reports an unreachable broker, and returns the current reports.
+    fn unreachable(&self, command: &Command, image: &Image) -> Unreachable {
+        let (now, mut reports) = (self.node.world.now(), self.unreachable.borrow_mut());
+        reports.retain(|_, at| now.since(*at) < UNREACHABLE_FOR);
+        match *command {
+            Command::ReportUnreachable { broker, peer }
+                if image.broker(broker).and(image.broker(peer)).is_some() =>
+            {
+                if reports.insert((broker, peer), now).is_none() {
+                    tracing::warn!(from = %broker, to = %peer, "a broker cannot connect to the native listener of another; check the firewall and --advertise");
+                }
+            }
+            // Reports about the broker's previous process no longer apply.
+            Command::RegisterBroker(ref it) => reports.retain(|(_, to), _| *to != it.broker.broker),
+            _ => {}
+        }
+        reports.keys().copied().collect()
     }
 
     /// Rejects a registration from a different directory while a broker with the same ID has a live

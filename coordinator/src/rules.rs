@@ -11,8 +11,8 @@ use metadata::config::{CONTROLLER_SETTINGS, Layers};
 use metadata::control::{Command, CommandError, Mode, Reply};
 use metadata::image::{ConfigMap, Image, Partition};
 use metadata::record::Record;
+use protocol::BrokerId;
 use protocol::formats::FORMATS;
-use protocol::{BrokerId, ErrorCode};
 
 mod acls;
 mod brokers;
@@ -25,7 +25,9 @@ mod in_sync;
 mod leader_and_isr;
 mod partitions;
 mod placement;
+mod producer_ids;
 mod quotas;
+mod reachability;
 mod reassign;
 mod recovery;
 mod scram;
@@ -36,6 +38,7 @@ mod topics;
 pub use acls::{ACLS_MAX, ACLS_PER_REQUEST};
 pub use deleted_topics::topics_to_purge;
 pub use quotas::QUOTAS_MAX;
+pub use reachability::Unreachable;
 pub use scram::SCRAM_ITERATIONS;
 
 /// The maximum number of partitions per broker shard.
@@ -54,7 +57,7 @@ pub struct Decision {
     pub reply: Reply,
 }
 
-/// The controller's static inputs, in addition to the image.
+/// The controller's inputs, in addition to the image.
 #[derive(Debug, Clone)]
 pub struct Controller {
     /// The id of the coordinator that is the active controller.
@@ -63,11 +66,14 @@ pub struct Controller {
     pub at_start: ConfigMap,
     /// The cluster's partition limit; see [`PARTITIONS_PER_SHARD`].
     pub partitions_max: usize,
+    /// What the brokers have recently reported with [`Command::ReportUnreachable`].
+    pub unreachable: Unreachable,
 }
 
 impl Controller {
     /// Processes one command. `seed` must differ between calls; topic ids and replica placement are
-    /// derived from it. For a command that may delete topics, use [`Self::step_at`].
+    /// derived from it. For a command that deletes topics or registers a broker, use
+    /// [`Self::step_at`].
     pub fn step(&self, command: Command, image: &Image, seed: u64) -> Decision {
         self.step_at(0, command, image, seed)
     }
@@ -98,7 +104,7 @@ impl Controller {
                 Reply::AlterConfigs(draft.alter_configs(&resources, mode))
             }
             Command::AllocateProducerIds(broker) => Reply::ProducerIds(draft.allocate_ids(broker)),
-            Command::RegisterBroker(broker) => Reply::Registered(draft.register(broker)),
+            Command::RegisterBroker(broker) => Reply::Registered(draft.register(broker, now_ms)),
             Command::SetFeature(name, level) => {
                 draft.set_feature(&name, level);
                 Reply::Noted
@@ -138,6 +144,10 @@ impl Controller {
             Command::AlterScram(alter) => Reply::AlteredScram(draft.alter_scram(&alter)),
             Command::ReportLogEnds { logs, .. } => {
                 draft.elect_from_log_ends(&logs);
+                Reply::Noted
+            }
+            Command::ReportUnreachable { peer, .. } => {
+                draft.replace_unreachable_leader(peer);
                 Reply::Noted
             }
             Command::DescribeSettings => {
@@ -184,18 +194,6 @@ impl<'a> Draft<'a> {
     fn add_record(&mut self, record: Record) {
         self.image.apply(&record).expect("every command is validated against the draft image");
         self.records.push(record);
-    }
-
-    fn allocate_ids(&mut self, broker: BrokerId) -> Result<std::ops::Range<i64>, CommandError> {
-        let first = self.image.next_producer_id();
-        let Some(next) = first.checked_add(PRODUCER_ID_BLOCK) else {
-            return Err(CommandError::new(
-                ErrorCode::UnknownServerError,
-                "All producer ids have been allocated.",
-            ));
-        };
-        self.add_record(Record::ProducerIdsAllocated { broker, next });
-        Ok(first..next)
     }
 
     fn set_feature(&mut self, name: &str, level: i16) {

@@ -114,6 +114,14 @@ pub enum Command {
         /// One entry for each replica whose partition has no leader yet.
         logs: Vec<LogEnd>,
     },
+    /// Report that a broker cannot connect to another, so that leadership moves to replicas that
+    /// their followers can reach. The broker repeats the report for as long as it holds.
+    ReportUnreachable {
+        /// The reporting broker.
+        broker: BrokerId,
+        /// The broker whose native listener accepts no connection from `broker`.
+        peer: BrokerId,
+    },
     /// Return the settings from the controller's configuration file that only the controller reads.
     DescribeSettings,
 }
@@ -129,6 +137,7 @@ impl Command {
             | Self::SetBrokerState { broker, .. }
             | Self::ReportDiskState { broker, .. }
             | Self::ReportLogEnds { broker, .. }
+            | Self::ReportUnreachable { broker, .. }
             | Self::ReportLoss { broker, .. } => Some(*broker),
             _ => None,
         }

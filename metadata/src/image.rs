@@ -19,12 +19,14 @@ mod apply;
 mod changes;
 mod deleted;
 mod remote_logs;
+mod removed;
 mod snapshot;
 mod sorted;
 
 pub use apply::{ApplyError, ApplyReason};
 pub use changes::Changes;
 pub use deleted::DeletedTopic;
+pub use removed::RemovedReplica;
 pub(crate) use sorted::SortedMap;
 
 /// The config overrides of one resource, by name.
@@ -41,6 +43,7 @@ pub struct Image {
     deleted: Rc<BTreeMap<TopicId, DeletedTopic>>,
     /// The brokers whose disk is not healthy.
     disk_states: Rc<BTreeMap<BrokerId, DiskState>>,
+    removals: Rc<removed::Removals>,
     /// The configs of all resources except topics, which store their own.
     configs: Rc<BTreeMap<Resource, ConfigMap>>,
     brokers: Rc<BTreeMap<BrokerId, Broker>>,

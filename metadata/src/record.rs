@@ -68,6 +68,16 @@ pub enum Record {
         /// The topic's name from now on.
         name: String,
     },
+    /// A replica was removed from a broker that may still have its log. Only in snapshots: in the
+    /// log, [`Record::Partition`] and [`Record::TopicDeleted`] imply it.
+    ReplicaRemoved {
+        /// The broker id.
+        broker: BrokerId,
+        /// The topic id.
+        topic: TopicId,
+        /// The partition, or `None` for all partitions of a purged topic.
+        index: Option<PartitionIndex>,
+    },
     /// The state of a broker's disk changed.
     DiskStateChanged {
         /// The broker id.
@@ -179,6 +189,7 @@ impl Record {
             Self::TopicSoftDeleted { .. }
             | Self::TopicRestored { .. }
             | Self::DiskStateChanged { .. } => formats::DISK_STATES,
+            Self::ReplicaRemoved { .. } => formats::REMOVED_REPLICAS,
             Self::ConfigSet { resource: Resource::Topic(_), key, value }
                 if [KEY_SCHEMA_VALIDATION, VALUE_SCHEMA_VALIDATION].contains(&key.as_str())
                     && value == "true" =>

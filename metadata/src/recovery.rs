@@ -12,7 +12,7 @@ use crate::{Image, Partition, Record};
 
 /// The low bits of a metadata version count records; the others are the recovery generation.
 const RECORD_BITS: u32 = 36;
-/// Each generation starts its producer ids at `generation << PRODUCER_ID_BITS` or above.
+/// A recovery skips `1 << PRODUCER_ID_BITS` producer ids for each generation that it skips.
 const PRODUCER_ID_BITS: u32 = 28;
 /// 2020-01-01, from which generations count minutes.
 const GENERATION_ZERO_MS: i64 = 1_577_836_800_000;
@@ -61,6 +61,8 @@ pub fn first_image(
             }
             // Brokers report their disks again when they start.
             Record::DiskStateChanged { .. } => continue,
+            // The lost metadata may have assigned the replica to the broker again.
+            Record::ReplicaRemoved { .. } => continue,
             // The lost metadata may have restored the topic, so leave time to do that again.
             Record::TopicSoftDeleted { topic, deleted_ms, expires_ms } => {
                 let now_ms = GENERATION_ZERO_MS + i64::from(generation) * 60_000;
@@ -81,8 +83,8 @@ pub fn first_image(
             other => other,
         });
     }
-    let after_known = image.next_producer_id().checked_add(1 << PRODUCER_ID_BITS)?;
-    let next = after_known.max(i64::from(generation) << PRODUCER_ID_BITS);
+    let skipped = generation.saturating_sub(self::generation(image.version().get())).max(1);
+    let next = image.next_producer_id().checked_add(i64::from(skipped) << PRODUCER_ID_BITS)?;
     records.push(Record::ProducerIdsAllocated { broker: BrokerId::new(0)?, next });
     Some((Offset::new(i64::from(generation).checked_mul(1 << RECORD_BITS)?)?, records))
 }

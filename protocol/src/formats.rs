@@ -25,8 +25,11 @@ pub const TIERED_STORAGE: i16 = 4;
 /// topic can be restored.
 pub const DISK_STATES: i16 = 4;
 
+/// From this level on, the metadata lists the replicas that were removed while a broker was down.
+pub const REMOVED_REPLICAS: i16 = 5;
+
 /// The highest level that this release supports.
-pub const NEWEST: i16 = TIERED_STORAGE;
+pub const NEWEST: i16 = REMOVED_REPLICAS;
 
 /// A description of each level, for operators.
 pub const LEVELS: &[(i16, &str)] = &[
@@ -40,6 +43,10 @@ pub const LEVELS: &[(i16, &str)] = &[
     (
         TIERED_STORAGE,
         "topics can enable tiered storage, brokers report disk failures, and deleted topics can be restored",
+    ),
+    (
+        REMOVED_REPLICAS,
+        "a starting broker deletes the replicas that were removed while it was down",
     ),
 ];
 

@@ -7,6 +7,7 @@ use protocol::ids::{PartitionIndex, TopicId, TopicPartition};
 use crate::bytes::{DecodeError, Decoder, Encode};
 use crate::journal::group::JournalId;
 use crate::limits::BLOCK_BYTES;
+use crate::log::CompactionBounds;
 use crate::log::epochs::LeaderEpochCache;
 use crate::log::producers::codec;
 use crate::log::state::{Lifecycle, LogState, SegmentState};
@@ -133,7 +134,14 @@ pub(crate) fn encode_record(out: &mut Vec<u8>, state: &LogState, as_of: u64) {
         encode_segment(out, segment);
     }
     codec::encode(out, &state.producers);
-    transactions::encode(out, &state.transactions);
+    // Optional fields are omitted from the end, so that other logs keep the original format.
+    let has_bounds = state.bounds != CompactionBounds::implied_by(state.cleaned);
+    if has_bounds || !state.transactions.is_empty() {
+        transactions::encode(out, &state.transactions);
+    }
+    if has_bounds {
+        state.bounds.encode(out);
+    }
     let size = u32::try_from(out.len() - start - 4).expect("a record is far below 4 GiB");
     out[start..start + 4].copy_from_slice(&size.to_le_bytes());
 }
@@ -192,6 +200,7 @@ pub(crate) fn decode_record(from: &mut Decoder<'_>) -> Result<PartitionRecord, D
     }
     state.producers = codec::decode(fields)?;
     state.transactions = transactions::decode(fields)?;
+    state.bounds = CompactionBounds::decode(fields, state.cleaned)?;
     Ok(PartitionRecord { state, as_of })
 }
 

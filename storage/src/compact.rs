@@ -16,21 +16,22 @@ mod plan;
 mod scan;
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
 
 use protocol::batch::filter::FilterResult;
-use protocol::batch::{CheckedBatch, Compression, RawBatch};
+use protocol::batch::{CheckedBatch, Compression, HEADER_BYTES, RawBatch};
+use protocol::mutation::{self, Bug};
 use runtime::Nanos;
 
 use crate::config::{CompactionConfig, CompactionLimits};
 use crate::error::{Fenced, ReadError};
 use crate::journal::entry::Entry;
-use crate::log::Log;
 use crate::log::state::SegmentState;
 use crate::log::transactions::AbortedIndex;
+use crate::log::{CompactionBounds, Log, offset};
 use crate::segment::SegmentName;
 use crate::segment::walk::PositionedBatch;
 use crate::store::round::FlushDepth;
@@ -128,9 +129,11 @@ struct CompactionPass<'a> {
     producers: Vec<i64>,
     /// Aborted transactions, whose records are removed.
     aborted: AbortedIndex,
-    /// Producers with retained records since their last transaction marker. Their next marker must
-    /// be kept.
-    in_transaction: BTreeSet<i64>,
+    /// Producers with records since their last transaction marker, and whether any of those records
+    /// is retained.
+    in_transaction: BTreeMap<i64, bool>,
+    /// The log's bounds before this pass.
+    bounds: CompactionBounds,
     /// Earlier compaction passes removed all records of aborted transactions below this offset.
     cleaned: i64,
     /// Whether a batch could not be decoded. Later tombstones must then be kept, because they may
@@ -231,6 +234,10 @@ impl StoreInner {
         }
         let dirty = (until - backlog.from).cast_unsigned();
         let seed = [self.world.random(), self.world.random()];
+        let (cleaned, mut bounds) = (log.cleaned_offset(), log.compaction_bounds());
+        if !log.is_replicated() {
+            bounds.removal = bounds.removal.max(cleaned);
+        }
         let mut pass = CompactionPass {
             store: self,
             log,
@@ -240,13 +247,23 @@ impl StoreInner {
             now_ms,
             producers: log.with_state(|state| state.producers.last_offsets()),
             aborted: log.with_state(|state| state.transactions.all_aborted()),
-            in_transaction: BTreeSet::new(),
-            cleaned: log.cleaned_offset().get(),
+            in_transaction: BTreeMap::new(),
+            bounds,
+            cleaned: cleaned.get(),
             saw_undecodable_batch: false,
             pace: Throttle::new(self),
         };
         let upto = pass.build_key_map(&segments, backlog.from..until).await?;
         pass.upto = upto;
+        // The bounds must cover everything that the pass removes, even if it is interrupted.
+        let current = log.compaction_bounds();
+        let widened = CompactionBounds {
+            removal: current.removal.max(bounds.removal),
+            superseding: current.superseding.max(offset(upto)),
+        };
+        if log.truncations() != truncations || log.set_compaction_bounds(widened).is_err() {
+            return Err(CompactionError::Changed);
+        }
         let segments = segments.into_iter().filter(|it| it.base < upto).collect();
         for group in plan::groups(segments, config.segment_bytes) {
             let new = pass.write(&group).await?;
@@ -255,11 +272,11 @@ impl StoreInner {
         let keys = pass.keys;
         // Freeing a large key map takes time per page, so do it off the shard thread.
         drop(self.world.blocking(move || drop(keys)).await);
-        if log.is_being_deleted() || self.rejects_writes() {
+        if log.is_being_deleted() || log.truncations() != truncations || self.rejects_writes() {
             return Err(CompactionError::Changed);
         }
-        log.with_state_mut(|state| state.mark_cleaned(upto));
-        self.queue_entry(log, &Entry::Cleaned { log: log.id(), to: upto });
+        log.record_compaction(self, upto, log.compaction_bounds());
+        log.notify_compacted();
         Ok(upto)
     }
 
@@ -430,12 +447,38 @@ impl CompactionPass<'_> {
             && self.aborted.contains(batch.header().producer_id(), batch.base_offset().get())
     }
 
-    /// Whether a transaction marker must be kept: records of its transaction remain, or they were
-    /// removed so recently that a consumer that read them may still need the marker.
-    fn should_retain_marker(&mut self, batch: &CheckedBatch<'_>) -> bool {
-        let had_records = self.in_transaction.remove(&batch.header().producer_id());
-        let until_ms = batch.max_timestamp().saturating_add(self.settings.delete_retention_ms);
-        had_records || batch.base_offset().get() >= self.cleaned || until_ms > self.now_ms
+    /// Whether the batch's tombstones, or the marker that it is, may be removed: consumers have had
+    /// `delete.retention.ms` to read them (KIP-534), and no replica still needs them.
+    fn is_expired(&self, batch: &CheckedBatch<'_>) -> bool {
+        let CompactionBounds { removal, superseding } = self.bounds;
+        // A marker is needed as long as any replica has a record of its transaction. Such a record
+        // can be superseded long after the marker.
+        let is_compacted_everywhere =
+            batch.base_offset() < removal && (!batch.is_control() || superseding <= removal);
+        batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms)
+            && (is_compacted_everywhere || mutation::on(Bug::CompactionIgnoresReplicas))
+    }
+
+    /// The delete horizon for tombstones and markers that have none yet.
+    fn delete_horizon(&self) -> i64 {
+        self.now_ms.saturating_add(self.settings.delete_retention_ms)
+    }
+
+    /// Filters a transaction marker, like [`Self::filter_batch`]. It gets its delete horizon when
+    /// the last record of its transaction is removed, and is itself removed in a later pass.
+    fn filter_marker(&mut self, batch: &CheckedBatch<'_>, last: bool) -> Option<Option<Vec<u8>>> {
+        let records = self.in_transaction.remove(&batch.header().producer_id());
+        let is_clean = batch.base_offset().get() < self.cleaned;
+        match records {
+            Some(true) => Some(None),
+            None if is_clean && !last && self.is_expired(batch) => None,
+            Some(false) | None => {
+                match batch.filter(batch.record_bytes(), self.delete_horizon(), |_| true) {
+                    Ok(FilterResult::Some(marker)) => Some(marker.encode().ok()),
+                    Ok(FilterResult::Untouched | FilterResult::Nothing) | Err(_) => Some(None),
+                }
+            }
+        }
     }
 
     /// Filters a batch. Returns `None` to drop it, `Some(None)` to keep it unchanged, or the
@@ -449,11 +492,24 @@ impl CompactionPass<'_> {
             return Some(None);
         }
         if batch.is_control() {
-            return (self.should_retain_marker(batch) || last).then_some(None);
+            return self.filter_marker(batch, last);
         }
+        let filtered = self.filter_records(batch, last).await;
         if batch.is_transactional() && batch.record_count() > 0 {
-            self.in_transaction.insert(batch.header().producer_id());
+            let is_retained = filtered
+                .as_ref()
+                .is_some_and(|it| it.as_ref().is_none_or(|bytes| bytes.len() > HEADER_BYTES));
+            *self.in_transaction.entry(batch.header().producer_id()).or_default() |= is_retained;
         }
+        filtered
+    }
+
+    /// Filters a batch of records, like [`Self::filter_batch`].
+    async fn filter_records(
+        &mut self,
+        batch: &CheckedBatch<'_>,
+        last: bool,
+    ) -> Option<Option<Vec<u8>>> {
         let last_offset = batch.base_offset().get() + i64::from(batch.offset_count()) - 1;
         let kept = last
             || batch.producer().is_some() && self.producers.binary_search(&last_offset).is_ok();
@@ -475,10 +531,8 @@ impl CompactionPass<'_> {
                 &decompressed
             }
         };
-        let expired = !self.saw_undecodable_batch
-            && batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms);
-        let horizon = self.now_ms.saturating_add(self.settings.delete_retention_ms);
-        let filtered = batch.filter(section, horizon, |record| {
+        let expired = !self.saw_undecodable_batch && self.is_expired(batch);
+        let filtered = batch.filter(section, self.delete_horizon(), |record| {
             let Some(key) = record.key else { return false };
             let newest = self.keys.get(key).is_none_or(|newest| record.offset >= newest);
             newest && (record.value.is_some() || !expired)

@@ -4,6 +4,7 @@
 //! and the append is durable once its journal ticket is.
 
 mod append;
+mod compaction;
 pub(crate) mod disk;
 pub(crate) mod epochs;
 mod export;
@@ -21,6 +22,7 @@ mod verify;
 mod watch;
 
 pub use append::{AppendContext, AppendInfo, AppendOrigin};
+pub use compaction::CompactionBounds;
 pub use export::{AbortedSpan, SegmentSummary};
 pub use producers::ActiveProducer;
 pub use read::{ReadLimit, ReadOutcome, TimestampedOffset, first_record_at_or_after};
@@ -148,11 +150,6 @@ impl Log {
     /// The first offset that can be read. It never decreases.
     pub fn log_start_offset(&self) -> Offset {
         offset(self.0.state.borrow().log_start)
-    }
-
-    /// All offsets below this have been compacted.
-    pub fn cleaned_offset(&self) -> Offset {
-        offset(self.0.state.borrow().cleaned)
     }
 
     /// The offset that the next record will get.

@@ -312,6 +312,11 @@ impl Store {
             || self.0.deleting.borrow().contains(&partition)
     }
 
+    /// The partitions whose files this store is still removing.
+    pub fn deleting(&self) -> Vec<TopicPartition> {
+        self.0.deleting.borrow().iter().copied().collect()
+    }
+
     /// The log of a partition.
     pub fn log(&self, partition: TopicPartition) -> Option<Log> {
         self.0.logs.borrow().get(&partition).cloned()

@@ -48,6 +48,7 @@ mod recovery;
 mod registry;
 mod renewals;
 mod repeats;
+mod replicas;
 mod retention;
 mod safe_defaults;
 mod secrets;

@@ -32,6 +32,7 @@ fn entry(topic: TopicId, index: i32) -> ReplicaFetchEntry {
         last_epoch: None,
         durable: Offset::ZERO,
         log_start: Offset::ZERO,
+        cleaned: Offset::ZERO,
         delay: 0,
     }
 }

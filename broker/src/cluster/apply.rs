@@ -266,6 +266,10 @@ impl Shard {
         if self.partition(id).is_none() {
             // A log that is neither led nor followed must not keep the default retention.
             log.configure(settings::log_config(&config));
+            if assignment.replicas.len() > 1 {
+                // Nor may it compact or delete records that the next leader can still truncate.
+                log.update_high_watermark(log.high_watermark());
+            }
         }
         match assignment.leader {
             Some(leader) if leader == own_id => {

@@ -20,6 +20,8 @@ pub(crate) const METADATA_TOPIC: TopicId =
 pub(crate) struct ShardInventory {
     owner: ShardId,
     logs: Vec<LogInfo>,
+    /// The partitions whose deletion was interrupted, and now continues.
+    deleting: Vec<TopicPartition>,
     /// Durable data was lost, so the store's contents must not be used to decide what to clean up.
     damaged: bool,
 }
@@ -83,6 +85,7 @@ pub(crate) async fn adopt(
     held: Vec<ShardInventory>,
 ) -> Result<Vec<PartitionOwner>, ShardGone> {
     let assigned = replicas(image, shard.node.broker_id);
+    let removed: BTreeSet<_> = image.removed_replicas(shard.node.broker_id).collect();
     let mut owners: Vec<PartitionOwner> = Vec::new();
     let damaged = held.iter().any(|held| held.damaged);
     if !damaged {
@@ -92,6 +95,12 @@ pub(crate) async fn adopt(
         for LogInfo { partition, end, .. } in logs {
             if assigned.contains(&partition) {
                 owners.push((partition, owner));
+            } else if [None, Some(partition.index)]
+                .iter()
+                .any(|it| removed.contains(&(partition.topic, *it)))
+            {
+                tracing::info!(%partition, %end, "the replica was removed while this broker was down; deleting its log");
+                delete(shard, owner, partition).await?;
             } else if damaged {
                 tracing::error!(%partition, %end, "log is not listed in the metadata; keeping it because the store is damaged");
             } else {
@@ -121,12 +130,7 @@ async fn discard(
     end: Offset,
 ) -> Result<(), ShardGone> {
     if partition.topic == METADATA_TOPIC || end == Offset::ZERO {
-        shard
-            .on(
-                owner,
-                move |target_shard: Rc<Shard>| async move { target_shard.delete_log(partition) },
-            )
-            .await
+        delete(shard, owner, partition).await
     } else {
         tracing::error!(%partition, %end, "log is not listed in the metadata; moving it to .stray");
         shard
@@ -137,10 +141,15 @@ async fn discard(
     }
 }
 
+async fn delete(shard: &Rc<Shard>, owner: ShardId, id: TopicPartition) -> Result<(), ShardGone> {
+    shard.on(owner, move |target_shard: Rc<Shard>| async move { target_shard.delete_log(id) }).await
+}
+
 /// Moves aside files that belong to no known log (recovery rules R14 and R15 in
 /// `docs/internals/format.md`).
 async fn sweep(shard: &Rc<Shard>, held: &[ShardInventory]) {
-    let known = held.iter().flat_map(|held| held.logs.iter().map(|log| log.partition)).collect();
+    let live = held.iter().flat_map(|held| held.logs.iter().map(|log| log.partition));
+    let known = live.chain(held.iter().flat_map(|held| held.deleting.iter().copied())).collect();
     match DataDir::sweep(&shard.world, &shard.config.dir, &known).await {
         Ok(SweepReport { strays: 0, lost: 0 }) => {}
         Ok(SweepReport { strays, lost }) => {
@@ -160,7 +169,12 @@ impl Shard {
                 && log.lost_ranges().is_empty()
                 && !log.is_offline(),
         });
-        ShardInventory { owner: self.id, logs: logs.collect(), damaged: self.loss.is_any }
+        ShardInventory {
+            owner: self.id,
+            logs: logs.collect(),
+            deleting: self.store.deleting(),
+            damaged: self.loss.is_any,
+        }
     }
 
     async fn set_aside(&self, id: TopicPartition) {

@@ -35,6 +35,7 @@ use crate::lifecycle::periodic::{compact, sweep};
 use crate::lifecycle::{jwks, users};
 use crate::partitions::replicate::Followers;
 use crate::partitions::replicate::isr::IsrManager;
+use crate::partitions::replicate::reachability;
 use crate::partitions::scrub;
 use crate::server::admin;
 use crate::server::audit;
@@ -482,6 +483,7 @@ impl Shard {
         self.world.spawn(TaskClass::Serve, scrub::report(Rc::clone(&self)));
         self.world.spawn(TaskClass::Serve, audit::topic::write_all(Rc::clone(&self)));
         self.world.spawn(TaskClass::Serve, IsrManager::run(Rc::clone(&self)));
+        self.world.spawn(TaskClass::Serve, reachability::watch_leaders(Rc::clone(&self)));
         crate::tiering::start(&self);
         Ok(())
     }

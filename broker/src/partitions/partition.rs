@@ -132,7 +132,6 @@ pub(crate) struct Partition {
     config: RefCell<Rc<TopicConfig>>,
     /// Replication state; unset while the partition has only one replica.
     replicas: OnceCell<ReplicationState>,
-    was_alone: Cell<bool>,
     resigned: Cell<bool>,
     /// Notified when `resigned` is set.
     resigning: Notify,
@@ -169,7 +168,6 @@ impl Partition {
             epoch,
             config: RefCell::new(config),
             replicas: OnceCell::new(),
-            was_alone: Cell::new(false),
             resigned: Cell::new(false),
             resigning: Notify::new(),
             is_isolated: Cell::new(false),

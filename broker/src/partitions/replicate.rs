@@ -14,7 +14,7 @@
 //! same state machines run in the simulator (`replicate/tests`).
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,6 +30,7 @@ use self::isr::IsrManager;
 use self::session::Session;
 use self::throttle::ReplicationThrottle;
 
+pub(crate) mod compaction;
 pub(crate) mod feed;
 mod fetcher;
 pub(crate) mod follower;
@@ -38,6 +39,7 @@ pub(crate) mod isr;
 pub(crate) mod leader;
 pub(crate) mod log_bounds;
 mod progress;
+pub(crate) mod reachability;
 pub(crate) mod session;
 #[cfg(test)]
 mod tests;
@@ -58,6 +60,8 @@ pub(crate) struct Replication {
     /// The partitions that this shard follows, and the fetcher for each leader broker.
     follower_logs: RefCell<Map<TopicPartition, Rc<FollowerLog>>>,
     fetchers: RefCell<BTreeMap<BrokerId, Rc<Fetcher>>>,
+    /// On shard 0: the brokers whose reachability is being tested.
+    probed: RefCell<BTreeSet<BrokerId>>,
     /// Maintains the ISRs of the partitions that this shard leads.
     pub(crate) isr_manager: IsrManager,
     pub(crate) followers: Arc<Followers>,
@@ -112,6 +116,7 @@ impl Replication {
             newest_session: Cell::default(),
             follower_logs: RefCell::default(),
             fetchers: RefCell::default(),
+            probed: RefCell::default(),
             isr_manager: IsrManager::default(),
             followers,
         }

@@ -88,6 +88,10 @@ counters! {
         "Times the ISR of a partition led by this broker became smaller.";
     IsrExpansions "corelog_isr_expansions_total"
         "Times the ISR of a partition led by this broker became larger.";
+    ReplicaRebuilds "corelog_replica_rebuilds_total"
+        "Times a follower's log was emptied, to be replicated again, because it was damaged or too far behind.";
+    UnreachableReports "corelog_unreachable_broker_reports_total"
+        "Times this broker failed to connect to an unfenced broker and reported that to the controller.";
     Leaderships "corelog_leader_elections_total"
         "Times this broker began to lead a partition in a new leader epoch.";
     FetchRequests "corelog_fetch_requests_total"

@@ -158,6 +158,7 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::RemoveBroker(_)
         | Command::AlterScram(_)
         | Command::ReportLogEnds { .. }
+        | Command::ReportUnreachable { .. }
         | Command::DescribeSettings
         | Command::ReportLoss { .. } => None,
     }

@@ -195,12 +195,18 @@ pub(super) fn partition(fields: &mut FieldReader<'_>) -> Option<Partition> {
         for size in [20, 28, 32, 12] {
             record.list(size, |it| it.take(size))?;
         }
+        skip_compaction_bounds(record)?;
     }
     let count = partition.segments.len();
     for (nth, segment) in partition.segments.iter_mut().enumerate() {
         segment.is_sealed = nth + 1 < count;
     }
     record.is_empty().then_some(partition)
+}
+
+/// Skips the optional removal offset and superseding offset.
+pub(super) fn skip_compaction_bounds(fields: &mut FieldReader<'_>) -> Option<()> {
+    (fields.is_empty() || fields.i64()? >= 0 && fields.i64()? >= 0).then_some(())
 }
 
 pub(super) fn segment(record: &mut FieldReader<'_>) -> Option<Segment> {

@@ -1,7 +1,7 @@
 //! Parses the entries of a journal group (`docs/internals/format.md`, section 3.3).
 
 use super::bytes::FieldReader;
-use super::checkpoint::{Partition, Segment, partition, segment};
+use super::checkpoint::{Partition, Segment, partition, segment, skip_compaction_bounds};
 
 /// Size of a record batch header. An `Extent` journal entry contains a copy of the header of each
 /// batch that it describes.
@@ -209,7 +209,11 @@ fn parse<'a>(kind: u8, flags: u8, body: &mut FieldReader<'a>) -> Option<Entry<'a
             let (log, from, to) = (padded_log_id(body)?, body.i64()?, body.i64()?);
             Entry::Swap { log, from, to, segment: segment(body)? }
         }
-        16 => Entry::Cleaned { log: padded_log_id(body)?, offset: body.i64()? },
+        16 => {
+            let entry = Entry::Cleaned { log: padded_log_id(body)?, offset: body.i64()? };
+            skip_compaction_bounds(body)?;
+            entry
+        }
         _ => return None,
     })
 }

@@ -6,13 +6,32 @@ use metadata::config::broker_key;
 use metadata::control::{Lost, Registration};
 use metadata::record::{BrokerRecord, BrokerState, Record, Resource};
 use protocol::mutation::{self, Bug};
-use protocol::{BrokerId, ErrorCode, TopicPartition, formats};
+use protocol::{BrokerId, ErrorCode, LeaderEpoch, TopicPartition, formats};
 
 use super::leader_and_isr::MIN_IN_SYNC;
 use super::{CommandError, Draft};
 
+/// 2026-01-01, from which the leader epochs of a restarted sole broker count seconds.
+const EPOCH_ZERO_MS: i64 = 1_767_225_600_000;
+/// The clock raises no leader epoch above this, so that a wrong clock cannot exhaust the epochs.
+const CLOCK_EPOCH_MAX: i64 = 1 << 30;
+
+/// The leader epoch in which a sole broker continues after a restart at the Unix time `now_ms`.
+///
+/// Consumers detect a restore from a backup by the leader epoch (KIP-320), so it must exceed those
+/// that were used after the backup. They are unknown, but earlier, so the epoch follows the clock.
+fn epoch_after_restart(epoch: LeaderEpoch, now_ms: i64) -> LeaderEpoch {
+    let seconds = (now_ms.saturating_sub(EPOCH_ZERO_MS) / 1_000).clamp(0, CLOCK_EPOCH_MAX);
+    let by_clock = i32::try_from(seconds).ok().and_then(LeaderEpoch::new).unwrap_or_default();
+    epoch.next().expect("leaders change less than 2^31 times").max(by_clock)
+}
+
 impl Draft<'_> {
-    pub(super) fn register(&mut self, request: Registration) -> Result<i64, CommandError> {
+    pub(super) fn register(
+        &mut self,
+        request: Registration,
+        now_ms: i64,
+    ) -> Result<i64, CommandError> {
         let Registration { broker: mut record, lost } = request;
         let broker = record.broker;
         self.check_directory(&record)?;
@@ -23,12 +42,15 @@ impl Draft<'_> {
         record.served = known.map_or(0, |it| it.served);
         let is_older_copy = record.epoch < record.served;
         let epoch = self.image.version().plus(1).get();
-        // A sole broker keeps its leaderships: no other broker can lead, and no client saw data
-        // that was not on its disk.
+        // A sole broker keeps its leaderships, because no other broker can lead. Its directory and
+        // the metadata may both have been restored from a backup, which nothing here can detect.
         let is_alone = self.image.brokers().all(|other| other.broker == broker);
         let state = if is_alone { BrokerState::Serving } else { BrokerState::Fenced };
         (record.epoch, record.state) = (epoch, state);
         self.add_record(Record::BrokerRegistered(record));
+        if is_alone {
+            self.skip_producer_ids(broker);
+        }
         let lost_records = |id: &TopicPartition| match &lost {
             Lost::Nothing => false,
             Lost::Everything => true,
@@ -36,6 +58,9 @@ impl Draft<'_> {
         };
         for policy in self.policies_where(|partition| partition.replicas.contains(&broker)) {
             self.update_partition(policy, |partition| {
+                if is_alone && partition.leader.is_some() {
+                    partition.leader_epoch = epoch_after_restart(partition.leader_epoch, now_ms);
+                }
                 // An outdated directory copy matters only if another replica could have the missing
                 // records.
                 let outdated = is_older_copy && partition.replicas.len() > 1;

@@ -49,9 +49,12 @@ impl Draft<'_> {
                         "Leader election not needed for topic partition.",
                     );
                 }
-                if !preferred
-                    .is_some_and(|it| partition.in_sync.contains(&it) && self.is_writable(it))
-                {
+                let can_lead = |it| {
+                    partition.in_sync.contains(&it)
+                        && self.is_writable(it)
+                        && !self.is_unreachable(partition, it)
+                };
+                if !preferred.is_some_and(can_lead) {
                     return reject(
                         ErrorCode::PreferredLeaderNotAvailable,
                         "The preferred leader was not available.",

@@ -4,6 +4,7 @@ mod acls_and_quotas;
 mod cluster;
 mod configs;
 mod disks;
+mod reachability;
 mod recovery;
 mod schedule;
 mod scram;
@@ -12,7 +13,7 @@ mod topics;
 use metadata::control::*;
 use metadata::record::{BrokerRecord, BrokerState, Endpoint, Resource};
 use proptest::prelude::*;
-use protocol::{Offset, TopicId, TopicPartition};
+use protocol::{ErrorCode, Offset, TopicId, TopicPartition};
 
 use super::*;
 
@@ -42,7 +43,12 @@ struct Cluster {
 
 impl Cluster {
     fn of(brokers: i32) -> Self {
-        let controller = Controller { id: 1, at_start: ConfigMap::new(), partitions_max: 20_000 };
+        let controller = Controller {
+            id: 1,
+            at_start: ConfigMap::new(),
+            partitions_max: 20_000,
+            unreachable: Unreachable::new(),
+        };
         let mut cluster = Self { controller, image: Image::new(), seed: 0 };
         for id in 1..=brokers {
             cluster.join(id);
@@ -56,6 +62,13 @@ impl Cluster {
         let decision = self.controller.step(command, &self.image, self.seed);
         self.image.apply_all(&decision.records).unwrap();
         decision.reply
+    }
+
+    fn allocate(&mut self, id: i32) -> std::ops::Range<i64> {
+        match self.run(Command::AllocateProducerIds(broker(id))) {
+            Reply::ProducerIds(block) => block.unwrap(),
+            other => panic!("{other:?}"),
+        }
     }
 
     fn create(&mut self, topic: NewTopic) -> Result<CreatedTopic, CommandError> {
@@ -141,12 +154,9 @@ fn expect_error<T: std::fmt::Debug>(result: Result<T, CommandError>) -> (ErrorCo
 #[test]
 fn producer_ids_come_in_blocks_that_never_overlap() {
     let mut cluster = Cluster::of(2);
-    let mut next = 0;
+    let mut next = cluster.allocate(1).end;
     for turn in 0..10 {
-        let block = match cluster.run(Command::AllocateProducerIds(broker(1 + turn % 2))) {
-            Reply::ProducerIds(block) => block.unwrap(),
-            other => panic!("{other:?}"),
-        };
+        let block = cluster.allocate(1 + turn % 2);
         assert_eq!(block, next..next + 1_000);
         next = block.end;
     }
@@ -162,6 +172,41 @@ fn producer_ids_come_in_blocks_that_never_overlap() {
 }
 
 #[test]
+fn new_and_upgraded_clusters_allocate_producer_ids_from_a_random_range() {
+    let firsts = (0..20).map(|seed| {
+        let mut cluster = Cluster { seed: seed * 100, ..Cluster::of(1) };
+        let used =
+            Record::ProducerIdsAllocated { broker: broker(1), next: seed as i64 % 2 * 5_000 };
+        cluster.image.apply(&used).unwrap();
+        let first = cluster.allocate(1).start;
+        assert!((1 << 40..1 << 52).contains(&first) && first % (1 << 32) == 0, "{first}");
+        first
+    });
+    assert_eq!(firsts.collect::<std::collections::BTreeSet<_>>().len(), 20);
+}
+
+#[test]
+fn restored_sole_broker_repeats_no_leader_epoch_or_producer_id() {
+    let mut backup = Cluster::with(1, &[1], "1");
+    let allocated = backup.allocate(1).end;
+    let start_from_backup = |now_ms: i64| {
+        let register = Registration { broker: registration(1), lost: Lost::Nothing };
+        let (command, seed) = (Command::RegisterBroker(register), now_ms.unsigned_abs());
+        let mut image = backup.image.clone();
+        image.apply_all(&backup.controller.step_at(now_ms, command, &image, seed).records).unwrap();
+        let partition = &image.topics().next().unwrap().partitions[0];
+        assert_eq!(partition.leader, Some(broker(1)));
+        (partition.leader_epoch.get(), image.next_producer_id())
+    };
+    let (first, second) =
+        (start_from_backup(1_800_000_000_000), start_from_backup(1_800_000_005_000));
+    assert!(second.0 > first.0 && first.0 > 0, "{first:?} {second:?}");
+    assert!(first.1 != second.1 && first.1.min(second.1) > allocated, "{first:?} {second:?}");
+    assert_eq!(start_from_backup(0).0, 1, "a clock that was set back");
+    assert_eq!(start_from_backup(i64::MAX).0, 1 << 30, "a clock far in the future");
+}
+
+#[test]
 fn unchanged_state_produces_no_record() {
     let mut cluster = Cluster::of(1);
     cluster.run(Command::SetFeature("metadata.version".into(), 30));
@@ -169,10 +214,7 @@ fn unchanged_state_produces_no_record() {
     cluster.run(Command::SetFeature("metadata.version".into(), 30));
     cluster.run(Command::SetFeature("other".into(), 0));
     assert_eq!(cluster.image.version(), before);
-    // Every registration adds a record, but a sole broker is unfenced at once and keeps its
-    // leaderships.
-    cluster.create(named("t", 2, 1)).unwrap();
-    let before = cluster.image.version();
+    // Every registration adds a record, but a sole broker is unfenced at once.
     let epoch = cluster.register(registration(1), Lost::Nothing).unwrap();
     assert_eq!(cluster.image.version(), before.plus(1));
     let state = BrokerState::Serving;

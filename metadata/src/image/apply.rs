@@ -1,5 +1,6 @@
 //! Applies metadata records to an image, validating each one.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use protocol::{BrokerId, Offset, PartitionIndex, TopicId};
@@ -7,6 +8,7 @@ use protocol::{BrokerId, Offset, PartitionIndex, TopicId};
 use super::{
     BrokerRecord, ConfigMap, DiskState, Image, Partition, PartitionRecord, Record, Resource, Topic,
 };
+use crate::record::BrokerState;
 
 /// A record that is inconsistent with the image.
 ///
@@ -106,7 +108,11 @@ impl Image {
         match record {
             Record::TopicCreated { topic, name } => self.create_topic(*topic, name),
             Record::Partition(partition) => self.apply_partition(partition),
-            Record::TopicDeleted { topic } => self.delete_topic(*topic),
+            Record::TopicDeleted { topic } => self.purge_topic(*topic),
+            Record::ReplicaRemoved { broker, topic, index } => {
+                self.record_removal(*broker, (*topic, *index));
+                Ok(())
+            }
             Record::TopicSoftDeleted { topic, deleted_ms, expires_ms } => {
                 self.soft_delete_topic(*topic, *deleted_ms, *expires_ms)
             }
@@ -124,6 +130,7 @@ impl Image {
             Record::BrokerRemoved { broker } => {
                 if Rc::make_mut(&mut self.brokers).remove(broker).is_some() {
                     Rc::make_mut(&mut self.disk_states).remove(broker);
+                    self.clear_removals(*broker);
                     Ok(())
                 } else {
                     Err(ApplyReason::UnknownBroker(*broker))
@@ -215,6 +222,12 @@ impl Image {
         {
             return Err(ApplyReason::StaleEpoch { topic, index });
         }
+        let before = existing.partitions.get(position).into_iter().flat_map(|it| &it.replicas);
+        let removed: Vec<BrokerId> =
+            before.copied().filter(|it| !record.replicas.contains(it)).collect();
+        for broker in removed {
+            self.record_removal(broker, (topic, Some(index)));
+        }
         let partition = Partition::from(record);
         if let Some(existing) = self.topics.get_mut(&topic) {
             let partitions = &mut Rc::make_mut(existing).partitions;
@@ -226,6 +239,17 @@ impl Image {
             }
         } else if let Some(deleted) = Rc::make_mut(&mut self.deleted).get_mut(&topic) {
             Rc::make_mut(&mut deleted.topic).partitions[position] = partition;
+        }
+        Ok(())
+    }
+
+    fn purge_topic(&mut self, id: TopicId) -> Result<(), ApplyReason> {
+        let topic = self.topics.get(&id).or(self.deleted.get(&id).map(|it| &it.topic));
+        let partitions = topic.into_iter().flat_map(|it| &it.partitions);
+        let brokers: BTreeSet<BrokerId> = partitions.flat_map(|it| &it.replicas).copied().collect();
+        self.delete_topic(id)?;
+        for broker in brokers {
+            self.record_removal(broker, (id, None));
         }
         Ok(())
     }
@@ -264,6 +288,12 @@ impl Image {
         let before = self.brokers.get(&broker.broker);
         if before.is_some_and(|before| before.epoch > broker.epoch) {
             return Err(ApplyReason::StaleBrokerEpoch(broker.broker));
+        }
+        // A starting broker deletes the logs of removed replicas before it asks to be unfenced.
+        let was_fenced =
+            before.is_some_and(|it| it.epoch == broker.epoch && it.state == BrokerState::Fenced);
+        if was_fenced && broker.state == BrokerState::Serving {
+            self.clear_removals(broker.broker);
         }
         Rc::make_mut(&mut self.brokers).insert(broker.broker, broker.clone());
         Ok(())

@@ -82,6 +82,7 @@ impl Changes {
             Record::BrokerRegistered(broker) => self.note_broker(image, broker),
             Record::TopicCreated { .. }
             | Record::DiskStateChanged { .. }
+            | Record::ReplicaRemoved { .. }
             | Record::BrokerRemoved { .. }
             | Record::ProducerIdsAllocated { .. }
             | Record::ScramSet { .. }

@@ -237,6 +237,43 @@ fn features_and_brokers_are_kept() {
 }
 
 #[test]
+fn removed_replicas_are_listed_until_their_broker_is_unfenced() {
+    let registered = |epoch, state| {
+        let (directory, endpoints) = ([9; 16], Vec::new());
+        let (broker, rack, served) = (broker(2), None, 0);
+        Record::BrokerRegistered(BrokerRecord {
+            broker,
+            directory,
+            endpoints,
+            rack,
+            epoch,
+            state,
+            served,
+        })
+    };
+    let moved = PartitionRecord { replicas: vec![broker(1)], ..partition_record(1, 0, 1, 1) };
+    let log = [
+        Record::FeatureLevel { name: formats::FORMATS.into(), level: formats::REMOVED_REPLICAS },
+        registered(1, BrokerState::Serving),
+        created(1, "moved"),
+        partition(1, 0, 0, 0),
+        created(2, "purged"),
+        partition(2, 0, 0, 0),
+        Record::Partition(moved),
+        Record::TopicSoftDeleted { topic: id(2), deleted_ms: 0, expires_ms: 1 },
+        Record::TopicDeleted { topic: id(2) },
+        registered(20, BrokerState::Fenced),
+    ];
+    let removed = |image: &Image| image.removed_replicas(broker(2)).collect::<Vec<_>>();
+    assert_eq!(removed(&image(&log[1..])), [], "an older release could not read the snapshot");
+    assert_eq!(removed(&image(&log[..8])), [(id(1), Some(PartitionIndex::ZERO))]);
+    let mut image = image(&image(&log).snapshot());
+    assert_eq!(removed(&image), [(id(1), Some(PartitionIndex::ZERO)), (id(2), None)]);
+    image.apply(&registered(20, BrokerState::Serving)).unwrap();
+    assert_eq!(removed(&image), []);
+}
+
+#[test]
 fn clone_is_unaffected_by_later_records() {
     let mut live = Image::new();
     for n in 1..=200u8 {

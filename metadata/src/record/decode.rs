@@ -9,7 +9,9 @@ use super::encode::{
     RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC, SCRAM_REMOVED, SCRAM_SET,
     TOPIC_CREATED, TOPIC_DELETED, TOPIC_RESTORED, TOPIC_SOFT_DELETED, WITH_SERVED_EPOCH,
 };
-use super::encode::{REMOTE_LOG_ADVANCED, REMOTE_LOGS_REMOVED, REMOTE_SEGMENT_ADDED};
+use super::encode::{
+    REMOTE_LOG_ADVANCED, REMOTE_LOGS_REMOVED, REMOTE_SEGMENT_ADDED, REPLICA_REMOVED,
+};
 use super::{
     BrokerRecord, BrokerState, DecodeError, MemberKey, PartitionRecord, RECORD_BYTES_MAX, Record,
     Resource,
@@ -31,7 +33,7 @@ impl Record {
         let known = match kind {
             BROKER_REGISTERED => WITH_SERVED_EPOCH,
             PARTITION => CLUSTERED,
-            TOPIC_CREATED..=TOPIC_RESTORED | REMOTE_SEGMENT_ADDED..=REMOTE_LOGS_REMOVED => FIRST,
+            TOPIC_CREATED..=REPLICA_REMOVED | REMOTE_SEGMENT_ADDED..=REMOTE_LOGS_REMOVED => FIRST,
             unknown => return Err(DecodeError::UnknownKind(unknown)),
         };
         if version > known {
@@ -51,6 +53,11 @@ impl Record {
             TOPIC_RESTORED => {
                 Self::TopicRestored { topic: topic(&mut fields)?, name: fields.take("topic name")? }
             }
+            REPLICA_REMOVED => Self::ReplicaRemoved {
+                broker: fields.take("broker id")?,
+                topic: topic(&mut fields)?,
+                index: fields.take("partition index")?,
+            },
             DISK_STATE_CHANGED => Self::DiskStateChanged {
                 broker: fields.take("broker id")?,
                 state: fields.take("disk state")?,

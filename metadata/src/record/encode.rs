@@ -25,6 +25,7 @@ pub(super) const MEMBER_KEY: u8 = 16;
 pub(super) const DISK_STATE_CHANGED: u8 = 17;
 pub(super) const TOPIC_SOFT_DELETED: u8 = 18;
 pub(super) const TOPIC_RESTORED: u8 = 19;
+pub(super) const REPLICA_REMOVED: u8 = 20;
 pub(super) const REMOTE_SEGMENT_ADDED: u8 = 22;
 pub(super) const REMOTE_LOG_ADVANCED: u8 = 23;
 pub(super) const REMOTE_LOGS_REMOVED: u8 = 24;
@@ -68,6 +69,12 @@ impl Record {
                 out.extend([TOPIC_RESTORED, FIRST]);
                 topic.put(out);
                 name.put(out);
+            }
+            Self::ReplicaRemoved { broker, topic, index } => {
+                out.extend([REPLICA_REMOVED, FIRST]);
+                broker.put(out);
+                topic.put(out);
+                index.put(out);
             }
             Self::DiskStateChanged { broker, state } => {
                 out.extend([DISK_STATE_CHANGED, FIRST]);

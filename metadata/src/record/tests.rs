@@ -17,6 +17,9 @@ pub(crate) fn any_record() -> BoxedStrategy<Record> {
             Record::TopicSoftDeleted { topic, deleted_ms, expires_ms }
         }),
         1 => (topic(), name).prop_map(|(topic, name)| Record::TopicRestored { topic, name }),
+        1 => (broker(), topic(), prop::option::of(0..3)).prop_map(|(broker, topic, index)| {
+            Record::ReplicaRemoved { broker, topic, index: index.and_then(PartitionIndex::new) }
+        }),
         1 => (broker(), disk_state())
             .prop_map(|(broker, state)| Record::DiskStateChanged { broker, state }),
         2 => (resource(), name, ".{0,8}")

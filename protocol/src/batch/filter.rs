@@ -47,8 +47,8 @@ impl CheckedBatch<'_> {
         set.then(|| self.header.base_timestamp())
     }
 
-    /// Retains the records for which `keep` returns true. If a tombstone is retained and the batch
-    /// has no delete horizon, sets it to `horizon`.
+    /// Retains the records for which `keep` returns true. If a tombstone or a transaction marker is
+    /// retained and the batch has no delete horizon, sets it to `horizon`.
     ///
     /// `section` is the uncompressed record section.
     ///
@@ -75,7 +75,7 @@ impl CheckedBatch<'_> {
                 continue;
             }
             count += 1;
-            tombstones |= record.value.is_none();
+            tombstones |= record.value.is_none() || self.is_control();
             max_timestamp = max_timestamp.max(record.timestamp);
             if run.end != start {
                 kept.extend_from_slice(&section[run]);

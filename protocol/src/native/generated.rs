@@ -12374,6 +12374,7 @@ pub mod corelog {
             pub const VT_BYTES_MAX: ::flatbuffers::VOffsetT = 10;
             pub const VT_ENTRIES: ::flatbuffers::VOffsetT = 12;
             pub const VT_FORGOTTEN: ::flatbuffers::VOffsetT = 14;
+            pub const VT_CLEANED: ::flatbuffers::VOffsetT = 16;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -12391,6 +12392,9 @@ pub mod corelog {
             ) -> ::flatbuffers::WIPOffset<ReplicaFetchRequest<'bldr>> {
                 let mut builder = ReplicaFetchRequestBuilder::new(_fbb);
                 builder.add_broker_epoch(args.broker_epoch);
+                if let Some(x) = args.cleaned {
+                    builder.add_cleaned(x);
+                }
                 if let Some(x) = args.forgotten {
                     builder.add_forgotten(x);
                 }
@@ -12451,6 +12455,18 @@ pub mod corelog {
                     self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ReplicaPlace>>>(ReplicaFetchRequest::VT_FORGOTTEN, None)
                 }
             }
+            #[inline]
+            pub fn cleaned(&self) -> Option<::flatbuffers::Vector<'a, i64>> {
+                // Safety:
+                // Created from valid Table for this object
+                // which contains a valid value in this slot
+                unsafe {
+                    self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, i64>>>(
+                        ReplicaFetchRequest::VT_CLEANED,
+                        None,
+                    )
+                }
+            }
         }
 
         impl ::flatbuffers::Verifiable for ReplicaFetchRequest<'_> {
@@ -12466,6 +12482,7 @@ pub mod corelog {
      .visit_field::<u32>("bytes_max", Self::VT_BYTES_MAX, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ReplicaEntry>>>("entries", Self::VT_ENTRIES, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ReplicaPlace>>>("forgotten", Self::VT_FORGOTTEN, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, i64>>>("cleaned", Self::VT_CLEANED, false)?
      .finish();
                 Ok(())
             }
@@ -12478,6 +12495,7 @@ pub mod corelog {
             pub entries: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ReplicaEntry>>>,
             pub forgotten:
                 Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ReplicaPlace>>>,
+            pub cleaned: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, i64>>>,
         }
         impl<'a> Default for ReplicaFetchRequestArgs<'a> {
             #[inline]
@@ -12489,6 +12507,7 @@ pub mod corelog {
                     bytes_max: 0,
                     entries: None,
                     forgotten: None,
+                    cleaned: None,
                 }
             }
         }
@@ -12535,6 +12554,16 @@ pub mod corelog {
                 );
             }
             #[inline]
+            pub fn add_cleaned(
+                &mut self,
+                cleaned: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, i64>>,
+            ) {
+                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
+                    ReplicaFetchRequest::VT_CLEANED,
+                    cleaned,
+                );
+            }
+            #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             ) -> ReplicaFetchRequestBuilder<'a, 'b, A> {
@@ -12557,6 +12586,7 @@ pub mod corelog {
                 ds.field("bytes_max", &self.bytes_max());
                 ds.field("entries", &self.entries());
                 ds.field("forgotten", &self.forgotten());
+                ds.field("cleaned", &self.cleaned());
                 ds.finish()
             }
         }
@@ -12577,6 +12607,8 @@ pub mod corelog {
 
         impl<'a> ReplicaFetchResponse<'a> {
             pub const VT_OUTCOMES: ::flatbuffers::VOffsetT = 4;
+            pub const VT_REMOVAL: ::flatbuffers::VOffsetT = 6;
+            pub const VT_SUPERSEDING: ::flatbuffers::VOffsetT = 8;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -12593,6 +12625,12 @@ pub mod corelog {
                 args: &'args ReplicaFetchResponseArgs<'args>,
             ) -> ::flatbuffers::WIPOffset<ReplicaFetchResponse<'bldr>> {
                 let mut builder = ReplicaFetchResponseBuilder::new(_fbb);
+                if let Some(x) = args.superseding {
+                    builder.add_superseding(x);
+                }
+                if let Some(x) = args.removal {
+                    builder.add_removal(x);
+                }
                 if let Some(x) = args.outcomes {
                     builder.add_outcomes(x);
                 }
@@ -12610,6 +12648,30 @@ pub mod corelog {
                     >>(ReplicaFetchResponse::VT_OUTCOMES, None)
                 }
             }
+            #[inline]
+            pub fn removal(&self) -> Option<::flatbuffers::Vector<'a, i64>> {
+                // Safety:
+                // Created from valid Table for this object
+                // which contains a valid value in this slot
+                unsafe {
+                    self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, i64>>>(
+                        ReplicaFetchResponse::VT_REMOVAL,
+                        None,
+                    )
+                }
+            }
+            #[inline]
+            pub fn superseding(&self) -> Option<::flatbuffers::Vector<'a, i64>> {
+                // Safety:
+                // Created from valid Table for this object
+                // which contains a valid value in this slot
+                unsafe {
+                    self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, i64>>>(
+                        ReplicaFetchResponse::VT_SUPERSEDING,
+                        None,
+                    )
+                }
+            }
         }
 
         impl ::flatbuffers::Verifiable for ReplicaFetchResponse<'_> {
@@ -12620,6 +12682,8 @@ pub mod corelog {
             ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
                 v.visit_table(pos)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ReplicaOutcome>>>("outcomes", Self::VT_OUTCOMES, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, i64>>>("removal", Self::VT_REMOVAL, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, i64>>>("superseding", Self::VT_SUPERSEDING, false)?
      .finish();
                 Ok(())
             }
@@ -12627,11 +12691,13 @@ pub mod corelog {
         pub struct ReplicaFetchResponseArgs<'a> {
             pub outcomes:
                 Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ReplicaOutcome>>>,
+            pub removal: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, i64>>>,
+            pub superseding: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, i64>>>,
         }
         impl<'a> Default for ReplicaFetchResponseArgs<'a> {
             #[inline]
             fn default() -> Self {
-                ReplicaFetchResponseArgs { outcomes: None }
+                ReplicaFetchResponseArgs { outcomes: None, removal: None, superseding: None }
             }
         }
 
@@ -12648,6 +12714,26 @@ pub mod corelog {
                 self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
                     ReplicaFetchResponse::VT_OUTCOMES,
                     outcomes,
+                );
+            }
+            #[inline]
+            pub fn add_removal(
+                &mut self,
+                removal: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, i64>>,
+            ) {
+                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
+                    ReplicaFetchResponse::VT_REMOVAL,
+                    removal,
+                );
+            }
+            #[inline]
+            pub fn add_superseding(
+                &mut self,
+                superseding: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, i64>>,
+            ) {
+                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
+                    ReplicaFetchResponse::VT_SUPERSEDING,
+                    superseding,
                 );
             }
             #[inline]
@@ -12668,6 +12754,8 @@ pub mod corelog {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
                 let mut ds = f.debug_struct("ReplicaFetchResponse");
                 ds.field("outcomes", &self.outcomes());
+                ds.field("removal", &self.removal());
+                ds.field("superseding", &self.superseding());
                 ds.finish()
             }
         }

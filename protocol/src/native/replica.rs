@@ -3,7 +3,7 @@
 //! The session is tied to the connection. The leader tracks each partition's position, so the
 //! follower lists only the partitions whose position differs from what earlier responses imply.
 
-use flatbuffers::Vector;
+use flatbuffers::{FlatBufferBuilder, Vector, WIPOffset};
 
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
@@ -31,6 +31,8 @@ pub struct ReplicaFetchEntry {
     pub durable: Offset,
     /// The follower's log start offset.
     pub log_start: Offset,
+    /// The follower has compacted its log below this offset. 0 from an older release.
+    pub cleaned: Offset,
     /// What delayed the follower before this report, for the leader's flight recorder, or 0 if the
     /// follower does not say. `docs/internals/latency.md` gives the encoding.
     pub delay: u32,
@@ -72,6 +74,10 @@ pub struct ReplicaFetchOutcome {
     pub high_watermark: Offset,
     /// The leader's log start offset.
     pub log_start: Offset,
+    /// Tombstones and transaction markers below this offset may be missing from the leader's log.
+    pub removal: Offset,
+    /// Records may be missing from the leader's log because of newer records below this offset.
+    pub superseding: Offset,
     /// The log end offset that the follower must have before appending the batches. On error, the
     /// offset that the follower reported.
     pub from: Offset,
@@ -110,6 +116,33 @@ fn offset(value: i64) -> Offset {
     Offset::new(value).expect("decoding rejects negative offsets")
 }
 
+/// Encodes one offset for each entry of a message, unless all are 0.
+fn offsets<'b>(
+    builder: &mut FlatBufferBuilder<'b>,
+    offsets: impl ExactSizeIterator<Item = Offset> + DoubleEndedIterator + Clone,
+) -> Option<WIPOffset<Vector<'b, i64>>> {
+    let is_needed = offsets.clone().any(|it| it != Offset::ZERO);
+    is_needed.then(|| builder.create_vector_from_iter(offsets.map(Offset::get)))
+}
+
+/// Checks a list from [`offsets`] for a message with `count` entries.
+fn check_offsets(
+    frame: &Frame<'_>,
+    list: Option<Vector<'_, i64>>,
+    count: usize,
+) -> Result<(), FrameError> {
+    if list.is_none_or(|list| list.len() == count && list.iter().all(|it| it >= 0)) {
+        Ok(())
+    } else {
+        Err(frame.invalid_field("invalid compaction offsets"))
+    }
+}
+
+/// Returns the offset for entry `at` from a list that passed [`check_offsets`].
+fn offset_at(list: Option<Vector<'_, i64>>, at: usize) -> Offset {
+    list.map_or(Offset::ZERO, |list| offset(list.get(at)))
+}
+
 impl ReplicaFetchRequest<'_> {
     /// Encodes the request frame, which has no payload.
     ///
@@ -139,6 +172,7 @@ impl ReplicaFetchRequest<'_> {
                 generated::ReplicaPlace::new(&uuid(*topic), index.get())
             });
             let forgotten = Some(builder.create_vector_from_iter(forgotten));
+            let cleaned = offsets(builder, self.entries.iter().map(|it| it.cleaned));
             let fields = generated::ReplicaFetchRequestArgs {
                 broker: self.broker,
                 broker_epoch: self.broker_epoch,
@@ -146,6 +180,7 @@ impl ReplicaFetchRequest<'_> {
                 bytes_max: self.bytes_max,
                 entries,
                 forgotten,
+                cleaned,
             };
             generated::ReplicaFetchRequest::create(builder, &fields)
         })
@@ -164,6 +199,7 @@ impl<'a> ReplicaFetchRequestView<'a> {
         let forgotten = table.forgotten().unwrap_or_default();
         frame.check_entry_count(entries.len())?;
         frame.check_entry_count(forgotten.len())?;
+        check_offsets(frame, table.cleaned(), entries.len())?;
         for entry in entries {
             check_index(frame, entry.partition())?;
             let fits = (0..=entry.end()).contains(&entry.durable())
@@ -201,13 +237,15 @@ impl<'a> ReplicaFetchRequestView<'a> {
 
     /// Returns [`ReplicaFetchRequest::entries`].
     pub fn entries(&self) -> impl ExactSizeIterator<Item = ReplicaFetchEntry> + use<'a> {
-        self.table.entries().unwrap_or_default().iter().map(|it| ReplicaFetchEntry {
+        let (entries, cleaned) = (self.table.entries().unwrap_or_default(), self.table.cleaned());
+        entries.iter().enumerate().map(move |(at, it)| ReplicaFetchEntry {
             partition: partition(it.topic(), it.partition()),
             leader_epoch: LeaderEpoch::new(it.leader_epoch()).unwrap_or_default(),
             end: offset(it.end()),
             last_epoch: LeaderEpoch::new(it.last_epoch()),
             durable: offset(it.durable()),
             log_start: offset(it.log_start()),
+            cleaned: offset_at(cleaned, at),
             delay: it.reserved(),
         })
     }
@@ -252,7 +290,9 @@ impl ReplicaFetchResponse<'_> {
                 )
             });
             let outcomes = Some(builder.create_vector_from_iter(outcomes));
-            let fields = generated::ReplicaFetchResponseArgs { outcomes };
+            let removal = offsets(builder, self.outcomes.iter().map(|it| it.removal));
+            let superseding = offsets(builder, self.outcomes.iter().map(|it| it.superseding));
+            let fields = generated::ReplicaFetchResponseArgs { outcomes, removal, superseding };
             generated::ReplicaFetchResponse::create(builder, &fields)
         })
     }
@@ -275,6 +315,8 @@ impl<'a> ReplicaFetchResponseView<'a> {
                 return Err(frame.invalid_field("a negative offset"));
             }
         }
+        check_offsets(frame, table.removal(), view.raw_outcomes().len())?;
+        check_offsets(frame, table.superseding(), view.raw_outcomes().len())?;
         let shares = view.raw_outcomes().iter().map(generated::ReplicaOutcome::batch_bytes);
         check_payload(frame, shares)?;
         Ok(view)
@@ -285,7 +327,8 @@ impl<'a> ReplicaFetchResponseView<'a> {
         &self,
     ) -> impl ExactSizeIterator<Item = (ReplicaFetchOutcome, &'a [u8])> + use<'a> {
         let mut rest = self.payload;
-        self.raw_outcomes().iter().map(move |it| {
+        let (removal, superseding) = (self.table.removal(), self.table.superseding());
+        self.raw_outcomes().iter().enumerate().map(move |(at, it)| {
             let diverging_epoch =
                 LeaderEpoch::new(it.parting_epoch()).zip(Offset::new(it.parting_end()));
             let outcome = ReplicaFetchOutcome {
@@ -295,6 +338,8 @@ impl<'a> ReplicaFetchResponseView<'a> {
                 diverging_epoch,
                 high_watermark: offset(it.high_watermark()),
                 log_start: offset(it.log_start()),
+                removal: offset_at(removal, at),
+                superseding: offset_at(superseding, at),
                 from: offset(it.from()),
                 next: offset(it.next()),
                 batch_bytes: it.batch_bytes(),

@@ -5,6 +5,7 @@ use protocol::batch::HEADER_BYTES;
 
 use crate::bytes::{DecodeError, Decoder, Encode};
 use crate::limits::ENTRY_HEADER_BYTES;
+use crate::log::CompactionBounds;
 
 /// `Bytes` flag: the data continues an extent (direct segment write) of the same journal group and
 /// may start in the middle of a batch.
@@ -102,6 +103,7 @@ pub(crate) enum Entry<'a> {
     Cleaned {
         log: u32,
         to: i64,
+        bounds: CompactionBounds,
     },
     Adopt {
         record: &'a [u8],
@@ -273,7 +275,16 @@ impl Entry<'_> {
                 out.put_i64(to);
                 out.put(segment);
             }
-            Entry::Cleaned { log, to } => put_offset(out, 16, log, to),
+            Entry::Cleaned { log, to, bounds } if bounds == CompactionBounds::implied_by(to) => {
+                put_offset(out, 16, log, to);
+            }
+            Entry::Cleaned { log, to, bounds } => {
+                put_header(out, 16, 0, 32);
+                out.put_u32(log);
+                out.put_u32(0);
+                out.put_i64(to);
+                bounds.encode(out);
+            }
         }
     }
 }
@@ -363,7 +374,10 @@ impl<'a> Entries<'a> {
                 body.u32()?;
                 Entry::Swap { log, from: body.i64()?, to: body.i64()?, segment: body.0 }
             }
-            16 => offset(body).map(|(log, to)| Entry::Cleaned { log, to })?,
+            16 => {
+                let (log, to) = offset(body)?;
+                Entry::Cleaned { log, to, bounds: CompactionBounds::decode(body, to)? }
+            }
             unknown => return Err(EntryError::UnknownKind(unknown)),
         })
     }

@@ -36,6 +36,16 @@ impl Log {
         self.notify_watchers();
     }
 
+    /// Declares that the log has no other replica, so that every durable record is committed. This
+    /// holds until the next [`Self::update_high_watermark`].
+    pub fn set_unreplicated(&self) {
+        self.0.committed.set(None);
+    }
+
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.0.committed.get().is_some()
+    }
+
     /// The log's largest epoch at or below `epoch`, and its end offset (OffsetForLeaderEpoch,
     /// KIP-101). `None` if `epoch` is above all known epochs.
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
@@ -51,6 +61,9 @@ impl Log {
     /// Fails if the store is fenced or the log was deleted.
     pub fn start_epoch(&self, epoch: LeaderEpoch) -> Result<Ticket, StoreError> {
         let store = self.store()?;
+        // After an unclean election of an incomplete copy, new records get offsets below the bounds.
+        let bounds = self.compaction_bounds().capped_at(self.log_end_offset().get());
+        self.set_compaction_bounds(bounds)?;
         let start = {
             let mut state = self.0.state.borrow_mut();
             if epoch.get() <= state.epoch {

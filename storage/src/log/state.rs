@@ -9,6 +9,7 @@ use protocol::crc::{crc32c, crc32c_append};
 use protocol::ids::TopicPartition;
 
 use crate::checksum::{COMBINE_MIN_BYTES, combine};
+use crate::log::CompactionBounds;
 use crate::log::epochs::LeaderEpochCache;
 use crate::log::producers::{ProducedBatch, ProducerStamp, Producers};
 use crate::log::transactions::{Marker, Transactions};
@@ -42,6 +43,7 @@ pub(crate) struct LogState {
     pub(crate) epochs: LeaderEpochCache,
     /// The offset below which the log has been compacted.
     pub(crate) cleaned: i64,
+    pub(crate) bounds: CompactionBounds,
     /// Sorted offset ranges that are lost or unreadable on this replica.
     pub(crate) quarantined: Vec<Range<i64>>,
     pub(crate) segments: VecDeque<SegmentState>,
@@ -161,6 +163,7 @@ impl LogState {
             epoch,
             epochs: LeaderEpochCache::default(),
             cleaned: first,
+            bounds: CompactionBounds::implied_by(first),
             quarantined: Vec::new(),
             segments: VecDeque::new(),
             producers: Producers::default(),
@@ -342,6 +345,7 @@ impl LogState {
         self.end = end;
         self.high_watermark = self.high_watermark.min(end);
         self.cleaned = self.cleaned.min(end);
+        self.bounds = self.bounds.capped_at(end);
         self.epochs.truncate(end);
         self.producers.truncate(end);
         self.transactions.truncate(end);
@@ -364,7 +368,8 @@ impl LogState {
 
     /// Records that the log is compacted below `to`, so no records of aborted transactions remain
     /// there.
-    pub(crate) fn mark_cleaned(&mut self, to: i64) {
+    pub(crate) fn mark_cleaned(&mut self, to: i64, bounds: CompactionBounds) {
+        self.bounds = bounds;
         self.cleaned = self.cleaned.max(to);
         self.transactions.forget_aborted(to);
     }

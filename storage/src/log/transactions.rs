@@ -321,10 +321,14 @@ impl Log {
         })
     }
 
-    /// Whether the open transactions can be reconstructed after truncating to `end`. That is not
-    /// possible below the high watermark, and only an unclean election truncates that far.
-    pub fn can_restore_transactions_at(&self, end: Offset) -> bool {
-        end >= self.high_watermark() || self.with_state(|state| state.transactions.is_empty())
+    /// Whether truncating to `end` restores the state that the log had at that offset. It does not
+    /// if compaction removed records in favour of later ones, or if the open transactions cannot be
+    /// reconstructed, which is the case below the high watermark. Only an unclean election truncates
+    /// that far.
+    pub fn can_restore_state_at(&self, end: Offset) -> bool {
+        end >= self.compaction_bounds().superseding
+            && (end >= self.high_watermark()
+                || self.with_state(|state| state.transactions.is_empty()))
     }
 
     /// The epoch of a producer's open transaction.

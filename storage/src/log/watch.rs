@@ -13,6 +13,8 @@ pub trait LogObserver {
     fn appended(&self);
     /// Called when the durable offset has advanced.
     fn became_durable(&self);
+    /// Called when a compaction pass has advanced [`Log::cleaned_offset`].
+    fn compacted(&self);
 }
 
 /// A reader, possibly on another shard, that is notified when a log has something new for it.
@@ -88,6 +90,11 @@ impl Log {
             let watch = self.0.watch.borrow().clone();
             watch.iter().for_each(|watch| watch.appended());
         }
+    }
+
+    pub(crate) fn notify_compacted(&self) {
+        let watch = self.0.watch.borrow().clone();
+        watch.iter().for_each(|watch| watch.compacted());
     }
 
     pub(crate) fn notify_durable(&self) {

@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use metadata::image::Partition as PartitionMetadata;
 use metadata::record::BrokerState;
+use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, Offset};
 use runtime::Nanos;
 use runtime::sync::Notify;
-use storage::LogObserver;
+use storage::{CompactionBounds, LogObserver};
 
 use super::Partition;
+use crate::partitions::replicate::compaction::FollowerCompaction;
 use crate::partitions::replicate::feed::Feed;
 use crate::partitions::replicate::leader::{CommittedIsr, IsrRequest, Leader, PeerIdentity};
 use crate::partitions::replicate::log_bounds::{FollowerPosition, LogMatch};
@@ -26,6 +28,7 @@ use crate::shard::metrics::Count;
 
 pub(super) struct ReplicationState {
     leader: RefCell<Leader>,
+    compaction: RefCell<FollowerCompaction>,
     /// A copy of the leader state machine's high watermark, for cheap reads.
     high_watermark: Cell<i64>,
     /// Notified when the high watermark advances or this broker stops leading.
@@ -36,8 +39,8 @@ pub(super) struct ReplicationState {
     last_commit: Cell<u64>,
 }
 
-/// Receives the log's notifications. Holds a weak reference, because the partition owns the log.
-struct Watcher(Weak<Partition>);
+/// Receives the log's notifications. Holds weak references, because the partition owns the log.
+struct Watcher(Weak<Partition>, Weak<Shard>);
 
 impl LogObserver for Watcher {
     fn appended(&self) {
@@ -51,13 +54,19 @@ impl LogObserver for Watcher {
             partition.advance();
         }
     }
+
+    fn compacted(&self) {
+        if let Some((partition, shard)) = self.0.upgrade().zip(self.1.upgrade()) {
+            shard.replication.isr_manager.schedule_check(partition.id);
+        }
+    }
 }
 
 impl Partition {
     /// Applies the replica assignment and ISR that the controller decided for this leader epoch.
     pub(crate) fn update_assignment(
         self: &Rc<Self>,
-        shard: &Shard,
+        shard: &Rc<Shard>,
         assignment: &PartitionMetadata,
     ) {
         match (self.traffic.isr_size.replace(assignment.in_sync.len()), assignment.in_sync.len()) {
@@ -67,7 +76,7 @@ impl Partition {
             _ => {}
         }
         if assignment.replicas.len() <= 1 && self.replicas.get().is_none() {
-            return;
+            return self.log.set_unreplicated();
         }
         let agreed = CommittedIsr {
             replicas: assignment.replicas.to_vec(),
@@ -76,13 +85,9 @@ impl Partition {
             in_sync_min: assignment.in_sync_min(self.config().min_insync_replicas),
         };
         if self.replicas.get().is_none() {
-            // If this was the only replica, everything durable is committed. A new leader starts
-            // from the high watermark that it received as a follower.
-            let known = if self.was_alone.get() {
-                self.log.durable_offset()
-            } else {
-                self.log.high_watermark()
-            };
+            // A new leader starts from the high watermark that it received as a follower. If this
+            // was the only replica, it is the only ISR member and advances below.
+            let known = self.log.high_watermark();
             let identity = (shard.node.broker_id, self.epoch());
             let now = shard.world.now();
             // Producers that arrived before this broker became leader were rejected.
@@ -92,13 +97,15 @@ impl Partition {
             let replicas = ReplicationState {
                 high_watermark: Cell::new(leader.high_watermark().get()),
                 leader: RefCell::new(leader),
+                compaction: RefCell::default(),
                 changed: Notify::new(),
                 feeds: RefCell::default(),
                 last_commit: Cell::new(u64::MAX),
             };
             // Cannot fail: the cell is set only here.
             drop(self.replicas.set(replicas));
-            self.log.set_observer(Some(Rc::new(Watcher(Rc::downgrade(self)))));
+            self.log
+                .set_observer(Some(Rc::new(Watcher(Rc::downgrade(self), Rc::downgrade(shard)))));
         }
         let (before, slowest) = (self.high_watermark(), self.slowest_follower());
         if let Some(replicas) = self.replicas.get() {
@@ -206,15 +213,52 @@ impl Partition {
         Ok(status)
     }
 
+    /// Records the offset below which a follower has compacted its log.
+    pub(crate) fn on_follower_cleaned(&self, follower: BrokerId, cleaned: Offset) {
+        if let Some(replicas) = self.replicas.get() {
+            replicas.compaction.borrow_mut().on_report(follower, cleaned);
+        }
+    }
+
+    /// Allows the removal of tombstones and transaction markers as far as all replicas are
+    /// compacted, except those whose broker has been fenced for longer than `delete.retention.ms`.
+    pub(crate) fn advance_removal_offset(&self, shard: &Shard) {
+        let (bounds, cleaned) = (self.log.compaction_bounds(), self.log.cleaned_offset());
+        let replicas = self.replicas.get().filter(|_| !self.resigned.get());
+        let Some(replicas) = replicas.filter(|_| cleaned > bounds.removal) else { return };
+        let Some(settings) = self.log.config().compaction else { return };
+        let offline_max = Duration::from_millis(settings.delete_retention_ms.max(0).unsigned_abs());
+        let (image, leader) = (shard.view.image(), replicas.leader.borrow());
+        let others =
+            leader.committed_isr().replicas.iter().filter(|it| **it != shard.node.broker_id);
+        let followers = others
+            .map(|id| (*id, image.broker(*id).is_none_or(|it| it.state == BrokerState::Fenced)));
+        let mut compaction = replicas.compaction.borrow_mut();
+        let removal =
+            compaction.cleaned_everywhere(shard.world.now(), cleaned, followers, offline_max);
+        // A failure means that the store is fenced or the log is deleted, and has been logged.
+        if removal > bounds.removal
+            && self.log.set_compaction_bounds(CompactionBounds { removal, ..bounds }).is_ok()
+        {
+            self.each_feed(|feed| feed.notify_offsets(self.id));
+        }
+    }
+
     /// Returns the ISR change to request from the controller, if one is needed. `timeout` is the
     /// maximum time that a follower may lag.
     pub(crate) fn next_isr_request(&self, shard: &Shard, timeout: Duration) -> Option<IsrRequest> {
         let replicas = self.replicas.get().filter(|_| !self.resigned.get())?;
         let (now, image) = (shard.world.now(), shard.view.image());
+        let is_connected = |peer: &PeerIdentity| {
+            let feeds = replicas.feeds.borrow();
+            feeds.iter().filter_map(Weak::upgrade).any(|feed| feed.is_connected_to(peer, now))
+                || mutation::on(Bug::SilentFollowerJoinsIsr)
+        };
         let is_eligible = |peer: &PeerIdentity| {
             image.broker(peer.broker).is_some_and(|known| {
                 known.epoch == peer.broker_epoch && known.state == BrokerState::Serving
             }) && image.disk_state(peer.broker).is_writable()
+                && is_connected(peer)
         };
         replicas.leader.borrow_mut().next_isr_request(
             now,

@@ -5,12 +5,14 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::native::replica::{ReplicaFetchEntry, ReplicaFetchOutcome};
 use protocol::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
-use runtime::{Map, ShardId, TaskClass};
+use runtime::{Map, Nanos, ShardId, TaskClass};
 use storage::{ReadError, ReadLimit};
 
 use super::leader::PeerIdentity;
@@ -23,6 +25,8 @@ use crate::shard::latency::trace::LastFollower;
 
 /// How long a high watermark update is delayed so that it can be sent together with records.
 const HIGH_WATERMARK_LINGER: Duration = Duration::from_millis(5);
+/// A connected follower sends a request at least every 500 ms.
+const CONNECTED_WITHIN: Duration = Duration::from_millis(1_500);
 
 /// A partition and the offset up to which it has been sent to the follower.
 struct Reader {
@@ -33,8 +37,8 @@ struct Reader {
     is_ready: bool,
     /// Whether sending is paused by the replication throttle.
     is_throttled: bool,
-    /// The high watermark and log start offset last sent to the follower.
-    last_sent: (i64, i64),
+    /// The high watermark, log start offset and removal offset last sent to the follower.
+    last_sent: (i64, i64, i64),
 }
 
 /// One partition's part of a replica fetch response: its state and its batches.
@@ -49,6 +53,8 @@ pub(crate) struct Feed {
     peer: PeerIdentity,
     /// The shard that serves the follower's connection.
     served_by: ShardId,
+    /// When the last request arrived on the follower's connection, as [`Nanos`].
+    last_request: Arc<AtomicU64>,
     readers: RefCell<Map<TopicPartition, Reader>>,
     ready: RefCell<VecDeque<TopicPartition>>,
     /// Pending error and divergence responses for partitions that cannot be replicated.
@@ -63,11 +69,17 @@ pub(crate) struct Feed {
 }
 
 impl Feed {
-    pub(crate) fn new(shard: &Rc<Shard>, peer: PeerIdentity, served_by: ShardId) -> Rc<Self> {
+    pub(crate) fn new(
+        shard: &Rc<Shard>,
+        peer: PeerIdentity,
+        served_by: ShardId,
+        last_request: Arc<AtomicU64>,
+    ) -> Rc<Self> {
         Rc::new(Self {
             shard: Rc::downgrade(shard),
             peer,
             served_by,
+            last_request,
             readers: RefCell::default(),
             ready: RefCell::default(),
             errors: RefCell::default(),
@@ -75,6 +87,12 @@ impl Feed {
             will_notify: Cell::new(false),
             source_count: Cell::default(),
         })
+    }
+
+    /// Returns true if this feed belongs to `peer`, and that follower is still sending requests.
+    pub(crate) fn is_connected_to(&self, peer: &PeerIdentity, now: Nanos) -> bool {
+        let last = Nanos::ZERO + Duration::from_nanos(self.last_request.load(Ordering::Relaxed));
+        self.peer == *peer && now.since(last) <= CONNECTED_WITHIN
     }
 
     /// Handles a follower's position in a partition. If `wants_records` is set, sending continues
@@ -96,6 +114,9 @@ impl Feed {
             Some(partition) => {
                 let (before, now) = (partition.high_watermark(), shard.world.now());
                 let found = partition.on_follower_fetch(now, self.peer, &position, self);
+                if found.is_ok() {
+                    partition.on_follower_cleaned(self.peer.broker, entry.cleaned);
+                }
                 let follower = LastFollower { broker: self.peer.broker, delay: entry.delay };
                 partition.record_commit(shard, before, now, follower);
                 let must_restart =
@@ -119,6 +140,8 @@ impl Feed {
             diverging_epoch,
             high_watermark: Offset::ZERO,
             log_start,
+            removal: Offset::ZERO,
+            superseding: Offset::ZERO,
             from: entry.end,
             next: entry.end,
             batch_bytes: 0,
@@ -131,7 +154,7 @@ impl Feed {
                     position: entry.end,
                     is_ready: false,
                     is_throttled: false,
-                    last_sent: (-1, -1),
+                    last_sent: (-1, -1, -1),
                 };
                 self.readers.borrow_mut().insert(entry.partition, reader);
                 return self.notify_records(entry.partition);
@@ -329,6 +352,7 @@ impl Feed {
         let log = &partition.log;
         let end = log.log_end_offset();
         log.note_reader(from);
+        let removal = log.compaction_bounds().removal;
         let read = if partition.has_resigned() {
             Err(ErrorCode::NotLeaderOrFollower)
         } else if from == end {
@@ -341,7 +365,13 @@ impl Feed {
                 ReadError::Deleted => ErrorCode::NotLeaderOrFollower,
             })
         };
-        let now = (partition.high_watermark(), log.log_start_offset().get());
+        let bounds = log.compaction_bounds();
+        if bounds.removal != removal {
+            // The batches may predate the compaction that the new offset promises.
+            self.mark_ready(id);
+            return None;
+        }
+        let now = (partition.high_watermark(), log.log_start_offset().get(), removal.get());
         let mut outcome = ReplicaFetchOutcome {
             partition: id,
             error: ErrorCode::None,
@@ -349,6 +379,8 @@ impl Feed {
             diverging_epoch: None,
             high_watermark: Offset::new(now.0).unwrap_or_default(),
             log_start: Offset::new(now.1).unwrap_or_default(),
+            removal,
+            superseding: bounds.superseding,
             from,
             next: from,
             batch_bytes: 0,

@@ -90,8 +90,7 @@ impl Shard {
         fetcher.forgotten.borrow_mut().remove(&id);
         fetcher.follower_logs.borrow_mut().insert(id, Rc::clone(&follower_log));
         if must_restart {
-            tracing::warn!(partition = %id, %leader, "the log lost records; replicating it again");
-            follower_log.restart(self, &fetcher);
+            follower_log.rebuild(self, &fetcher, "the log lost records");
         } else {
             fetcher.schedule_position(&follower_log, Nanos::ZERO);
         }
@@ -176,6 +175,12 @@ impl Fetcher {
         self.last_response
             .get()
             .is_some_and(|last_response| now.since(last_response) <= SILENCE_MAX)
+    }
+
+    /// Returns true if partitions depend on the leader, and it has not responded for `silence`.
+    pub(super) fn is_waiting(&self, now: Nanos, silence: Duration) -> bool {
+        !self.follower_logs.borrow().is_empty()
+            && self.last_response.get().is_none_or(|last| now.since(last) > silence)
     }
 
     async fn run(self: &Rc<Self>, shard: &Rc<Shard>) {

@@ -98,6 +98,11 @@ impl Follower {
         }
     }
 
+    /// Lowers the high watermark to the end of a log that was truncated or emptied.
+    pub(crate) fn on_truncated(&mut self, log: &impl LogBounds) {
+        self.high_watermark = self.high_watermark.min(log.end());
+    }
+
     /// Adopts the leader's high watermark, capped at the log end offset. Returns true if it
     /// advanced.
     pub(crate) fn update_high_watermark(

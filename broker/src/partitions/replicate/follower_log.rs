@@ -8,8 +8,11 @@ use protocol::native::replica::{ReplicaFetchEntry, ReplicaFetchOutcome};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use runtime::sync::Notify;
 use runtime::{Nanos, TaskClass};
-use storage::{AppendContext, AppendError, AppendOrigin, Log, LogObserver, StoreError};
+use storage::{
+    AppendContext, AppendError, AppendOrigin, CompactionBounds, Log, LogObserver, StoreError,
+};
 
+use super::compaction::FollowerCopy;
 use super::fetcher::Fetcher;
 use super::follower::{Follower, FollowerAction, LeaderResponse};
 use super::log_bounds::{FollowerPosition, LogBounds};
@@ -46,7 +49,7 @@ pub(crate) struct FollowerLog {
     fetcher: Weak<Fetcher>,
 }
 
-/// Notifies the fetcher when replicated records become durable.
+/// Notifies the fetcher when the log's durable offset or cleaned offset advances.
 struct Watcher {
     id: TopicPartition,
     fetcher: Weak<Fetcher>,
@@ -59,6 +62,11 @@ impl LogObserver for Watcher {
         if let Some(fetcher) = self.fetcher.upgrade() {
             fetcher.on_durable(self.id);
         }
+    }
+
+    fn compacted(&self) {
+        // The same report carries both offsets.
+        self.became_durable();
     }
 }
 
@@ -127,6 +135,7 @@ impl FollowerLog {
             last_epoch: position.last_epoch,
             durable: position.durable,
             log_start: self.log.log_start_offset(),
+            cleaned: self.log.cleaned_offset(),
             delay: 0,
         }
     }
@@ -161,6 +170,16 @@ impl FollowerLog {
             durable: Offset::ZERO,
         };
         let action = self.follower.borrow_mut().on_response(&position, &state, &self.log);
+        if action == FollowerAction::Append {
+            let Some(bounds) = self.bounds_after(outcome) else {
+                let reason = "it lacks tombstones or transaction markers that compaction removed";
+                return self.rebuild(shard, fetcher, reason);
+            };
+            // The store is fenced or the log is deleted, and either has been logged.
+            if self.log.set_compaction_bounds(bounds).is_err() {
+                return fetcher.retry_later(shard, self);
+            }
+        }
         match action {
             FollowerAction::Append => match self.append(shard, epoch, (batches, response)).await {
                 Ok(()) => {
@@ -181,9 +200,9 @@ impl FollowerLog {
                     }
                 }
             },
-            FollowerAction::Truncate(to) if !self.log.can_restore_transactions_at(to) => {
-                tracing::warn!(partition = %self.id, %epoch, %to, "log diverged among committed transactions; replicating it again");
-                self.restart(shard, fetcher);
+            FollowerAction::Truncate(to) if !self.log.can_restore_state_at(to) => {
+                let reason = "it diverged among committed transactions or compacted records";
+                self.rebuild(shard, fetcher, reason);
             }
             FollowerAction::Truncate(to) => {
                 let end = self.log.log_end_offset();
@@ -198,6 +217,19 @@ impl FollowerLog {
             }
             FollowerAction::BackOff | FollowerAction::Ignore => fetcher.retry_later(shard, self),
         }
+    }
+
+    /// See [`FollowerCopy::continue_from`].
+    fn bounds_after(&self, outcome: &ReplicaFetchOutcome) -> Option<CompactionBounds> {
+        let own = self.log.compaction_bounds();
+        let leader =
+            CompactionBounds { removal: outcome.removal, superseding: outcome.superseding };
+        if own == leader {
+            return Some(own);
+        }
+        let (cleaned, end) = (self.log.cleaned_offset(), self.log.log_end_offset());
+        FollowerCopy { bounds: own, cleaned, end, is_empty: self.log.is_empty() }
+            .continue_from(leader)
     }
 
     /// Validates the batches and appends them unchanged. Yields between batches, so the partition's
@@ -292,7 +324,10 @@ impl FollowerLog {
 
     /// Empties the log. The leader then sends all its records, or responds with its log start
     /// offset.
-    pub(super) fn restart(self: &Rc<Self>, shard: &Rc<Shard>, fetcher: &Rc<Fetcher>) {
+    pub(super) fn rebuild(self: &Rc<Self>, shard: &Rc<Shard>, fetcher: &Rc<Fetcher>, reason: &str) {
+        let ((leader, epoch), end) = (self.leader(), self.log.log_end_offset());
+        tracing::warn!(partition = %self.id, %leader, %epoch, %end, reason, "emptying the replica and replicating it again");
+        shard.metrics.add(Count::ReplicaRebuilds, 1);
         self.truncate(shard, fetcher, FollowerAction::RestartAt(Offset::ZERO), &[]);
     }
 
@@ -315,7 +350,10 @@ impl FollowerLog {
                 FollowerAction::Append | FollowerAction::BackOff | FollowerAction::Ignore => Ok(()),
             };
             match outcome {
-                Ok(()) => fetcher.schedule_position(&this, task_shard.world.now()),
+                Ok(()) => {
+                    this.follower.borrow_mut().on_truncated(&this.log);
+                    fetcher.schedule_position(&this, task_shard.world.now());
+                }
                 Err(error) => {
                     if error != StoreError::NotFound {
                         tracing::error!(partition = %this.id, %error, "failed to truncate a follower's log; retrying");

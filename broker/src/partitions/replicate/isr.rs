@@ -31,8 +31,9 @@ pub(crate) struct IsrManager {
 }
 
 impl IsrManager {
-    /// Schedules an ISR check after a follower made progress in `partition`.
-    pub(super) fn schedule_check(&self, partition: TopicPartition) {
+    /// Schedules a check of the ISR and the removal offset, after a replica of `partition` made
+    /// progress.
+    pub(crate) fn schedule_check(&self, partition: TopicPartition) {
         if self.candidates.borrow_mut().insert(partition) {
             self.woken.notify_all();
         }
@@ -64,8 +65,9 @@ impl IsrManager {
                 shard.partition(*id).is_some_and(|partition| partition.is_pending(request))
             });
             for id in candidates {
-                let request =
-                    shard.partition(id).and_then(|it| it.next_isr_request(&shard, lag_max));
+                let Some(partition) = shard.partition(id) else { continue };
+                partition.advance_removal_offset(&shard);
+                let request = partition.next_isr_request(&shard, lag_max);
                 pending.extend(request.map(|request| (id, request)));
             }
             let count = pending.len().min(CHANGES_MAX);

@@ -21,6 +21,9 @@ const REJECTION_BACKOFF: Duration = Duration::from_millis(500);
 /// Maximum time that producers wait for a follower that sends no fetches. Only the network path
 /// between that follower and this leader may be broken, which the controller cannot detect.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// Replaces [`SILENCE_MAX`] if all in-sync followers are silent. The leader may then be unreachable,
+/// and the followers need about 4 s to have it replaced, for which they must still be in the ISR.
+const ALL_SILENT_MAX: Duration = Duration::from_secs(7);
 
 /// A partition's replicas and ISR as committed by the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,7 +128,6 @@ impl Leader {
     }
 
     /// The ISR as committed by the controller.
-    #[cfg(test)]
     pub(crate) fn committed_isr(&self) -> &CommittedIsr {
         &self.committed_isr
     }
@@ -224,8 +226,8 @@ impl Leader {
     ///
     /// Removes followers that have lagged for longer than `lag_max`, and those silent for longer
     /// than [`SILENCE_MAX`] if enough members remain. Adds replicas that have reached both the high
-    /// watermark and the start of this epoch and are eligible; an ineligible replica would get the
-    /// whole request rejected.
+    /// watermark and the start of this epoch, would not be removed again at once, and are eligible;
+    /// an ineligible replica would get the whole request rejected.
     ///
     /// Only one request is in flight at a time. The caller must resend it until the outcome is
     /// known, and report that with [`Self::update_isr`] or [`Self::on_isr_request_rejected`].
@@ -250,22 +252,37 @@ impl Leader {
         };
         let mut members: Vec<BrokerId> =
             self.committed_isr.in_sync.iter().copied().filter(stays).collect();
-        let is_responsive = |member: &BrokerId| {
-            *member == own_id
-                || match followers.get_mut(member) {
-                    Some(progress) => !progress.is_silent(now, end, SILENCE_MAX),
-                    None => now.since(since) <= SILENCE_MAX,
-                }
+        let mut responsive_within = |limit: Duration| -> Vec<BrokerId> {
+            let is_responsive = |member: &BrokerId| {
+                *member == own_id
+                    || match followers.get_mut(member) {
+                        Some(progress) => !progress.is_silent(now, end, limit),
+                        None => now.since(since) <= limit,
+                    }
+            };
+            members.iter().copied().filter(is_responsive).collect()
         };
-        let responsive: Vec<BrokerId> = members.iter().copied().filter(is_responsive).collect();
+        let mut responsive = responsive_within(SILENCE_MAX);
+        if responsive == [own_id] {
+            responsive = responsive_within(ALL_SILENT_MAX);
+        }
         if responsive.len() >= self.committed_isr.in_sync_min {
             members = responsive;
         }
         let floor = self.high_watermark.max(self.epoch_start);
         let joins = |replica: &&BrokerId| {
-            let progress = self.followers.get(replica).filter(|it| is_eligible(&it.peer));
-            !self.committed_isr.in_sync.contains(replica)
-                && progress.is_some_and(|it| it.durable.is_some_and(|durable| durable >= floor))
+            let is_outside = !self.committed_isr.in_sync.contains(replica);
+            let Some(progress) = followers.get_mut(replica).filter(|_| is_outside) else {
+                return false;
+            };
+            // The high watermark stands still while the ISR is too small, so a follower that was
+            // just removed has reached it too.
+            let would_stay = !progress.lags(now, end, lag_max)
+                && !progress.is_silent(now, end, SILENCE_MAX)
+                || mutation::on(Bug::SilentFollowerJoinsIsr);
+            would_stay
+                && progress.durable.is_some_and(|durable| durable >= floor)
+                && is_eligible(&progress.peer)
         };
         members.extend(self.committed_isr.replicas.iter().filter(joins));
         debug_assert!(
@@ -304,3 +321,6 @@ impl Leader {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -4,6 +4,8 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +28,8 @@ pub(crate) struct Session {
     shard: Weak<Shard>,
     /// The session id, which increases with every connection that this broker accepts.
     number: u64,
+    /// When the follower's last request arrived, as [`runtime::Nanos`]. The feeds read it.
+    last_request: Arc<AtomicU64>,
     /// The shards that have a feed for this session.
     owners: RefCell<BTreeSet<ShardId>>,
     /// The shards whose feeds have pending data.
@@ -87,6 +91,7 @@ impl Session {
         let session = Rc::new(Self {
             shard: Rc::downgrade(shard),
             number: newest.get(),
+            last_request: Arc::default(),
             owners: RefCell::default(),
             ready_shards: RefCell::default(),
             wake: Notify::new(),
@@ -116,7 +121,9 @@ impl Session {
         (entries, forgotten): (Vec<ReplicaFetchEntry>, Vec<TopicPartition>),
         wants_records: bool,
     ) {
-        shard.replication.followers.record_fetch(shard.world.now());
+        let now = shard.world.now();
+        shard.replication.followers.record_fetch(now);
+        self.last_request.store(now.get(), Ordering::Relaxed);
         // A partition without an owning shard is rejected by this shard.
         let owner_of = |id| shard.view.owner(id).unwrap_or(shard.id);
         let mut owners: BTreeSet<ShardId> =
@@ -129,11 +136,13 @@ impl Session {
                 entries.iter().filter(|it| owner_of(it.partition) == owner).copied().collect();
             let forgotten: Vec<TopicPartition> =
                 forgotten.iter().filter(|it| owner_of(**it) == owner).copied().collect();
+            let last_request = Arc::clone(&self.last_request);
             let deliver = move |target_shard: &Rc<Shard>| {
                 let mut feeds = target_shard.replication.feeds.borrow_mut();
                 let feed = feeds.entry((peer.session, served_by));
-                let feed =
-                    Rc::clone(feed.or_insert_with(|| Feed::new(target_shard, peer, served_by)));
+                let feed = Rc::clone(
+                    feed.or_insert_with(|| Feed::new(target_shard, peer, served_by, last_request)),
+                );
                 drop(feeds);
                 forgotten.iter().for_each(|id| feed.forget(*id));
                 entries.iter().for_each(|entry| feed.on_fetch(target_shard, entry, wants_records));

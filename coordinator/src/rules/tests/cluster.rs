@@ -74,7 +74,7 @@ impl Cluster {
         }
     }
 
-    fn elect(&mut self, kind: Election) -> Result<(), CommandError> {
+    pub(super) fn elect(&mut self, kind: Election) -> Result<(), CommandError> {
         let partitions = Some(vec![self.first().0]);
         match self.run(Command::Elect { partitions, kind }) {
             Reply::Elected(mut results) => results.remove(0).1,

@@ -63,7 +63,9 @@ fn a_lost_broker_is_not_awaited_and_the_epoch_exceeds_that_of_every_log() {
 
 #[test]
 fn two_recoveries_from_one_backup_share_no_version_or_producer_id() {
-    let (image, now_ms) = (Cluster::of(1).image, 1_800_000_000_000);
+    let mut cluster = Cluster::of(1);
+    cluster.allocate(1);
+    let (image, now_ms) = (cluster.image, 1_800_000_000_000);
     let [first, second] = [now_ms, now_ms + 60_000].map(|at| {
         let (version, records) = first_image(&image, next_generation(0, at), &[]).unwrap();
         Image::restore(version, &records).unwrap()

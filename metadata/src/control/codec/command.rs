@@ -9,7 +9,7 @@ use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 use crate::record::{BrokerRecord, MemberKey};
 
 /// The highest command kind.
-const NEWEST: u8 = 41;
+const NEWEST: u8 = 42;
 
 impl Command {
     /// Appends the encoded command to `out`.
@@ -55,6 +55,7 @@ variants! { Command:
     32 RestoreTieredTopic(topic);
     40 ReportLogEnds { broker, logs };
     41 DescribeSettings;
+    42 ReportUnreachable { broker, peer };
 }
 
 variants! { Mode:

@@ -26,7 +26,8 @@ fn entries<'a>(bytes: &'a [u8], headers: &'a [u8]) -> Vec<Entry<'a>> {
         Entry::Adopt { record: bytes },
         Entry::Disown { log: 1, shard: 3 },
         Entry::Swap { log: 1, from: 2, to: 3, segment: bytes },
-        Entry::Cleaned { log: 1, to: 4 },
+        Entry::Cleaned { log: 1, to: 4, bounds: CompactionBounds::implied_by(4) },
+        Entry::Cleaned { log: 1, to: 4, bounds: CompactionBounds::default() },
     ]
 }
 

@@ -4,12 +4,8 @@ use super::{AbortedEntry, EndedTransaction, OpenTransaction, Transactions};
 use crate::bytes::{DecodeError, Decoder, Encode};
 
 /// Appends the lists of open, unsettled and aborted transactions and of transaction coordinator
-/// epochs. Writes nothing if all are empty, so that the record of a log without transactions keeps
-/// its original format.
+/// epochs.
 pub(crate) fn encode(out: &mut Vec<u8>, transactions: &Transactions) {
-    if transactions.is_empty() {
-        return;
-    }
     out.put_count(transactions.open.len());
     for (producer, open) in &transactions.open {
         put_open(out, *producer, *open);

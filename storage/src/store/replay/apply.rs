@@ -118,8 +118,8 @@ impl Replay {
                 self.update_state(log, at, |state| state.quarantine(first..next));
             }
             Entry::Swap { log, from, to, segment } => self.swap(log, at, from..to, segment),
-            Entry::Cleaned { log, to } => {
-                self.update_state(log, at, |state| state.mark_cleaned(to));
+            Entry::Cleaned { log, to, bounds } => {
+                self.update_state(log, at, |state| state.mark_cleaned(to, bounds));
             }
             Entry::Disown { log, .. } => self.disown(log),
         }

@@ -5,7 +5,7 @@ use protocol::epoch::ProducerEpoch;
 use protocol::ids::ProducerId;
 
 use super::*;
-use crate::{AbortedTransaction, AppendError, CompactionConfig, TransactionEnd};
+use crate::{AbortedTransaction, AppendError, CompactionBounds, CompactionConfig, TransactionEnd};
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
@@ -241,4 +241,113 @@ fn producer_with_open_transaction_is_evicted_last() {
         assert_eq!(log.log_end_offset(), before, "its retry is not written again");
     })
     .unwrap();
+}
+
+/// A compacted log with one committed record of producer 1 and the key `a`.
+async fn log_with_a_transaction(store: &Store) -> Log {
+    let compaction =
+        CompactionConfig { dirty_ratio_min: 0.0, delete_retention_ms: 1_000, ..Default::default() };
+    let config = LogConfig {
+        segment_bytes: 2_000,
+        retention_ms: -1,
+        compaction: Some(compaction),
+        ..LogConfig::default()
+    };
+    let log = store.create(partition(0), config, LeaderEpoch::ZERO).await.unwrap();
+    write(&log, 1, 0, "a", 10).unwrap();
+    end(&log, 1, true);
+    log
+}
+
+/// Appends a record or a tombstone, seals its segment, and compacts at `after_ms` past [`NOW_MS`].
+async fn put_and_compact(
+    store: &Store,
+    log: &Log,
+    (key, value): (&str, Option<&str>),
+    after_ms: i64,
+) {
+    let filler = "x".repeat(1_900);
+    for (key, value) in [(key, value), ("filler", Some("")), ("filler", Some(&filler))] {
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.append(Some(key.as_bytes()), value.map(str::as_bytes), &[], NOW_MS).unwrap();
+        let mut batch = Vec::new();
+        builder.build(&mut batch).unwrap();
+        store.durable(append_batch(log, &batch)).await.unwrap();
+    }
+    if log.is_replicated() {
+        log.update_high_watermark(log.durable_offset());
+    }
+    assert!(store.compact(NOW_MS + after_ms).await.unwrap());
+}
+
+async fn has(log: &Log, record: &str) -> bool {
+    remaining_records(log).await.iter().any(|it| it == record)
+}
+
+#[test]
+fn marker_is_retained_for_the_delete_retention_after_its_last_record() {
+    let ran = Sim::new(1).run(async |world| {
+        let (store, _) = open(&world).await;
+        let log = log_with_a_transaction(&store).await;
+        put_and_compact(&store, &log, ("b", Some("1")), 50_000).await;
+        put_and_compact(&store, &log, ("a", Some("2")), 60_000).await;
+        assert!(!has(&log, "1: a").await);
+        put_and_compact(&store, &log, ("b", Some("3")), 60_999).await;
+        assert!(has(&log, "1 ends").await, "the marker is old, but its record was just removed");
+        put_and_compact(&store, &log, ("b", Some("4")), 61_000).await;
+        assert!(!has(&log, "1 ends").await);
+    });
+    ran.unwrap();
+}
+
+#[test]
+fn replicated_log_removes_tombstones_and_markers_only_within_its_bounds() {
+    let allow = |log: &Log, removal| {
+        log.set_compaction_bounds(CompactionBounds { removal, ..log.compaction_bounds() }).unwrap();
+    };
+    let ran = Sim::new(1).run(async |world| {
+        let (store, _) = open(&world).await;
+        let log = log_with_a_transaction(&store).await;
+        log.update_high_watermark(Offset::ZERO);
+        put_and_compact(&store, &log, ("gone", None), 0).await;
+        let before_overwrite = log.cleaned_offset();
+        put_and_compact(&store, &log, ("a", Some("2")), 10_000).await;
+        put_and_compact(&store, &log, ("b", Some("1")), 20_000).await;
+        assert!(has(&log, "-1: gone").await && has(&log, "1 ends").await);
+        assert!(!log.can_restore_state_at(before_overwrite), "the old value of a is gone");
+
+        allow(&log, before_overwrite);
+        put_and_compact(&store, &log, ("b", Some("2")), 30_000).await;
+        assert!(!has(&log, "-1: gone").await);
+        assert!(has(&log, "1 ends").await, "another replica may still have the record");
+
+        allow(&log, log.cleaned_offset());
+        put_and_compact(&store, &log, ("b", Some("3")), 40_000).await;
+        assert!(!has(&log, "1 ends").await);
+    });
+    ran.unwrap();
+}
+
+#[test]
+fn compaction_bounds_survive_replay_and_checkpoints() {
+    let [removal, superseding] = [3, 9].map(|it| Offset::new(it).unwrap());
+    let bounds = CompactionBounds { removal, superseding };
+    for has_checkpoint in [false, true] {
+        crash_scenario(
+            async |world| {
+                let (store, _) = open(&world).await;
+                let log = create(&store, 0).await;
+                log.set_compaction_bounds(bounds).unwrap();
+                append(&store, &log, 100).await;
+                if has_checkpoint {
+                    store.flush().await.unwrap();
+                }
+            },
+            |_disk| {},
+            async |world| {
+                let (store, _) = open(&world).await;
+                assert_eq!(store.log(partition(0)).unwrap().compaction_bounds(), bounds);
+            },
+        );
+    }
 }

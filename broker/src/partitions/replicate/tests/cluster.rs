@@ -119,7 +119,12 @@ impl Cluster {
     pub(super) fn new(mut rng: Rng) -> Self {
         let (count, parts) = (3 + rng.roll(3), if rng.one_in(4) { 2 } else { 1 });
         let min = 1 + rng.roll(count.min(3));
-        let rules = Controller { id: 1, at_start: BTreeMap::new(), partitions_max: 100 };
+        let rules = Controller {
+            id: 1,
+            at_start: BTreeMap::new(),
+            partitions_max: 100,
+            unreachable: Default::default(),
+        };
         let node = |id: usize| Node {
             id: BrokerId::new(id as i32).expect("a small number"),
             is_up: true,

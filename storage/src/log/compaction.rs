@@ -1,0 +1,87 @@
+//! The offsets with which the replicas of a compacted log agree on the removal of tombstones and
+//! transaction markers (`docs/internals/replication.md`, "Compaction").
+
+use protocol::offset::Offset;
+
+use crate::bytes::{DecodeError, Decoder, Encode};
+use crate::error::StoreError;
+use crate::journal::entry::Entry;
+use crate::log::{Log, offset};
+use crate::store::StoreInner;
+
+/// What compaction may have removed from a log, on this replica or on the one it was copied from.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CompactionBounds {
+    /// The *removal offset*: every replica has been compacted below it, so tombstones and
+    /// transaction markers below it may be removed.
+    pub removal: Offset,
+    /// The *superseding offset*: a record may be missing because of a newer record below it.
+    pub superseding: Offset,
+}
+
+impl CompactionBounds {
+    /// The bounds that are implied, and not stored, for a log that is compacted below `cleaned`.
+    pub(crate) fn implied_by(cleaned: i64) -> Self {
+        Self { removal: offset(cleaned), superseding: offset(cleaned) }
+    }
+
+    /// Lowers both offsets to `end`, the end of a log whose later records are gone.
+    pub(crate) fn capped_at(self, end: i64) -> Self {
+        let end = offset(end);
+        Self { removal: self.removal.min(end), superseding: self.superseding.min(end) }
+    }
+
+    pub(crate) fn encode(self, out: &mut impl Encode) {
+        out.put_i64(self.removal.get());
+        out.put_i64(self.superseding.get());
+    }
+
+    /// Decodes the optional last fields of a `Cleaned` entry or a partition record.
+    pub(crate) fn decode(fields: &mut Decoder<'_>, cleaned: i64) -> Result<Self, DecodeError> {
+        if fields.is_empty() {
+            return Ok(Self::implied_by(cleaned));
+        }
+        Ok(Self { removal: offset(fields.i64()?), superseding: offset(fields.i64()?) })
+    }
+}
+
+impl Log {
+    /// All offsets below this have been compacted on this replica.
+    pub fn cleaned_offset(&self) -> Offset {
+        offset(self.0.state.borrow().cleaned)
+    }
+
+    /// What compaction may have removed from this log.
+    pub fn compaction_bounds(&self) -> CompactionBounds {
+        self.0.state.borrow().bounds
+    }
+
+    /// Replaces the bounds. The change is durable before any later append or compaction is.
+    ///
+    /// # Errors
+    /// Fails if the store is fenced or the log was deleted.
+    pub fn set_compaction_bounds(&self, bounds: CompactionBounds) -> Result<(), StoreError> {
+        if bounds != self.compaction_bounds() {
+            self.record_compaction(&*self.store()?, self.cleaned_offset().get(), bounds);
+        }
+        Ok(())
+    }
+
+    /// Whether the log has no record and no open transaction, which a tombstone or a marker could
+    /// apply to.
+    pub fn is_empty(&self) -> bool {
+        let state = self.0.state.borrow();
+        state.log_start == state.end && state.transactions.first_undecided(i64::MAX).is_none()
+    }
+
+    /// Records that the log is compacted below `cleaned` and has these bounds.
+    pub(crate) fn record_compaction(
+        &self,
+        store: &StoreInner,
+        cleaned: i64,
+        bounds: CompactionBounds,
+    ) {
+        self.with_state_mut(|state| state.mark_cleaned(cleaned, bounds));
+        store.queue_entry(self, &Entry::Cleaned { log: self.id(), to: cleaned, bounds });
+    }
+}
