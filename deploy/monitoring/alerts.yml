@@ -82,6 +82,13 @@ groups:
         annotations:
           summary: "Followers of {{ $labels.instance }} keep leaving and joining the ISR."
           runbook_url: docs/user/runbooks/alerts.md#corelogisrflapping
+      - alert: CorelogBrokerUnreachable
+        expr: sum by (cluster, instance) (rate(corelog_unreachable_broker_reports_total[2m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot connect to another running broker."
+          runbook_url: docs/user/runbooks/alerts.md#corelogbrokerunreachable
       - alert: CorelogReassignmentSlow
         expr: sum by (cluster) (corelog_reassigning_partitions) > 0
         for: 6h

@@ -139,6 +139,18 @@ tests:
               runbook_url: docs/user/runbooks/alerts.md#corelogisrflapping
   - interval: 1m
     input_series:
+      - {series: 'corelog_unreachable_broker_reports_total{cluster="c",instance="b1"}', values: 0x30 0+24x500}
+    alert_rule_test:
+      - {alertname: CorelogBrokerUnreachable, eval_time: 30m}
+      - alertname: CorelogBrokerUnreachable
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: "c", instance: "b1"}
+            exp_annotations:
+              summary: "b1 cannot connect to another running broker."
+              runbook_url: docs/user/runbooks/alerts.md#corelogbrokerunreachable
+  - interval: 1m
+    input_series:
       - {series: 'corelog_reassigning_partitions{cluster="c",instance="b1"}', values: 0x30 1x500}
     alert_rule_test:
       - {alertname: CorelogReassignmentSlow, eval_time: 30m}

@@ -61,7 +61,8 @@ impl Log {
     /// Fails if the store is fenced or the log was deleted.
     pub fn start_epoch(&self, epoch: LeaderEpoch) -> Result<Ticket, StoreError> {
         let store = self.store()?;
-        // After an unclean election of an incomplete copy, new records get offsets below the bounds.
+        // After an unclean election of an incomplete copy, new records get offsets below the
+        // bounds.
         let bounds = self.compaction_bounds().capped_at(self.log_end_offset().get());
         self.set_compaction_bounds(bounds)?;
         let start = {

@@ -323,8 +323,8 @@ impl Log {
 
     /// Whether truncating to `end` restores the state that the log had at that offset. It does not
     /// if compaction removed records in favour of later ones, or if the open transactions cannot be
-    /// reconstructed, which is the case below the high watermark. Only an unclean election truncates
-    /// that far.
+    /// reconstructed, which is the case below the high watermark. Only an unclean election
+    /// truncates that far.
     pub fn can_restore_state_at(&self, end: Offset) -> bool {
         end >= self.compaction_bounds().superseding
             && (end >= self.high_watermark()

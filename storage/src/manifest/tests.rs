@@ -60,7 +60,7 @@ fn manifest_with_format_level_uses_version_4() {
         // The level follows the cluster id and the journal set. Overwrite it with unsupported
         // values.
         let at = 42 + raised.identity.cluster.len() + 4;
-        assert_eq!(page[at], 4);
+        assert_eq!(i16::from(page[at]), formats::NEWEST);
         for (level, expected) in [
             (
                 9,

@@ -59,8 +59,8 @@ pub(crate) struct FollowerCopy {
 
 impl FollowerCopy {
     /// Returns the bounds with which the follower continues from a leader with bounds `leader`.
-    /// `None` if the follower may hold records whose tombstone or marker it would never receive, and
-    /// must replicate the whole log again.
+    /// `None` if the follower may hold records whose tombstone or marker it would never receive,
+    /// and must replicate the whole log again.
     pub(crate) fn continue_from(self, leader: CompactionBounds) -> Option<CompactionBounds> {
         let own = self.bounds;
         let removal = if self.is_empty {

@@ -1,8 +1,9 @@
 //! Tells the controller which leaders this broker cannot connect to. Heartbeats do not reveal that,
 //! because a broker opens the connection to the controller itself.
 //!
-//! A silent leader may only be busy, so the test is a new connection. Shard 0 repeats the test until
-//! it succeeds, also after the leader was replaced: the reports keep leadership from moving back.
+//! A silent leader may only be busy, so the test is a new connection. Shard 0 repeats the test
+//! until it succeeds, also after the leader was replaced: the reports keep leadership from moving
+//! back.
 
 use std::rc::Rc;
 use std::time::Duration;

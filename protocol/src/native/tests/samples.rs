@@ -4,8 +4,10 @@ use super::*;
 use crate::BrokerState;
 
 mod quorums;
+mod replicas;
 
 use quorums::{IDENTITY, PIECE, PIECE_RESPONSE, QUORUM, QUORUM_RESPONSE, RAFT};
+use replicas::{REPLICA_FETCH, REPLICA_FETCH_RESPONSE};
 
 /// A sample's name, a function that encodes it, and a function that checks the decoded frame.
 pub(super) type Sample = (&'static str, fn(&mut Encoder) -> Vec<u8>, fn(&Frame<'_>));
@@ -549,65 +551,6 @@ const fn at(value: i64) -> Offset {
     }
 }
 
-const REPLICA_FETCH: replica::ReplicaFetchRequest<'_> = replica::ReplicaFetchRequest {
-    broker: 3,
-    broker_epoch: 1 << 40,
-    wait_ms: Some(500),
-    bytes_max: 1 << 20,
-    entries: &[
-        replica::ReplicaFetchEntry {
-            partition: partition(1, 0),
-            leader_epoch: LeaderEpoch::ZERO,
-            end: at(100),
-            last_epoch: Some(LeaderEpoch::ZERO),
-            durable: at(90),
-            log_start: at(10),
-            cleaned: at(40),
-            delay: 0,
-        },
-        replica::ReplicaFetchEntry {
-            partition: partition(2, 7),
-            leader_epoch: LeaderEpoch::ZERO,
-            end: at(0),
-            last_epoch: None,
-            durable: at(0),
-            log_start: at(0),
-            cleaned: at(0),
-            delay: 0,
-        },
-    ],
-    forgotten: &[partition(3, 1)],
-};
-const REPLICA_OUTCOME: replica::ReplicaFetchOutcome = replica::ReplicaFetchOutcome {
-    partition: partition(1, 0),
-    error: ErrorCode::None,
-    leader_epoch: Some(LeaderEpoch::ZERO),
-    diverging_epoch: None,
-    high_watermark: at(95),
-    log_start: at(10),
-    removal: at(30),
-    superseding: at(40),
-    from: at(100),
-    next: at(104),
-    batch_bytes: 11,
-};
-const REPLICA_FETCH_RESPONSE: replica::ReplicaFetchResponse<'_> = replica::ReplicaFetchResponse {
-    outcomes: &[
-        REPLICA_OUTCOME,
-        replica::ReplicaFetchOutcome {
-            partition: partition(2, 7),
-            leader_epoch: None,
-            diverging_epoch: Some((LeaderEpoch::ZERO, at(7))),
-            batch_bytes: 0,
-            ..REPLICA_OUTCOME
-        },
-        replica::ReplicaFetchOutcome {
-            partition: partition(3, 7),
-            batch_bytes: 6,
-            ..REPLICA_OUTCOME
-        },
-    ],
-};
 const FETCH_RESPONSE: fetch::FetchResponse<'_> = fetch::FetchResponse {
     outcomes: &[
         fetch::FetchOutcome {

@@ -99,7 +99,8 @@ fn failed_directory_removal_is_retried() {
     assert!(removed.unwrap() >= Duration::from_secs(1), "the injected failure did not occur");
 }
 
-/// The first log's `Adopt` entry is still in the journal, but the checkpoint has only the second log.
+/// The first log's `Adopt` entry is still in the journal, but the checkpoint has only the second
+/// log.
 #[test]
 fn deleted_log_is_not_revived_by_its_adopt_entry() {
     crash_scenario(
