@@ -180,9 +180,12 @@ fn every_broker_accepts_a_new_id_at_once_and_never_rejects_during_an_outage() {
     let config = "authorization = \"acl\"\nsuper-users = [\"User:ANONYMOUS\"]\n\
                   [defaults]\n\"transaction.state.log.num.partitions\" = 1\n";
     let Some(mut cluster) = start_cluster("validation-cluster", 3, config) else { return };
-    cluster.brokers[0].stop().unwrap();
     cluster.brokers[0].plan.arguments.extend(["--registry".into(), "127.0.0.1:0".into()]);
-    cluster.brokers[0].start().unwrap();
+    // During its first run a broker adds itself to `_schemas`, which would survive the outage.
+    for broker in &mut cluster.brokers {
+        broker.stop().unwrap();
+        broker.start().unwrap();
+    }
     let registry = Registry::from_log(&cluster.brokers[0].plan.log);
     let create = |arguments: &str| {
         let arguments = format!("topic create {arguments} --replication-factor 1");
@@ -214,6 +217,8 @@ fn every_broker_accepts_a_new_id_at_once_and_never_rejects_during_an_outage() {
         }
     }
 
+    let of_schemas = cluster.layout().unwrap().into_iter().find(|it| it.topic == "_schemas");
+    assert_eq!(of_schemas.unwrap().replicas.len(), 1);
     cluster.brokers[schemas].kill().unwrap();
     let index = leaders.iter().position(|it| *it != schemas).unwrap();
     let (partition, survivor) = (i32::try_from(index).unwrap(), leaders[index]);
