@@ -355,10 +355,24 @@ fn background_tasks_are_limited_only_on_busy_shard(io: IoBackend) {
         let is_limited = by_time.max(by_slices) > 0.02 && by_time.min(by_slices) < 0.25;
         assert!(is_limited, "{by_time} of the time, {by_slices} of the slices");
         world.sleep(Duration::from_millis(5)).await;
-        background.take();
-        busy(TaskClass::Background, world.now() + Duration::from_millis(100), background.clone());
-        world.sleep(Duration::from_millis(110)).await;
-        assert!(background.get().0 > Duration::from_millis(30), "{:?}", background.get());
+        // Alone, the task runs again at once. Unlike the sum of the pauses, their median does not
+        // grow when the thread is preempted.
+        let (task_world, gate) = (world.clone(), Gate::new());
+        let pass = gate.enter().unwrap();
+        world.spawn(TaskClass::Background, async move {
+            let mut pauses = Vec::new();
+            for _ in 0..100 {
+                let started_at = task_world.now();
+                while task_world.now() - started_at < Duration::from_millis(1) {}
+                let ended_at = task_world.now();
+                task_world.yield_now().await;
+                pauses.push((task_world.now() - ended_at).div_duration_f64(ended_at - started_at));
+            }
+            pauses.sort_by(f64::total_cmp);
+            assert!(pauses[50] < 2.0, "pauses, relative to the turn before: {pauses:?}");
+            drop(pass);
+        });
+        gate.close().await;
     });
 }
 

@@ -25,6 +25,7 @@ use runtime::{
 
 on_every_backend! {
     yielding_busy_task_does_not_starve_disk_io
+    completed_io_is_delivered_within_a_few_turns_of_a_busy_task
     yield_lets_every_ready_task_run_once
     shard_stays_responsive_under_cpu_contention
     an_idle_shard_sleeps
@@ -84,38 +85,65 @@ async fn echo(world: World, listener: Listener) {
     }
 }
 
+/// Spawns a task that is always ready until the returned counter is dropped. The counter holds the
+/// number of its turns.
+fn spawn_busy_task(world: &World) -> Rc<Cell<u64>> {
+    let turns = Rc::new(Cell::new(0));
+    let (counter, task_world) = (Rc::downgrade(&turns), world.clone());
+    world.spawn(TaskClass::Serve, async move {
+        let deadline = task_world.now() + Duration::from_secs(300);
+        while counter.upgrade().map(|turns| turns.update(|it| it + 1)).is_some() {
+            let started_at = task_world.now();
+            assert!(started_at < deadline, "the I/O beside the busy task does not complete");
+            while task_world.now() - started_at < Duration::from_micros(50) {}
+            task_world.yield_now().await;
+        }
+    });
+    turns
+}
+
+/// The shard is never idle, so every read must be submitted and completed between two turns of the
+/// busy task. How many turns a read takes depends on the disk.
 fn yielding_busy_task_does_not_starve_disk_io(io: IoBackend) {
     let _serial = serialize();
     let directory = directory();
-    let (p50, p99) = block_on(io, |world| async move {
+    block_on(io, |world| async move {
         let file = world.disk().open(directory.path().join("f"), SYNC).await.unwrap();
         file.zero(0..1 << 20).await.unwrap();
-        let (done, spinner) = (Rc::new(Cell::new(false)), world.clone());
-        let stop = done.clone();
-        world.spawn(TaskClass::Serve, async move {
-            while !stop.get() {
-                let started_at = spinner.now();
-                while spinner.now() - started_at < Duration::from_micros(50) {}
-                spinner.yield_now().await;
-            }
-        });
-        let mut times = Vec::new();
+        let turns = spawn_busy_task(&world);
         for round in 0..500 {
-            let started_at = world.now();
             let read = file.read_at(round % 256 * 4096, 4096).await.unwrap();
             assert_eq!(read.len(), 4096);
-            times.push(world.now() - started_at);
         }
-        done.set(true);
-        (quantile(times.clone(), 0.5), quantile(times, 0.99))
+        assert!(turns.get() > 0, "the busy task never ran");
     })
     .unwrap();
-    println!("read beside a busy task: p50 {p50:?}, p99 {p99:?}");
-    assert!(p50 < Duration::from_millis(1), "{p50:?}");
-    // Other processes share the machine during tests. The 2 ms target applies only to a quiet
-    // machine.
-    let quiet = if std::env::var("CORELOG_QUIET").is_ok() { 2 } else { 20 };
-    assert!(p99 < Duration::from_millis(quiet), "{p99:?}");
+}
+
+/// A byte sent over loopback is readable when the send returns, so the number of turns until the
+/// reader resumes depends only on how often the event loop polls for I/O.
+fn completed_io_is_delivered_within_a_few_turns_of_a_busy_task(io: IoBackend) {
+    let _serial = serialize();
+    block_on(io, |world| async move {
+        let listener = world.listen(any_port(), ListenOptions::default()).await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr()).unwrap();
+        client.set_nodelay(true).unwrap();
+        let (mut receiver, _sender) = listener.accept().await.unwrap().split();
+        let (turns, mut waited) = (spawn_busy_task(&world), Vec::new());
+        for _ in 0..200 {
+            let mut byte = [0];
+            let mut read = std::pin::pin!(receiver.read(&mut byte));
+            assert!(futures_lite::future::poll_once(&mut read).await.is_none());
+            client.write_all(&[1]).unwrap();
+            let before = turns.get();
+            assert_eq!(read.await.unwrap(), 1);
+            waited.push(turns.get() - before);
+        }
+        // The kernel may defer the delivery of a single packet to another thread.
+        waited.sort_unstable();
+        assert!(waited[waited.len() / 2] <= 4, "{waited:?}");
+    })
+    .unwrap();
 }
 
 fn yield_lets_every_ready_task_run_once(io: IoBackend) {

@@ -94,7 +94,7 @@ fn parse_position(line: &str) -> PartitionOffset {
     (i32::try_from(number()).expect("a partition"), number())
 }
 
-/// Sends SIGINT and asserts that the process exits promptly and successfully.
+/// Sends SIGINT and asserts that the process exits successfully.
 pub(crate) fn interrupt(child: &mut Child) {
     let pid = child.id().to_string();
     assert!(Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
@@ -103,10 +103,7 @@ pub(crate) fn interrupt(child: &mut Child) {
         if let Some(status) = child.try_wait().unwrap() {
             break status;
         }
-        assert!(
-            started_at.elapsed() < Duration::from_secs(5),
-            "the process did not exit after SIGINT"
-        );
+        assert!(started_at.elapsed() < TIMEOUT, "the process did not exit after SIGINT");
         std::thread::sleep(Duration::from_millis(10));
     };
     assert!(status.success(), "{status}");

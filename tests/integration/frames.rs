@@ -83,31 +83,47 @@ fn s2_other_protocols_are_closed_with_a_hint_in_the_log() {
 }
 
 #[test]
-fn s3_slow_sender_is_disconnected_while_others_are_served() {
+fn s3_slow_sender_is_disconnected() {
     if is_apache_kafka() {
         return;
     }
     let fixture = Fixture::start_with("s3", "[limits]\nframe-ms = 2000\n");
-    let mut drips: Vec<Wire> = (0..100).map(|_| fixture.connect()).collect();
-    for wire in &mut drips {
-        wire.send(&(1_i32 << 20).to_be_bytes()).unwrap();
-    }
-    let mut good = fixture.topic("good", &[]);
-    let started_at = Instant::now();
-    while started_at.elapsed() < Duration::from_secs(3) {
-        for wire in &mut drips {
-            // Some connections are already closed.
-            let _sent = wire.stream.write(&[0]);
-        }
-        let sent_at = Instant::now();
-        good.ping().unwrap();
-        assert!(sent_at.elapsed() < Duration::from_secs(1), "a well-behaved client was delayed");
+    let mut senders = slow_senders(&fixture);
+    let deadline = Instant::now() + TIMEOUT * 6;
+    // A byte now and then does not extend the time limit of the frame.
+    while !senders.is_empty() {
+        assert!(Instant::now() < deadline, "{} slow connections were not closed", senders.len());
+        senders.retain_mut(|wire| wire.stream.write(&[0]).is_ok());
         thread::sleep(Duration::from_millis(100));
     }
-    for wire in &mut drips {
-        assert!(wire.is_closed_within(TIMEOUT).unwrap(), "a slow connection was not closed");
+    fixture.finish();
+}
+
+#[test]
+fn s3_others_are_served_while_slow_senders_are_connected() {
+    if is_apache_kafka() {
+        return;
+    }
+    // A broker that waited for the slow senders would not respond before this limit.
+    let fixture = Fixture::start_with("s3-others", "[limits]\nframe-ms = 3600000\n");
+    let mut senders = slow_senders(&fixture);
+    let mut good = fixture.topic("good", &[]);
+    for _ in 0..30 {
+        for wire in &mut senders {
+            wire.send(&[0]).unwrap();
+        }
+        good.ping().unwrap();
     }
     fixture.finish();
+}
+
+/// Opens 100 connections that have each sent only the size of a frame.
+fn slow_senders(fixture: &Fixture) -> Vec<Wire> {
+    let mut senders: Vec<Wire> = (0..100).map(|_| fixture.connect()).collect();
+    for wire in &mut senders {
+        wire.send(&(1_i32 << 20).to_be_bytes()).unwrap();
+    }
+    senders
 }
 
 #[test]
@@ -115,13 +131,13 @@ fn s4_idle_connections_are_closed_and_busy_ones_are_not() {
     if is_apache_kafka() {
         return;
     }
-    let fixture = Fixture::start_with("s4", "[limits]\nidle-ms = 1000\n");
+    let fixture = Fixture::start_with("s4", "[limits]\nidle-ms = 3000\n");
     let mut silent = fixture.connect();
     let mut once = fixture.connect();
     let mut busy = fixture.connect();
     once.ping().unwrap();
     let started_at = Instant::now();
-    while started_at.elapsed() < Duration::from_millis(2_500) {
+    while started_at.elapsed() < Duration::from_secs(7) {
         busy.ping().unwrap();
         thread::sleep(Duration::from_millis(200));
     }

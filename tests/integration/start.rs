@@ -14,13 +14,13 @@ use tests::wire::{Bytes, METADATA, Wire};
 
 use crate::disk::one;
 use crate::fixture::{Fixture, end_cluster, is_apache_kafka, start_cluster};
+use crate::storm::cpu_time;
 
 /// Maximum time for a failing start, in seconds.
 const FAILURE_TIMEOUT_S: &str = "20";
 
-/// Maximum time for a broker with an empty directory to become ready. The target is one second; the
-/// rest is slack for busy machines.
-const READY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum CPU time for a broker with an empty directory to become ready, in a debug build too.
+const READY_CPU_MAX: Duration = Duration::from_secs(5);
 
 /// Runs a broker that is expected to fail, with `before` as a wrapper command.
 fn run_failing(fixture: &Fixture, before: &[&str]) -> Output {
@@ -54,13 +54,13 @@ fn assert_clear_error(output: &Output, hints: &[&str]) {
 }
 
 #[test]
-fn empty_directory_is_served_quickly() {
+fn start_with_empty_directory_takes_little_cpu() {
     if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::start("start-empty");
-    let after = fixture.broker().ready_after;
-    assert!(after < READY_TIMEOUT, "ready after {after:?}");
+    let used = cpu_time(fixture.broker().pid());
+    assert!(used < READY_CPU_MAX, "ready after {used:?} of CPU time");
     fixture.finish();
 }
 

@@ -101,9 +101,12 @@ fn reassignment_respects_replication_throttle() {
     assert!(took >= LEAST, "{BATCHES} MiB at 4 MiB/s came within {took:?}: {printed}");
     assert!(printed.contains("replication is throttled to 4.0 MiB/s"), "{printed}");
     // The throttle was removed when the move finished.
-    let (back, printed) = move_to(&cluster, from, &[]);
-    println!("with a limit {took:?}, without {back:?}");
-    assert!(back < took, "{back:?}: {printed}");
+    for broker in ["1", "2"] {
+        let settings = cluster.command(&["config", "--broker", broker]).unwrap();
+        assert!(!settings.contains("4194304"), "{settings}");
+    }
+    let (_, printed) = move_to(&cluster, from, &[]);
+    assert!(!printed.contains("throttled"), "{printed}");
     assert!(cluster.command(&["unthrottle"]).unwrap().contains("replication throttles removed"));
     end(cluster);
 }
