@@ -1,0 +1,177 @@
+"""The cluster under test: three `corelog server` nodes, and sometimes a fourth with only a broker.
+
+The test has a network namespace of its own, so addresses and ports are fixed. Each node runs with
+its own group id, by which iptables marks the connections that the node opens.
+"""
+
+import json
+import shutil
+import subprocess
+import sys
+import time
+
+from history import APPEND_ONLY, COMPACTED, OUTPUT
+from launcher import Node
+from report import until
+
+QUORUM = (1, 2, 3)
+EXTRA_NODE = 4
+KAFKA_PORT, NATIVE_PORT, COORDINATOR_PORT, ADMIN_PORT, REGISTRY_PORT = 9092, 9192, 9292, 9644, 8081
+FIRST_GROUP_ID = 25_000
+INTERNAL_TOPICS = ["__consumer_offsets", "__transaction_state", "__share_group_state", "_schemas"]
+ALL_TOPICS = [*APPEND_ONLY, *COMPACTED, *INTERNAL_TOPICS]
+
+TIERING = {"remote.storage.enable": "true", "segment.ms": 5000, "local.retention.ms": 5000}
+COMPACTION = {"cleanup.policy": "compact", "segment.ms": 2000}
+TOPIC_SETTINGS = {"tiered": TIERING, OUTPUT: TIERING, **dict.fromkeys(COMPACTED, COMPACTION)}
+DEFAULTS = {
+    "auto.create.topics.enable": "false",
+    "log.segment.bytes": 1 << 20,
+    "log.roll.ms": 10_000,
+    "log.retention.check.interval.ms": 2000,
+    "log.cleaner.backoff.ms": 1000,
+    "log.cleaner.min.cleanable.ratio": 0.05,
+    "log.cleaner.dedupe.buffer.size": 4 << 20,
+    # Shorter than most outages, for the internal topics too.
+    "log.cleaner.delete.retention.ms": 4000,
+    "remote.log.manager.task.interval.ms": 10_000,
+    "delete.topic.retention.ms": 240_000,
+    "offsets.topic.num.partitions": 4,
+    "transaction.state.log.num.partitions": 3,
+    "share.coordinator.state.topic.num.partitions": 2,
+    **{f"group.{protocol}.{bound}{name}": value
+       for protocol in ("consumer", "share") for bound in ("", "min.")
+       for name, value in (("session.timeout.ms", 12_000), ("heartbeat.interval.ms", 2000))},
+}
+
+
+def address(node_id):
+    return f"127.0.0.{10 + node_id}"
+
+
+BOOTSTRAP = ",".join(f"{address(it)}:{KAFKA_PORT}" for it in QUORUM)
+
+
+def iptables(rule):
+    program = shutil.which("iptables-legacy") or "iptables"
+    subprocess.run([program, "--wait", *rule.split()], check=True)
+
+
+class Server(Node):
+    """One node. `is_wanted` is true from its start until the test stops it."""
+
+    def __init__(self, cluster, node_id):
+        super().__init__("setpriv", [], cluster.work / f"node-{node_id}.log")
+        self.cluster, self.id, self.directory = cluster, node_id, cluster.work / f"node-{node_id}"
+        self.shards, self.is_wanted = 2, False
+        iptables(f"-t mangle -A OUTPUT -p tcp --syn -m owner "
+                 f"--gid-owner {FIRST_GROUP_ID + node_id} -j CONNMARK --set-mark {node_id}")
+
+    def start(self):
+        ports = {"kafka": KAFKA_PORT, "native": NATIVE_PORT, "admin": ADMIN_PORT,
+                 "registry": REGISTRY_PORT}
+        flags = {
+            "id": self.id, "dir": self.directory, "config": self.cluster.work / "server.toml",
+            "quorum": ",".join(f"{it}@{address(it)}:{COORDINATOR_PORT}" for it in QUORUM),
+            "rack": f"rack-{self.id}", "shards": self.shards, "memory": "64MiB",
+            "object-storage": self.cluster.object_store,
+            **{name: f"{address(self.id)}:{port}" for name, port in ports.items()},
+        }
+        self.arguments = [f"--regid={FIRST_GROUP_ID + self.id}", "--clear-groups",
+                          self.cluster.binary, "server",
+                          *(f"--{name}={value}" for name, value in flags.items())]
+        super().start()
+        self.is_wanted = True
+
+    def kill(self):
+        self.is_wanted = False
+        super().kill()
+
+    def stop(self):
+        self.is_wanted = False
+        super().stop()
+        # A process that has only just started has no signal handler yet.
+        if self.process.returncode not in (0, -15):
+            self.cluster.report.anomaly(
+                "shutdown failed", f"node {self.id} exited with {self.process.returncode}")
+
+
+class Cluster:
+    def __init__(self, binary, work, report):
+        self.binary, self.work, self.report = binary, work, report
+        self.object_store = f"file://{work}/bucket"
+        (work / "bucket").mkdir()
+        defaults = "".join(f'"{name}" = "{value}"\n' for name, value in DEFAULTS.items())
+        (work / "server.toml").write_text(f'journal = "32MiB"\n[defaults]\n{defaults}')
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        self.nodes = {it: Server(self, it) for it in (*QUORUM, EXTRA_NODE)}
+        self.members = list(QUORUM)
+
+    def start(self):
+        for node_id in QUORUM:
+            self.nodes[node_id].start()
+        self.await_health()
+        for topic, count in {**APPEND_ONLY, **COMPACTED}.items():
+            settings = [f"--set={name}={it}" for name, it in TOPIC_SETTINGS.get(topic, {}).items()]
+            self.insist("topic", "create", topic, f"-p{count}", "-r3", "--if-not-exists", *settings)
+        self.insist("group", "alter", "share", "--set=share.auto.offset.reset=earliest",
+                    "--set=share.delivery.count.limit=10")
+
+    def run(self, *arguments, timeout=60):
+        """Runs a CLI command, which may fail during a fault. Failures go to standard error."""
+        command = ["env", f"CORELOG_BOOTSTRAP={BOOTSTRAP}", self.binary, *map(str, arguments)]
+        try:
+            done = subprocess.run(command, capture_output=True, text=True, timeout=timeout)
+        except subprocess.TimeoutExpired:
+            done = subprocess.CompletedProcess(command, 124, "", "timed out")
+        if done.returncode != 0:
+            print(time.strftime("%T", time.gmtime()), "corelog", *arguments, "failed:",
+                  (done.stdout + done.stderr)[-500:], file=sys.stderr, flush=True)
+        return done
+
+    def succeeds(self, *arguments):
+        return self.run(*arguments).returncode == 0
+
+    def insist(self, *arguments):
+        """Repeats a command until the cluster has recovered enough for it to succeed."""
+        until(f"corelog {' '.join(map(str, arguments))}", lambda: self.succeeds(*arguments))
+
+    def await_health(self):
+        def is_healthy():
+            output = self.run("cluster", "health", "--json").stdout
+            # The test does not control how full the machine's disk is.
+            return output and all(
+                it["severity"] == "notice" or (it["kind"], it["severity"]) == ("disk", "warning")
+                for it in json.loads(output)["problems"])
+
+        until("a healthy cluster", is_healthy)
+
+    def describe(self, topics):
+        """Returns the partitions of `topics` as `topic describe` prints them, each with "topic"."""
+        def attempt():
+            done = self.run("topic", "describe", *topics, "--json")
+            return done.returncode == 0 and [json.loads(it) for it in done.stdout.splitlines()]
+
+        return [{**partition, "topic": topic["name"]}
+                for topic in until(f"a description of {topics}", attempt)
+                for partition in topic["partitions"]]
+
+    def write_plan(self, topics, replicas_of):
+        """Writes a reassignment plan from `replicas_of(partition)`, and returns its path."""
+        moves = [{"topic": it["topic"], "partition": it["partition"], "replicas": replicas_of(it)}
+                 for it in self.describe(topics)]
+        path = self.work / "plan.json"
+        path.write_text(json.dumps({"version": 1, "partitions": moves}))
+        return path
+
+    def rotate_leaders(self):
+        """Makes the next replica of every partition its leader."""
+        plan = self.write_plan(ALL_TOPICS, lambda it: it["replicas"][1:] + it["replicas"][:1])
+        wanted = [it["replicas"][0] for it in json.loads(plan.read_text())["partitions"]]
+        self.insist("cluster", "reassign", "--plan", plan)
+
+        def have_moved():
+            self.run("cluster", "elect")
+            return [it["leader"] for it in self.describe(ALL_TOPICS)] == wanted
+
+        until("the preferred leaders", have_moved)

@@ -1,0 +1,198 @@
+"""The faults and operator actions, and their random schedule.
+
+Each fault is a context manager that takes a node: entering injects the fault, leaving heals it.
+"""
+
+import shutil
+import signal
+import time
+from contextlib import ExitStack, contextmanager
+
+from cluster import ALL_TOPICS, EXTRA_NODE, NATIVE_PORT, address, iptables
+
+# With three replicas, writes must continue during one of these.
+TOLERATED = ("kill", "stop", "pause", "isolate", "cut_link", "drop_incoming", "drop_outgoing",
+             "reject_connections", "close_replication_port")
+ON_ONE_NODE = (*TOLERATED, "crash_loop", "reshard", "lose_disk", "block_connections",
+               "drop_responses")
+# These involve every node, so they start before a fault on one node and end after it.
+ON_CLUSTER = ("kill_all", "reassign", "lower_replication_factor", "add_or_remove_broker")
+NAMES = ON_ONE_NODE + ON_CLUSTER
+# How long a fault lasts, in seconds. Most exceed delete.retention.ms.
+DURATIONS = (1, 3, 8, 12, 20)
+
+
+def packets(sender, receiver):
+    """Matches the packets from one node to another, whichever of them opened the connection."""
+    return [f"-m connmark --mark {sender} -d {address(receiver)}",
+            f"-m connmark --mark {receiver} -s {address(sender)}"]
+
+
+@contextmanager
+def dropping(matches):
+    for match in matches:
+        iptables(f"-A INPUT {match} -j DROP")
+    yield
+    for match in matches:
+        iptables(f"-D INPUT {match} -j DROP")
+
+
+class Faults:
+    def __init__(self, cluster, report, random):
+        self.cluster, self.report, self.random = cluster, report, random
+
+    def run(self, names, seconds):
+        """Injects one or two faults at a time. Every kind occurs once before any is repeated."""
+        end, remaining = time.monotonic() + seconds, []
+        while time.monotonic() < end:
+            remaining = remaining or self.random.sample(names, len(names))
+            count = min(len(remaining), self.random.choice([1, 2, 2]))
+            self.inject([remaining.pop() for _ in range(count)])
+            healed = time.monotonic()
+            self.cluster.await_health()
+            self.report.await_progress("after the faults were healed")
+            self.report.log(f"recovered after {time.monotonic() - healed:.0f} s")
+
+    def inject(self, names):
+        # The extra node may leave during the round.
+        candidates = [it for it in self.cluster.members
+                      if it != EXTRA_NODE or "add_or_remove_broker" not in names]
+        victims = self.random.sample(candidates, len(names))
+        with ExitStack() as active:
+            for name, victim in zip(sorted(names, key=lambda it: it not in ON_CLUSTER), victims):
+                self.report.log(name, "" if name in ON_CLUSTER else f"on node {victim}")
+                self.report.counts[f"fault {name}"] += 1
+                active.enter_context(getattr(self, name)(self.cluster.nodes[victim]))
+                time.sleep(self.random.uniform(0, 2))
+            time.sleep(self.random.choice(DURATIONS))
+            if len(names) == 1 and names[0] in TOLERATED:
+                self.report.await_progress(f"during {names[0]}", only="produce")
+            self.report.log("healing")
+
+    def peers(self, node):
+        return [it for it in self.cluster.members if it != node.id]
+
+    @contextmanager
+    def kill(self, node):
+        node.kill()
+        yield
+        node.start()
+
+    @contextmanager
+    def stop(self, node):
+        node.stop()
+        yield
+        node.start()
+
+    @contextmanager
+    def pause(self, node):
+        node.process.send_signal(signal.SIGSTOP)
+        yield
+        node.process.send_signal(signal.SIGCONT)
+
+    @contextmanager
+    def crash_loop(self, node):
+        for _ in range(3):
+            node.kill()
+            node.start()
+            time.sleep(self.random.uniform(0.1, 3))
+        yield
+
+    @contextmanager
+    def reshard(self, node):
+        self.random.choice([node.stop, node.kill])()
+        node.shards = self.random.choice([it for it in (1, 2, 3) if it != node.shards])
+        node.start()
+        yield
+
+    @contextmanager
+    def lose_disk(self, node):
+        """Each round starts with all replicas in sync, so another replica has every record."""
+        node.kill()
+        shutil.rmtree(node.directory)
+        time.sleep(self.random.choice([0, 4]))
+        node.start()
+        yield
+
+    @contextmanager
+    def kill_all(self, _node):
+        nodes = [self.cluster.nodes[it] for it in self.cluster.members]
+        for node in nodes:
+            node.kill()
+        for node in nodes:
+            node.start()
+        yield
+
+    def isolate(self, node):
+        """Clients still reach the node."""
+        return dropping([match for peer in self.peers(node)
+                         for match in packets(node.id, peer) + packets(peer, node.id)])
+
+    def cut_link(self, node):
+        peer = self.random.choice(self.peers(node))
+        self.report.log(f"  to node {peer}")
+        return dropping(packets(node.id, peer) + packets(peer, node.id))
+
+    def drop_incoming(self, node):
+        return dropping([match for peer in self.peers(node) for match in packets(peer, node.id)])
+
+    def drop_outgoing(self, node):
+        return dropping([match for peer in self.peers(node) for match in packets(node.id, peer)])
+
+    def reject_connections(self, node):
+        """Between nodes, only the connections that this node opens work."""
+        return dropping([packets(peer, node.id)[0] for peer in self.peers(node)])
+
+    def block_connections(self, node):
+        """Between nodes, only the connections that its peers open work."""
+        return dropping([packets(node.id, peer)[0] for peer in self.peers(node)])
+
+    def close_replication_port(self, node):
+        return dropping([f"-p tcp -d {address(node.id)} --dport {NATIVE_PORT}"])
+
+    def drop_responses(self, node):
+        """The requests of clients arrive, and the responses do not."""
+        return dropping([f"-m connmark --mark 0 -s {address(node.id)}"])
+
+    @contextmanager
+    def reassign(self, _node):
+        cluster, topics = self.cluster, self.random.sample(ALL_TOPICS, 4)
+        cluster.run("cluster", "config", "--set=leader.replication.throttled.rate=100000")
+        cluster.run("topic", "alter", topics[0], "--set=leader.replication.throttled.replicas=*")
+        plan = cluster.write_plan(topics, lambda _: self.random.sample(cluster.members, 3))
+        cluster.run("cluster", "reassign", "--plan", plan, "--no-wait")
+        cluster.run("cluster", "elect")
+        if self.random.random() < 0.5:
+            cluster.run("cluster", "reassign", "--cancel")
+        yield
+        cluster.insist("cluster", "config", "--reset=leader.replication.throttled.rate")
+        cluster.insist("cluster", "unthrottle")
+
+    @contextmanager
+    def lower_replication_factor(self, _node):
+        """One replica of each partition leaves its broker, and then usually returns to it."""
+        topics = [f"--topic={it}" for it in self.random.sample(ALL_TOPICS, 3)]
+        self.cluster.run("cluster", "reassign", "-r", 2, "--no-wait", *topics)
+        yield
+        self.cluster.insist("cluster", "reassign", "-r", 3, *topics)
+
+    @contextmanager
+    def add_or_remove_broker(self, _node):
+        cluster, node = self.cluster, self.cluster.nodes[EXTRA_NODE]
+        if EXTRA_NODE in cluster.members:
+            cluster.run("cluster", "reassign", "--drain", EXTRA_NODE, "--no-wait")
+            yield
+            self.remove_extra_node()
+        else:
+            shutil.rmtree(node.directory, ignore_errors=True)
+            node.start()
+            cluster.members.append(EXTRA_NODE)
+            time.sleep(4)
+            cluster.run("cluster", "reassign", "--no-wait")
+            yield
+
+    def remove_extra_node(self):
+        self.cluster.insist("cluster", "decommission", EXTRA_NODE)
+        self.cluster.nodes[EXTRA_NODE].stop()
+        self.cluster.members.remove(EXTRA_NODE)
+        self.cluster.insist("cluster", "decommission", EXTRA_NODE)

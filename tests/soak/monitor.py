@@ -1,0 +1,93 @@
+"""Watches the node processes, and collects diagnostics when the clients stall."""
+
+import os
+import re
+import sys
+import threading
+import traceback
+from collections import Counter, defaultdict, namedtuple
+
+from history import GROUPS
+from readers import PIPELINE
+
+SAMPLE_INTERVAL = 5
+
+Sample = namedtuple("Sample", "seconds pid resident_mib descriptors threads")
+
+
+class Monitor(threading.Thread):
+    """Samples each node's resources into resources.csv, and reports a node that exits by itself."""
+
+    def __init__(self, cluster, report):
+        super().__init__(name="monitor", daemon=True)
+        self.cluster, self.report = cluster, report
+        self.samples, self.stopping, self.exited = defaultdict(list), threading.Event(), set()
+
+    def run(self):
+        with open(self.cluster.work / "resources.csv", "w", buffering=1) as file:
+            print("node", *Sample._fields, sep=",", file=file)
+            while not self.stopping.wait(SAMPLE_INTERVAL):
+                for node in self.cluster.nodes.values():
+                    if sample := self.sample(node):
+                        self.samples[node.id].append(sample)
+                        print(node.id, *sample, sep=",", file=file)
+
+    def sample(self, node):
+        process = node.process
+        if process is None:
+            return None
+        if process.poll() is not None:
+            if node.is_wanted and node.process is process and process not in self.exited:
+                self.exited.add(process)
+                self.report.anomaly("node exited", f"node {node.id} with {process.returncode}")
+            return None
+        try:
+            counts = [len(os.listdir(f"/proc/{process.pid}/{it}")) for it in ("fd", "task")]
+            return Sample(round(self.report.seconds()), process.pid, round(node.resident_mib()),
+                          *counts)
+        # A fault has just ended the process.
+        except (OSError, TypeError):
+            return None
+
+    def print_resources(self):
+        """Prints the peaks of each node, and the growth during its longest-running process."""
+        for node_id, samples in sorted(self.samples.items()):
+            ((pid, _),) = Counter(it.pid for it in samples).most_common(1)
+            longest = [it for it in samples if it.pid == pid]
+            first, last = longest[0], longest[-1]
+            peak = Sample(*map(max, zip(*samples)))
+            print(f"node {node_id}: at most {peak.resident_mib} MiB resident, {peak.descriptors} "
+                  f"descriptors, {peak.threads} threads; in {last.seconds - first.seconds} s of "
+                  f"one process from {first.resident_mib} to {last.resident_mib} MiB and from "
+                  f"{first.descriptors} to {last.descriptors} descriptors")
+
+    def check_logs(self):
+        """Reports panics, and counts the distinct warnings and errors in warnings.txt."""
+        distinct = Counter()
+        for node in self.cluster.nodes.values():
+            for line in node.log.read_text(errors="replace").splitlines() if node.process else ():
+                if "panicked" in line:
+                    self.report.anomaly("panic", f"node {node.id}: {line}")
+                elif found := re.search(r" (WARN|ERROR) .*?(?= \w+=|$)", line):
+                    distinct[re.sub(r"\d+", "N", found[0])] += 1
+        lines = (f"{count:6}{line}\n" for line, count in sorted(distinct.items()))
+        (self.cluster.work / "warnings.txt").write_text("".join(lines))
+
+
+def write_diagnostics(cluster):
+    """Saves what shows whether the cluster or a client has stalled. Returns the file's path."""
+    commands = ["cluster health", "cluster describe", "topic list", "transaction list",
+                "transaction hanging --older-than 30s", "clients",
+                *(f"group describe {it}" for it in (*GROUPS, "share", PIPELINE)),
+                f"debug bundle --output {cluster.work}/bundle.tar.gz"]
+    path = cluster.work / "stall.txt"
+    with open(path, "w") as file:
+        frames = sys._current_frames()
+        for thread in threading.enumerate():
+            if frame := frames.get(thread.ident):
+                print(f"--- thread {thread.name}", file=file)
+                traceback.print_stack(frame, limit=4, file=file)
+        for command in commands:
+            done = cluster.run(*command.split())
+            print(f"--- corelog {command}\n{done.stdout}{done.stderr}", file=file)
+    return path
