@@ -60,15 +60,16 @@ struct TruncatedRegion {
 impl Log {
     /// Removes all records from offset `to` on, with their leader epochs and producer state, and
     /// lowers the durable offset. The log may end below `to`: a batch that spans `to` is removed
-    /// whole, and so is an index region that cannot be read. Does nothing if the log ends at or
-    /// before `to`. The truncation is durable on return; until then, appends fail with
+    /// whole, and so is an index region that cannot be read. If that reaches below the log start
+    /// offset, the log is emptied and starts there. Does nothing if the log ends at or before `to`.
+    /// The truncation is durable on return; until then, appends fail with
     /// [`crate::AppendError::Busy`].
     ///
     /// # Errors
     /// Fails if `to` is below the log start offset, the log was deleted, or the disk fails.
     pub async fn truncate(&self, to: Offset) -> Result<(), StoreError> {
         let store = self.store()?;
-        let _guard = self.begin_truncation(&store).await?;
+        let guard = self.begin_truncation(&store).await?;
         loop {
             if to < self.log_start_offset() {
                 return Err(StoreError::OutOfRange);
@@ -79,6 +80,13 @@ impl Log {
             self.flush_completely(&store).await?;
             // `None` means that an index is being rebuilt; retry.
             let Some(point) = self.find_truncation_point(&store, to.get()).await? else { continue };
+            if point.end < self.log_start_offset().get() {
+                // A log must not end before it starts (recovery rule R12), and it would keep only
+                // deleted records.
+                let end = Offset::new(point.end).unwrap_or_default();
+                drop(guard);
+                return self.start_copy(end, &self.producers_before(end)).await;
+            }
             let held = self.lock_files(&store).await.map_err(|_ended| StoreError::Fenced)?;
             let unchanged = point.inside.as_ref().is_none_or(|(before, _)| {
                 self.with_state(|state| state.segment(before.base) == Some(before))

@@ -84,3 +84,23 @@ fn repeatedly_truncated_log_has_no_findings() {
         assert!(report.counts.batches > 20);
     }
 }
+
+#[test]
+fn truncation_inside_the_batch_of_the_log_start_offset_empties_the_log() {
+    let dir = tempfile::tempdir_in(std::env::current_dir().unwrap()).unwrap();
+    let config = StoreConfig::new(dir.path(), ShardId(0));
+    let id =
+        TopicPartition { topic: TopicId::new([7; 16]), index: PartitionIndex::new(0).unwrap() };
+    let ended = runtime::block_on(async |world| {
+        let store = open(&world, &config).await;
+        let log = store.create(id, LogConfig::default(), LeaderEpoch::ZERO).await.unwrap();
+        copy(&log, 0, 3, 0);
+        store.durable(log.last_ticket()).await.unwrap();
+        log.trim(Offset::new(3).unwrap()).unwrap();
+        log.truncate(Offset::new(3).unwrap()).await.unwrap();
+        assert_eq!((log.log_start_offset().get(), log.log_end_offset().get()), (2, 2));
+        store.close().await.unwrap();
+    });
+    ended.unwrap();
+    assert_eq!(check(dir.path()).unwrap().findings, []);
+}
