@@ -19,8 +19,8 @@ pub(super) struct IndexedSegment<'a> {
     pub(super) segment: &'a Segment,
     pub(super) topic: [u8; 16],
     pub(super) partition: i32,
-    /// Whether the segment was truncated, in which case the file may still contain stale pages.
-    pub(super) is_truncated: bool,
+    /// Whether a truncation or a crash may have left pages after those that the journal records.
+    pub(super) may_have_stale_pages: bool,
 }
 
 /// A valid index page.
@@ -57,8 +57,10 @@ pub(super) fn check(
     let mut covered = 0;
     for (number, page) in file.chunks_exact(BLOCK).enumerate() {
         let at = (number * BLOCK) as u64;
-        // Skip preallocated space and pages invalidated by a truncation.
-        if number >= expected && (subject.is_truncated || page.iter().all(|&byte| byte == 0)) {
+        // Skip preallocated space and pages that the broker does not use.
+        if number >= expected
+            && (subject.may_have_stale_pages || page.iter().all(|&byte| byte == 0))
+        {
             continue;
         }
         let owner = (subject.topic, subject.partition, subject.segment.base);

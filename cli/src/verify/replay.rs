@@ -23,6 +23,10 @@ pub(super) struct Replica {
     pub(super) extents: Vec<(PathBuf, u64, Extent)>,
     /// Base offsets of truncated segments, whose files may be longer than their logical length.
     pub(super) truncated: Vec<i64>,
+    /// Base offsets of segments that a truncation removed. A crash may have left their files.
+    pub(super) discarded: Vec<i64>,
+    /// Whether the journal lacks a clean shutdown, so that its last entries may be missing.
+    pub(super) has_crashed: bool,
     /// The flushed length that the checkpoint recorded, for each segment that an `Extent` entry
     /// older than the checkpoint refers to.
     recorded_flushed: BTreeMap<i64, u32>,
@@ -81,6 +85,9 @@ pub(super) fn replay(
             report.add_finding(&group.file, group.at, what);
         }
     }
+    for replica in replicas.by_log.values_mut() {
+        replica.has_crashed = !replicas.was_clean;
+    }
     Ok(replicas)
 }
 
@@ -98,7 +105,6 @@ impl Replicas {
                     high_watermark: first,
                     leader_epoch: epoch,
                     epochs: vec![(epoch, first)],
-                    segments: vec![new_segment(first)],
                     ..Partition::default()
                 };
                 // A journal group from before the checkpoint may create a log that the checkpoint
@@ -128,12 +134,13 @@ impl Replicas {
                 );
             }
             Entry::CleanShutdown { .. } => self.was_clean = true,
-            Entry::Delete { log } | Entry::Disown { log } => {
-                let is_new = |replica: &Replica| group.sequence >= replica.recorded.as_of;
-                if self.by_log.get(&log).is_some_and(is_new) {
-                    self.by_log.remove(&log);
+            // The log's files remain until its `Disown` entry.
+            Entry::Delete { log } => {
+                if let Some(replica) = self.by_log.get_mut(&log) {
+                    replica.recorded.state = 2;
                 }
             }
+            Entry::Disown { log } => drop(self.by_log.remove(&log)),
             Entry::Bytes(run, bytes) => {
                 // An unknown log id belongs to a deleted log.
                 if let Some(replica) = self.by_log.get_mut(&run.log) {
@@ -218,6 +225,8 @@ impl Replica {
                         self.overlays.entry(run.segment).or_default().put(run.position, bytes);
                     }
                 }
+                // The checkpoint reflects a later truncation of the segment.
+                _ if before_checkpoint => {}
                 _ => report_problem(report, "repeated data was never written to the segment"),
             }
             return;
@@ -345,11 +354,14 @@ impl Replica {
                 self.recorded.log_start = self.recorded.log_start.max(offset);
             }
             Entry::Roll { sealed_length, sealed_base, new_base, .. } => {
+                let is_first = self.recorded.segments.is_empty()
+                    && (sealed_base, sealed_length) == (new_base, 0);
                 match self.segment(sealed_base) {
                     Some(sealed) => {
                         sealed.length = sealed_length;
                         sealed.is_sealed = true;
                     }
+                    None if is_first => {}
                     None => report.add_finding(
                         &group.file,
                         group.at,
@@ -422,6 +434,7 @@ impl Replica {
             }
             return;
         }
+        self.discarded.extend(recorded.segments.iter().map(|segment| segment.base));
         recorded.segments.retain(|segment| segment.base < offset && !emptied);
         if let Some(last) = recorded.segments.last_mut()
             && let Some(kept) = kept.filter(|kept| kept.base == last.base)
@@ -433,6 +446,7 @@ impl Replica {
             segment.is_sealed = true;
             segment.flushed = segment.flushed.max(segment.length.next_multiple_of(4096));
         }
+        self.discarded.retain(|base| recorded.segments.iter().all(|it| it.base != *base));
         recorded.segments.push(new_segment(offset));
         recorded.epochs.retain(|(_, start)| *start < offset && !emptied);
         recorded.quarantined.retain(|(first, _)| *first < offset && !emptied);

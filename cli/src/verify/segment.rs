@@ -144,38 +144,60 @@ pub(super) fn check(
                 report.add_offsets_finding((&path, extent.write_start.into()), offsets, what);
             }
         }
-        let is_truncated = replica.truncated.contains(&segment.base);
-        let subject =
-            index::IndexedSegment { path: &index_path, segment, topic, partition, is_truncated };
+        let may_have_stale_pages = replica.has_crashed || replica.truncated.contains(&segment.base);
+        let subject = index::IndexedSegment {
+            path: &index_path,
+            segment,
+            topic,
+            partition,
+            may_have_stale_pages,
+        };
         index::check(directory, &subject, (&batches, &mut bytes), report)?;
     }
-    accept_compaction_leftovers(directory, (&dir, &replica.recorded), expected_files, report)
+    accept_leftovers(directory, (&dir, replica), expected_files, report)
 }
 
-/// Accepts files left by an interrupted compaction: an output segment that was never installed, or
-/// segments that were replaced. If the partition has lost offsets, no file is accepted as a
-/// leftover.
-fn accept_compaction_leftovers(
+/// Accepts files left by an interrupted compaction, truncation, roll or deletion: a segment that
+/// the journal never recorded, or segments that were replaced or removed. If the partition has lost
+/// offsets, no file is accepted as a leftover.
+fn accept_leftovers(
     directory: &Directory,
-    (dir, partition): (&Path, &Partition),
+    (dir, replica): (&Path, &Replica),
     expected_files: &mut ExpectedFiles,
     report: &mut Report,
 ) -> Result<(), VerifyError> {
+    let partition = &replica.recorded;
     if !partition.quarantined.is_empty() {
         return Ok(());
     }
-    for name in entries_of(directory, dir)? {
+    let names = entries_of(directory, dir)?;
+    for name in &names {
         let stem = name.strip_suffix(".log").or_else(|| name.strip_suffix(".index"));
         let Some((base, generation)) = stem.and_then(parse_stem) else { continue };
-        let path = dir.join(&name);
+        let path = dir.join(name);
         let replaced = partition
             .segments
             .iter()
             .any(|it| it.generation > 0 && (it.base..it.end).contains(&base));
-        if !expected_files.contains(&path) && (generation > 0 || replaced) {
-            report.note(format!("{}: left over from a compaction", path.display()));
-            expected_files.path(&path);
-        }
+        let cause = if expected_files.contains(&path) {
+            continue;
+        } else if generation > 0 || replaced {
+            "compaction"
+        } else if replica.discarded.contains(&base) {
+            "truncation"
+        } else if replica.has_crashed && base >= partition.log_end {
+            "roll"
+        } else if name
+            .strip_suffix(".index")
+            .is_some_and(|it| !names.contains(&format!("{it}.log")))
+        {
+            // A segment's log file is removed before its index.
+            "deletion"
+        } else {
+            continue;
+        };
+        report.note(format!("{}: left over from a {cause}", path.display()));
+        expected_files.path(&path);
     }
     Ok(())
 }

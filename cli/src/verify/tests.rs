@@ -1,4 +1,5 @@
 mod fixture;
+mod random;
 mod resharded;
 mod truncated;
 

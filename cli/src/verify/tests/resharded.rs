@@ -21,7 +21,7 @@ const PARTITIONS: i32 = 5;
 const BATCHES: usize = 12;
 const LOG_START: i64 = 7;
 
-fn config(shard: u16) -> StoreConfig {
+pub(super) fn config(shard: u16) -> StoreConfig {
     let mut config = StoreConfig::new("/data", ShardId(shard));
     config.tuning.ring_file_bytes = 64 << 10;
     config.tuning.group_bytes = 16 << 10;
@@ -30,7 +30,7 @@ fn config(shard: u16) -> StoreConfig {
     config
 }
 
-async fn open(world: &World, shards: u32) -> DataDir {
+pub(super) async fn open(world: &World, shards: u32) -> DataDir {
     let identity = DirectoryOwner { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
     DataDir::open(world, Path::new("/data"), &identity, shards).await.unwrap()
 }
@@ -69,7 +69,7 @@ async fn write(world: &World) {
     }
 }
 
-fn copy_out(disk: &SimDisk, root: &Path) {
+pub(super) fn copy_out(disk: &SimDisk, root: &Path) {
     for path in disk.files() {
         let to = root.join(path.strip_prefix("/data").unwrap());
         fs::create_dir_all(to.parent().unwrap()).unwrap();
