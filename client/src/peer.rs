@@ -117,6 +117,11 @@ impl Peer {
         &self.peer_info.cluster_id
     }
 
+    /// Returns the id of the broker in the peer's process; `None` for a separate coordinator.
+    pub fn broker_id(&self) -> Option<i32> {
+        Some(self.peer_info.broker_id).filter(|id| *id >= 0)
+    }
+
     /// Returns the highest format level that the peer supports; see [`protocol::formats`].
     pub fn formats_known(&self) -> i16 {
         self.peer_info.formats_known

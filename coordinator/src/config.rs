@@ -57,6 +57,9 @@ pub struct CoordinatorConfig {
     pub members: Option<InterBrokerTls>,
     /// The initial state of the cluster, if this coordinator creates it as a single-node quorum.
     pub initial_state: InitialState,
+    /// The ID of the broker in the same process, if there is one. The coordinator reports it in the
+    /// handshake, so that health checks can wait for that broker to register.
+    pub broker_id: Option<i32>,
 }
 
 /// The initial state of a new cluster.
@@ -98,6 +101,7 @@ impl CoordinatorConfig {
             },
             any_file_system: false,
             members: None,
+            broker_id: None,
             initial_state: InitialState::default(),
         }
     }

@@ -26,6 +26,8 @@ const IDENTIFY_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct LocalIdentity {
     pub(crate) id: u32,
+    /// The ID of the broker in the same process.
+    pub(crate) broker_id: Option<i32>,
     /// The current disk ID.
     pub(crate) disk: Cell<u64>,
     pub(crate) address: String,

@@ -148,6 +148,7 @@ async fn serve_disk(
     let address = with_port(named, listener.local_addr().port());
     let me = Rc::new(LocalIdentity {
         id: config.id,
+        broker_id: config.broker_id,
         disk: Cell::new(directory.ballot.disk),
         address,
         quorum: config.quorum.to_string(),

@@ -378,7 +378,7 @@ impl Connection {
         let response = handshake::HandshakeResponse {
             version,
             cluster_id: &cluster_id,
-            broker_id: -1,
+            broker_id: self.server.me.broker_id.unwrap_or(-1),
             lane: 0,
             lanes: 1,
             frame_bytes_max: FRAME_BYTES_MAX as u32,

@@ -27,6 +27,13 @@ pub struct ClusterReport {
     pub coordinators: Vec<CoordinatorStatus>,
     /// All registered brokers, sorted by id.
     pub brokers: Vec<BrokerStatus>,
+    /// The ids of the brokers that run in the process of a coordinator (`corelog server`) and had
+    /// not registered. Only a broker that itself runs beside a coordinator reports them.
+    #[serde(default)]
+    pub unregistered_brokers: Vec<i32>,
+    /// The controller's `default.replication.factor`; `None` if the controller has not reported it.
+    #[serde(default)]
+    pub default_replication_factor: Option<usize>,
     /// The state of the partitions.
     pub partitions: PartitionSummary,
 }

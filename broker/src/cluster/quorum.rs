@@ -48,6 +48,32 @@ pub(crate) async fn status(shard: &Rc<Shard>) -> Vec<CoordinatorStatus> {
     call.await.unwrap_or_default()
 }
 
+/// Returns the ids of the brokers that share a process with one of `coordinators` and have not
+/// registered.
+pub(crate) async fn unregistered_brokers(
+    shard: &Rc<Shard>,
+    coordinators: &[CoordinatorStatus],
+) -> Vec<i32> {
+    // With separate coordinators, every broker would open connections for every health check.
+    if !shard.config.membership.has_embedded_coordinator {
+        return Vec::new();
+    }
+    let is_registered = |id: i32| shard.view.image().brokers().any(|it| it.broker.get() == id);
+    // The broker and the coordinator of `corelog server` have the same id.
+    let addresses: Vec<String> = coordinators
+        .iter()
+        .filter(|it| it.is_up && it.id.is_some_and(|id| !is_registered(id)))
+        .map(|it| it.address.clone())
+        .collect();
+    let call = shard.on(ShardId(0), move |target_shard: Rc<Shard>| async move {
+        match target_shard.link() {
+            Some(link) => link.brokers_beside(&target_shard.world, &addresses).await,
+            None => Vec::new(),
+        }
+    });
+    call.await.unwrap_or_default()
+}
+
 /// Fetches the state of the quorum from the controller.
 ///
 /// # Errors

@@ -83,6 +83,7 @@ fn configure(
     if coordinator.quorum.len() >= 3 {
         add_replication_defaults(&mut coordinator.settings);
     }
+    coordinator.broker_id = Some(broker.broker_id.get());
     coordinator.io = broker.io;
     coordinator.any_file_system = broker.any_file_system;
     coordinator.initial_state.cluster_id.clone_from(&broker.cluster_id);

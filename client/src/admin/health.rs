@@ -30,6 +30,8 @@ pub struct ClusterHealth {
     pub brokers: Vec<BrokerStatus>,
     /// The ids of the brokers that are up according to the metadata but did not respond.
     pub unreachable_brokers: Vec<i32>,
+    /// The ids of the brokers that run in the process of a coordinator and have not registered.
+    pub unregistered_brokers: Vec<i32>,
     /// The disks of the brokers that reported them, by broker id.
     pub disks: BTreeMap<i32, DiskReport>,
     /// The state of the partitions.
@@ -110,12 +112,13 @@ impl Admin {
 impl ClusterHealth {
     /// Evaluates a report. `responding` has the ids of the brokers that responded to the query.
     fn new(report: ClusterReport, responding: &[i32]) -> Self {
-        let ClusterReport { coordinators, brokers, partitions, .. } = report;
+        let ClusterReport { coordinators, brokers, unregistered_brokers, partitions, .. } = report;
         let silent = brokers.iter().filter(|it| it.is_up && !responding.contains(&it.id));
         let mut health = Self {
             cluster_id: None,
             disks: BTreeMap::new(),
             unreachable_brokers: silent.map(|it| it.id).collect(),
+            unregistered_brokers,
             coordinators,
             brokers,
             partitions,
@@ -123,6 +126,7 @@ impl ClusterHealth {
         };
         health.check_coordinators();
         health.check_brokers();
+        health.check_missing_brokers(report.default_replication_factor);
         health.check_partitions();
         health
     }
@@ -231,6 +235,25 @@ impl ClusterHealth {
                 let remedy = format!("finish with '{decommission}', or undo it with --cancel");
                 self.add(Severity::Notice, "cordoned", message, &remedy);
             }
+        }
+    }
+
+    /// Reports the brokers that a new cluster still lacks, as far as its configuration shows them.
+    fn check_missing_brokers(&mut self, default_replication_factor: Option<usize>) {
+        for id in self.unregistered_brokers.clone() {
+            let message =
+                format!("node {id} runs a coordinator, but its broker has not registered");
+            let remedy = "wait until the node has started; if it does not, read its log";
+            self.add(Severity::Warning, "broker_not_registered", message, remedy);
+        }
+        let registered = self.brokers.len();
+        if let Some(factor) = default_replication_factor.filter(|factor| registered < *factor) {
+            let message = format!(
+                "default.replication.factor is {factor}, but the number of registered brokers is \
+                 {registered}; topics with the default factor cannot be created"
+            );
+            let remedy = "start more brokers, or lower the setting on the coordinators";
+            self.add(Severity::Warning, "too_few_brokers", message, remedy);
         }
     }
 

@@ -43,6 +43,8 @@ pub(crate) struct NativeConnection {
 pub(crate) struct PeerInfo {
     /// The peer's cluster id; empty if it has not joined a cluster yet.
     pub(crate) cluster_id: Rc<str>,
+    /// The id of the broker in the peer's process, or -1.
+    pub(crate) broker_id: i32,
     /// The highest format level that the peer supports.
     pub(crate) formats_known: i16,
     /// The finalized format level of the peer's cluster.
@@ -126,6 +128,7 @@ impl NativeConnection {
         if hello.version == VERSION {
             return Ok(PeerInfo {
                 cluster_id: hello.cluster_id.into(),
+                broker_id: hello.broker_id,
                 formats_known: formats::peer_max_level(hello.formats_known),
                 formats: formats::peer_max_level(hello.formats),
             });

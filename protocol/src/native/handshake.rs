@@ -32,7 +32,7 @@ pub struct HandshakeResponse<'a> {
     pub version: u16,
     /// The cluster's id.
     pub cluster_id: &'a str,
-    /// The broker's id.
+    /// The broker's id. A coordinator sends the id of the broker in its process, or -1.
     pub broker_id: i32,
     /// The shard that serves this connection.
     pub lane: u16,

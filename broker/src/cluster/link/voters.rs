@@ -79,6 +79,16 @@ impl ControllerLink {
             };
         addresses.iter().zip(responses).map(status).collect()
     }
+
+    /// Returns the ids of the brokers that share a process with the coordinators at `addresses`.
+    /// Skips a coordinator that does not respond.
+    pub(crate) async fn brokers_beside(&self, world: &World, addresses: &[String]) -> Vec<i32> {
+        let probe = async |address: &String| {
+            let peer = world.timeout(STATUS_TIMEOUT, self.requests.connect(address)).await;
+            peer.ok()?.ok()?.broker_id()
+        };
+        join_all(addresses.iter().map(probe)).await.into_iter().flatten().collect()
+    }
 }
 
 fn parse_quorum(response: &[u8]) -> Result<quorum::Quorum, FrameError> {

@@ -120,7 +120,7 @@ fn text(health: &ClusterHealth, stop: Option<ClusterNode>) -> String {
         health.coordinators.iter().filter(|it| it.is_up).count(),
         counted(health.coordinators.len(), "coordinator"),
         brokers_up - health.unreachable_brokers.len(),
-        counted(health.brokers.len(), "broker"),
+        counted(health.brokers.len() + health.unregistered_brokers.len(), "broker"),
         counted(health.partitions.total, "partition"),
     )];
     for problem in &health.problems {

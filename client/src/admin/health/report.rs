@@ -1,6 +1,6 @@
 //! Fetches the state of the cluster: with Inspect, or with Kafka's APIs from brokers that lack it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use inspect::cluster::{
@@ -47,14 +47,18 @@ impl Admin {
                 }
                 responding.push(id);
             }
+            let unregistered: BTreeSet<i32> =
+                reports.iter().flat_map(|it| &it.unregistered_brokers).copied().collect();
             let newest = reports
                 .into_iter()
                 .max_by_key(|it| (it.controller().is_some(), it.metadata_offset));
-            let report = match (newest, failure) {
+            let mut report = match (newest, failure) {
                 (Some(report), _) => report,
                 (None, Some(error)) if responding.is_empty() => return Err(error),
                 (None, _) => self.report_from_kafka_apis().await?,
             };
+            let is_missing = |id: &i32| report.brokers.iter().all(|it| it.id != *id);
+            report.unregistered_brokers = unregistered.into_iter().filter(is_missing).collect();
             let up = report.coordinators.iter().filter(|it| it.is_up).count();
             let is_electing = report.controller().is_none() && up > report.coordinators.len() / 2;
             if !is_electing || world.now() >= deadline {

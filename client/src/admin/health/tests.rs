@@ -50,6 +50,22 @@ fn any_node_of_a_healthy_cluster_can_stop() {
 }
 
 #[test]
+fn new_cluster_is_unhealthy_until_its_brokers_have_registered() {
+    let health = |unregistered_brokers, factor| {
+        let default_replication_factor = Some(factor);
+        let report = report(&[1, 2, 3], &[1, 2, 3]);
+        let report = ClusterReport { unregistered_brokers, default_replication_factor, ..report };
+        ClusterHealth::new(report, &[1, 2, 3])
+    };
+    assert!(health(vec![], 3).is_healthy());
+    for (health, kind) in
+        [(health(vec![4], 3), "broker_not_registered"), (health(vec![], 4), "too_few_brokers")]
+    {
+        assert_eq!((health.is_healthy(), kinds(&health)), (false, vec![kind]));
+    }
+}
+
+#[test]
 fn with_one_node_down_no_other_can_stop() {
     let health = ClusterHealth::new(report(&[1, 2], &[1, 2]), &[1, 2]);
     assert!(!health.is_healthy());

@@ -1,6 +1,7 @@
 //! The state of the coordinators, brokers and partitions, from this broker's metadata.
 
 use inspect::cluster::{BrokerStatus, ClusterQuery, ClusterReport, PartitionState};
+use metadata::config::Layers;
 use metadata::control::CommandError;
 use metadata::record::{BrokerState, Endpoint};
 use metadata::{Broker, Image, Resource};
@@ -17,11 +18,18 @@ pub(super) async fn report(
 ) -> Result<ClusterReport, CommandError> {
     let shard = &request.shard;
     let coordinators = quorum::status(shard).await;
+    let unregistered_brokers = quorum::unregistered_brokers(shard, &coordinators).await;
     let image = shard.view.image();
+    let default_replication_factor =
+        shard.view.described_settings.borrow().as_ref().and_then(|it| {
+            Layers::new(&image, shard.node.broker_id, it).number("default.replication.factor")
+        });
     let listener = &request.caller.listener.name;
     let mut report = ClusterReport {
         metadata_offset: image.version().get(),
         coordinators,
+        unregistered_brokers,
+        default_replication_factor,
         brokers: image.brokers().map(|it| broker_status(&image, it, listener)).collect(),
         ..ClusterReport::default()
     };
