@@ -8,7 +8,8 @@ import threading
 import time
 
 from cluster import BOOTSTRAP
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import (OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer,
+                             TopicPartition)
 from history import ABORTED, COMMITTED, UNKNOWN, Record
 from report import TIMEOUT, Stalled
 
@@ -117,7 +118,7 @@ def read_to_end(partitions):
     """Returns each partition's committed records, and the last stable offset at which they end."""
     logs, ends = {it: [] for it in partitions}, {}
     reader, deadline = consumer("final", {"enable.partition.eof": True}), time.monotonic() + TIMEOUT
-    reader.assign([TopicPartition(*it) for it in partitions])
+    reader.assign([TopicPartition(*it, OFFSET_BEGINNING) for it in partitions])
     try:
         while missing := logs.keys() - ends.keys():
             if time.monotonic() > deadline:
@@ -128,6 +129,8 @@ def read_to_end(partitions):
                     logs[partition].append(Record(it.offset(), text(it.key()), text(it.value())))
                 elif it.error().code() == KafkaError._PARTITION_EOF:
                     ends[partition] = it.offset()
+                else:
+                    print(f"reading {partition}: {it.error()}", file=sys.stderr)
     finally:
         reader.close()
     return logs, ends
