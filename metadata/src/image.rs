@@ -201,6 +201,13 @@ impl Image {
         self.disk_states.get(&broker).copied().unwrap_or_default()
     }
 
+    /// Whether an operator has excluded the broker from new assignments with `cordoned.log.dirs`
+    /// (KIP-1066).
+    pub fn is_cordoned(&self, broker: BrokerId) -> bool {
+        let own = self.configs(&Resource::Broker(broker));
+        own.and_then(|own| own.get("cordoned.log.dirs")).is_some_and(|dirs| !dirs.is_empty())
+    }
+
     /// Returns a feature's finalized level: 0 if it was disabled, `None` if it was never set.
     pub fn feature(&self, name: &str) -> Option<i16> {
         self.features.get(name).copied()

@@ -302,7 +302,7 @@ fn log_dir_sizes_are_reported_in_every_version() {
         let sized = body.results[0].topics.iter().find(|topic| topic.name == "sized").unwrap();
         assert_eq!(sized.partitions.len(), 2);
         if version >= 4 {
-            assert!(body.results[0].usable_bytes > 0);
+            assert!((1..=body.results[0].total_bytes).contains(&body.results[0].usable_bytes));
         }
     }
 }

@@ -88,7 +88,7 @@ impl Draft<'_> {
             );
         }
         let checked =
-            assignments.iter().map(|brokers| self.check_assignment(brokers, Some(factor)));
+            assignments.iter().map(|brokers| self.check_assignment(brokers, &[], Some(factor)));
         Ok((id, current_count, checked.collect::<Result<_, _>>()?))
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use metadata::image::Broker;
-use metadata::record::{BrokerState, DiskState, PartitionRecord, Record, Resource};
+use metadata::record::{BrokerState, DiskState, PartitionRecord, Record};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
 
 use super::{CommandError, Draft};
@@ -46,7 +46,7 @@ impl Draft<'_> {
     fn ring(&self, accepts: fn(DiskState) -> bool) -> Vec<BrokerRack> {
         let mut racks: BTreeMap<Option<&str>, Vec<BrokerId>> = BTreeMap::new();
         let may_hold =
-            |it: &&Broker| it.state == BrokerState::Serving && !self.is_cordoned(it.broker);
+            |it: &&Broker| it.state == BrokerState::Serving && !self.image.is_cordoned(it.broker);
         let brokers = self.image.brokers().filter(|it| accepts(self.image.disk_state(it.broker)));
         for broker in brokers.filter(may_hold) {
             racks.entry(broker.rack.as_deref()).or_default().push(broker.broker);
@@ -56,12 +56,6 @@ impl Draft<'_> {
             racks.iter().filter_map(move |(rack, brokers)| Some((*brokers.get(row)?, *rack)))
         });
         rows.map(|(broker, rack)| (broker, rack.map(str::to_owned))).collect()
-    }
-
-    /// Whether an operator has cordoned the broker, excluding it from new assignments (KIP-1066).
-    fn is_cordoned(&self, broker: BrokerId) -> bool {
-        let own = self.image.configs(&Resource::Broker(broker));
-        own.and_then(|own| own.get("cordoned.log.dirs")).is_some_and(|dirs| !dirs.is_empty())
     }
 
     fn too_few_brokers(&self, factor: usize, serving: usize) -> CommandError {
@@ -81,10 +75,12 @@ impl Draft<'_> {
         )
     }
 
-    /// Validates a manual replica assignment for one partition.
+    /// Validates a manual replica assignment for one partition. A cordoned broker is accepted only
+    /// if it is among the partition's `current` replicas (KIP-1066).
     pub(super) fn check_assignment(
         &self,
         brokers: &[i32],
+        current: &[BrokerId],
         factor: Option<usize>,
     ) -> Result<Vec<BrokerId>, CommandError> {
         let reject =
@@ -105,6 +101,11 @@ impl Draft<'_> {
             if replicas.contains(&broker) {
                 return reject(format!(
                     "The manual partition assignment includes the broker {number} more than once."
+                ));
+            }
+            if self.image.is_cordoned(broker) && !current.contains(&broker) {
+                return reject(format!(
+                    "The manual partition assignment includes broker {number}, but all its log directories are cordoned."
                 ));
             }
             replicas.push(broker);

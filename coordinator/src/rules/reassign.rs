@@ -48,7 +48,7 @@ impl Draft<'_> {
             return Ok(());
         };
         let numbers: Vec<i32> = target.iter().map(|broker| broker.get()).collect();
-        self.check_assignment(&numbers, None)?;
+        self.check_assignment(&numbers, &partition.replicas, None)?;
         let adding: Vec<BrokerId> =
             target.iter().copied().filter(|broker| !original.contains(broker)).collect();
         let replicas = [original, adding.clone()].concat();

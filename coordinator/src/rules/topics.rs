@@ -189,7 +189,7 @@ impl Draft<'_> {
         let mut by_index = BTreeMap::new();
         let mut factor = None;
         for (index, brokers) in &topic.assignments {
-            let replicas = self.check_assignment(brokers, factor)?;
+            let replicas = self.check_assignment(brokers, &[], factor)?;
             factor = Some(replicas.len());
             if by_index.insert(*index, replicas).is_some() {
                 return Err(reject(format!(

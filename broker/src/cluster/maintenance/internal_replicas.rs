@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use metadata::control::{Command, Reassignment, Reply};
 use metadata::record::BrokerState;
-use metadata::{Image, Partition, Resource, Topic, topic_name};
+use metadata::{Image, Partition, Topic, topic_name};
 use protocol::TopicPartition;
 
 use crate::shard::Shard;
@@ -105,9 +105,7 @@ fn additions(
     if !topic.partitions.iter().any(needs_replica) {
         return None;
     }
-    let configs = image.configs(&Resource::Broker(own_id));
-    let is_cordoned =
-        configs.and_then(|it| it.get("cordoned.log.dirs")).is_some_and(|it| !it.is_empty());
+    let is_cordoned = image.is_cordoned(own_id);
     let is_serving = image.broker(own_id).is_some_and(|it| it.state == BrokerState::Serving);
     let possible = topic.indexed().filter(|(_, it)| {
         is_serving

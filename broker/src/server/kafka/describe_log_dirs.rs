@@ -56,7 +56,7 @@ pub(super) async fn handle(
             is_future_key: false,
         });
     }
-    let usable = shard.world.disk().free_bytes(&shard.config.dir).await;
+    let space = shard.world.disk().space(&shard.config.dir).await.ok();
     let directory = shard.config.dir.to_string_lossy();
     let fenced = shard.store.fenced().is_some();
     let result = DescribeLogDirsResult {
@@ -66,8 +66,13 @@ pub(super) async fn handle(
             .into_iter()
             .map(|(name, partitions)| DescribeLogDirsTopic { name, partitions })
             .collect(),
-        usable_bytes: usable.ok().and_then(|bytes| bytes.try_into().ok()).unwrap_or(-1),
-        ..DescribeLogDirsResult::default()
+        total_bytes: space
+            .as_ref()
+            .and_then(|it| it.total_bytes.try_into().ok())
+            .filter(|it| *it > 0)
+            .unwrap_or(-1),
+        usable_bytes: space.and_then(|it| it.free_bytes.try_into().ok()).unwrap_or(-1),
+        is_cordoned: image.is_cordoned(shard.node.broker_id),
     };
     request.encode_response(&DescribeLogDirsResponse {
         results: vec![result],

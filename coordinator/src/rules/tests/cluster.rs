@@ -568,6 +568,28 @@ fn cordoned_broker_gets_no_new_replicas() {
 }
 
 #[test]
+fn manual_assignment_adds_no_replica_to_a_cordoned_broker() {
+    let mut cluster = Cluster::with(4, &[1, 2], "1");
+    cluster.reassign(Some(&[1, 3])).unwrap();
+    for id in ["2", "3", "4"] {
+        let cordon = [(OperationKind::Set, "cordoned.log.dirs", Some("*"))];
+        cluster.alter(ConfigTarget::Broker(id.into()), &cordon).unwrap();
+    }
+    for (code, message) in [
+        expect_error(cluster.create(manually_assigned("u", &[(0, &[1, 4])]))),
+        expect_error(cluster.grow("t", 2, Some(vec![vec![1, 4]]))),
+        expect_error(cluster.reassign(Some(&[1, 4]))),
+    ] {
+        assert_eq!(code, ErrorCode::InvalidReplicaAssignment);
+        assert!(message.contains("broker 4") && message.contains("cordoned"), "{message}");
+    }
+    // Existing replicas may stay, including one that is still being copied.
+    cluster.reassign(Some(&[3, 2, 1])).unwrap();
+    cluster.reassign(None).unwrap();
+    cluster.reassign(Some(&[2, 1])).unwrap();
+}
+
+#[test]
 fn manual_assignment_needs_one_active_broker() {
     let mut cluster = Cluster::of(2);
     cluster.set(1, BrokerState::Fenced);

@@ -4,7 +4,7 @@ use inspect::cluster::{BrokerStatus, ClusterQuery, ClusterReport, PartitionState
 use metadata::config::Layers;
 use metadata::control::CommandError;
 use metadata::record::{BrokerState, Endpoint};
-use metadata::{Broker, Image, Resource};
+use metadata::{Broker, Image};
 
 use crate::cluster::quorum;
 use crate::server::authorizer::Authorizer;
@@ -68,14 +68,12 @@ fn broker_status(image: &Image, broker: &Broker, listener: &str) -> BrokerStatus
     let address = |Endpoint { host, port, .. }: &Endpoint| {
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     };
-    let configs = image.configs(&Resource::Broker(broker.broker));
-    let cordoned = configs.and_then(|it| it.get("cordoned.log.dirs"));
     BrokerStatus {
         id: broker.broker.get(),
         address: broker.endpoints.iter().find(|it| it.listener == listener).map(address),
         rack: broker.rack.clone(),
         is_up: broker.state != BrokerState::Fenced,
-        is_cordoned: cordoned.is_some_and(|dirs| !dirs.is_empty()),
+        is_cordoned: image.is_cordoned(broker.broker),
         ..BrokerStatus::default()
     }
 }
