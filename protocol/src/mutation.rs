@@ -51,6 +51,10 @@ bugs! {
     DirectoryNotSynced,
     /// A short write counts as complete.
     ShortWriteAccepted,
+    /// A fetch compares `fetch.min.bytes` with the bytes of one read, and not with the backlog.
+    BacklogIgnored,
+    /// A fetch does not check the client's last fetched epoch (KIP-595).
+    LastFetchedEpochIgnored,
     /// A group coordinator serves requests while it is still loading its partition.
     ServeWhileLoading,
     /// A group coordinator serves requests after a pause without confirming its leadership.

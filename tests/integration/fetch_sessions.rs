@@ -15,7 +15,9 @@ use crate::fixture::{is_apache_kafka, now_ms};
 use crate::retention::until;
 use crate::wire::{Client, PendingRequest, Server};
 
+mod backlog;
 mod clients;
+mod divergence;
 mod model;
 mod replicas;
 
@@ -35,6 +37,8 @@ pub(crate) struct Returned {
     /// The high watermark, the last stable offset and the log start offset.
     offsets: [i64; 3],
     preferred: i32,
+    /// The diverging epoch and its end offset.
+    diverging: Option<(i32, i64)>,
     records: Vec<u8>,
     aborted: Vec<(i64, i64)>,
 }
@@ -60,13 +64,21 @@ pub(crate) struct Session {
     /// The fields of the next request, except for its partitions.
     request: FetchRequest<'static>,
     partition_max_bytes: i32,
+    last_fetched_epoch: i32,
     ids: BTreeMap<&'static str, TopicId>,
 }
 
 impl Session {
     pub(crate) fn new(client: Client, version: i16) -> Self {
         let request = FetchRequest { min_bytes: 1, session_epoch: 0, ..FetchRequest::default() };
-        Self { client, version, request, partition_max_bytes: 1 << 20, ids: BTreeMap::new() }
+        Self {
+            client,
+            version,
+            request,
+            partition_max_bytes: 1 << 20,
+            last_fetched_epoch: -1,
+            ids: BTreeMap::new(),
+        }
     }
 
     /// Connects and opens a session on the first `count` partitions of the topic `t`.
@@ -93,6 +105,7 @@ impl Session {
                 partition,
                 fetch_offset,
                 partition_max_bytes: self.partition_max_bytes,
+                last_fetched_epoch: self.last_fetched_epoch,
                 ..FetchPartition::default()
             });
             let (topic, partitions) = (run[0].0.0, partitions.collect());
@@ -117,6 +130,8 @@ impl Session {
                     error: it.error_code,
                     offsets: [it.high_watermark, it.last_stable_offset, it.log_start_offset],
                     preferred: it.preferred_read_replica,
+                    diverging: Some((it.diverging_epoch.epoch, it.diverging_epoch.end_offset))
+                        .filter(|it| it.0 >= 0),
                     records: it.records.unwrap_or_default().to_vec(),
                     aborted: aborted.map(|it| (it.producer_id, it.first_offset)).collect(),
                 };

@@ -8,7 +8,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use protocol::{BrokerId, ErrorCode, LeaderEpoch, TopicPartition};
+use protocol::mutation::{self, Bug};
+use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use runtime::sync::Permit;
 use runtime::{Map, Nanos, ShardId};
 use storage::AbortedTransaction;
@@ -45,6 +46,9 @@ pub(crate) struct PartitionFetch {
     pub(crate) max_bytes: u32,
     /// The client's current leader epoch, or -1. An older epoch is fenced (KIP-320).
     pub(crate) current_epoch: i32,
+    /// The leader epoch of the record before `offset` in the client's copy of the log, or -1. If
+    /// this log differs there, the result has a [`PartitionFetchResult::diverging`] (KIP-595).
+    pub(crate) last_fetched_epoch: i32,
     /// The replica to read from. If another replica is preferred, only offsets are returned.
     pub(crate) source: ReadSource,
     /// Whether the isolation level is `read_committed`: open transactions are excluded and aborted
@@ -58,6 +62,7 @@ pub(crate) struct PartitionFetch {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FetchLimits {
     pub(crate) max_bytes: u32,
+    /// The backlog that ends the wait: see [`is_backlog_sufficient`].
     pub(crate) min_bytes: u32,
     pub(crate) max_wait: Duration,
 }
@@ -73,6 +78,17 @@ pub(crate) enum Tier {
     Loading,
 }
 
+/// How the visible records after a fetch offset relate to those that a read has returned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Backlog {
+    /// The read has returned all of them.
+    Returned,
+    /// There are more than the read could return.
+    Larger,
+    /// The fetch offset is in an older segment than the end of the visible records.
+    OlderSegment,
+}
+
 /// The result of fetching one partition.
 #[derive(Debug)]
 pub(crate) struct PartitionFetchResult {
@@ -86,7 +102,11 @@ pub(crate) struct PartitionFetchResult {
     pub(crate) aborted: Vec<AbortedTransaction>,
     /// The preferred read replica: see [`ReadSource::Preferred`].
     pub(crate) preferred: Option<BrokerId>,
+    /// The last leader epoch that the client's log shares with this one, and its end offset here.
+    /// It is set, and no records are returned, if the client must truncate its log.
+    pub(crate) diverging: Option<(LeaderEpoch, Offset)>,
     pub(crate) tier: Tier,
+    pub(crate) backlog: Backlog,
     /// Whether this read has registered its [`PartitionFetch::watch`].
     pub(crate) is_watched: bool,
 }
@@ -103,7 +123,9 @@ impl PartitionFetchResult {
             bytes: 0,
             aborted: Vec::new(),
             preferred: None,
+            diverging: None,
             tier: Tier::Local,
+            backlog: Backlog::Returned,
             is_watched: false,
         }
     }
@@ -115,15 +137,42 @@ impl PartitionFetchResult {
 
     /// Whether the client must get this result without waiting for records.
     fn is_urgent(&self) -> bool {
-        self.error != ErrorCode::None || self.tier == Tier::Remote || self.preferred.is_some()
+        self.error != ErrorCode::None
+            || self.tier == Tier::Remote
+            || self.preferred.is_some()
+            || self.diverging.is_some()
     }
 
     /// Drops the records and keeps the offsets and the error.
     pub(crate) fn remove_records(&mut self) {
+        if self.bytes > 0 && self.backlog == Backlog::Returned {
+            self.backlog = Backlog::Larger;
+        }
         self.pieces.clear();
         self.aborted.clear();
         self.bytes = 0;
     }
+}
+
+/// Whether the partitions hold `min_bytes` after their fetch offsets, by the rule of Kafka's
+/// `DelayedFetch`: a partition counts up to its size limit, and a fetch from an older segment does
+/// not wait. The bytes read cannot decide this, because a read returns only whole batches, and only
+/// from one segment.
+fn is_backlog_sufficient(
+    fetches: &[PartitionFetch],
+    results: &[PartitionFetchResult],
+    min_bytes: usize,
+) -> bool {
+    let backlog = fetches.iter().zip(results).map(|(fetch, result)| match result.backlog {
+        Backlog::Returned => result.bytes,
+        // The end of the download wakes the fetch.
+        _ if result.tier == Tier::Loading => 0,
+        // If the response limit ended the read, this overstates the partition's backlog, but the
+        // total exceeds the response limit either way.
+        Backlog::Larger => result.bytes.max(fetch.max_bytes as usize),
+        Backlog::OlderSegment => usize::MAX,
+    });
+    backlog.fold(0, usize::saturating_add) >= min_bytes && !mutation::on(Bug::BacklogIgnored)
 }
 
 /// Reads the requested partitions, waiting up to `max_wait` for `min_bytes` of records. An error on
@@ -210,7 +259,10 @@ impl<'a> LongPoll<'a> {
         // Even if nothing was read: without this stage, the wait would count as handling time.
         shard.latency.note(Note::Ended(Stage::Read, self.now));
         let bytes: usize = results.iter().map(|result| result.bytes).sum();
-        let is_complete = bytes >= bounds.min_bytes as usize
+        let min_bytes = bounds.min_bytes.min(bounds.max_bytes) as usize;
+        let is_complete = bytes >= min_bytes
+            // Without any records, there is no backlog: the first batch ignores the size limits.
+            || bytes > 0 && is_backlog_sufficient(fetches, &results, min_bytes)
             || results.iter().any(PartitionFetchResult::is_urgent)
             || self.now >= self.deadline
             || shard.is_stopping()

@@ -116,7 +116,6 @@ impl ClientQuotas {
     pub(crate) fn limit_fetch(&self, now: Nanos, bounds: &mut FetchLimits) {
         let max_throttle = self.fetch_bytes_max(now);
         bounds.max_bytes = bounds.max_bytes.min(max_throttle);
-        bounds.min_bytes = bounds.min_bytes.min(max_throttle);
     }
 
     /// Charges the records of a fetch. While the client is over its quota, on any connection, the

@@ -259,6 +259,16 @@ impl Log {
         Ok(Some(ReadOutcome { slices, bytes: found.bytes, next: offset(found.next) }))
     }
 
+    /// Whether a segment begins above `from` and at or below `end`.
+    #[inline]
+    pub fn has_rolled_between(&self, from: Offset, end: Offset) -> bool {
+        let segments = &self.0.state.borrow().segments;
+        segments.back().is_some_and(|active| active.base > from.get()) && {
+            let next = segments.partition_point(|it| it.base <= from.get());
+            segments[next].base <= end.get()
+        }
+    }
+
     /// Clips a read to the available offsets and finds the index of its segment. `None` if there is
     /// nothing to read.
     pub(crate) fn clip(

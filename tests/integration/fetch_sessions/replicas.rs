@@ -15,7 +15,7 @@ use crate::retention::until;
 use crate::wire::Client;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
-const RACKS: [&str; 3] = ["a", "b", "c"];
+pub(super) const RACKS: [&str; 3] = ["a", "b", "c"];
 
 /// Starts brokers with two shards each, in one rack each. `config` is their configuration file.
 pub(super) fn start_cluster(name: &str, brokers: usize, config: &str) -> Cluster {

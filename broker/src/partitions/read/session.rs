@@ -61,9 +61,10 @@ struct LogOffsets {
 }
 
 impl LogOffsets {
-    /// Returns `None` for an error or a redirect, which every response repeats.
+    /// Returns `None` for an error, a redirect or a diverging epoch, which every response repeats.
     fn of(result: &PartitionFetchResult) -> Option<Self> {
-        (result.error == ErrorCode::None && result.preferred.is_none()).then_some(Self {
+        let is_repeated = result.preferred.is_some() || result.diverging.is_some();
+        (result.error == ErrorCode::None && !is_repeated).then_some(Self {
             high_watermark: result.high_watermark,
             last_stable: result.last_stable_offset,
             log_start: result.log_start_offset,
@@ -93,6 +94,7 @@ struct SessionPartition {
     offset: i64,
     max_bytes: u32,
     current_epoch: i32,
+    last_fetched_epoch: i32,
     state: PartitionState,
     /// The offsets in the client's last response.
     sent: Option<LogOffsets>,
@@ -240,13 +242,15 @@ impl FetchSession {
             let slot = self.add_partition(topic, requested.partition);
             let it = &mut self.partitions[slot as usize];
             let (offset, epoch) = (requested.fetch_offset, requested.current_leader_epoch);
-            // Any other offset may be out of range, which only a read can determine.
+            // Only a read can determine whether another offset is out of range, and whether the
+            // client's log has diverged.
             let is_at_end = matches!(it.state, PartitionState::Known(known)
                 if known.visible_end(committed) == offset);
-            if !is_at_end || it.current_epoch != epoch {
+            if !is_at_end || it.current_epoch != epoch || requested.last_fetched_epoch >= 0 {
                 it.state = PartitionState::Unknown;
             }
             (it.offset, it.current_epoch) = (offset, epoch);
+            it.last_fetched_epoch = requested.last_fetched_epoch;
             it.max_bytes = u32::try_from(requested.partition_max_bytes).unwrap_or(0);
             if !std::mem::replace(&mut it.is_active, true) {
                 it.sent = None;
@@ -300,6 +304,7 @@ impl FetchSession {
                 offset: 0,
                 max_bytes: 0,
                 current_epoch: -1,
+                last_fetched_epoch: -1,
                 state: PartitionState::Unknown,
                 sent: None,
                 is_active: false,
@@ -397,6 +402,7 @@ impl FetchSession {
                         offset: it.offset,
                         max_bytes: it.max_bytes,
                         current_epoch: it.current_epoch,
+                        last_fetched_epoch: it.last_fetched_epoch,
                         source,
                         committed,
                         watch: (!it.is_watched).then_some(slot),
@@ -424,7 +430,7 @@ impl FetchSession {
     }
 
     /// Ends a fetch with the results of its last read. Returns the partitions that have records, an
-    /// error, a preferred replica, or other offsets than the client has.
+    /// error, a preferred replica, a diverging epoch, or other offsets than the client has.
     pub(crate) fn finish(
         &mut self,
         results: Vec<PartitionFetchResult>,

@@ -6,13 +6,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use protocol::{BrokerId, ErrorCode};
+use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use runtime::ShardId;
 use runtime::sync::OneshotReceiver;
 use storage::{AbortedTransaction, Log, VisibleEnd};
 
 use super::signal::ChangeSignal;
-use super::{PartitionFetch, PartitionFetchResult, Tier};
+use super::{Backlog, PartitionFetch, PartitionFetchResult, Tier};
 use crate::partitions::closest_replica::ReadSource;
 use crate::partitions::response::RecordSlice;
 use crate::shard::{Shard, ShardGone};
@@ -206,6 +206,11 @@ async fn read_partition(
         if partition.is_replicated() { VisibleEnd::HighWatermark } else { VisibleEnd::Durable };
     let is_watched = watch(&partition.log, end);
     let visible = partition.visible(fetch.committed);
+    if fetch.last_fetched_epoch >= 0
+        && let Some(result) = visible.check_divergence(shard, fetch, |it| partition.epoch_end(it))
+    {
+        return PartitionFetchResult { is_watched, ..result };
+    }
     let mut result = visible.read(shard, fetch.offset, max_bytes, first).await;
     partition.traffic.read(result.bytes);
     result.preferred = preferred.filter(|_| result.error == ErrorCode::None);
@@ -222,7 +227,9 @@ struct SendableResult {
     bytes: usize,
     aborted: Vec<AbortedTransaction>,
     preferred: Option<BrokerId>,
+    diverging: Option<(LeaderEpoch, Offset)>,
     tier: Tier,
+    backlog: Backlog,
     is_watched: bool,
 }
 
@@ -235,7 +242,9 @@ impl SendableResult {
             bytes: result.bytes,
             aborted: result.aborted,
             preferred: result.preferred,
+            diverging: result.diverging,
             tier: result.tier,
+            backlog: result.backlog,
             is_watched: result.is_watched,
         }
     }
@@ -251,7 +260,9 @@ impl SendableResult {
             bytes: self.bytes,
             aborted: self.aborted,
             preferred: self.preferred,
+            diverging: self.diverging,
             tier: self.tier,
+            backlog: self.backlog,
             is_watched: self.is_watched,
         }
     }

@@ -1,9 +1,10 @@
 //! The part of a log that consumers may read, on a leader or a follower.
 
-use protocol::{ErrorCode, Offset};
+use protocol::mutation::{self, Bug};
+use protocol::{ErrorCode, LeaderEpoch, Offset};
 use storage::{Log, ReadError, ReadLimit};
 
-use super::{PartitionFetchResult, Tier};
+use super::{Backlog, PartitionFetch, PartitionFetchResult, Tier};
 use crate::partitions::response::RecordSlice;
 use crate::partitions::tiered::load::Unavailable;
 use crate::partitions::tiered::{self, RemoteRead};
@@ -21,6 +22,47 @@ pub(crate) struct VisibleLog<'a> {
 }
 
 impl VisibleLog<'_> {
+    /// Compares the client's last fetched epoch with this log (KIP-595). Returns the result for a
+    /// client whose log has diverged or cannot be compared, and `None` if the client may read.
+    /// `epoch_end` is the lookup of OffsetForLeaderEpoch.
+    #[cold]
+    pub(crate) fn check_divergence(
+        &self,
+        shard: &Shard,
+        fetch: &PartitionFetch,
+        epoch_end: impl FnOnce(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
+    ) -> Option<PartitionFetchResult> {
+        if mutation::on(Bug::LastFetchedEpochIgnored) {
+            return None;
+        }
+        let last_fetched = LeaderEpoch::new(fetch.last_fetched_epoch)?;
+        let mut result = self.offsets(shard, fetch.offset);
+        match epoch_end(last_fetched).filter(|_| fetch.offset >= result.log_start_offset) {
+            Some((epoch, end)) if epoch == last_fetched && end.get() >= fetch.offset => {
+                return None;
+            }
+            Some(diverging) => result.diverging = Some(diverging),
+            None => result.error = ErrorCode::OffsetOutOfRange,
+        }
+        Some(result)
+    }
+
+    /// Returns a result with this log's offsets and no records, for a fetch at `offset`.
+    #[inline]
+    fn offsets(&self, shard: &Shard, offset: i64) -> PartitionFetchResult {
+        let Self { log, high_watermark, is_current, .. } = *self;
+        // Records that the consumer read from another broker are committed, even if this broker's
+        // high watermark is still lower.
+        let reported = if is_current { high_watermark } else { high_watermark.max(offset) };
+        let undecided = log.first_undecided(Offset::new(high_watermark).unwrap_or_default());
+        PartitionFetchResult {
+            high_watermark: reported,
+            last_stable_offset: undecided.map_or(reported, |first| first.get().min(reported)),
+            log_start_offset: tiered::log_start(shard, log),
+            ..PartitionFetchResult::error(ErrorCode::None)
+        }
+    }
+
     /// Reads complete batches from `offset`. If `first` is set, one batch is returned regardless of
     /// its size.
     pub(crate) async fn read(
@@ -30,25 +72,9 @@ impl VisibleLog<'_> {
         max_bytes: usize,
         first: bool,
     ) -> PartitionFetchResult {
-        let Self { log, high_watermark, is_current, committed } = self;
-        // Records that the consumer read from another broker are committed, even if this broker's
-        // high watermark is still lower.
-        let reported = if is_current { high_watermark } else { high_watermark.max(offset) };
-        let undecided = log.first_undecided(Offset::new(high_watermark).unwrap_or_default());
-        let stable = undecided.map_or(reported, |first| first.get().min(reported));
-        let visible = if committed { stable.min(high_watermark) } else { high_watermark };
-        let mut result = PartitionFetchResult {
-            error: ErrorCode::None,
-            high_watermark: reported,
-            last_stable_offset: stable,
-            log_start_offset: tiered::log_start(shard, log),
-            pieces: Vec::new(),
-            bytes: 0,
-            aborted: Vec::new(),
-            preferred: None,
-            tier: Tier::Local,
-            is_watched: false,
-        };
+        let Self { log, high_watermark, committed, .. } = self;
+        let mut result = self.offsets(shard, offset);
+        let visible = result.visible_end(committed).min(high_watermark);
         if offset < result.log_start_offset || offset > log.log_end_offset().get() {
             result.error = ErrorCode::OffsetOutOfRange;
             return result;
@@ -58,7 +84,12 @@ impl VisibleLog<'_> {
             return result;
         };
         log.note_reader(from);
-        if from >= end || (max_bytes == 0 && !first) {
+        if from >= end {
+            return result;
+        }
+        result.backlog =
+            if log.has_rolled_between(from, end) { Backlog::OlderSegment } else { Backlog::Larger };
+        if max_bytes == 0 && !first {
             return result;
         }
         let limit = ReadLimit { max_bytes, end, at_least_one: first };
@@ -91,7 +122,12 @@ impl VisibleLog<'_> {
         }
         match read {
             Ok((outcome, aborted)) => {
-                result.aborted = aborted;
+                if outcome.next >= end && result.backlog == Backlog::Larger {
+                    result.backlog = Backlog::Returned;
+                }
+                if outcome.bytes > 0 {
+                    result.aborted = aborted;
+                }
                 result.bytes = outcome.slices.iter().map(|block| block.len()).sum();
                 result.pieces = outcome.slices.into_iter().map(RecordSlice::Block).collect();
             }

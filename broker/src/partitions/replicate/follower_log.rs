@@ -302,6 +302,17 @@ impl FollowerLog {
         let high_watermark = self.follower.borrow().high_watermark().get();
         let (is_current, committed) = (false, fetch.committed);
         let visible = VisibleLog { log: &self.log, high_watermark, is_current, committed };
+        if fetch.last_fetched_epoch >= 0
+            && let Some(result) =
+                visible.check_divergence(shard, fetch, |it| self.log.epoch_end(it))
+        {
+            // The end of an epoch is final only if a committed record follows it. Otherwise this
+            // replica may merely be behind the client.
+            return match result.diverging {
+                Some((_, end)) if end.get() < high_watermark => result,
+                _ => PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower),
+            };
+        }
         let mut result = visible.read(shard, fetch.offset, max_bytes, first).await;
         if result.error != ErrorCode::None {
             result = PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);

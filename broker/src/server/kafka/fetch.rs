@@ -3,8 +3,8 @@
 //!
 //! `read_committed` consumers get records up to the last stable offset, plus the list of aborted
 //! transactions (KIP-98). Version 7 adds fetch sessions (KIP-227, `fetch/incremental.rs`); version
-//! 11 redirects consumers to a follower in their rack (KIP-392); version 12 is flexible; version 13
-//! identifies topics by id.
+//! 11 redirects consumers to a follower in their rack (KIP-392); version 12 is flexible and reports
+//! diverging epochs (KIP-595); version 13 identifies topics by id.
 
 use std::time::Duration;
 
@@ -167,6 +167,7 @@ impl Fetch<'_> {
                         offset: partition.fetch_offset,
                         max_bytes: u32::try_from(partition.partition_max_bytes).unwrap_or(0),
                         current_epoch: partition.current_leader_epoch,
+                        last_fetched_epoch: partition.last_fetched_epoch,
                         source: closest_replica::source(
                             &image,
                             shard.node.broker_id,
@@ -225,6 +226,11 @@ impl Fetch<'_> {
                     if let Some((leader_id, leader_epoch)) = hints.leader(shard, id, result.error) {
                         data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
                     }
+                }
+                // A session keeps its last fetched epochs if a request has an older version.
+                if let Some((epoch, end)) = result.diverging.filter(|_| request.version.flexible) {
+                    data.diverging_epoch =
+                        fetch::EpochEndOffset { epoch: epoch.get(), end_offset: end.get() };
                 }
                 let at = writer.partition(&data, result.bytes)?;
                 pieces.extend(result.pieces.drain(..).map(|piece| (at, piece)));

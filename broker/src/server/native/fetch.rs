@@ -31,6 +31,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, Nat
             offset: entry.offset,
             max_bytes: entry.bytes_max,
             current_epoch: entry.leader_epoch,
+            last_fetched_epoch: -1,
             source: ReadSource::Leader,
             committed: body.read_committed(),
             watch: None,

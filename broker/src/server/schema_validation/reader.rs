@@ -99,6 +99,7 @@ async fn fetch(
         offset,
         max_bytes: FETCH_BYTES,
         current_epoch: -1,
+        last_fetched_epoch: -1,
         source: ReadSource::Leader,
         committed: true,
         watch: None,
