@@ -231,6 +231,44 @@ fn records_are_deleted_from_the_front_in_every_version() {
 }
 
 #[test]
+fn largest_timestamp_is_that_of_a_record_that_was_not_deleted() {
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
+    produce(&mut client, "t", &[NOW + 90, NOW + 10]);
+    produce(&mut client, "t", &[NOW + 30, NOW + 30, NOW + 29]);
+    for (start, expected) in [(1, (2, NOW + 30)), (4, (4, NOW + 29)), (5, (-1, -1))] {
+        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: start }];
+        let topics = vec![DeleteRecordsTopic { name: "t", partitions }];
+        client.call(Api::DeleteRecords, 2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
+        let (_, found, timestamp, _) = offset(&mut client, 7, -3, -1);
+        // Kafka returns the deleted record.
+        assert!((found, timestamp) == expected || server.is_kafka(), "{found} from {start}");
+    }
+}
+
+#[test]
+fn list_offsets_returns_the_leader_epoch_of_the_offset() {
+    let server = Server::start(&[]);
+    if server.is_kafka() {
+        return;
+    }
+    let mut client = server.connect();
+    assert_eq!(offset(&mut client, 6, -3, -1).0, ErrorCode::UnsupportedVersion, "for any topic");
+    assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
+    produce(&mut client, "t", &[NOW]);
+    // A restore begins a leader epoch.
+    for action in [&["delete", "t", "--yes"][..], &["restore", "t"]] {
+        let mut command = std::process::Command::new(tests::paths::corelog().unwrap());
+        command.arg("topic").args(action).args(["-b", &format!("127.0.0.1:{}", server.plan.kafka)]);
+        assert!(command.output().unwrap().status.success());
+    }
+    produce(&mut client, "t", &[NOW + 1]);
+    let epochs = [-2, NOW, NOW + 1, -1].map(|it| offset(&mut client, 7, it, -1).3);
+    assert_eq!(epochs, [0, 0, 1, 1]);
+}
+
+#[test]
 fn describe_producers_lists_active_producers() {
     let server = Server::start(&[]);
     let mut client = server.connect();

@@ -35,6 +35,7 @@ use crate::wire::{Client, Server};
 
 mod deleted_offsets;
 mod ends;
+mod kafka_responses;
 mod late_requests;
 mod limits;
 mod markers;

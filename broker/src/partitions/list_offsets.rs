@@ -66,8 +66,15 @@ pub(crate) async fn look_up(
 ) -> Result<OffsetAndTimestamp, ErrorCode> {
     partition.check_epoch(current)?;
     let end = if committed { partition.last_stable_offset() } else { partition.high_watermark() };
-    let epoch = partition.epoch().get();
-    let at = |offset| OffsetAndTimestamp { offset, timestamp: -1, epoch };
+    let at = |offset| {
+        // The log does not keep the epochs of offsets that are only in the object store.
+        let written_in = partition.log.epoch_at(offset);
+        OffsetAndTimestamp {
+            offset,
+            timestamp: -1,
+            epoch: written_in.unwrap_or(partition.epoch()).get(),
+        }
+    };
     let spec = spec?;
     let depends_on_end = !matches!(
         spec,
@@ -88,7 +95,9 @@ pub(crate) async fn look_up(
     let local_start =
         || partition.log.log_start_offset().get().max(tiered::log_start(&shard, &partition.log));
     let found = match spec {
-        OffsetSpec::Latest => return Ok(at(end)),
+        OffsetSpec::Latest => {
+            return Ok(OffsetAndTimestamp { epoch: partition.epoch().get(), ..at(end) });
+        }
         OffsetSpec::Earliest => return Ok(at(tiered::log_start(&shard, &partition.log))),
         OffsetSpec::EarliestLocal => return Ok(at(local_start())),
         OffsetSpec::LatestTiered => {
@@ -113,9 +122,8 @@ pub(crate) async fn look_up(
         OffsetAndTimestamp::NONE
     };
     Ok(found.map_or(otherwise, |(offset, timestamp)| OffsetAndTimestamp {
-        offset: offset.get(),
         timestamp,
-        epoch,
+        ..at(offset.get())
     }))
 }
 

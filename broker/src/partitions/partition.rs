@@ -292,6 +292,12 @@ impl Partition {
         let recompressed;
         let batch = match settings::codec(&config) {
             Some((codec, level)) if codec != batch.compression() => {
+                // As in Kafka, the limit applies both before and after the compression.
+                let (bytes, bytes_max) =
+                    (records.len(), settings::log_config(&config).max_message_bytes);
+                if bytes > bytes_max && !self.is_internal {
+                    return Err(append_error(&AppendError::TooLarge { bytes, bytes_max }));
+                }
                 let actual_max;
                 (recompressed, actual_max) = recompress(&batch, codec, level, budget)?;
                 shard.world.simulate_work(records.len());

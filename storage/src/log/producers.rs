@@ -22,7 +22,8 @@ pub struct ActiveProducer {
     pub epoch: i16,
     /// The sequence number of the producer's last record, or -1.
     pub last_sequence: i32,
-    /// The largest timestamp of the last batch, in milliseconds since the Unix epoch, or -1.
+    /// The largest timestamp of the last batch, or the time of a later transaction marker, in
+    /// milliseconds since the Unix epoch.
     pub last_timestamp: i64,
     /// The epoch of the transaction coordinator that wrote the producer's last marker, or -1.
     pub coordinator_epoch: i32,
@@ -274,16 +275,18 @@ impl Log {
         self.with_state(|state| {
             let known = |(id, producer): (i64, &Producer)| {
                 let last = producer.batches().last();
+                let coordinator_epoch = state.transactions.coordinator(id);
+                let open = state.transactions.open(id);
+                let ends_with_marker = coordinator_epoch >= 0 && open.is_none();
                 ActiveProducer {
                     id,
                     epoch: producer.epoch,
                     last_sequence: last.map_or(-1, |batch| batch.last_sequence),
-                    last_timestamp: last.map_or(-1, |batch| batch.timestamp),
-                    coordinator_epoch: state.transactions.coordinator(id),
-                    transaction_start_offset: state
-                        .transactions
-                        .open(id)
-                        .map_or(-1, |open| open.first),
+                    last_timestamp: last
+                        .filter(|_| !ends_with_marker)
+                        .map_or(producer.last_append_ms, |batch| batch.timestamp),
+                    coordinator_epoch,
+                    transaction_start_offset: open.map_or(-1, |open| open.first),
                 }
             };
             state.producers.iter().map(known).collect()

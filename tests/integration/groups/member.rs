@@ -263,7 +263,7 @@ pub(super) fn list(
     reply.groups.iter().map(one).collect()
 }
 
-pub(super) fn delete(client: &mut Client, group: &str) -> ErrorCode {
+pub(crate) fn delete(client: &mut Client, group: &str) -> ErrorCode {
     let request = DeleteGroupsRequest { groups_names: vec![group] };
     let response = client.call(Api::DeleteGroups, 2, &request);
     response.read::<DeleteGroupsResponse<'_>>().results[0].error_code

@@ -8,7 +8,7 @@ use protocol::kafka::offset_delete::{
 
 use super::*;
 use crate::fixture::{end_cluster, start_cluster};
-use crate::groups::member::{commit, delete_topic};
+use crate::groups::member::{self, commit, delete_topic};
 
 /// The offset of `g` in `t` once no transaction is open.
 fn stable_offset(client: &mut Client) -> i64 {
@@ -41,6 +41,14 @@ fn a_pending_offset_is_deleted_with_its_topic() {
     check_pending_offset_is_deleted(|client| {
         assert_eq!(delete_topic(client, "t"), ErrorCode::None);
         assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
+    });
+}
+
+#[test]
+fn a_group_with_a_pending_offset_is_deleted_completely() {
+    check_pending_offset_is_deleted(|client| {
+        assert_eq!(member::delete(client, "g"), ErrorCode::None);
+        assert_eq!(member::delete(client, "g"), ErrorCode::GroupIdNotFound);
     });
 }
 

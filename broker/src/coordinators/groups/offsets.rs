@@ -82,7 +82,9 @@ pub(crate) struct Offsets {
 impl Offsets {
     /// Whether the group has no committed, pending or in-flight offsets.
     pub(crate) fn is_empty(&self) -> bool {
-        self.topics.is_empty() && self.pending.is_empty() && self.in_flight.is_empty()
+        // A transaction stays in `pending` after all its offsets have been deleted.
+        let has_pending = self.pending.values().any(|it| !it.is_empty());
+        self.topics.is_empty() && !has_pending && self.in_flight.is_empty()
     }
 
     /// Sets a committed offset, or deletes it if `committed` is `None`.

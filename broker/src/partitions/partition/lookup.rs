@@ -46,10 +46,22 @@ impl Partition {
     ) -> Result<Option<(Offset, i64)>, ErrorCode> {
         let remote = tiered::remote_log(shard, self.id).unwrap_or_default();
         let remote = remote.segments_from(0).map(|it| it.max_timestamp).filter(|it| *it >= 0).max();
-        match remote.max(self.log.max_timestamp().map(|(timestamp, _batch)| timestamp)) {
-            Some(timestamp) => self.offset_for_time(shard, timestamp).await,
-            None => Ok(None),
+        let local = self.log.max_timestamp().map(|(timestamp, _batch)| timestamp);
+        let Some(largest) = remote.max(local) else { return Ok(None) };
+        let mut found = self.offset_for_time(shard, largest).await?;
+        // A segment's largest timestamp may belong to a deleted record. Then search below it.
+        let mut candidates = 0..if found.is_some() { 0 } else { largest };
+        while !candidates.is_empty() {
+            let middle = candidates.start.midpoint(candidates.end - 1);
+            match self.offset_for_time(shard, middle).await? {
+                Some((offset, timestamp)) => {
+                    found = Some((offset, timestamp));
+                    candidates.start = timestamp.max(middle).saturating_add(1);
+                }
+                None => candidates.end = middle,
+            }
         }
+        Ok(found)
     }
 
     /// Returns the largest leader epoch in the log that is at most `epoch`, and its end offset.

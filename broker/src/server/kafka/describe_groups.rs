@@ -52,6 +52,11 @@ pub(super) async fn handle(
                 ErrorCode::GroupIdNotFound => "Dead",
                 _ => "",
             },
+            authorized_operations: authorizer.authorized_operations(
+                include_operations && old && *code == ErrorCode::GroupIdNotFound,
+                ResourceType::Group,
+                group_id,
+            ),
             ..DescribedGroup::default()
         },
     });

@@ -144,7 +144,15 @@ impl<'a> Page<'a> {
             return self.end_before(name, 0);
         }
         self.left -= 1;
-        self.topics.push(failed(name, code));
+        let may_describe = code != ErrorCode::TopicAuthorizationFailed;
+        self.topics.push(DescribeTopicPartitionsResponseTopic {
+            topic_authorized_operations: self.authorizer.authorized_operations(
+                may_describe,
+                ResourceType::Topic,
+                name,
+            ),
+            ..failed(name, code)
+        });
         true
     }
 

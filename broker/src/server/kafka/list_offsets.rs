@@ -124,6 +124,9 @@ pub(in crate::server) async fn respond<'a>(
                         Err(ErrorCode::TopicAuthorizationFailed)
                     }
                     _ if named_twice => Err(ErrorCode::InvalidRequest),
+                    Err(code) if code != ErrorCode::OffsetNotAvailable => {
+                        offset_spec(partition.timestamp, version).and(Err(code))
+                    }
                     // The code was introduced with version 5 (KIP-207).
                     Err(ErrorCode::OffsetNotAvailable) if version < 5 => {
                         Err(ErrorCode::LeaderNotAvailable)

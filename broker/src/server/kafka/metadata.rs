@@ -137,6 +137,11 @@ impl TopicDescriber<'_> {
                     error_code: missing_code(name, failed),
                     name: Some(name),
                     is_internal: topic_name::is_internal(name),
+                    topic_authorized_operations: self.authorizer.authorized_operations(
+                        self.operations,
+                        ResourceType::Topic,
+                        name,
+                    ),
                     ..MetadataResponseTopic::default()
                 },
             },

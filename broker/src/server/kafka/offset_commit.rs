@@ -50,7 +50,8 @@ struct TopicReply {
     partitions: Vec<OffsetCommitResponsePartition>,
 }
 
-/// Returns the valid offsets, or `None` if the client may not use the group, and the response.
+/// Returns the valid offsets, or `None` if every partition is unknown or unauthorized, and the
+/// response.
 fn validate(
     request: &Request,
     authorizer: &Authorizer,
@@ -115,7 +116,10 @@ fn validate(
         transaction: None,
         topics,
     };
-    (may_group.then(commit).map(Box::new), replies)
+    // As in Kafka, a request that names no usable partition does not create the group.
+    let mut results = replies.iter().flat_map(|topic| &topic.partitions);
+    let is_needed = results.any(|it| yields_to_group_error(it.error_code));
+    (is_needed.then(commit).map(Box::new), replies)
 }
 
 async fn commit_and_respond(
@@ -132,7 +136,7 @@ async fn commit_and_respond(
     };
     if let Err(code) = committed {
         let all = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        all.filter(|it| it.error_code == ErrorCode::None).for_each(|it| it.error_code = code);
+        all.filter(|it| yields_to_group_error(it.error_code)).for_each(|it| it.error_code = code);
     }
     let topic_responses = topics.iter_mut().map(|topic| OffsetCommitResponseTopic {
         partitions: std::mem::take(&mut topic.partitions),
@@ -145,6 +149,12 @@ async fn commit_and_respond(
         throttle_time_ms: for_request_ms.max(for_group_ms),
     };
     request.encode_response(&response).expect("names came from a request and fit in a response")
+}
+
+/// Whether a partition with the validation result `code` reports an error of the whole commit
+/// instead. As in Kafka, a member learns that it must rejoin even if its metadata is too large.
+pub(super) const fn yields_to_group_error(code: ErrorCode) -> bool {
+    matches!(code, ErrorCode::None | ErrorCode::OffsetMetadataTooLarge)
 }
 
 /// Validates the partition and the metadata size of an offset to commit.

@@ -14,7 +14,7 @@ use protocol::kafka::txn_offset_commit::{
 };
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 
-use super::offset_commit::check;
+use super::offset_commit::{check, yields_to_group_error};
 use super::{Request, RequestError};
 use crate::coordinators::groups::{self, CommitOffsets, TopicOffsets};
 use crate::coordinators::transactions::{self, TRANSACTION_V2, TransactionalBatch};
@@ -43,6 +43,7 @@ pub(super) async fn handle(
     let (codes, topics) = validate(request, authorizer, rejected, &body);
     let committed = match rejected {
         Some(code) => Err(code),
+        None if !codes.iter().copied().any(yields_to_group_error) => Ok(()),
         None => commit(request, &body, topics).await,
     };
     let failed = committed.err().map(|code| error_for_version(code, request.version.number));
@@ -56,7 +57,7 @@ pub(super) async fn handle(
             .zip(codes.by_ref())
             .map(|(partition, code)| TxnOffsetCommitResponsePartition {
                 partition_index: partition.partition_index,
-                error_code: if code == ErrorCode::None { failed.unwrap_or(code) } else { code },
+                error_code: failed.filter(|_| yields_to_group_error(code)).unwrap_or(code),
             })
             .collect(),
     });
