@@ -132,6 +132,8 @@ struct CompactionPass<'a> {
     /// Producers with records since their last transaction marker, and whether any of those records
     /// is retained.
     in_transaction: BTreeMap<i64, bool>,
+    /// The leader epoch of the previous batch.
+    leader_epoch: i32,
     /// The log's bounds before this pass.
     bounds: CompactionBounds,
     /// Earlier compaction passes removed all records of aborted transactions below this offset.
@@ -248,6 +250,7 @@ impl StoreInner {
             producers: log.with_state(|state| state.producers.last_offsets()),
             aborted: log.with_state(|state| state.transactions.all_aborted()),
             in_transaction: BTreeMap::new(),
+            leader_epoch: 0,
             bounds,
             cleaned: cleaned.get(),
             saw_undecodable_batch: false,
@@ -491,6 +494,10 @@ impl CompactionPass<'_> {
         if batch.base_offset().get() >= self.upto {
             return Some(None);
         }
+        // A new replica takes the start of each leader epoch from the batches that it copies. With
+        // a later start, it would accept a follower's diverged records of the previous epoch.
+        let epoch = batch.header().leader_epoch();
+        let last = std::mem::replace(&mut self.leader_epoch, epoch) < epoch || last;
         if batch.is_control() {
             return self.filter_marker(batch, last);
         }

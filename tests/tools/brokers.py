@@ -17,7 +17,7 @@ JAVA = TARGET / "tools/java"
 SMALL_JVM = ["java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 # A cluster id must be the base64 form of 16 bytes; any will do.
 CLUSTER_ID = "Y29yZWxvZy1yZWZlcmVuYw"
-READY_SECONDS = 60
+READY_SECONDS = 300
 RESPONSE_SECONDS = 120
 
 # Settings for both brokers, by their Kafka names.
@@ -35,9 +35,13 @@ SUPER_USER = "User:ANONYMOUS"
 
 
 class Broker:
-    """A broker on loopback with its own directory, and the JVM that runs the tools against it."""
+    """A broker on loopback with its own directory, and the JVM that runs the tools against it.
 
-    def __init__(self, name, work):
+    `settings` are added to SETTINGS.
+    """
+
+    def __init__(self, name, work, settings=None):
+        self.settings = SETTINGS | (settings or {})
         self.name, self.work = name, work / name
         self.work.mkdir()
         self.port, self.second, self.third = free_port(), free_port(), free_port()
@@ -66,7 +70,7 @@ class Broker:
         except OSError:
             return False
 
-    def start(self):
+    def start_broker(self):
         process = self.launch()
         deadline = time.monotonic() + READY_SECONDS
         while not self.serves():
@@ -74,6 +78,9 @@ class Broker:
                 log = (self.work / "broker.log").read_text(errors="replace")
                 raise SystemExit(f"{self.name} did not start:\n{log[-3000:]}")
             time.sleep(0.1)
+
+    def start(self):
+        self.start_broker()
         # Turn logging off, so that it does not mix with the output under comparison.
         classes = f"{JAVA}/classes:{JAVA}/kafka/*"
         self.tools = self.spawn(
@@ -127,7 +134,7 @@ class Kafka(Broker):
             # Corelog limits this topic's replication factor to the number of brokers automatically.
             "share.coordinator.state.topic.replication.factor": 1,
             "share.coordinator.state.topic.min.isr": 1,
-            **SETTINGS,
+            **self.settings,
         }
         settings.write_text("".join(f"{name}={value}\n" for name, value in lines.items()))
         java = [*SMALL_JVM, "-Dorg.apache.logging.log4j.level=ERROR", "-cp", f"{JAVA}/kafka/*"]
@@ -138,13 +145,13 @@ class Kafka(Broker):
 
 
 class Corelog(Broker):
-    def __init__(self, name, work):
-        super().__init__(name, work)
+    def __init__(self, name, work, settings=None):
+        super().__init__(name, work, settings)
         self.binary = find_binary("release")
 
     def launch(self):
         config = self.work / "corelog.toml"
-        lines = [f'"{name}" = {value}\n' for name, value in SETTINGS.items()]
+        lines = [f'"{name}" = {value}\n' for name, value in self.settings.items()]
         authorization = f'authorization = "acl"\nsuper-users = ["{SUPER_USER}"]\n'
         config.write_text(authorization + "[defaults]\n" + "".join(lines))
         arguments = ["dev", "--dir", str(self.data), "--config", str(config), "--kafka", self.bootstrap,

@@ -63,6 +63,11 @@ impl FollowerCopy {
     /// and must replicate the whole log again.
     pub(crate) fn continue_from(self, leader: CompactionBounds) -> Option<CompactionBounds> {
         let own = self.bounds;
+        // After an unclean election, the leader may lack the records that superseded the gaps of an
+        // unfinished copy.
+        if !self.is_empty && self.end.max(leader.superseding) < own.superseding {
+            return None;
+        }
         let removal = if self.is_empty {
             leader.removal
         } else if self.end >= own.removal.max(leader.removal) {
@@ -122,6 +127,7 @@ mod tests {
             ("in sync", (20, 60), 60, 100, (50, 70), Some((50, 60))),
             ("not yet compacted", (20, 30), 30, 60, (50, 70), Some((30, 70))),
             ("ahead of a new leader", (50, 60), 60, 100, (20, 70), Some((50, 60))),
+            ("copied gaps that the leader lacks", (0, 70), 0, 30, (0, 0), None),
             ("offline for too long", (20, 30), 30, 49, (50, 70), None),
             ("copying from a less compacted leader", (50, 70), 0, 30, (20, 30), None),
         ];

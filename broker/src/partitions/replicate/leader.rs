@@ -276,7 +276,7 @@ impl Leader {
             let Some(progress) = followers.get_mut(replica).filter(|_| is_outside) else {
                 return false;
             };
-            // The high watermark stands still while the ISR is too small, so a follower that was
+            // The high watermark is fixed while the ISR is too small, so a follower that was
             // just removed has reached it too.
             let would_stay = !progress.lags(now, end, lag_max)
                 && !progress.is_silent(now, end, SILENCE_MAX)

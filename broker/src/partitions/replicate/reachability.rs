@@ -1,4 +1,4 @@
-//! Tells the controller which leaders this broker cannot connect to. Heartbeats do not reveal that,
+//! Reports the leaders to which this broker cannot connect. Heartbeats do not reveal that,
 //! because a broker opens the connection to the controller itself.
 //!
 //! A silent leader may only be busy, so the test is a new connection. Shard 0 repeats the test

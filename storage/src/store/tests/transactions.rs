@@ -351,3 +351,28 @@ fn compaction_bounds_survive_replay_and_checkpoints() {
         );
     }
 }
+
+#[test]
+fn first_batch_of_a_leader_epoch_survives_compaction() {
+    let ran = Sim::new(1).run(async |world| {
+        let (store, _) = open(&world).await;
+        let log = log_with_a_transaction(&store).await;
+        let (start, epoch) = (log.log_end_offset(), LeaderEpoch::new(1).unwrap());
+        for bytes in [10, 10, 1_900] {
+            let mut builder = BatchBuilder::new(Compression::None);
+            builder.append(Some(b"b"), Some(&vec![7; bytes]), &[], NOW_MS).unwrap();
+            let mut batch = Vec::new();
+            builder.build(&mut batch).unwrap();
+            let context = AppendContext { epoch, ..context(NOW_MS) };
+            log.append(&RawBatch(&batch).check().unwrap(), context).unwrap();
+        }
+        store.durable(log.last_ticket()).await.unwrap();
+        assert!(store.compact(NOW_MS).await.unwrap());
+        let limit = ReadLimit { max_bytes: 1, end: log.log_end_offset(), at_least_one: true };
+        let read = log.read(start, limit).await.unwrap();
+        let bytes: Vec<u8> = read.slices.iter().flat_map(|it| it.to_vec()).collect();
+        let batch = RawBatch(&bytes).check().unwrap();
+        assert_eq!((batch.base_offset(), batch.record_count()), (start, 0));
+    });
+    ran.unwrap();
+}
