@@ -59,10 +59,9 @@ pub fn first_image(
             Record::BrokerRegistered(it) => {
                 Record::BrokerRegistered(BrokerRecord { state: BrokerState::Fenced, ..it })
             }
-            // Brokers report their disks again when they start.
-            Record::DiskStateChanged { .. } => continue,
-            // The lost metadata may have assigned the replica to the broker again.
-            Record::ReplicaRemoved { .. } => continue,
+            // Brokers report their disks again when they start, and the lost metadata may have
+            // assigned a removed replica again.
+            Record::DiskStateChanged { .. } | Record::ReplicaRemoved { .. } => continue,
             // The lost metadata may have restored the topic, so leave time to do that again.
             Record::TopicSoftDeleted { topic, deleted_ms, expires_ms } => {
                 let now_ms = GENERATION_ZERO_MS + i64::from(generation) * 60_000;

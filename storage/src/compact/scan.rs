@@ -144,7 +144,8 @@ impl Throttle {
                 return;
             }
             store.world.sleep(delay).await;
-            self.debt_bytes -= rate * delay.as_secs_f64();
+            // The delay is rounded, and a negative debt is no valid duration.
+            self.debt_bytes = (self.debt_bytes - rate * delay.as_secs_f64()).max(0.0);
         }
     }
 }

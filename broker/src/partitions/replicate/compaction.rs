@@ -22,6 +22,7 @@ impl FollowerCompaction {
     /// Records a follower's report. The offset decreases when a follower empties its log.
     pub(crate) fn on_report(&mut self, follower: BrokerId, cleaned: Offset) {
         self.cleaned.insert(follower, cleaned);
+        self.offline_since.remove(&follower);
     }
 
     /// Returns the offset below which the leader, at `own`, and all `followers` are compacted. Each
@@ -116,6 +117,8 @@ mod tests {
         assert_eq!(at(&mut followers, 112, true), 80);
         assert_eq!(at(&mut followers, 113, false), 20);
         assert_eq!(at(&mut followers, 114, true), 20, "each outage counts from its start");
+        followers.on_report(third, offset(20));
+        assert_eq!(at(&mut followers, 200, true), 20, "a report ends an outage");
     }
 
     #[test]

@@ -376,3 +376,20 @@ fn first_batch_of_a_leader_epoch_survives_compaction() {
     });
     ran.unwrap();
 }
+
+#[test]
+fn throttled_compaction_finishes_at_any_rate() {
+    let ran = Sim::new(1).run(async |world| {
+        let (store, _) = open(&world).await;
+        let log = log_with_a_transaction(&store).await;
+        for rate in 9_000..9_020 {
+            let bytes_per_second = Some(f64::from(rate));
+            store
+                .limit_compaction(crate::CompactionLimits { key_bytes: 1 << 20, bytes_per_second });
+            let pass = put_and_compact(&store, &log, ("b", Some("1")), 0);
+            let finished = world.timeout(std::time::Duration::from_secs(600), pass).await;
+            assert!(finished.is_ok(), "{rate} bytes per second");
+        }
+    });
+    ran.unwrap();
+}
