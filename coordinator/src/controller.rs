@@ -187,7 +187,8 @@ impl Controller {
             Command::ReportUnreachable { broker, peer }
                 if image.broker(broker).and(image.broker(peer)).is_some() =>
             {
-                if reports.insert((broker, peer), now).is_none() {
+                let is_new = reports.insert((broker, peer), now).is_none();
+                if is_new {
                     tracing::warn!(from = %broker, to = %peer, "a broker cannot connect to the native listener of another; check the firewall and --advertise");
                 }
             }
