@@ -29,7 +29,7 @@ use std::time::Duration;
 
 pub use cpu::{CpuCosts, PauseReason};
 pub use disk::{Budget, CrashPlan, DiskFaults, DiskOp, Latency, Refill, SimDisk};
-pub use net::{LinkFaults, SimNet};
+pub use net::{LinkFaults, PortFault, SimNet};
 pub use objects::{ObjectFaults, SimObjects};
 
 use crate::chunk::{Paging, Pool};

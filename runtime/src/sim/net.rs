@@ -2,7 +2,8 @@
 //!
 //! Each connection is a pair of pipes. Data arrives in order after the link's delay, in pieces of
 //! any size. A cut link delays all data in that direction until it is healed. A reset breaks both
-//! directions and drops the data in flight.
+//! directions and drops the data in flight. A [`PortFault`] affects only the connections to one
+//! port, as a firewall rule does.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -33,6 +34,8 @@ struct State {
     connections: RefCell<Vec<Weak<Connection>>>,
     links: RefCell<BTreeMap<(NodeId, NodeId), LinkFaults>>,
     default_link: RefCell<LinkFaults>,
+    /// By the connecting node and the listener's address.
+    ports: RefCell<BTreeMap<(NodeId, SocketAddr), PortFault>>,
     /// A link was healed or changed.
     changed: Notify,
     next_port: Cell<u16>,
@@ -52,6 +55,15 @@ pub struct LinkFaults {
     pub split: f64,
 }
 
+/// What happens to the connections from one node to one port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PortFault {
+    /// No data is delivered in either direction, and new connections wait.
+    Drop,
+    /// Open connections are reset, and new ones are refused.
+    Reject,
+}
+
 impl Default for LinkFaults {
     /// A good local network that splits reads now and then.
     fn default() -> Self {
@@ -67,6 +79,7 @@ impl SimNet {
             connections: RefCell::default(),
             links: RefCell::default(),
             default_link: RefCell::default(),
+            ports: RefCell::default(),
             changed: Notify::new(),
             next_port: Cell::new(FIRST_EPHEMERAL_PORT),
             rng: RefCell::new(Rng::new(seed, salt::NET)),
@@ -79,8 +92,9 @@ impl SimNet {
         self.0.changed.notify_all();
     }
 
-    /// Resets all links to the default, healthy state.
+    /// Resets all links and ports to the default, healthy state.
     pub fn heal(&self) {
+        self.0.ports.borrow_mut().clear();
         self.0.links.borrow_mut().clear();
         self.set_all(LinkFaults::default());
     }
@@ -103,9 +117,22 @@ impl SimNet {
         self.set_link(from, to, link);
     }
 
+    /// Closes the port at `address` for connections from `from`, until [`Self::heal`].
+    pub fn close_port(&self, from: NodeId, address: SocketAddr, fault: PortFault) {
+        self.0.ports.borrow_mut().insert((from, address), fault);
+        if fault == PortFault::Reject {
+            self.break_where(|it| (it.nodes[0], it.addrs[1]) == (from, address));
+        }
+        self.0.changed.notify_all();
+    }
+
+    fn port_fault(&self, from: NodeId, address: SocketAddr) -> Option<PortFault> {
+        self.0.ports.borrow().get(&(from, address)).copied()
+    }
+
     /// Resets all connections between two nodes.
     pub fn reset(&self, one: NodeId, other: NodeId) {
-        self.break_where(|ends| ends == [one, other] || ends == [other, one]);
+        self.break_where(|it| it.nodes == [one, other] || it.nodes == [other, one]);
     }
 
     /// Frees a node's ports and resets its connections.
@@ -122,17 +149,17 @@ impl SimNet {
         for accepting in gone {
             accepting.accepted.close();
         }
-        self.break_where(|ends| ends.contains(&node));
+        self.break_where(|it| it.nodes.contains(&node));
     }
 
-    fn break_where(&self, chosen: impl Fn([NodeId; 2]) -> bool) {
+    fn break_where(&self, chosen: impl Fn(&Connection) -> bool) {
         let live: Vec<_> = {
             let mut connections = self.0.connections.borrow_mut();
             connections.retain(|connection| connection.strong_count() > 0);
             connections.iter().filter_map(Weak::upgrade).collect()
         };
         for connection in live {
-            if chosen(connection.nodes) {
+            if chosen(&connection) {
                 connection.reset();
             }
         }
@@ -151,9 +178,9 @@ impl SimNet {
         delay.min + Duration::from_nanos(more)
     }
 
-    /// Waits until the link is not cut.
-    async fn wait_until_healed(&self, from: NodeId, to: NodeId) {
-        while self.link(from, to).cut {
+    /// Waits until a change of the faults makes `is_cut` false.
+    async fn wait_while(&self, is_cut: impl Fn() -> bool) {
+        while is_cut() {
             self.0.changed.notified().await;
         }
     }
@@ -298,8 +325,10 @@ impl Connection {
                 continue;
             };
             let net = self.world.net();
-            if net.link(from, to).cut {
-                futures_lite::future::or(net.wait_until_healed(from, to), changed).await;
+            let is_cut =
+                || net.link(from, to).cut || net.port_fault(self.nodes[0], self.addrs[1]).is_some();
+            if is_cut() {
+                futures_lite::future::or(net.wait_while(is_cut), changed).await;
                 // Nothing has arrived while the link was cut.
                 pipe.received_at.set(self.world.now());
             } else if arrival > self.world.now() {
@@ -459,12 +488,13 @@ impl Stream {
             return Err(rejection());
         };
         let (from, to) = (world.node(), target.node);
-        net.wait_until_healed(from, to).await;
+        let port_has = |fault| net.port_fault(from, addr) == Some(fault);
+        net.wait_while(|| net.link(from, to).cut || port_has(PortFault::Drop)).await;
         world.sleep(net.delay(from, to)).await;
-        net.wait_until_healed(to, from).await;
+        net.wait_while(|| net.link(to, from).cut).await;
         world.sleep(net.delay(to, from)).await;
         // The listener may have been closed or replaced in the meantime.
-        let target = find().ok_or_else(rejection)?;
+        let target = find().filter(|_| !port_has(PortFault::Reject)).ok_or_else(rejection)?;
         let local = SocketAddr::from((Ipv4Addr::LOCALHOST, net.port()));
         let connection = Rc::new(Connection {
             world: world.clone(),

@@ -333,6 +333,32 @@ fn lock_file_is_released_when_process_is_killed() {
 }
 
 #[test]
+fn closed_port_affects_only_its_connections() {
+    let sim = Sim::new(1);
+    let (server, net) = (sim.world(NodeId(1)), sim.net().clone());
+    sim.run(|world| async move {
+        let (closed, open, second) = (node_addr(80), node_addr(81), Duration::from_secs(1));
+        let listener = server.listen(closed, ListenOptions::default()).await.unwrap();
+        let _other = server.listen(open, ListenOptions::default()).await.unwrap();
+        let (mut receiver, _sender) = world.connect(closed).await.unwrap().split();
+        let (_receiver, mut sender) = listener.accept().await.unwrap().split();
+        let mut buffer = [0; 8];
+        net.close_port(NodeId(0), closed, PortFault::Drop);
+        sender.send_all(b"x").await.unwrap();
+        assert!(world.timeout(second, receiver.read(&mut buffer)).await.is_err());
+        assert!(world.timeout(second, world.connect(closed)).await.is_err());
+        assert!(world.connect(open).await.is_ok());
+        assert!(server.connect(closed).await.is_ok());
+        net.heal();
+        assert_eq!(receiver.read(&mut buffer).await.unwrap(), 1);
+        net.close_port(NodeId(0), closed, PortFault::Reject);
+        assert_eq!(receiver.read(&mut buffer).await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+        assert_eq!(world.connect(closed).await.err().unwrap().kind(), ErrorKind::ConnectionRefused);
+    })
+    .unwrap();
+}
+
+#[test]
 fn cut_link_delays_data_and_reset_breaks_connection() {
     for seed in 0..50 {
         let sim = Sim::new(seed);
