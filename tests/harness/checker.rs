@@ -6,6 +6,7 @@
 //! enough sends were acknowledged for the result to be meaningful.
 
 mod findings;
+pub mod model;
 mod order;
 pub mod transactions;
 mod view;
