@@ -11,9 +11,7 @@ use protocol::native::{Frame, offsets};
 use protocol::{PartitionIndex, TopicPartition};
 use runtime::World;
 use runtime::sim::{DiskFaults, Latency, Sim};
-use tests::seeded::SeededRng;
 
-use crate::attack::FaultInjector;
 use crate::load::connect;
 use crate::machines::{ClusterNode, Machines, NATIVE, QUORUM, all_nodes, coordinators};
 use crate::replicas;
@@ -229,9 +227,8 @@ fn replica_that_returns_to_another_shard_keeps_its_files() {
         fixture.reassign(1, &[1, 2, 3]).await;
         fixture.write(1, 4).await;
         fixture.world.sleep(2 * SLOW).await;
-        let injector =
-            FaultInjector::new(fixture.machines.clone(), fixture.world.clone(), SeededRng::new(1));
-        replicas::compare(&injector, &fixture.world).await;
+        let assigned = replicas::assigned(&fixture.world).await;
+        replicas::compare(&fixture.machines, assigned, |_| replicas::Agreement::Exact).await;
     });
 }
 
@@ -291,4 +288,19 @@ fn isolated_and_deposed_leader_reports_no_stale_end_offset() {
 #[test]
 fn paused_and_deposed_leader_reports_no_stale_end_offset() {
     assert_no_stale_end_offset(|sim, is_absent| sim.set_paused(ABSENT_BROKER.machine(), is_absent));
+}
+
+#[test]
+fn new_replica_copies_a_log_that_starts_inside_a_batch() {
+    run_scenario(1, async |fixture| {
+        let producer = Producer::new(&fixture.cluster, ProducerConfig::default()).unwrap();
+        for _ in 0..3 {
+            producer.send(Record::to(TOPIC).partition(0).value("in one batch")).await.unwrap();
+        }
+        producer.flush().await;
+        assert_eq!(fixture.admin().delete_records(TOPIC, 0, Some(1)).await, Ok(1));
+        fixture.reassign(0, &[1, 2, 3]).await;
+        let assigned = replicas::assigned(&fixture.world).await;
+        replicas::compare(&fixture.machines, assigned, |_| replicas::Agreement::Exact).await;
+    });
 }

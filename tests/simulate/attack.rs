@@ -3,18 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::{Admin, Cluster, PartitionView};
+use client::Admin;
 use runtime::sim::{DiskFaults, DiskOp, Latency, LinkFaults};
 use runtime::{Nanos, World};
 use tests::seeded::SeededRng;
 
-use crate::damage;
-use crate::fault::{FAULTS, Fault};
-use crate::load::{PARTITIONS, TOPIC, connect};
+use crate::coverage::Coverage;
+use crate::fault::{ACTIONS, FAULTS, Fault};
+use crate::health::until_healthy;
+use crate::load::{Load, connect};
 use crate::machines::{
-    BROKERS, COORDINATORS, ClusterNode, Machines, REPLICAS, all_nodes, brokers, coordinators,
+    BROKERS, COORDINATORS, ClusterNode, Machines, all_nodes, brokers, coordinators,
 };
-use crate::{disks, renewal};
+use crate::mix::pick;
+use crate::{damage, disks, operator};
 
 /// Shutdown timeout: longer than a broker's combined waits for leadership transfer, clients and
 /// shards.
@@ -47,7 +49,13 @@ pub(crate) struct FaultInjector {
     pub(crate) machines: Machines,
     pub(crate) world: World,
     pub(crate) seeded: SeededRng,
+    pub(crate) load: Load,
     pub(crate) marks: Marks,
+    pub(crate) coverage: Coverage,
+    /// Whether a fault was injected since the last full recovery.
+    is_disturbed: bool,
+    /// Whether a disk was damaged or replaced since the last full recovery.
+    pub(crate) has_lost_copy: bool,
     /// Only faults whose name contains this text are injected.
     pub(crate) only: String,
     down: Vec<ClusterNode>,
@@ -57,23 +65,43 @@ pub(crate) struct FaultInjector {
 }
 
 impl FaultInjector {
-    pub(crate) fn new(machines: Machines, world: World, seeded: SeededRng) -> Self {
-        let (marks, down, expected_failures) = (Marks::new(), Vec::new(), BTreeMap::new());
-        let only = String::new();
-        Self { machines, world, seeded, marks, only, down, expected_failures, held_down: None }
+    pub(crate) fn new(machines: Machines, load: Load, world: World, seeded: SeededRng) -> Self {
+        Self {
+            machines,
+            world,
+            seeded,
+            load,
+            marks: Marks::new(),
+            coverage: Coverage::default(),
+            is_disturbed: false,
+            has_lost_copy: false,
+            only: String::new(),
+            down: Vec::new(),
+            expected_failures: BTreeMap::new(),
+            held_down: None,
+        }
     }
 
-    /// Injects one fault, restarts some of the stopped nodes, and waits a random time.
-    pub(crate) async fn inject_fault(&mut self) {
+    /// Takes an operator action in `action_percent` % of the calls, and otherwise injects a fault.
+    /// Then restarts some of the stopped nodes, and waits a random time.
+    pub(crate) async fn step(&mut self, action_percent: u64) {
         let broker = ClusterNode::Broker(1 + self.seeded.below(BROKERS.into()) as u8);
         let coordinator =
             ClusterNode::Coordinator(1 + self.seeded.below(COORDINATORS.into()) as u8);
-        let selected = FAULTS.iter().filter(|(_, _, name)| name.contains(&self.only));
-        let selected: Vec<_> = selected.copied().collect();
-        let (fault, number, name) = selected[self.seeded.below(selected.len() as u64) as usize];
-        tracing::info!(?broker, ?coordinator, number, "{name}");
-        self.mark(number, name);
-        self.apply_fault(fault, broker, coordinator).await;
+        let faults: Vec<_> = FAULTS.iter().filter(|it| it.2.contains(&self.only)).collect();
+        let actions: Vec<_> = ACTIONS.iter().filter(|it| it.2.contains(&self.only)).collect();
+        if faults.is_empty() || !actions.is_empty() && self.seeded.chance(action_percent) {
+            let &(action, number, name) = pick(&mut self.seeded, &actions);
+            tracing::info!(number, "{name}");
+            self.mark(number, name);
+            operator::act(self, action).await;
+        } else {
+            let &(fault, number, name) = pick(&mut self.seeded, &faults);
+            tracing::info!(?broker, ?coordinator, number, "{name}");
+            self.mark(number, name);
+            self.apply_fault(fault, broker, coordinator).await;
+            self.is_disturbed = true;
+        }
         if self.seeded.chance(30) {
             self.heal();
         }
@@ -81,7 +109,7 @@ impl FaultInjector {
         let (stay, back) = down.into_iter().partition(|_| self.seeded.chance(33));
         self.down = stay;
         self.start(back);
-        self.world.sleep(Duration::from_millis(self.seeded.below(3_000))).await;
+        self.world.sleep(Duration::from_millis(self.seeded.below(2_500))).await;
         self.check_exited_nodes();
     }
 
@@ -123,7 +151,7 @@ impl FaultInjector {
                 let skip = self.seeded.below(20) as usize;
                 let disk = self.machines.sim.disk(broker.machine());
                 disk.fail_next(DiskOp::Write, skip, std::io::ErrorKind::Other);
-                self.expect_disk_failure(broker);
+                self.expect_exit(broker);
             }
             Fault::FailReads => self.fail_reads(broker).await,
             Fault::Rot => self.rot(broker).await,
@@ -168,10 +196,6 @@ impl FaultInjector {
                 let faults = LinkFaults { reset: 0.02, ..LinkFaults::default() };
                 self.machines.sim.net().set_all(faults);
             }
-            Fault::Move => self.move_partition().await,
-            Fault::MoveAndBack => self.move_and_back().await,
-            Fault::RenewTopic => renewal::renew_topic(self, broker).await,
-            Fault::RestoreTopic => renewal::restore_topic(self, broker).await,
             Fault::ElectPreferred => {
                 self.request(async |admin| admin.elect_preferred().await.is_ok()).await;
             }
@@ -183,14 +207,14 @@ impl FaultInjector {
         }
     }
 
-    fn cut(&self, from: ClusterNode, to: ClusterNode) {
+    pub(crate) fn cut(&self, from: ClusterNode, to: ClusterNode) {
         if from != to {
             self.machines.sim.net().set_cut(from.machine(), to.machine(), true);
         }
     }
 
     /// Shuts a node down gracefully, which must finish in time regardless of other faults.
-    async fn stop(&mut self, member: ClusterNode) {
+    pub(crate) async fn stop(&mut self, member: ClusterNode) {
         // A paused node would not receive the signal, and a stalled disk would block its exit.
         self.machines.sim.set_paused(member.machine(), false);
         self.machines.sim.disk(member.machine()).set_stalled(false);
@@ -203,6 +227,14 @@ impl FaultInjector {
         }
     }
 
+    /// Shuts all brokers down at the same time.
+    pub(crate) async fn stop_brokers(&mut self) {
+        brokers().for_each(|it| self.machines.sim.stop(it.machine()));
+        for broker in brokers() {
+            self.stop(broker).await;
+        }
+    }
+
     /// Performs a rolling restart, waiting for each broker to catch up before stopping the next.
     async fn restart_in_turn(&mut self) {
         for broker in brokers() {
@@ -212,7 +244,7 @@ impl FaultInjector {
         self.recover_fully().await;
     }
 
-    fn kill(&mut self, member: ClusterNode) {
+    pub(crate) fn kill(&mut self, member: ClusterNode) {
         self.machines.sim.end_process(member.machine());
         self.note_down(member);
     }
@@ -236,13 +268,25 @@ impl FaultInjector {
         self.kill(broker);
     }
 
-    fn cut_power(&mut self, member: ClusterNode) {
+    pub(crate) fn cut_power(&mut self, member: ClusterNode) {
         let seed = self.seeded.bits();
         self.machines.sim.cut_power(member.machine(), seed);
         self.note_down(member);
     }
 
+    /// Starts a node if it is down.
+    pub(crate) fn restart(&mut self, member: ClusterNode) {
+        let down = self.down.extract_if(.., |it| *it == member).collect();
+        self.start(down);
+    }
+
+    /// Makes the next full recovery wait until the effects of a fault are visible.
+    pub(crate) fn note_fault(&mut self) {
+        self.is_disturbed = true;
+    }
+
     fn note_down(&mut self, member: ClusterNode) {
+        self.is_disturbed = true;
         if !self.down.contains(&member) {
             self.down.push(member);
         }
@@ -265,8 +309,10 @@ impl FaultInjector {
                     self.expected_failures.remove(&member);
                 }
                 Some(ExpectedFailure::Failing(until)) if until.is_none_or(|until| now < until) => {
-                    tracing::info!(?member, why, "its disk had failed");
-                    self.mark("", "a broker exits after a disk failure");
+                    tracing::info!(?member, why, "the broker exited as expected");
+                    if !why.contains("quorum was recovered") {
+                        self.mark("", "a broker exits after a disk failure");
+                    }
                     let faults = self.machines.sim.disk(member.machine()).faults();
                     self.machines.sim.end_process(member.machine());
                     self.machines.sim.disk(member.machine()).set_faults(faults);
@@ -275,40 +321,6 @@ impl FaultInjector {
             }
             self.note_down(member);
         }
-    }
-
-    /// Reassigns a partition to three of the four brokers.
-    async fn move_partition(&mut self) {
-        let mut to: Vec<i32> = (1..=BROKERS.into()).collect();
-        while to.len() > REPLICAS.into() {
-            to.swap_remove(self.seeded.below(to.len() as u64) as usize);
-        }
-        to.rotate_left(self.seeded.below(REPLICAS.into()) as usize);
-        let partition = self.seeded.below(PARTITIONS.unsigned_abs().into()) as i32;
-        let moves = [((TOPIC.to_owned(), partition), Some(to))];
-        self.request(async |admin| admin.reassign(&moves).await.is_ok()).await;
-    }
-
-    /// Moves a replica off a broker and back, possibly before the broker has received the first
-    /// change.
-    async fn move_and_back(&mut self) {
-        let partition = self.seeded.below(PARTITIONS.unsigned_abs().into()) as i32;
-        let pause = Duration::from_millis(self.seeded.below(400));
-        let leaves = self.seeded.below(REPLICAS.into()) as usize;
-        let there_and_back = async |admin: Admin| {
-            let Ok(topic) = admin.describe_topic(TOPIC).await else { return false };
-            let before = topic.partition(partition).map(|it| it.replicas.clone());
-            let mut before = before.unwrap_or_default();
-            let spare = (1..=BROKERS.into()).find(|id| !before.contains(id));
-            let (Some(spare), true) = (spare, leaves < before.len()) else { return false };
-            let target = (TOPIC.to_owned(), partition);
-            let original = before.clone();
-            before[leaves] = spare;
-            let there = admin.reassign(&[(target.clone(), Some(before))]).await;
-            self.world.sleep(pause).await;
-            there.is_ok() && admin.reassign(&[(target, Some(original))]).await.is_ok()
-        };
-        self.request(there_and_back).await;
     }
 
     /// Sends an admin request, which often times out or is rejected.
@@ -341,14 +353,17 @@ impl FaultInjector {
         self.start(down);
     }
 
-    /// Restarts nodes that exit for an expected reason. Never returns.
-    pub(crate) async fn supervise(&mut self) {
-        loop {
-            self.check_exited_nodes();
-            let down = std::mem::take(&mut self.down);
-            self.start(down);
-            self.world.sleep(POLL_INTERVAL).await;
-        }
+    /// Runs `work`, and meanwhile restarts nodes that exit for an expected reason.
+    pub(crate) async fn supervise<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let restart = async {
+            loop {
+                self.check_exited_nodes();
+                let down = std::mem::take(&mut self.down);
+                self.start(down);
+                self.world.sleep(POLL_INTERVAL).await;
+            }
+        };
+        futures_lite::future::or(work, restart).await
     }
 
     /// Clears all faults and waits until every replica has all committed data and no damage
@@ -356,18 +371,34 @@ impl FaultInjector {
     pub(crate) async fn recover_fully(&mut self) {
         self.restore();
         let world = self.world.clone();
+        let settled = if self.is_disturbed { SETTLED } else { POLL_INTERVAL };
         let whole = async {
-            world.sleep(SETTLED).await;
-            until_healthy(&connect(&world, false).await).await;
+            world.sleep(settled).await;
+            until_healthy(&world).await;
         };
-        futures_lite::future::or(whole, self.supervise()).await;
+        self.supervise(whole).await;
         self.expected_failures.clear();
+        (self.is_disturbed, self.has_lost_copy) = (false, false);
+    }
+
+    /// Like [`Self::recover_fully`], and gives every partition enough replicas to lose one.
+    pub(crate) async fn recover_with_copies(&mut self) {
+        self.recover_fully().await;
+        while operator::add_missing_replicas(&self.world).await {
+            self.recover_fully().await;
+        }
+    }
+
+    /// Prepares for damage to one disk. Data that exists only there would be lost with it.
+    pub(crate) async fn prepare_damage(&mut self) {
+        self.recover_with_copies().await;
+        (self.is_disturbed, self.has_lost_copy) = (true, true);
     }
 
     /// Kills one broker and restarts it after killing a second, which stays down. The remaining
     /// brokers must suffice.
     pub(crate) async fn leave_one_down(&mut self) {
-        self.recover_fully().await;
+        self.recover_with_copies().await;
         let first = 1 + self.seeded.below(BROKERS.into()) as u8;
         let second = (first + self.seeded.below(u64::from(BROKERS) - 1) as u8) % BROKERS + 1;
         let (first, second) = (ClusterNode::Broker(first), ClusterNode::Broker(second));
@@ -378,27 +409,25 @@ impl FaultInjector {
         self.machines.sim.end_process(second.machine());
         self.world.sleep(Duration::from_millis(self.seeded.below(4_000))).await;
         self.machines.start(first);
-        self.held_down = Some(second);
+        (self.held_down, self.is_disturbed) = (Some(second), true);
     }
 
     pub(crate) fn fail_disk(&mut self, broker: ClusterNode, faults: DiskFaults) {
         self.machines.sim.disk(broker.machine()).set_faults(faults);
-        self.expect_disk_failure(broker);
+        self.expect_exit(broker);
     }
 
-    /// Records that the broker's disk is failing from now on.
-    fn expect_disk_failure(&mut self, broker: ClusterNode) {
+    /// Allows the broker to exit until shortly after the faults are healed.
+    pub(crate) fn expect_exit(&mut self, broker: ClusterNode) {
+        self.is_disturbed = true;
         // A previously damaged broker may still reject its directory.
         if self.expected_failures.get(&broker) != Some(&ExpectedFailure::Damaged) {
             self.expected_failures.insert(broker, ExpectedFailure::Failing(None));
         }
     }
 
-    // Data that exists on only one disk would be lost with it, so all replicas must catch up before
-    // a disk is harmed.
-
     async fn replace_disk(&mut self, member: ClusterNode) {
-        self.recover_fully().await;
+        self.prepare_damage().await;
         self.machines.sim.replace_disk(member.machine(), self.seeded.bits());
         self.note_down(member);
     }
@@ -430,7 +459,7 @@ impl FaultInjector {
 
     /// Flips bits in the sealed segments of a running broker.
     async fn rot(&mut self, broker: ClusterNode) {
-        self.recover_fully().await;
+        self.prepare_damage().await;
         let disk = self.machines.sim.disk(broker.machine());
         for path in self.sealed_segments(broker) {
             let blocks = disk.peek(&path).map_or(0, |bytes| bytes.len() as u64 / 4096);
@@ -443,7 +472,7 @@ impl FaultInjector {
 
     /// Makes reads of one sealed segment fail until the disk is healed.
     async fn fail_reads(&mut self, broker: ClusterNode) {
-        self.recover_fully().await;
+        self.prepare_damage().await;
         let segments = self.sealed_segments(broker);
         let chosen = segments.get(self.seeded.below(segments.len() as u64) as usize);
         let Some(only) = chosen.map(|path| path.to_string_lossy().into_owned()) else { return };
@@ -461,7 +490,7 @@ impl FaultInjector {
 
     /// Kills a node and damages its files.
     async fn damage(&mut self, fault: Fault, member: ClusterNode) {
-        self.recover_fully().await;
+        self.prepare_damage().await;
         self.kill(member);
         let disk = self.machines.sim.disk(member.machine());
         match fault {
@@ -476,29 +505,5 @@ impl FaultInjector {
             }
         }
         self.expected_failures.insert(member, ExpectedFailure::Damaged);
-    }
-}
-
-/// Waits until all brokers are up, all coordinators are voters, and all replicas are in sync.
-pub(crate) async fn until_healthy(cluster: &Cluster) {
-    loop {
-        let admin = Admin::new(cluster);
-        let quorum = admin.describe_quorum().await.unwrap_or_default();
-        let votes =
-            quorum.len() == usize::from(COORDINATORS) && quorum.iter().all(|it| it.is_voter);
-        let there = admin.describe_cluster().await.map_or(0, |it| it.brokers.len());
-        if votes
-            && there == usize::from(BROKERS)
-            && let Ok(topic) = admin.describe_topic(TOPIC).await
-        {
-            let replicas = usize::from(REPLICAS);
-            let complete = |it: &PartitionView| {
-                it.in_sync.len() == replicas && it.replicas.len() == replicas && it.leader.is_some()
-            };
-            if topic.partitions.iter().all(complete) {
-                return;
-            }
-        }
-        cluster.world().sleep(POLL_INTERVAL).await;
     }
 }

@@ -34,7 +34,7 @@ struct Probe {
 
 impl Probe {
     async fn new(injector: &mut FaultInjector) -> Self {
-        injector.recover_fully().await;
+        injector.recover_with_copies().await;
         let topic = format!("probe-{}", injector.seeded.bits());
         let cluster = connect(&injector.world, false).await;
         create_topic(&cluster, &topic, BROKERS.into(), &[]).await;

@@ -1,4 +1,5 @@
-//! The simulated faults, with their numbers in the fault matrix of `docs/internals/reliability.md`.
+//! The simulated faults and operator actions, with their numbers in the fault matrix of
+//! `docs/internals/reliability.md`.
 
 /// A kind of fault. The affected broker and coordinator are chosen at random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,11 +46,7 @@ pub(crate) enum Fault {
     PartitionPair,
     SlowNetwork,
     BreakConnections,
-    Move,
-    MoveAndBack,
     ReplaceCoordinatorsDisk,
-    RenewTopic,
-    RestoreTopic,
     ElectPreferred,
     JumpClock,
 }
@@ -98,11 +95,53 @@ pub(crate) const FAULTS: &[(Fault, &str, &str)] = &[
     (Fault::PartitionPair, "F31", "two brokers cannot reach each other"),
     (Fault::SlowNetwork, "F32", "the network is slow"),
     (Fault::BreakConnections, "F33", "connections are reset"),
-    (Fault::Move, "F35", "a partition is reassigned"),
-    (Fault::MoveAndBack, "F35", "a replica is removed and immediately added again"),
     (Fault::ReplaceCoordinatorsDisk, "F36", "a coordinator's disk is replaced"),
-    (Fault::RenewTopic, "F37", "a topic is recreated"),
-    (Fault::RestoreTopic, "F37", "a deleted topic is restored"),
     (Fault::ElectPreferred, "", "a preferred leader election is requested"),
     (Fault::JumpClock, "F40", "the clock jumps"),
+];
+
+/// An operator action, or an event whose effect depends on the kind of topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Action {
+    Move,
+    MoveAndCancel,
+    MoveAndReturn,
+    ReplicationFactor,
+    DeleteRecords,
+    Expire,
+    ChangeSettings,
+    AddPartitions,
+    Restore,
+    Recreate,
+    ChangeShards,
+    UncleanElection,
+    QuorumRecovery,
+    LongOutage,
+    Idle,
+    CleanRestart,
+    ClosePort,
+    CutOneWay,
+}
+
+/// Every action with its number and its name in reports. A long run must apply each to every kind
+/// of topic that allows it.
+pub(crate) const ACTIONS: &[(Action, &str, &str)] = &[
+    (Action::Move, "F35", "a partition is reassigned"),
+    (Action::MoveAndCancel, "F35", "a replica is removed and immediately added again"),
+    (Action::MoveAndReturn, "F35", "a replica moves away and returns later"),
+    (Action::ReplicationFactor, "F35", "the replication factor changes"),
+    (Action::DeleteRecords, "", "records are deleted with DeleteRecords"),
+    (Action::Expire, "", "retention is shortened until records expire"),
+    (Action::ChangeSettings, "", "topic settings change"),
+    (Action::AddPartitions, "", "a partition is added"),
+    (Action::Restore, "F37", "a deleted topic is restored"),
+    (Action::Recreate, "F37", "a topic is recreated"),
+    (Action::ChangeShards, "", "a broker restarts with another number of shards"),
+    (Action::UncleanElection, "", "an unclean election is requested"),
+    (Action::QuorumRecovery, "F36", "a lost quorum is recovered"),
+    (Action::LongOutage, "F2", "a broker is away for longer than delete.retention.ms"),
+    (Action::Idle, "", "the cluster is idle until it writes checkpoints"),
+    (Action::CleanRestart, "F9", "all brokers are shut down and started again"),
+    (Action::ClosePort, "F31", "a replication port is closed, and availability is checked"),
+    (Action::CutOneWay, "F30", "links are cut one way, and availability is checked"),
 ];

@@ -1,68 +1,194 @@
-//! The clients of a simulated cluster and the history of their operations.
+//! The clients of a simulated cluster. They note all that they send and receive in the model.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+mod consumer;
+mod groups;
+mod producer;
+mod transactions;
+
+use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::{
-    Admin, ClientError, Cluster, ClusterConfig, Consumer, ConsumerConfig, Fetched, NewTopic,
-    OutOfRange, Producer, ProducerConfig, Record, Seek, SendError,
-};
-use runtime::sync::Notify;
+use client::{Admin, ClientError, Cluster, ClusterConfig, NewTopic, RecordView};
+use runtime::sim::{NodeId, Sim};
+use runtime::sync::Gate;
 use runtime::{TaskClass, World};
-use tests::history::{DAMAGED, Entry, Instant, Outcome};
+use tests::checker::model::{Model, Read, ReadRecord, Scope};
 use tests::seeded::SeededRng;
 
+use crate::coverage::Feature;
 use crate::machines::{KAFKA, NATIVE, bootstrap};
+use crate::mix::Mix;
 
-pub(crate) const TOPIC: &str = "story";
-pub(crate) const PARTITIONS: i32 = 3;
-/// The delivery timeout: longer than an election but shorter than a schedule.
-const DELIVERY: Duration = Duration::from_secs(40);
+pub(crate) use groups::SHARE_GROUP;
+pub(crate) use producer::Writer;
+
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// A set of clients that start and stop together.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Role {
+    /// Producers without transactions.
+    Producers,
+    Consumers,
+    /// Transactional producers, and the client that commits offsets.
+    Coordinated,
+    ShareGroup,
+}
+
+impl Role {
+    pub(crate) const ALL: &[Self] =
+        &[Self::Producers, Self::Consumers, Self::Coordinated, Self::ShareGroup];
+}
+
 /// State shared by all clients.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Load(Rc<Shared>);
 
-#[derive(Default)]
 struct Shared {
-    history: RefCell<Vec<Entry>>,
-    /// Set to stop the clients.
-    over: Cell<bool>,
-    /// Number of running clients plus records with a pending outcome.
-    open: Cell<usize>,
-    closed: Notify,
-    acknowledged: Cell<u64>,
-    /// The last acknowledged offset of each partition.
-    ends: RefCell<BTreeMap<i32, i64>>,
+    sim: Sim,
+    mix: Mix,
+    model: RefCell<Model>,
+    seeded: RefCell<SeededRng>,
+    /// By role. The clients run until their gate closes.
+    gates: RefCell<[Option<Gate>; Role::ALL.len()]>,
+    /// The last number that was given to a client or a committed offset.
+    last_number: Cell<u64>,
 }
 
-/// A guard that counts a running client or an in-flight record.
-struct Open(Load);
+/// What one client needs to run.
+struct Client {
+    load: Load,
+    world: World,
+    seeded: SeededRng,
+    gate: Gate,
+}
 
-impl Open {
-    fn new(load: &Load) -> Self {
-        load.0.open.set(load.0.open.get() + 1);
-        Self(load.clone())
+impl Client {
+    fn is_running(&self) -> bool {
+        !self.gate.is_closing()
+    }
+
+    /// Sleeps for up to `factor` times the schedule's longest pause, or until the client stops.
+    async fn pause(&mut self, factor: u64) {
+        let pause = Duration::from_millis(self.seeded.below(factor * self.load.mix().pause_max));
+        futures_lite::future::or(self.world.sleep(pause), self.gate.closing()).await;
     }
 }
 
-impl Drop for Open {
-    fn drop(&mut self) {
-        let shared = &self.0.0;
-        shared.open.set(shared.open.get() - 1);
-        shared.closed.notify_all();
+impl Load {
+    pub(crate) fn new(sim: &Sim, mix: Mix, seed: u64) -> Self {
+        Self(Rc::new(Shared {
+            sim: sim.clone(),
+            mix,
+            model: RefCell::default(),
+            seeded: RefCell::new(SeededRng::new(seed)),
+            gates: RefCell::default(),
+            last_number: Cell::new(0),
+        }))
+    }
+
+    pub(crate) fn mix(&self) -> &Mix {
+        &self.0.mix
+    }
+
+    pub(crate) fn model(&self) -> RefMut<'_, Model> {
+        self.0.model.borrow_mut()
+    }
+
+    /// A number that no earlier call returned.
+    fn next_number(&self) -> u64 {
+        self.0.last_number.update(|it| it + 1);
+        self.0.last_number.get()
+    }
+
+    fn fork_rng(&self) -> SeededRng {
+        SeededRng::new(self.0.seeded.borrow_mut().bits())
+    }
+
+    /// Starts new clients for those of `roles` that are not running.
+    pub(crate) fn start(&self, roles: &[Role]) {
+        for &role in roles {
+            if self.0.gates.borrow()[role as usize].is_some() {
+                continue;
+            }
+            let (gate, count) = (Gate::new(), 1 + self.fork_rng().below(2) as u16);
+            match role {
+                Role::Producers => {
+                    (0..count).for_each(|it| self.spawn(30 + it, &gate, producer::run))
+                }
+                Role::Consumers => {
+                    (0..count).for_each(|it| self.spawn(40 + it, &gate, consumer::run))
+                }
+                Role::Coordinated => {
+                    for id in (0..count).filter(|_| self.mix().has(Feature::TransactionState)) {
+                        self.spawn(50 + id, &gate, move |client| transactions::run(client, id));
+                    }
+                    if self.mix().has(Feature::GroupOffsets) {
+                        self.spawn(55, &gate, groups::commit_offsets);
+                    }
+                }
+                Role::ShareGroup if self.mix().has(Feature::Shared) => {
+                    self.spawn(60, &gate, groups::consume_shared);
+                }
+                Role::ShareGroup => {}
+            }
+            self.0.gates.borrow_mut()[role as usize] = Some(gate);
+        }
+    }
+
+    fn spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        machine: u16,
+        gate: &Gate,
+        run: impl FnOnce(Client) -> F,
+    ) {
+        let world = self.0.sim.world(NodeId(machine));
+        let guard = gate.enter().expect("the gate is new");
+        let (load, seeded) = (self.clone(), self.fork_rng());
+        let running = run(Client { load, world: world.clone(), seeded, gate: gate.clone() });
+        world.spawn(TaskClass::Serve, async move {
+            running.await;
+            drop(guard);
+        });
+    }
+
+    /// Stops the clients of `roles`, and waits until all their sends and transactions have ended.
+    pub(crate) async fn stop(&self, roles: &[Role]) {
+        let take = |role: &Role| self.0.gates.borrow_mut()[*role as usize].take();
+        let gates: Vec<Gate> = roles.iter().filter_map(take).collect();
+        gates.iter().for_each(Gate::begin_close);
+        for gate in gates {
+            gate.close().await;
+        }
+    }
+
+    /// Notes that `reader` received `records` from a partition.
+    pub(crate) fn note_read<'a>(
+        &self,
+        reader: &Reader,
+        (topic, index): (&str, i32),
+        records: impl Iterator<Item = RecordView<'a>>,
+    ) {
+        let (partition, at) = (self.mix().topic(topic).partition(index), self.0.sim.now().get());
+        let mut model = self.model();
+        let identify = |it: RecordView<'_>| {
+            let id = producer::identify(&model, &it).unwrap_or(usize::MAX);
+            ReadRecord { offset: it.offset, id, at }
+        };
+        let records: Vec<ReadRecord> = records.map(identify).collect();
+        let Reader { name, scope, is_committed } = reader.clone();
+        let read = model.reads.entry((partition, name));
+        read.or_insert(Read { scope, is_committed, records: Vec::new() }).records.extend(records);
     }
 }
 
-fn instant(world: &World) -> Instant {
-    world.now().get()
-}
-
-fn name_of(partition: i32) -> String {
-    format!("{TOPIC}/{partition}")
+/// Identifies a consumer in the model.
+#[derive(Clone)]
+pub(crate) struct Reader {
+    pub(crate) name: String,
+    pub(crate) scope: Scope,
+    pub(crate) is_committed: bool,
 }
 
 /// Connects to the cluster, retrying until it succeeds.
@@ -99,8 +225,7 @@ pub(crate) async fn create_topic(
     let topic = NewTopic::named(name)
         .partitions(partitions)
         .replication_factor(3)
-        .config("min.insync.replicas", "2")
-        .config("segment.ms", "3000");
+        .config("min.insync.replicas", "2");
     let topic = configs.iter().fold(topic, |topic, (name, value)| topic.config(name, value));
     loop {
         match Admin::new(cluster).create_topic(&topic).await {
@@ -113,209 +238,5 @@ pub(crate) async fn create_topic(
                 cluster.world().sleep(PAUSE).await;
             }
         }
-    }
-}
-
-impl Load {
-    /// Spawns a producer that writes to random partitions, pausing up to `pause_max` milliseconds
-    /// between records.
-    pub(crate) fn write(&self, world: &World, (id, seed): (u64, u64), pause_max: u64) {
-        let (load, open, there) = (self.clone(), Open::new(self), world.clone());
-        world.spawn(TaskClass::Serve, async move {
-            let mut seeded = SeededRng::new(seed);
-            let writer = Writer::new(&load, &there, id, &mut seeded).await;
-            while !load.0.over.get() {
-                let partition = seeded.below(PARTITIONS.unsigned_abs().into()) as i32;
-                writer.send(partition, seeded.below(600) as usize).await;
-                there.sleep(Duration::from_millis(seeded.below(pause_max))).await;
-            }
-            // Ignore the result, which only reports rejected producer IDs. The receipts carry each
-            // record's outcome.
-            drop(writer.producer.close().await);
-            drop(open);
-        });
-    }
-
-    /// Spawns a consumer that reads the topic from the beginning until the load stops.
-    pub(crate) fn read(&self, world: &World, name: &'static str, native: bool) {
-        let (load, open, there) = (self.clone(), Open::new(self), world.clone());
-        world.spawn(TaskClass::Serve, async move {
-            let consumer = reader(&there, native).await;
-            while !load.0.over.get() {
-                let began = instant(&there);
-                let polled = consumer.poll(Duration::from_millis(500)).await;
-                let polled = polled.unwrap_or_else(|error| panic!("{name} cannot read: {error}"));
-                if let Some(fetched) = polled {
-                    let (p, r) = (name_of(fetched.partition()), records(&fetched));
-                    let (t0, t1) = (began, instant(&there));
-                    load.note(Entry::Poll { w: name.to_owned(), p, t0, t1, r });
-                }
-            }
-            drop(open);
-        });
-    }
-
-    fn note(&self, entry: Entry) {
-        self.0.history.borrow_mut().push(entry);
-    }
-
-    pub(crate) fn acknowledged(&self) -> u64 {
-        self.0.acknowledged.get()
-    }
-
-    /// Writes a record to every partition after the faults are healed, and returns when all are
-    /// acknowledged.
-    pub(crate) async fn prove_progress(&self, world: &World, id: u64, seed: u64) {
-        let writer = Writer::new(self, world, id, &mut SeededRng::new(seed)).await;
-        for partition in 0..PARTITIONS {
-            while !writer.send_and_wait(partition).await {}
-        }
-    }
-
-    /// Stops the clients, reads the whole topic once more, and returns the history.
-    pub(crate) async fn finish(self, world: &World) -> Vec<Entry> {
-        self.0.over.set(true);
-        while self.0.open.get() > 0 {
-            self.0.closed.notified().await;
-        }
-        let consumer = reader(world, false).await;
-        let mut drained: Vec<Vec<(u64, u64)>> = vec![Vec::new(); PARTITIONS as usize];
-        // Read up to the acknowledged offsets, because a deposed leader may report a stale end
-        // offset.
-        let ends = self.0.ends.take();
-        for (partition, end) in ends {
-            while consumer.position(TOPIC, partition).is_none_or(|at| at <= end) {
-                let polled = consumer.poll(Duration::from_secs(1)).await;
-                let polled = polled.unwrap_or_else(|error| panic!("cannot be drained: {error}"));
-                if let Some(fetched) = polled {
-                    drained[fetched.partition() as usize].extend(records(&fetched));
-                }
-            }
-        }
-        for (partition, r) in (0..).zip(drained) {
-            self.note(Entry::Drain { p: name_of(partition), r });
-        }
-        self.0.history.take()
-    }
-}
-
-/// Creates a consumer of the whole topic.
-async fn reader(world: &World, native: bool) -> Consumer {
-    let cluster = connect(world, native).await;
-    // No records are deleted here, so an out-of-range offset is a bug.
-    let config = ConsumerConfig { out_of_range: OutOfRange::Fail, ..ConsumerConfig::default() };
-    let consumer = Consumer::new(&cluster, config);
-    while consumer.assign_topic(TOPIC, Seek::Offset(0)).await.is_err() {
-        world.sleep(PAUSE).await;
-    }
-    consumer
-}
-
-/// The offsets and values of the fetched records.
-pub(crate) fn records(fetched: &Fetched) -> Vec<(u64, u64)> {
-    let value = |value: Option<&[u8]>| {
-        let head = value.and_then(|it| it.first_chunk());
-        head.map_or(DAMAGED, |head| u64::from_be_bytes(*head))
-    };
-    fetched.records().map(|it| (it.offset.unsigned_abs(), value(it.value))).collect()
-}
-
-struct Writer {
-    load: Load,
-    world: World,
-    name: String,
-    producer: Producer,
-    /// The next record value; increasing and unique in the history.
-    next: Cell<u64>,
-}
-
-impl Writer {
-    async fn new(load: &Load, world: &World, id: u64, seeded: &mut SeededRng) -> Self {
-        let (native, idempotent) = (seeded.chance(50), !seeded.chance(25));
-        let config = ProducerConfig {
-            idempotent,
-            linger: Duration::from_millis(seeded.below(10)),
-            delivery_timeout: DELIVERY,
-            auto_create_topics: false,
-            ..ProducerConfig::default()
-        };
-        let cluster = connect(world, native).await;
-        let producer = Producer::new(&cluster, config).expect("the configuration is valid");
-        let name = format!("writer-{id}");
-        load.note(Entry::Writer { w: name.clone(), idempotent });
-        let (load, world) = (load.clone(), world.clone());
-        Self { load, world, name, producer, next: Cell::new(id << 32) }
-    }
-
-    /// Sends a record without waiting. Its outcome is recorded in the history.
-    async fn send(&self, partition: i32, bytes: usize) {
-        let (value, began) = (self.value(), instant(&self.world));
-        let sent = self.accept(partition, value, bytes).await;
-        let (open, load, world) = (Open::new(&self.load), self.load.clone(), self.world.clone());
-        let name = self.name.clone();
-        self.world.spawn(TaskClass::Serve, async move {
-            let outcome = match sent {
-                Ok(receipt) => receipt.await.map(|delivery| delivery.offset),
-                Err(error) => Err(error),
-            };
-            load.outcome(&world, (name, partition, value, began), outcome);
-            drop(open);
-        });
-    }
-
-    /// Sends a record and returns whether it was acknowledged.
-    async fn send_and_wait(&self, partition: i32) -> bool {
-        let (value, began) = (self.value(), instant(&self.world));
-        let outcome = match self.accept(partition, value, 0).await {
-            Ok(receipt) => receipt.await.map(|delivery| delivery.offset),
-            Err(error) => Err(error),
-        };
-        let acknowledged = outcome.is_ok();
-        let sent = (self.name.clone(), partition, value, began);
-        self.load.outcome(&self.world, sent, outcome);
-        acknowledged
-    }
-
-    fn value(&self) -> u64 {
-        self.next.replace(self.next.get() + 1)
-    }
-
-    async fn accept(
-        &self,
-        partition: i32,
-        value: u64,
-        more: usize,
-    ) -> Result<client::Receipt, SendError> {
-        let mut bytes = value.to_be_bytes().to_vec();
-        bytes.resize(bytes.len() + more, b'.');
-        self.producer.send(Record::to(TOPIC).partition(partition).value(&bytes)).await
-    }
-}
-
-impl Load {
-    fn outcome(
-        &self,
-        world: &World,
-        (w, partition, v, t0): (String, i32, u64, Instant),
-        outcome: Result<Option<i64>, SendError>,
-    ) {
-        if let Ok(Some(offset)) = outcome {
-            let mut ends = self.0.ends.borrow_mut();
-            let end = ends.entry(partition).or_insert(offset);
-            *end = offset.max(*end);
-        }
-        let (outcome, offset, error) = match outcome {
-            Ok(offset) => (Outcome::Ok, offset.map(i64::unsigned_abs), String::new()),
-            Err(error @ SendError::Uncertain { .. }) => (Outcome::Info, None, error.to_string()),
-            Err(error) => (Outcome::Fail, None, error.to_string()),
-        };
-        if outcome == Outcome::Ok {
-            self.0.acknowledged.set(self.0.acknowledged.get() + 1);
-        }
-        if !error.is_empty() {
-            tracing::info!(w, partition, v, error, "not acknowledged");
-        }
-        let t1 = instant(world);
-        self.note(Entry::Send { w, p: name_of(partition), v, t0, t1, outcome, offset, error });
     }
 }

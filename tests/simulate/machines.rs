@@ -31,6 +31,11 @@ pub(crate) enum ClusterNode {
 }
 
 impl ClusterNode {
+    /// The broker with an id from the metadata.
+    pub(crate) fn broker(id: i32) -> Self {
+        Self::Broker(id as u8)
+    }
+
     pub(crate) fn machine(self) -> NodeId {
         NodeId(self.number().into())
     }
@@ -84,6 +89,12 @@ pub(crate) struct Machines {
     pub(crate) is_paced: bool,
     /// The brokers' object store, if they have one.
     pub(crate) objects: Option<SimObjects>,
+    /// Whether every second start of a broker changes its number of shards.
+    pub(crate) changes_shards: bool,
+    /// The size of the brokers' journal files.
+    pub(crate) ring_file_bytes: u64,
+    /// Broker settings that replace the defaults.
+    pub(crate) settings: Vec<(&'static str, u64)>,
     /// Each broker's start count and most recent shard count.
     starts: Rc<RefCell<BTreeMap<u8, (usize, usize)>>>,
     /// The results of nodes that exited without being killed.
@@ -102,22 +113,32 @@ impl Machines {
             is_before_disk_states: false,
             is_paced: false,
             objects: None,
+            changes_shards: true,
+            ring_file_bytes: tiny().ring_file_bytes,
+            settings: Vec::new(),
             ended: Rc::default(),
             ends: Rc::default(),
         }
     }
 
-    /// The shard count for a broker's next start. Every second start changes it, unless the disk
-    /// may lack space for new journals.
+    /// The shard count for a broker's next start. It stays the same if the disk may lack space for
+    /// new journals.
     fn next_shards(&self, id: u8) -> usize {
         let faults = self.sim.disk(ClusterNode::Broker(id).machine()).faults();
         let mut starts = self.starts.borrow_mut();
         let (count, last) = starts.entry(id).or_insert((0, self.shards));
-        if *count % 2 == 1 && faults.capacity_bytes.is_none() {
+        if self.changes_shards && *count % 2 == 1 && faults.capacity_bytes.is_none() {
             *last = 1 + *last % SHARDS_MAX;
         }
         *count += 1;
         *last
+    }
+
+    /// Makes the next start of a broker use another number of shards.
+    pub(crate) fn change_shards(&self, id: u8) {
+        if let Some((count, last)) = self.starts.borrow_mut().get_mut(&id) {
+            (*count, *last) = (0, 1 + *last % SHARDS_MAX);
+        }
     }
 
     /// Starts a node with the current contents of its disk.
@@ -145,6 +166,11 @@ impl Machines {
                     let mut config = broker_config(id, count);
                     config.object_storage =
                         machines.objects.as_ref().map(runtime::ObjectStore::simulated);
+                    config.tuning.ring_file_bytes = machines.ring_file_bytes;
+                    let settings = machines.settings.iter();
+                    config
+                        .kafka_settings
+                        .extend(settings.map(|it| (it.0.into(), it.1.to_string())));
                     if machines.is_paced {
                         config.disk_limits =
                             DeviceLimits { iops: Some(1000), bytes_per_second: Some(8 << 20) };
@@ -189,7 +215,7 @@ pub(crate) fn tiny() -> Tuning {
     }
 }
 
-fn coordinator_config(id: u8) -> CoordinatorConfig {
+pub(crate) fn coordinator_config(id: u8) -> CoordinatorConfig {
     let named: Vec<String> = coordinators()
         .zip(1..)
         .map(|(member, id)| format!("{id}@{}", member.address(QUORUM)))

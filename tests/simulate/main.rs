@@ -1,30 +1,34 @@
 //! Deterministic simulation of whole clusters (coordinators, brokers, clients and faults) on one
 //! thread from one seed.
 //!
-//! In each schedule, clients produce and consume while faults are injected; then all faults are
-//! healed and a fresh consumer reads everything. No acknowledged record may be lost, duplicated or
-//! reordered, no consumer may read a record that is later truncated, and every partition must
-//! accept records again after healing.
+//! In each schedule, clients use a random mix of topics ([`mix`]) while faults are injected
+//! ([`attack`]) and an operator acts ([`operator`]). Then all faults are healed, and every replica is
+//! read as the leader and compared with a model ([`verify`]).
 
 #![expect(clippy::panic, reason = "any violation ends the run and reports the seed")]
 
 #[cfg(test)]
 mod absence;
 mod attack;
+mod availability;
+mod coverage;
 mod damage;
 mod disks;
 mod fault;
 mod fetch_script;
+mod health;
 #[cfg(test)]
 mod latency;
-mod ledger;
 mod load;
 mod machines;
-mod renewal;
+mod mix;
+mod operator;
 mod replicas;
+mod schedule;
 mod script;
 mod shard_script;
 mod tiering;
+mod verify;
 mod witness;
 
 use std::cell::RefCell;
@@ -39,34 +43,23 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use client::{Admin, Isolation};
 use mimalloc::MiMalloc;
-use runtime::World;
 use runtime::sim::Sim;
-use tests::checker::{self, Rules, transactions};
-use tests::seeded::SeededRng;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-use attack::{FaultInjector, Marks};
-use fault::FAULTS;
-use futures_lite::future::or;
-use ledger::{LEDGER, Ledger};
-use load::{Load, TOPIC, connect, create_topic};
-use machines::{Machines, all_nodes};
-use witness::Witness;
+use attack::Marks;
+use coverage::Coverage;
+use fault::{ACTIONS, FAULTS};
 
 /// A fast allocator, since simulations are allocation-heavy.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// Virtual time within which every partition must accept records again after healing.
-const PROGRESS: Duration = Duration::from_secs(40);
-/// Virtual time limit for a schedule.
-const SCHEDULE_TIMEOUT: Duration = Duration::from_secs(900);
 /// Regression seeds, which run before all others.
 const KNOWN: &str = include_str!("seeds.txt");
-/// Runs with at least this many schedules must have injected every fault.
+/// Runs with at least this many schedules must have injected every fault, and reached every
+/// possible pair of a feature and an action.
 const FAULTS_FROM: u64 = 300;
 
 #[derive(Debug, Parser)]
@@ -85,7 +78,7 @@ struct Options {
     /// Run only the schedule with this seed. Set CORELOG_LOG=info to see its events.
     #[arg(long)]
     seed: Option<u64>,
-    /// Inject only the faults whose name contains this text, such as "disk".
+    /// Inject only the faults and actions whose name contains this text, such as "disk".
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     only: String,
     /// Instead of schedules, send this fixed request script to one broker, for instruction counting
@@ -120,6 +113,7 @@ struct Totals {
     unknown: u64,
     virtual_time: Duration,
     marks: Marks,
+    coverage: Coverage,
 }
 
 fn main() -> ExitCode {
@@ -140,7 +134,8 @@ fn main() -> ExitCode {
         fetch_script::play(chosen, &options.fetch, options.requests);
         return ExitCode::SUCCESS;
     }
-    if !FAULTS.iter().any(|(_, _, name)| name.contains(&options.only)) {
+    let names = FAULTS.iter().map(|it| it.2).chain(ACTIONS.iter().map(|it| it.2));
+    if !names.into_iter().any(|name| name.contains(&options.only)) {
         print_line(&format!("no fault has {:?} in its name", options.only));
         return ExitCode::FAILURE;
     }
@@ -165,7 +160,7 @@ fn main() -> ExitCode {
                     if old.is_none() && seed > last {
                         return;
                     }
-                    let result = run_schedule(seed, &options.only);
+                    let result = schedule::run(seed, &options.only);
                     let mut totals = totals.lock().expect("a panic exits the process");
                     totals.add(result);
                     if totals.schedules.is_multiple_of(500) {
@@ -223,6 +218,7 @@ impl Totals {
         self.acknowledged += other.acknowledged;
         self.unknown += other.unknown;
         self.virtual_time += other.virtual_time;
+        self.coverage.add(other.coverage);
         for (mark, count) in other.marks {
             *self.marks.entry(mark).or_default() += count;
         }
@@ -233,6 +229,7 @@ fn report(totals: &Totals, took: Duration, only: &str) -> ExitCode {
     for ((name, number), count) in &totals.marks {
         print_line(&format!("{count:>8} {number:<6} {name}"));
     }
+    totals.coverage.table().iter().for_each(|line| print_line(line));
     let names = FAULTS.iter().map(|(_, number, name)| (*name, *number));
     let missing: Vec<_> =
         names.filter(|it| it.0.contains(only) && !totals.marks.contains_key(it)).collect();
@@ -248,6 +245,11 @@ fn report(totals: &Totals, took: Duration, only: &str) -> ExitCode {
         print_line(&format!("never happened: {missing:?}"));
         return ExitCode::FAILURE;
     }
+    let unreached = totals.coverage.missing(only);
+    if totals.schedules >= FAULTS_FROM && !unreached.is_empty() {
+        print_line(&format!("never reached: {unreached:?}"));
+        return ExitCode::FAILURE;
+    }
     // A single short schedule may commit no transaction, but a long run must.
     if totals.schedules >= FAULTS_FROM && totals.transactions == 0 {
         print_line("no transaction was committed");
@@ -256,125 +258,17 @@ fn report(totals: &Totals, took: Duration, only: &str) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Runs one schedule and panics on any violation.
-fn run_schedule(seed: u64, only: &str) -> Totals {
-    let sim = Sim::new(seed);
-    HERE.replace(Some(sim.clone()));
-    let result = sim.run(|world| {
-        let schedule = simulate_cluster(sim.clone(), world.clone(), only.to_owned());
-        async move { world.timeout(SCHEDULE_TIMEOUT, schedule).await }
-    });
-    let result = result.unwrap_or_else(|stuck| panic!("{stuck}"));
-    let mut totals = result.unwrap_or_else(|_elapsed| panic!("the schedule timed out"));
-    totals.virtual_time = Duration::from_nanos(sim.now().get());
-    totals
-}
-
-/// One schedule in four also runs transactions.
-const fn has_transactions(seed: u64) -> bool {
-    seed.is_multiple_of(4)
-}
-
-async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
-    let mut seeded = SeededRng::new(sim.seed());
-    let shards = 1 + usize::from(seeded.chance(30));
-    let mut machines = Machines::new(&sim, shards);
-    machines.is_before_disk_states = sim.seed() % 8 == 5;
-    machines.is_paced = sim.seed() % 11 == 10;
-    let is_tiered = tiering::is_tiered(sim.seed()) && !machines.is_before_disk_states;
-    machines.objects = is_tiered.then(Default::default);
-    let store_faults =
-        machines.objects.as_ref().map(|it| tiering::StoreFaults::start(&world, it, sim.seed()));
-    let configs = if store_faults.is_some() { tiering::CONFIGS } else { &[] };
-    all_nodes().for_each(|member| machines.start(member));
-    let cluster = connect(&world, false).await;
-    create_topic(&cluster, TOPIC, load::PARTITIONS, configs).await;
-    let ledger = has_transactions(sim.seed()).then(Ledger::new);
-    if let Some(ledger) = &ledger {
-        create_topic(&cluster, LEDGER, ledger::PARTITIONS, configs).await;
-        for id in 1..=2 {
-            ledger.write(
-                &sim.world(runtime::sim::NodeId(50 + id)),
-                id.into(),
-                sim.seed() << 2 | u64::from(id),
-            );
-        }
-        ledger.read(
-            &sim.world(runtime::sim::NodeId(53)),
-            "reader of committed",
-            Isolation::Committed,
-        );
-        ledger.read(&sim.world(runtime::sim::NodeId(54)), "reader of all", Isolation::Uncommitted);
-    }
-
-    let load = Load::default();
-    // High and low record rates expose different bugs.
-    let pause_max = [300, 1_000, 3_000][seeded.below(3) as usize];
-    for (machine, id) in (30..).zip(0..2 + seeded.below(2)) {
-        let world = sim.world(runtime::sim::NodeId(machine));
-        load.write(&world, (id, seeded.bits()), pause_max);
-    }
-    load.read(&sim.world(runtime::sim::NodeId(40)), "kafka reader", false);
-    load.read(&sim.world(runtime::sim::NodeId(41)), "native reader", true);
-
-    let witness = Witness::new(&sim.world(runtime::sim::NodeId(42)));
-    let mut injector = FaultInjector::new(machines, world.clone(), SeededRng::new(seeded.bits()));
-    injector.only = only;
-    for _ in 0..2 + seeded.below(4) {
-        injector.inject_fault().await;
-    }
-    match seeded.chance(25) {
-        true => injector.leave_one_down().await,
-        false => injector.restore(),
-    }
-    let proof = load.prove_progress(&world, 99, seeded.bits());
-    let went_on = world.timeout(PROGRESS, or(proof, injector.supervise())).await;
-    if went_on.is_err() {
-        let topic = Admin::new(&connect(&world, false).await).describe_topic(TOPIC).await;
-        panic!("a partition accepts no records {PROGRESS:?} after healing: {topic:#?}");
-    }
-    if let Some(faults) = store_faults {
-        drop(faults);
-        injector.mark("", "the object store stalls, fails, corrupts reads and loses responses");
-        // Gives the records time to leave the disks, so that the last consumer reads both tiers.
-        world.sleep(Duration::from_secs(6)).await;
-    }
-    let acknowledged = load.acknowledged();
-    let history = load.finish(&world).await;
-    let mut transactions = 0;
-    if let Some(ledger) = ledger {
-        let report = transactions::check(
-            &ledger.finish(&world).await,
-            transactions::Rules { committed_min: 0 },
-        );
-        assert!(report.passed(), "{report}");
-        transactions = report.committed as u64;
-    }
-    injector.recover_fully().await;
-    if injector.machines.objects.is_some() {
-        let partitions = tiering::until_uploaded(&connect(&world, false).await).await;
-        if partitions.iter().any(|it| it.local_start_offset > it.start_offset) {
-            injector.mark("", "records are only in the object store");
-        }
-    }
-    replicas::compare(&injector, &world).await;
-    let report = checker::check(&history, Rules { acknowledged_min: 3 });
-    assert!(report.passed(), "{report}");
-    witness.verify();
-    Totals {
-        schedules: 1,
-        transactions,
-        acknowledged,
-        unknown: report.unknown as u64,
-        virtual_time: Duration::ZERO,
-        marks: injector.marks,
-    }
-}
-
 /// The binary is built in release mode, so only this test runs whole clusters with debug
-/// assertions.
+/// assertions. `ci/mutations` sets `CORELOG_SCHEDULES`, or `CORELOG_SEED` for a single schedule.
 #[test]
 fn invariants_hold_in_some_schedules() {
-    let acknowledged: u64 = (1..=8).map(|seed| run_schedule(seed, "").acknowledged).sum();
-    assert!(acknowledged > 0);
+    let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().expect("a number"));
+    let last = number("CORELOG_SCHEDULES").unwrap_or(4);
+    for seed in number("CORELOG_SEED").map_or(1..=last, |seed| seed..=seed) {
+        let Ok(totals) = panic::catch_unwind(|| schedule::run(seed, "")) else {
+            eprintln!("failed in schedule {seed}; again: target/release/simulate --seed {seed}");
+            panic!("a schedule failed");
+        };
+        assert!(totals.acknowledged > 0);
+    }
 }

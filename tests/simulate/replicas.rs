@@ -9,36 +9,49 @@ use runtime::World;
 use storage::{Log, Manifest, ReadLimit, Store, StoreConfig};
 use tests::replicas::{Replica, compare as compare_copies};
 
-use crate::attack::FaultInjector;
 use crate::load::connect;
-use crate::machines::{brokers, tiny};
+use crate::machines::{Machines, brokers, tiny};
 
 /// Time for in-sync followers to fetch the last records after producing has stopped.
 const SETTLED: Duration = Duration::from_secs(1);
 
-/// The replica assignment of each partition.
-async fn assigned(world: &World) -> BTreeMap<TopicPartition, Vec<i32>> {
+/// What the replicas of a topic must have in common.
+#[derive(Clone, Copy)]
+pub(crate) enum Agreement {
+    Exact,
+    /// The bytes from the highest log start offset on, because retention is not synchronized.
+    FromCommonStart,
+    /// Only the end offset, because each replica compacts on its own.
+    EndOffset,
+}
+
+/// The topic name and the replicas of each partition.
+pub(crate) type Assignment = BTreeMap<TopicPartition, (String, Vec<i32>)>;
+
+/// Waits for the followers, and returns the assignment.
+pub(crate) async fn assigned(world: &World) -> Assignment {
+    world.sleep(SETTLED).await;
     let admin = Admin::new(&connect(world, false).await);
     let topics = admin.list_topics().await.expect("a healthy cluster lists its topics");
     let mut assigned = BTreeMap::new();
-    // Skip internal topics: they are compacted, so their replicas retain different records.
-    for name in topics.iter().filter(|it| !it.is_internal).map(|it| &it.name) {
+    for name in topics.iter().map(|it| &it.name) {
         let topic =
             admin.describe_topic(name).await.expect("a healthy cluster describes its topics");
         for partition in &topic.partitions {
             let index = PartitionIndex::new(partition.index).expect("a valid partition index");
             let id = TopicPartition { topic: topic.id(), index };
-            assigned.insert(id, partition.replicas.clone());
+            assigned.insert(id, (name.clone(), partition.replicas.clone()));
         }
     }
     assigned
 }
 
 /// Kills all brokers and compares the replicas on their disks.
-pub(crate) async fn compare(injector: &FaultInjector, world: &World) {
-    let machines = &injector.machines;
-    world.sleep(SETTLED).await;
-    let assigned = assigned(world).await;
+pub(crate) async fn compare(
+    machines: &Machines,
+    assigned: Assignment,
+    agreement: impl Fn(&str) -> Agreement,
+) {
     brokers().for_each(|broker| machines.sim.end_process(broker.machine()));
     let mut copies: BTreeMap<TopicPartition, Vec<Replica>> = BTreeMap::new();
     for (broker, id) in brokers().zip(1..) {
@@ -54,20 +67,24 @@ pub(crate) async fn compare(injector: &FaultInjector, world: &World) {
             let (store, _) = Store::open(context.world, config).await.expect("an intact disk");
             for log in store.logs() {
                 let partition = log.partition();
-                if assigned.get(&partition).is_some_and(|replicas| replicas.contains(&id)) {
+                if assigned.get(&partition).is_some_and(|(_, replicas)| replicas.contains(&id)) {
                     copies.entry(partition).or_default().push(read(id, &log).await);
                 }
             }
             store.close().await.expect("an intact disk");
         }
     }
-    for (partition, wanted) in &assigned {
+    for (partition, (name, wanted)) in &assigned {
         let copies = copies.entry(*partition).or_default();
-        if machines.objects.is_some() {
-            crate::tiering::align(copies);
+        match agreement(name) {
+            Agreement::Exact => {}
+            Agreement::FromCommonStart => crate::tiering::align(copies),
+            Agreement::EndOffset => {
+                copies.iter_mut().for_each(|it| (it.start, it.bytes) = (0, Vec::new()));
+            }
         }
         let found = compare_copies(wanted, copies);
-        assert!(found.is_empty(), "{partition}: {found:?}");
+        assert!(found.is_empty(), "{name} ({partition}): {found:?}");
     }
 }
 

@@ -22,11 +22,6 @@ pub(crate) const CONFIGS: &[(&str, &str)] =
 const CATCH_UP: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// One schedule in three has tiered topics.
-pub(crate) const fn is_tiered(seed: u64) -> bool {
-    seed.is_multiple_of(3)
-}
-
 /// Changes the faults of an object store every few seconds, until dropped.
 pub(crate) struct StoreFaults {
     objects: SimObjects,
@@ -84,8 +79,8 @@ pub(crate) async fn until_uploaded(cluster: &Cluster) -> Vec<TieredPartition> {
     }
 }
 
-/// Shortens the replicas of a tiered partition to a common start. Their local starts may differ,
-/// because each leader trims at its own segment boundaries.
+/// Shortens the replicas of a partition to a common start. Their local starts may differ, because
+/// retention trims each at its own segment boundaries.
 pub(crate) fn align(copies: &mut [Replica]) {
     let start = copies.iter().map(|it| it.start).max().unwrap_or(0);
     for copy in copies {

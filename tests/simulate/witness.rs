@@ -8,9 +8,9 @@ use client::{Admin, TopicView};
 use runtime::{TaskClass, World};
 use tests::placement::{self, ObservedPartition};
 
-use crate::load::{TOPIC, connect};
+use crate::load::connect;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(700);
 /// Request timeout, since an isolated broker may not respond.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of requests per client. A client retains the newest metadata, so it is replaced
@@ -29,9 +29,9 @@ impl Witness {
                 let admin = Admin::new(&connect(&there, false).await);
                 for _ in 0..REQUESTS_PER_CLIENT {
                     let response =
-                        there.timeout(REQUEST_TIMEOUT, admin.describe_topic(TOPIC)).await;
-                    if let Ok(Ok(topic)) = response {
-                        all.borrow_mut().extend(observations_of(&topic));
+                        there.timeout(REQUEST_TIMEOUT, admin.describe_all_topics()).await;
+                    if let Ok(Ok(topics)) = response {
+                        all.borrow_mut().extend(topics.iter().flat_map(observations_of));
                     }
                     there.sleep(POLL_INTERVAL).await;
                 }
@@ -49,7 +49,7 @@ impl Witness {
 
 fn observations_of(topic: &TopicView) -> impl Iterator<Item = ObservedPartition> {
     topic.partitions.iter().map(|it| ObservedPartition {
-        partition: format!("{TOPIC}/{}", it.index),
+        partition: format!("{} ({})/{}", topic.name(), topic.id(), it.index),
         leader: it.leader,
         leader_epoch: it.leader_epoch,
         replicas: it.replicas.clone(),

@@ -352,7 +352,10 @@ fn closed_port_affects_only_its_connections() {
         net.heal();
         assert_eq!(receiver.read(&mut buffer).await.unwrap(), 1);
         net.close_port(NodeId(0), closed, PortFault::Reject);
-        assert_eq!(receiver.read(&mut buffer).await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+        assert_eq!(
+            receiver.read(&mut buffer).await.unwrap_err().kind(),
+            ErrorKind::ConnectionReset
+        );
         assert_eq!(world.connect(closed).await.err().unwrap().kind(), ErrorKind::ConnectionRefused);
     })
     .unwrap();

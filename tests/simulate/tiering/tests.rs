@@ -7,7 +7,7 @@ use client::{
 use runtime::sim::Sim;
 
 use super::*;
-use crate::load::{connect, records};
+use crate::load::connect;
 use crate::machines::{ClusterNode, Machines, all_nodes};
 
 const TOPIC: &str = "tiered";
@@ -19,6 +19,12 @@ const SETTLED: Duration = Duration::from_secs(4);
 const TIMEOUT: Duration = Duration::from_secs(120);
 const DOWN: ObjectFaults =
     ObjectFaults { fail: 100, stall: 50, lose_response: 0, corrupt: 0, stale_list: 0 };
+
+/// The offsets and values of the fetched records.
+fn records(fetched: &client::Fetched) -> Vec<(u64, u64)> {
+    let value = |value: Option<&[u8]>| u64::from_be_bytes(*value.unwrap().first_chunk().unwrap());
+    fetched.records().map(|it| (it.offset.unsigned_abs(), value(it.value))).collect()
+}
 
 struct Fixture {
     machines: Machines,

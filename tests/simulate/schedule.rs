@@ -1,0 +1,120 @@
+//! The course of one schedule.
+
+use std::time::Duration;
+
+use client::{Admin, ConfigChange};
+use runtime::World;
+use runtime::sim::{NodeId, Sim};
+use tests::checker::model::WriteOutcome;
+use tests::history::transactions::Outcome;
+use tests::seeded::SeededRng;
+
+use crate::attack::FaultInjector;
+use crate::coverage::Feature;
+use crate::health::{describe_all, eventually};
+use crate::load::{Load, Role, SHARE_GROUP, Writer, connect, create_topic};
+use crate::machines::{Machines, all_nodes};
+use crate::mix::{Mix, pick};
+use crate::witness::Witness;
+use crate::{HERE, Totals, tiering, verify};
+
+/// Virtual time within which every partition must accept records again after healing.
+const PROGRESS: Duration = Duration::from_secs(40);
+/// Virtual time limit for a schedule.
+const SCHEDULE_TIMEOUT: Duration = Duration::from_secs(1_200);
+
+/// Runs one schedule and panics on any violation.
+pub(crate) fn run(seed: u64, only: &str) -> Totals {
+    let sim = Sim::new(seed);
+    HERE.replace(Some(sim.clone()));
+    let result = sim.run(|world| {
+        let schedule = simulate_cluster(sim.clone(), world.clone(), only.to_owned());
+        async move { world.timeout(SCHEDULE_TIMEOUT, schedule).await }
+    });
+    let result = result.unwrap_or_else(|stuck| panic!("{stuck}"));
+    let mut totals = result.unwrap_or_else(|_elapsed| panic!("the schedule timed out"));
+    totals.virtual_time = Duration::from_nanos(sim.now().get());
+    totals
+}
+
+async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
+    let mut seeded = SeededRng::new(sim.seed());
+    let mut machines = Machines::new(&sim, 1 + usize::from(seeded.chance(30)));
+    let load = Load::new(&sim, Mix::draw(&mut machines, &mut seeded), seeded.bits());
+    tracing::info!(mix = ?load.mix(), settings = ?machines.settings, "the schedule begins");
+    let store_faults =
+        machines.objects.as_ref().map(|it| tiering::StoreFaults::start(&world, it, sim.seed()));
+    all_nodes().for_each(|member| machines.start(member));
+    start_clients(&world, &load).await;
+    let witness = Witness::new(&sim.world(NodeId(45)));
+
+    let mut injector =
+        FaultInjector::new(machines, load.clone(), world.clone(), SeededRng::new(seeded.bits()));
+    injector.only = only;
+    let action_percent = pick(&mut seeded, &[20, 60, 90]);
+    for _ in 0..3 + seeded.below(5) {
+        injector.step(action_percent).await;
+    }
+    match seeded.chance(15) {
+        true => injector.leave_one_down().await,
+        false => injector.restore(),
+    }
+    if injector.supervise(world.timeout(PROGRESS, prove_progress(&world, &load))).await.is_err() {
+        let topics = describe_all(&world, &Admin::new(&connect(&world, false).await)).await;
+        panic!("a partition accepts no records {PROGRESS:?} after healing: {topics:?}");
+    }
+    if store_faults.is_some() {
+        injector.mark("", "the object store stalls, fails, corrupts reads and loses responses");
+    }
+    drop(store_faults);
+    verify::everything(&mut injector).await;
+    witness.verify();
+
+    let model = load.model();
+    let writes = || model.writes.iter();
+    let committed = model.transactions.iter().filter(|it| it.outcome == Outcome::Committed);
+    Totals {
+        schedules: 1,
+        transactions: committed.count() as u64,
+        acknowledged: writes().filter(|it| it.offset().is_some()).count() as u64,
+        unknown: writes().filter(|it| it.outcome == WriteOutcome::Unknown).count() as u64,
+        virtual_time: Duration::ZERO,
+        marks: injector.marks,
+        coverage: injector.coverage,
+    }
+}
+
+/// Creates the topics, starts the clients, and waits until the internal topics exist.
+async fn start_clients(world: &World, load: &Load) {
+    let cluster = connect(world, false).await;
+    let (admin, mix) = (Admin::new(&cluster), load.mix());
+    for topic in &mix.topics {
+        create_topic(&cluster, &topic.name, topic.partitions.get(), &topic.configs).await;
+        if topic.is_compacted() {
+            load.model().compacted.insert(topic.label());
+        }
+    }
+    if mix.has(Feature::Shared) {
+        let settings =
+            [("share.auto.offset.reset", "earliest"), ("share.isolation.level", "read_committed")];
+        let changes = settings.map(|(name, value)| ConfigChange::Set(name.into(), value.into()));
+        let alter = async || admin.alter_group_configs(SHARE_GROUP, &changes).await;
+        eventually(world, "the share group is configured", alter).await;
+    }
+    load.start(Role::ALL);
+    for topic in &mix.internal {
+        eventually(world, &topic.name, async || admin.describe_topic(&topic.name).await).await;
+    }
+}
+
+/// Returns when every partition has acknowledged a record.
+async fn prove_progress(world: &World, load: &Load) {
+    for topic in &load.mix().topics {
+        for index in 0..topic.partitions.get() {
+            // A new producer, because the first broker that it asks may lack an added partition.
+            while !Writer::new(load, world).await.send(topic, index, None).await.await {
+                world.sleep(crate::health::POLL_INTERVAL).await;
+            }
+        }
+    }
+}
