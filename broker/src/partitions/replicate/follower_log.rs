@@ -1,9 +1,11 @@
 //! A partition that this broker replicates from its leader.
 
 use std::cell::{Cell, RefCell};
+use std::error::Error;
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
+use protocol::batch::BatchHeader;
 use protocol::native::replica::{ReplicaFetchEntry, ReplicaFetchOutcome};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use runtime::sync::Notify;
@@ -68,6 +70,11 @@ impl LogObserver for Watcher {
         // The same report carries both offsets.
         self.became_durable();
     }
+}
+
+fn replica_context(shard: &Shard, epoch: LeaderEpoch) -> AppendContext {
+    let now_ms = shard.world.wall_ms();
+    AppendContext { epoch, now_ms, origin: AppendOrigin::Replica, max_timestamp: None }
 }
 
 impl FollowerLog {
@@ -171,6 +178,9 @@ impl FollowerLog {
         };
         let action = self.follower.borrow_mut().on_response(&position, &state, &self.log);
         if action == FollowerAction::Append {
+            if let Some(base) = self.base_below_start(batches) {
+                return self.restart_in_batch((shard, fetcher), base, outcome, batches);
+            }
             let Some(bounds) = self.bounds_after(outcome) else {
                 let reason = "it lacks tombstones or transaction markers that compaction removed";
                 return self.rebuild(shard, fetcher, reason);
@@ -240,12 +250,7 @@ impl FollowerLog {
         epoch: LeaderEpoch,
         (batches, response): (&[u8], &Bytes),
     ) -> Result<(), AppendError> {
-        let context = AppendContext {
-            epoch,
-            now_ms: shard.world.wall_ms(),
-            origin: AppendOrigin::Replica,
-            max_timestamp: None,
-        };
+        let context = replica_context(shard, epoch);
         let memory = is_bulk(batches, response).then_some(response);
         let mut rest = batches;
         while !rest.is_empty() {
@@ -342,8 +347,40 @@ impl FollowerLog {
         self.truncate(shard, fetcher, FollowerAction::RestartAt(Offset::ZERO), &[]);
     }
 
-    /// Truncates or restarts the log using a background task, then sends the new position to the
-    /// leader. A restarted log takes its producer state from `producers`.
+    /// The base offset of the first of `batches`, if the log has no records and starts inside that
+    /// batch. DeleteRecords can move the leader's log start offset there.
+    fn base_below_start(&self, batches: &[u8]) -> Option<Offset> {
+        let start = self.log.log_start_offset();
+        let base = Offset::new(BatchHeader::peek(batches)?.base_offset())?;
+        (base < start && start == self.log.log_end_offset()).then_some(base)
+    }
+
+    /// Restarts the log at `base` and appends the first of `batches`, because the leader serves no
+    /// fetch from below its log start offset.
+    fn restart_in_batch(
+        self: &Rc<Self>,
+        (shard, fetcher): (&Rc<Shard>, &Rc<Fetcher>),
+        base: Offset,
+        outcome: &ReplicaFetchOutcome,
+        batches: &[u8],
+    ) {
+        let (start, epoch) = (self.log.log_start_offset(), self.leader().1);
+        tracing::info!(partition = %self.id, %base, %start, "the log starts inside a batch; copying the whole batch");
+        let (outcome, batches) = (*outcome, batches.to_vec());
+        self.change_log(shard, fetcher, async move |this, shard| {
+            let checked = protocol::RawBatch::split_first(&batches).and_then(|it| it.0.check());
+            let batch = checked.map_err(|error| error.to_string())?;
+            this.log.start_copy(base, &this.log.producers_before(base)).await?;
+            let bounds = this.bounds_after(&outcome).ok_or("the emptied log is not empty")?;
+            this.log.set_compaction_bounds(bounds)?;
+            let appended = this.log.append_received(&batch, replica_context(shard, epoch), None)?;
+            shard.store.durable(appended.ticket).await?;
+            this.log.trim(start)?;
+            Ok(())
+        });
+    }
+
+    /// Truncates or restarts the log. A restarted log takes its producer state from `producers`.
     fn truncate(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
@@ -351,22 +388,32 @@ impl FollowerLog {
         action: FollowerAction,
         producers: &[u8],
     ) {
+        let producers = producers.to_vec();
+        self.change_log(shard, fetcher, async move |this, _| match action {
+            FollowerAction::Truncate(to) => Ok(this.log.truncate(to).await?),
+            FollowerAction::RestartAt(start) => Ok(this.log.start_copy(start, &producers).await?),
+            FollowerAction::Append | FollowerAction::BackOff | FollowerAction::Ignore => Ok(()),
+        });
+    }
+
+    /// Runs `change` in a background task, then sends the new position to the leader.
+    fn change_log(
+        self: &Rc<Self>,
+        shard: &Rc<Shard>,
+        fetcher: &Rc<Fetcher>,
+        change: impl AsyncFnOnce(&Self, &Shard) -> Result<(), Box<dyn Error>> + 'static,
+    ) {
         self.phase.set(Phase::Truncating);
         let (this, fetcher, task_shard) = (Rc::clone(self), Rc::clone(fetcher), Rc::clone(shard));
-        let producers = producers.to_vec();
         shard.world.spawn(TaskClass::Serve, async move {
-            let outcome = match action {
-                FollowerAction::Truncate(to) => this.log.truncate(to).await,
-                FollowerAction::RestartAt(start) => this.log.start_copy(start, &producers).await,
-                FollowerAction::Append | FollowerAction::BackOff | FollowerAction::Ignore => Ok(()),
-            };
+            let outcome = change(&this, &task_shard).await;
             match outcome {
                 Ok(()) => {
                     this.follower.borrow_mut().on_truncated(&this.log);
                     fetcher.schedule_position(&this, task_shard.world.now());
                 }
                 Err(error) => {
-                    if error != StoreError::NotFound {
+                    if error.downcast_ref() != Some(&StoreError::NotFound) {
                         tracing::error!(partition = %this.id, %error, "failed to truncate a follower's log; retrying");
                     }
                     fetcher.retry_later(&task_shard, &this);
