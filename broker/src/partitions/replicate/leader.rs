@@ -278,8 +278,8 @@ impl Leader {
             };
             // The high watermark is fixed while the ISR is too small, so a follower that was
             // just removed has reached it too.
-            let would_stay = !progress.lags(now, end, lag_max)
-                && !progress.is_silent(now, end, SILENCE_MAX)
+            // A report alone does not show that it receives records.
+            let would_stay = !progress.lags(now, end, lag_max.min(SILENCE_MAX))
                 || mutation::on(Bug::SilentFollowerJoinsIsr);
             would_stay
                 && progress.durable.is_some_and(|durable| durable >= floor)

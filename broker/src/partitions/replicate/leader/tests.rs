@@ -82,3 +82,14 @@ fn leader_waits_longer_if_all_followers_are_silent() {
     assert_eq!(request(&mut all_silent, 7), None, "the followers may be electing a leader");
     assert_eq!(request(&mut all_silent, 8), Some(vec![1]));
 }
+
+#[test]
+fn follower_that_reports_but_receives_nothing_does_not_rejoin() {
+    let mut leader = leader(2);
+    leader.update_isr(isr(&[1], 1, 2));
+    let peer = PeerIdentity { broker: broker(2), broker_epoch: 1, session: 1 };
+    let (leader_epoch, last_epoch, end) = (LeaderEpoch::ZERO, Log(5).last_epoch(), Log(5).end());
+    let position = FollowerPosition { leader_epoch, end, last_epoch, durable: end };
+    leader.on_follower_fetch(at(4), peer, &position, &Log(6)).unwrap();
+    assert_eq!(request(&mut leader, 4), None);
+}
