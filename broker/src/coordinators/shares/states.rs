@@ -211,7 +211,7 @@ impl ShareCoordinatorPartition {
     ///
     /// # Errors
     /// `FencedLeaderEpoch` if there is a newer leader, or `FencedStateEpoch` if an administrator
-    /// has reset or deleted the state.
+    /// has reset or deleted the state, or the leader must read the state again.
     pub(crate) fn write_snapshot(
         &self,
         shard: &Shard,
@@ -238,10 +238,10 @@ impl ShareCoordinatorPartition {
                 state.epoch += 1;
             } else if leader_epoch < state.leader_epoch {
                 return Err(ErrorCode::FencedLeaderEpoch);
-            } else if epoch != state.epoch {
+            } else if epoch != state.epoch || leader_epoch > state.leader_epoch {
+                // A read's leader epoch is not persisted. If a reload of this partition lost it,
+                // the previous leader may have written since the read.
                 return Err(ErrorCode::FencedStateEpoch);
-            } else {
-                state.leader_epoch = leader_epoch;
             }
             if state.created_ms == 0 {
                 state.created_ms = now_ms;
