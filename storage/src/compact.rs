@@ -31,7 +31,7 @@ use crate::error::{Fenced, ReadError};
 use crate::journal::entry::Entry;
 use crate::log::state::SegmentState;
 use crate::log::transactions::AbortedIndex;
-use crate::log::{CompactionBounds, Log, offset};
+use crate::log::{CompactionBounds, EmptiedMarkers, Log, offset};
 use crate::segment::SegmentName;
 use crate::segment::walk::PositionedBatch;
 use crate::store::round::FlushDepth;
@@ -123,6 +123,8 @@ struct CompactionPass<'a> {
     /// The key map covers offsets below this; later records are kept unchanged. A later tombstone
     /// must not be removed, because the records it deletes would survive.
     upto: i64,
+    /// The end of the last batch with keys in the map, which is above `upto` if the map is full.
+    keys_end: i64,
     settings: CompactionConfig,
     now_ms: i64,
     /// The last offset of each known producer, sorted.
@@ -136,6 +138,10 @@ struct CompactionPass<'a> {
     leader_epoch: i32,
     /// The log's bounds before this pass.
     bounds: CompactionBounds,
+    /// Markers whose transactions have no records left on any replica.
+    removable_markers: Option<EmptiedMarkers>,
+    /// Whether a follower was copying the log when the pass began.
+    is_being_copied: bool,
     /// Earlier compaction passes removed all records of aborted transactions below this offset.
     cleaned: i64,
     /// Whether a batch could not be decoded. Later tombstones must then be kept, because they may
@@ -223,6 +229,7 @@ impl StoreInner {
         backlog: &CompactionBacklog,
         now_ms: i64,
     ) -> Result<i64, CompactionError> {
+        let _directory = log.use_directory().ok_or(CompactionError::Changed)?;
         log.check_files().await?;
         let truncations = log.truncations();
         self.flush_logs(std::slice::from_ref(log), FlushDepth::Blocks).await?;
@@ -236,15 +243,23 @@ impl StoreInner {
         }
         let dirty = (until - backlog.from).cast_unsigned();
         let seed = [self.world.random(), self.world.random()];
-        let (cleaned, mut bounds) = (log.cleaned_offset(), log.compaction_bounds());
+        let (cleaned, before) = (log.cleaned_offset(), log.compaction_bounds());
+        let mut bounds = before;
         if !log.is_replicated() {
             bounds.removal = bounds.removal.max(cleaned);
         }
+        let horizon_ms = now_ms.saturating_add(settings.delete_retention_ms);
+        let is_valid =
+            |it: &EmptiedMarkers| it.truncations == truncations && it.horizon_ms < horizon_ms;
+        let emptied = log.emptied_markers().get().filter(is_valid);
+        let awaited = emptied.filter(|it| it.superseding > bounds.removal);
+        log.emptied_markers().set(awaited);
         let mut pass = CompactionPass {
             store: self,
             log,
             keys: KeyMap::new(dirty, self.compaction.limits.get().key_bytes, seed),
             upto: 0,
+            keys_end: 0,
             settings,
             now_ms,
             producers: log.with_state(|state| state.producers.last_offsets()),
@@ -252,6 +267,8 @@ impl StoreInner {
             in_transaction: BTreeMap::new(),
             leader_epoch: 0,
             bounds,
+            removable_markers: emptied.filter(|_| awaited.is_none()),
+            is_being_copied: log.is_being_copied(),
             cleaned: cleaned.get(),
             saw_undecodable_batch: false,
             pace: Throttle::new(self),
@@ -262,9 +279,11 @@ impl StoreInner {
         let current = log.compaction_bounds();
         let widened = CompactionBounds {
             removal: current.removal.max(bounds.removal),
-            superseding: current.superseding.max(offset(upto)),
+            superseding: current.superseding.max(offset(upto.max(pass.keys_end))),
         };
-        if log.truncations() != truncations || log.set_compaction_bounds(widened).is_err() {
+        // The unclean election of an unfinished copy lowers the bounds.
+        let is_outdated = log.truncations() != truncations || current.removal < before.removal;
+        if is_outdated || log.set_compaction_bounds(widened).is_err() {
             return Err(CompactionError::Changed);
         }
         let segments = segments.into_iter().filter(|it| it.base < upto).collect();
@@ -279,6 +298,9 @@ impl StoreInner {
             return Err(CompactionError::Changed);
         }
         log.record_compaction(self, upto, log.compaction_bounds());
+        let superseding = log.compaction_bounds().superseding;
+        let emptied = EmptiedMarkers { below: upto, horizon_ms, superseding, truncations };
+        log.emptied_markers().set(awaited.or(Some(emptied)));
         log.notify_compacted();
         Ok(upto)
     }
@@ -342,6 +364,7 @@ impl CompactionPass<'_> {
                     if placed.next_offset() <= at {
                         continue;
                     }
+                    self.keys_end = placed.next_offset();
                     if self.add_keys(&placed, dirty.start).await.is_err() {
                         let upto = placed.header.base_offset();
                         let more = upto > dirty.start;
@@ -456,9 +479,14 @@ impl CompactionPass<'_> {
         let CompactionBounds { removal, superseding } = self.bounds;
         // A marker is needed as long as any replica has a record of its transaction. Such a record
         // can be superseded long after the marker.
+        let Some(horizon) = batch.delete_horizon() else { return false };
+        let covers =
+            |it: EmptiedMarkers| batch.base_offset().get() < it.below && horizon <= it.horizon_ms;
+        let is_emptied_everywhere = !self.is_being_copied
+            && (superseding <= removal || self.removable_markers.is_some_and(covers));
         let is_compacted_everywhere =
-            batch.base_offset() < removal && (!batch.is_control() || superseding <= removal);
-        batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms)
+            batch.base_offset() < removal && (!batch.is_control() || is_emptied_everywhere);
+        horizon <= self.now_ms
             && (is_compacted_everywhere || mutation::on(Bug::CompactionIgnoresReplicas))
     }
 

@@ -5,6 +5,7 @@
 
 mod append;
 mod compaction;
+mod directory;
 pub(crate) mod disk;
 pub(crate) mod epochs;
 mod export;
@@ -23,6 +24,7 @@ mod watch;
 
 pub use append::{AppendContext, AppendInfo, AppendOrigin};
 pub use compaction::CompactionBounds;
+pub(crate) use compaction::EmptiedMarkers;
 pub use export::{AbortedSpan, SegmentSummary};
 pub use producers::ActiveProducer;
 pub use read::{ReadLimit, ReadOutcome, TimestampedOffset, first_record_at_or_after};
@@ -86,6 +88,9 @@ struct Shared {
     truncation_pending: Cell<bool>,
     /// Number of truncations. Data that was read before a truncation may be stale.
     truncations: Cell<u32>,
+    directory: directory::DirectoryUse,
+    is_being_copied: Cell<bool>,
+    emptied_markers: Cell<Option<EmptiedMarkers>>,
     /// The high watermark, if the partition is replicated.
     committed: Cell<Option<i64>>,
     on_durable: Notify,
@@ -133,6 +138,9 @@ impl Log {
             truncating: Cell::new(false),
             truncation_pending: Cell::new(false),
             truncations: Cell::new(0),
+            directory: directory::DirectoryUse::default(),
+            is_being_copied: Cell::new(false),
+            emptied_markers: Cell::new(None),
             committed: Cell::new(None),
             on_durable: Notify::new(),
             on_append: Notify::new(),
@@ -428,7 +436,8 @@ impl Log {
     }
 
     pub(crate) fn begin_flush(&self) -> Option<FlushGuard> {
-        (!self.0.flushing.replace(true)).then(|| FlushGuard(self.clone()))
+        (self.has_directory_access() && !self.0.flushing.replace(true))
+            .then(|| FlushGuard(self.clone()))
     }
 
     /// Acquires exclusive access to the log's files, waiting for any flush in progress.
@@ -437,6 +446,9 @@ impl Log {
             let progress = store.memory.io_progress.notified();
             if let Some(held) = self.begin_flush() {
                 return Ok(held);
+            }
+            if !self.has_directory_access() {
+                return Err(std::io::ErrorKind::NotFound.into());
             }
             if store.is_stopped() {
                 return Err(std::io::ErrorKind::Interrupted.into());
@@ -454,7 +466,7 @@ impl Log {
     ) -> std::io::Result<Option<FlushGuard>> {
         loop {
             let progress = store.memory.io_progress.notified();
-            if self.0.truncation_pending.get() {
+            if self.0.truncation_pending.get() || !self.has_directory_access() {
                 return Ok(None);
             }
             if let Some(held) = self.begin_flush() {

@@ -41,6 +41,9 @@ pub(crate) async fn read(
     from: i64,
     pace: &Throttle,
 ) -> Result<Rc<Regions>, CompactionError> {
+    if log.is_being_deleted() {
+        return Err(CompactionError::Changed);
+    }
     log.verified_regions(segment.name(), from, pace.read_bytes)
         .await?
         .ok_or(CompactionError::Changed)

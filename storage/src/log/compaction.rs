@@ -1,6 +1,8 @@
 //! The offsets with which the replicas of a compacted log agree on the removal of tombstones and
 //! transaction markers (`docs/internals/replication.md`, "Compaction").
 
+use std::cell::Cell;
+
 use protocol::offset::Offset;
 
 use crate::bytes::{DecodeError, Decoder, Encode};
@@ -45,7 +47,36 @@ impl CompactionBounds {
     }
 }
 
+/// The transaction markers whose transactions had no records left after one compaction pass. They
+/// are needed until every replica is compacted below `superseding`, whatever later passes remove.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct EmptiedMarkers {
+    /// The markers are below this offset.
+    pub(crate) below: i64,
+    /// Their delete horizon is at most this, and later passes give markers a later one.
+    pub(crate) horizon_ms: i64,
+    /// The superseding offset after the pass.
+    pub(crate) superseding: Offset,
+    /// [`Log::truncations`] during the pass.
+    pub(crate) truncations: u32,
+}
+
 impl Log {
+    /// The oldest set of emptied markers that other replicas may still need. Not persisted.
+    pub(crate) fn emptied_markers(&self) -> &Cell<Option<EmptiedMarkers>> {
+        &self.0.emptied_markers
+    }
+
+    /// Sets whether a follower has copied only a part of the compacted records. It may then hold
+    /// a record whose transaction marker it has yet to copy, so no marker is removed.
+    pub fn set_being_copied(&self, is_being_copied: bool) {
+        self.0.is_being_copied.set(is_being_copied);
+    }
+
+    pub(crate) fn is_being_copied(&self) -> bool {
+        self.0.is_being_copied.get()
+    }
+
     /// All offsets below this have been compacted on this replica.
     pub fn cleaned_offset(&self) -> Offset {
         offset(self.0.state.borrow().cleaned)

@@ -33,6 +33,9 @@ impl Log {
         store: &Rc<StoreInner>,
         base: i64,
     ) -> Result<(), ReadError> {
+        if self.is_being_deleted() {
+            return Err(ReadError::Deleted);
+        }
         let Some(_busy) = self.begin_flush() else {
             // The flusher is working on this log. Wait briefly and let the caller retry.
             let progress = store.memory.io_progress.notified();
@@ -176,6 +179,7 @@ impl Log {
             return Ok(());
         }
         let store = self.0.store.upgrade().ok_or(ReadError::Deleted)?;
+        let _directory = self.use_directory().ok_or(ReadError::Deleted)?;
         let segments: Vec<(i64, u32, Range<i64>)> = self.with_state(|state| {
             let flushed = state.segments.iter().filter(|it| it.flushed > 0);
             flushed.map(|it| (it.base, it.flushed.min(it.length), it.base..it.end)).collect()

@@ -274,6 +274,10 @@ impl LogState {
     }
 
     fn record_producer(&mut self, header: &BatchHeader, base: i64, last: i64, now_ms: i64) -> bool {
+        // In a copy of a compacted log, this may be an old batch of a producer that has expired on
+        // the leader. Its later batches are gone, so it must expire here as well.
+        let is_old = base < self.bounds.superseding.get() && header.max_timestamp() >= 0;
+        let now_ms = if is_old { now_ms.min(header.max_timestamp()) } else { now_ms };
         if header.base_sequence() < 0 {
             return self.producers.record_unsequenced_batch(
                 header.producer_id(),

@@ -87,7 +87,7 @@ impl Log {
                 drop(guard);
                 return self.start_copy(end, &self.producers_before(end)).await;
             }
-            let held = self.lock_files(&store).await.map_err(|_ended| StoreError::Fenced)?;
+            let held = self.lock_files(&store).await.map_err(|_ended| self.lock_error())?;
             let unchanged = point.inside.as_ref().is_none_or(|(before, _)| {
                 self.with_state(|state| state.segment(before.base) == Some(before))
             });
@@ -126,13 +126,18 @@ impl Log {
         let _guard = self.begin_truncation(&store).await?;
         loop {
             self.flush_completely(&store).await?;
-            let held = self.lock_files(&store).await.map_err(|_ended| StoreError::Fenced)?;
+            let held = self.lock_files(&store).await.map_err(|_ended| self.lock_error())?;
             if self.is_fully_flushed(&store) {
                 self.apply_truncation(&store, start.get(), None, Some(producers)).await?;
                 drop(held);
                 return Ok(());
             }
         }
+    }
+
+    /// Why the log's files cannot be locked.
+    fn lock_error(&self) -> StoreError {
+        if self.is_being_deleted() { StoreError::NotFound } else { StoreError::Fenced }
     }
 
     /// Blocks appends, after waiting for any other truncation to finish.

@@ -15,6 +15,9 @@ impl Log {
     /// # Errors
     /// Fails if the log was deleted or the disk read fails.
     pub async fn verify(&self, from: Offset, bytes: usize) -> Result<Option<Offset>, ReadError> {
+        if self.is_being_deleted() {
+            return Err(ReadError::Deleted);
+        }
         self.check_files().await?;
         let from = from.get();
         let segment = self.with_state(|state| {
@@ -28,6 +31,7 @@ impl Log {
             Ok(Some(regions)) => regions.end_offset,
             // The segment was just replaced, so skip it.
             Ok(None) => end,
+            Err(_) if self.is_being_deleted() => return Err(ReadError::Deleted),
             Err(ReadError::Lost(lost)) => lost.end,
             Err(error) => return Err(error),
         };

@@ -145,7 +145,7 @@ impl StoreInner {
         if self.rejects_writes() || self.confirm_durable().await.is_err() {
             return;
         }
-        while log.is_flushing() {
+        while !log.release_directory() {
             let progress = self.memory.io_progress.notified();
             self.update_dirty(&log);
             if self.is_stopped() {

@@ -43,6 +43,7 @@ impl StoreInner {
         base: i64,
         upto: u32,
     ) -> io::Result<()> {
+        let Some(_directory) = log.use_directory() else { return Ok(()) };
         let Some(reservation) = self.reserve_segment(log, base, upto).await? else { return Ok(()) };
         let synced = self.sync_all(&[], reservation.dirs_to_sync.clone()).await;
         self.finish_reservation(log, base, synced.is_ok().then_some(&reservation));

@@ -166,3 +166,26 @@ fn checkpoint_during_a_deletion_does_not_repeat_it_on_another_shards_log() {
         assert_eq!(after.unwrap(), (1, vec![]), "checkpoint after {delay:?}");
     }
 }
+
+/// The scrubber and retention take their logs from a list that may be hours old.
+#[test]
+fn tasks_of_a_deleted_log_leave_the_next_logs_files_alone() {
+    let ran = Sim::new(1).run(async |world| {
+        let (store, _) = open(&world).await;
+        let first = create(&store, 0).await;
+        first.start_at(Offset::new(7).unwrap()).await.unwrap();
+        store.delete(partition(0)).await.unwrap();
+        until_removed(&world, &store).await;
+        append(&store, &create(&store, 0).await, 100).await;
+        store.flush().await.unwrap();
+        let dir = store.0.paths.partition(partition(0));
+        let before = world.disk().list(&dir).await.unwrap();
+        assert!(!before.is_empty());
+
+        assert!(matches!(first.check_files().await, Err(ReadError::Deleted)));
+        assert!(matches!(first.verify(Offset::ZERO, 1 << 20).await, Err(ReadError::Deleted)));
+        assert!(first.begin_flush().is_none());
+        assert_eq!(world.disk().list(&dir).await.unwrap(), before);
+    });
+    ran.unwrap();
+}

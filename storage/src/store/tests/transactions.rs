@@ -321,6 +321,12 @@ fn replicated_log_removes_tombstones_and_markers_only_within_its_bounds() {
         assert!(!has(&log, "-1: gone").await);
         assert!(has(&log, "1 ends").await, "another replica may still have the record");
 
+        log.set_being_copied(true);
+        allow(&log, log.cleaned_offset());
+        put_and_compact(&store, &log, ("b", Some("3")), 35_000).await;
+        assert!(has(&log, "1 ends").await, "a copy may end between the record and the marker");
+
+        log.set_being_copied(false);
         allow(&log, log.cleaned_offset());
         put_and_compact(&store, &log, ("b", Some("3")), 40_000).await;
         assert!(!has(&log, "1 ends").await);
@@ -390,6 +396,50 @@ fn throttled_compaction_finishes_at_any_rate() {
             let finished = world.timeout(std::time::Duration::from_secs(600), pass).await;
             assert!(finished.is_ok(), "{rate} bytes per second");
         }
+    });
+    ran.unwrap();
+}
+
+#[test]
+fn replica_that_is_always_ahead_of_the_others_removes_markers() {
+    let ran = Sim::new(1).run(async |world| {
+        let (store, _) = open(&world).await;
+        let log = log_with_a_transaction(&store).await;
+        log.update_high_watermark(Offset::ZERO);
+        let mut cleaned = vec![Offset::ZERO];
+        for pass in 0..6 {
+            // The other replicas are one pass behind. The third pass removes the record.
+            let removal = cleaned[cleaned.len().saturating_sub(2)];
+            log.set_compaction_bounds(CompactionBounds { removal, ..log.compaction_bounds() })
+                .unwrap();
+            let key = if pass == 2 { "a" } else { "b" };
+            put_and_compact(&store, &log, (key, Some("2")), 10_000 * pass).await;
+            cleaned.push(log.cleaned_offset());
+            assert_eq!(has(&log, "1 ends").await, pass < 4, "pass {pass}");
+        }
+    });
+    ran.unwrap();
+}
+
+#[test]
+fn copy_of_a_compacted_log_does_not_renew_an_old_producer() {
+    let ran = Sim::new(1).run(async |world| {
+        let (store, _) = open(&world).await;
+        let log = create(&store, 0).await;
+        let superseding = Offset::new(1).unwrap();
+        log.set_compaction_bounds(CompactionBounds { removal: Offset::ZERO, superseding }).unwrap();
+        for id in [1, 2] {
+            let mut builder = BatchBuilder::new(Compression::None);
+            builder.set_producer(ProducerId::new(id).unwrap(), ProducerEpoch::new(0).unwrap(), 0);
+            builder.append(Some(b"k"), Some(b"v"), &[], NOW_MS).unwrap();
+            let mut batch = Vec::new();
+            builder.build(&mut batch).unwrap();
+            log.append(&RawBatch(&batch).check().unwrap(), context(NOW_MS + 9)).unwrap();
+        }
+        log.with_state(|state| {
+            let times = state.producers.iter().map(|(_, it)| it.last_append_ms);
+            assert_eq!(times.collect::<Vec<_>>(), [NOW_MS, NOW_MS + 9]);
+        });
     });
     ran.unwrap();
 }
