@@ -72,7 +72,7 @@ pub struct Controller {
 
 impl Controller {
     /// Processes one command. `seed` must differ between calls; topic ids and replica placement are
-    /// derived from it. For a command that deletes topics or registers a broker, use
+    /// derived from it. For a command that depends on the time, use
     /// [`Self::step_at`].
     pub fn step(&self, command: Command, image: &Image, seed: u64) -> Decision {
         self.step_at(0, command, image, seed)
@@ -143,11 +143,21 @@ impl Controller {
             }
             Command::AlterScram(alter) => Reply::AlteredScram(draft.alter_scram(&alter)),
             Command::ReportLogEnds { logs, .. } => {
-                draft.elect_from_log_ends(&logs);
+                draft.elect_from_log_ends(&logs, now_ms);
                 Reply::Noted
             }
             Command::ReportUnreachable { peer, .. } => {
                 draft.replace_unreachable_leader(peer);
+                Reply::Noted
+            }
+            Command::DeferMarkers(markers) => {
+                draft.defer_markers(markers);
+                Reply::Noted
+            }
+            Command::RemoveMarkers(partition, leader_epoch) => {
+                if image.deferred_markers(partition).any(|it| it.leader_epoch < leader_epoch) {
+                    draft.add_record(Record::MarkersWritten { partition, leader_epoch });
+                }
                 Reply::Noted
             }
             Command::DescribeSettings => {

@@ -31,6 +31,10 @@ pub struct ClusterReport {
     /// not registered. Only a broker that itself runs beside a coordinator reports them.
     #[serde(default)]
     pub unregistered_brokers: Vec<i32>,
+    /// The connections for replication that fail, as pairs of a follower and its leader. A broker
+    /// reports only its own.
+    #[serde(default)]
+    pub failed_connections: Vec<(i32, i32)>,
     /// The controller's `default.replication.factor`; `None` if the controller has not reported it.
     #[serde(default)]
     pub default_replication_factor: Option<usize>,

@@ -2,7 +2,7 @@
 //!
 //! The rules that turn a command into records are in `coordinator::rules`.
 
-use protocol::{BrokerId, ErrorCode, TopicId, TopicPartition};
+use protocol::{BrokerId, ErrorCode, LeaderEpoch, TopicId, TopicPartition};
 
 use super::acl::{Acl, AclFilter};
 use super::image::ConfigMap;
@@ -122,6 +122,11 @@ pub enum Command {
         /// The broker whose native listener accepts no connection from `broker`.
         peer: BrokerId,
     },
+    /// Store transaction markers for the partitions of deleted topics. A marker is ignored unless
+    /// its topic is restorable and its leader epoch is the partition's.
+    DeferMarkers(Vec<super::record::DeferredMarker>),
+    /// Remove the deferred markers that the partition's leader in this epoch has committed.
+    RemoveMarkers(TopicPartition, LeaderEpoch),
     /// Return the settings from the controller's configuration file that only the controller reads.
     DescribeSettings,
 }

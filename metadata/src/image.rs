@@ -18,6 +18,7 @@ use super::scram::{ScramCredential, ScramMechanism, SecretBytes};
 mod apply;
 mod changes;
 mod deleted;
+mod markers;
 mod remote_logs;
 mod removed;
 mod snapshot;
@@ -43,6 +44,9 @@ pub struct Image {
     deleted: Rc<BTreeMap<TopicId, DeletedTopic>>,
     /// The brokers whose disk is not healthy.
     disk_states: Rc<BTreeMap<BrokerId, DiskState>>,
+    markers: SortedMap<markers::MarkerKey, crate::record::DeferredMarker>,
+    /// The former names of restored topics, each with the time of the deletion.
+    renamed: Rc<BTreeMap<(TopicId, String), i64>>,
     removals: Rc<removed::Removals>,
     /// The configs of all resources except topics, which store their own.
     configs: Rc<BTreeMap<Resource, ConfigMap>>,

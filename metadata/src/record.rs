@@ -78,6 +78,24 @@ pub enum Record {
         /// The partition, or `None` for all partitions of a purged topic.
         index: Option<PartitionIndex>,
     },
+    /// A transaction ended while one of its topics was deleted.
+    MarkerDeferred(DeferredMarker),
+    /// A partition's log has committed the markers that were deferred before a leader epoch.
+    MarkersWritten {
+        /// The partition.
+        partition: TopicPartition,
+        /// The epoch of the leader that wrote them.
+        leader_epoch: LeaderEpoch,
+    },
+    /// A topic was restored under another name than it had when it was deleted.
+    FormerTopicName {
+        /// The topic id.
+        topic: TopicId,
+        /// The name before the deletion.
+        name: String,
+        /// The time of the deletion, in Unix milliseconds.
+        deleted_ms: i64,
+    },
     /// The state of a broker's disk changed.
     DiskStateChanged {
         /// The broker id.
@@ -181,6 +199,26 @@ pub enum Record {
     },
 }
 
+/// A transaction marker for a partition of a deleted topic, to be written after a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeferredMarker {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The partition's leader epoch while it was deleted. The marker ends only a transaction that
+    /// began in this epoch or earlier.
+    pub leader_epoch: LeaderEpoch,
+    /// The transaction's producer id.
+    pub producer_id: i64,
+    /// The producer epoch of the marker.
+    pub producer_epoch: i16,
+    /// The epoch of the transaction coordinator that ended the transaction.
+    pub coordinator_epoch: i32,
+    /// True for a commit, false for an abort.
+    pub committed: bool,
+    /// Whether the producer's epoch is bumped for each transaction (KIP-890).
+    pub bumps_epoch: bool,
+}
+
 impl Record {
     /// Returns the lowest format level that can read this record.
     pub fn formats(&self) -> i16 {
@@ -190,6 +228,9 @@ impl Record {
             | Self::TopicRestored { .. }
             | Self::DiskStateChanged { .. } => formats::DISK_STATES,
             Self::ReplicaRemoved { .. } => formats::REMOVED_REPLICAS,
+            Self::MarkerDeferred(_)
+            | Self::MarkersWritten { .. }
+            | Self::FormerTopicName { .. } => formats::DEFERRED_MARKERS,
             Self::ConfigSet { resource: Resource::Topic(_), key, value }
                 if [KEY_SCHEMA_VALIDATION, VALUE_SCHEMA_VALIDATION].contains(&key.as_str())
                     && value == "true" =>

@@ -28,6 +28,13 @@ pub const DISK_STATES: i16 = 4;
 /// From this level on, the metadata lists the replicas that were removed while a broker was down.
 pub const REMOVED_REPLICAS: i16 = 5;
 
+/// From this level on, the metadata keeps the transaction markers of deleted topics.
+pub const DEFERRED_MARKERS: i16 = 5;
+
+/// From this level on, followers report their durable log start offset, and DeleteRecords waits
+/// for it.
+pub const REPLICATED_LOG_START: i16 = 5;
+
 /// The highest level that this release supports.
 pub const NEWEST: i16 = REMOVED_REPLICAS;
 
@@ -46,7 +53,9 @@ pub const LEVELS: &[(i16, &str)] = &[
     ),
     (
         REMOVED_REPLICAS,
-        "a starting broker deletes the replicas that were removed while it was down",
+        "a starting broker deletes the replicas that were removed while it was down, DeleteRecords \
+         waits for the followers, and a restored topic gets the markers of the transactions that \
+         ended while it was deleted",
     ),
 ];
 

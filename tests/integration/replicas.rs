@@ -7,6 +7,11 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use protocol::ErrorCode;
+use protocol::kafka::Api;
+use protocol::kafka::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+};
 use serde_json::Value;
 use tests::cluster::{Cluster, ClusterSpec};
 use tests::layout::Partition;
@@ -14,6 +19,7 @@ use tests::paths;
 use tests::seeded::SeededRng;
 
 use crate::fixture::is_apache_kafka;
+use crate::wire::Client;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -147,5 +153,24 @@ fn sole_broker_starts_a_new_leader_epoch() {
     cluster.brokers[0].kill().unwrap();
     cluster.brokers[0].start().unwrap();
     assert!(epoch(&cluster) > before);
+    finish(cluster);
+}
+
+#[test]
+fn deleted_records_stay_deleted_after_a_failover() {
+    let Some(mut cluster) = start("deleted-records", 2) else { return };
+    run(&cluster, "topic create t -p1 -r2 -smin.insync.replicas=1");
+    cluster.prefer(TIMEOUT, |_| vec![1, 2]).unwrap();
+    produce(&cluster, "t", "a:1\nb:2\nc:3\n");
+    let mut leader = Client::connect(cluster.brokers[0].plan.kafka);
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 2 }];
+    let topics = vec![DeleteRecordsTopic { name: "t", partitions }];
+    let response =
+        leader.call(Api::DeleteRecords, 1, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
+    cluster.brokers[0].kill().unwrap();
+    let result = &response.read::<DeleteRecordsResponse<'_>>().topics[0].partitions[0];
+    assert_eq!((result.error_code, result.low_watermark), (ErrorCode::None, 2));
+    cluster.await_layout(TIMEOUT, |it| it.leader == 2).unwrap();
+    assert_eq!(records(&cluster), "c:3\n");
     finish(cluster);
 }

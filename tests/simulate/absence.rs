@@ -295,7 +295,9 @@ fn new_replica_copies_a_log_that_starts_inside_a_batch() {
     run_scenario(1, async |fixture| {
         let producer = Producer::new(&fixture.cluster, ProducerConfig::default()).unwrap();
         for _ in 0..3 {
-            producer.send(Record::to(TOPIC).partition(0).value("in one batch")).await.unwrap();
+            drop(
+                producer.send(Record::to(TOPIC).partition(0).value("in one batch")).await.unwrap(),
+            );
         }
         producer.flush().await;
         assert_eq!(fixture.admin().delete_records(TOPIC, 0, Some(1)).await, Ok(1));

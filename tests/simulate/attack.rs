@@ -95,6 +95,10 @@ impl FaultInjector {
             tracing::info!(number, "{name}");
             self.mark(number, name);
             operator::act(self, action).await;
+            // What was just acknowledged must not depend on one broker.
+            if self.seeded.chance(15) {
+                self.cut_power(broker);
+            }
         } else {
             let &(fault, number, name) = pick(&mut self.seeded, &faults);
             tracing::info!(?broker, ?coordinator, number, "{name}");
@@ -377,7 +381,8 @@ impl FaultInjector {
             until_healthy(&world).await;
         };
         self.supervise(whole).await;
-        self.expected_failures.clear();
+        // A broker whose disk has failed may have no replicas, and exit after this.
+        self.expected_failures.retain(|_, it| *it != ExpectedFailure::Damaged);
         (self.is_disturbed, self.has_lost_copy) = (false, false);
     }
 

@@ -174,16 +174,8 @@ impl Observer<'_> {
         let lasted = now.since(epoch.since);
         let is_unreachable =
             partition.replicas.len() > 1 && blocked.reaching(leader, &partition.replicas) == 1;
-        // With `min.insync.replicas=1` and a short lag time, the leader goes on alone before the
-        // controller replaces it. No other replica then has all committed records.
-        let is_alone = name == "__consumer_offsets"
-            && partition.in_sync == [leader]
-            && self.removed_within < REPLACED_WITHIN;
         assert!(
-            !is_unreachable
-                || is_alone
-                || !blocked.can_be_led(partition)
-                || lasted < REPLACED_WITHIN,
+            !is_unreachable || !blocked.can_be_led(partition) || lasted < REPLACED_WITHIN,
             "no follower can reach the leader of {name} for {lasted:?}: {partition:?}"
         );
         for follower in partition.replicas.iter().filter(|it| blocked.0.contains(&(**it, leader))) {

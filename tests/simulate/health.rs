@@ -24,7 +24,7 @@ pub(crate) async fn eventually<T, E: Debug>(
         match attempt().await {
             Ok(value) => return value,
             Err(error) => {
-                assert!(world.now() < deadline, "not within {TIMEOUT:?}: {what}: {error:?}")
+                assert!(world.now() < deadline, "not within {TIMEOUT:?}: {what}: {error:?}");
             }
         }
         world.sleep(POLL_INTERVAL).await;

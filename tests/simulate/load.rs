@@ -115,10 +115,10 @@ impl Load {
             let (gate, count) = (Gate::new(), 1 + self.fork_rng().below(2) as u16);
             match role {
                 Role::Producers => {
-                    (0..count).for_each(|it| self.spawn(30 + it, &gate, producer::run))
+                    (0..count).for_each(|it| self.spawn(30 + it, &gate, producer::run));
                 }
                 Role::Consumers => {
-                    (0..count).for_each(|it| self.spawn(40 + it, &gate, consumer::run))
+                    (0..count).for_each(|it| self.spawn(40 + it, &gate, consumer::run));
                 }
                 Role::Coordinated => {
                     for id in (0..count).filter(|_| self.mix().has(Feature::TransactionState)) {

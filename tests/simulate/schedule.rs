@@ -11,12 +11,13 @@ use tests::seeded::SeededRng;
 
 use crate::attack::FaultInjector;
 use crate::coverage::Feature;
+use crate::fault::Action;
 use crate::health::{describe_all, eventually};
 use crate::load::{Load, Role, SHARE_GROUP, Writer, connect, create_topic};
 use crate::machines::{Machines, all_nodes};
 use crate::mix::{Mix, pick};
 use crate::witness::Witness;
-use crate::{HERE, Totals, tiering, verify};
+use crate::{HERE, Totals, operator, tiering, verify};
 
 /// Virtual time within which every partition must accept records again after healing.
 const PROGRESS: Duration = Duration::from_secs(40);
@@ -51,6 +52,12 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     let mut injector =
         FaultInjector::new(machines, load.clone(), world.clone(), SeededRng::new(seeded.bits()));
     injector.only = only;
+    // Retention has removed the beginning of most logs in production, which changes how they are
+    // copied.
+    if seeded.chance(35) {
+        world.sleep(Duration::from_secs(2)).await;
+        operator::act(&mut injector, Action::DeleteRecords).await;
+    }
     let action_percent = pick(&mut seeded, &[20, 60, 90]);
     for _ in 0..3 + seeded.below(5) {
         injector.step(action_percent).await;
@@ -104,6 +111,10 @@ async fn start_clients(world: &World, load: &Load) {
     load.start(Role::ALL);
     for topic in &mix.internal {
         eventually(world, &topic.name, async || admin.describe_topic(&topic.name).await).await;
+        // With a lower minimum, the loss of one disk may need an unclean election.
+        let changes = [ConfigChange::Set("min.insync.replicas".into(), "2".into())];
+        eventually(world, &topic.name, async || admin.alter_configs(&topic.name, &changes).await)
+            .await;
     }
 }
 

@@ -1,5 +1,5 @@
-//! The checks at the end of a schedule. Every replica of every partition becomes the leader in turn,
-//! and clients must then find what the model expects.
+//! The checks at the end of a schedule. Every replica of every partition becomes the leader in
+//! turn, and clients must then find what the model expects.
 
 use std::time::Duration;
 
@@ -16,6 +16,9 @@ use crate::tiering;
 
 /// Time for a share group member to find a new leader and to acknowledge what that delivers.
 const SHARE_FETCHED: Duration = Duration::from_millis(1_500);
+
+/// Time after which an idle broker has written a checkpoint.
+pub(crate) const IDLE_CHECKPOINT: Duration = Duration::from_secs(23);
 
 /// Heals all faults, stops the clients, and panics on any violation.
 pub(crate) async fn everything(injector: &mut FaultInjector) {
@@ -55,7 +58,11 @@ pub(crate) async fn everything(injector: &mut FaultInjector) {
     let report = load.model().check();
     assert!(report.classes().is_empty(), "{report}");
     let assigned = replicas::assigned(&world).await;
-    // A shutdown writes a checkpoint, so the disks are then recovered in another way.
+    // An idle broker writes a checkpoint, so that recovery replays entries that it already
+    // reflects. A shutdown changes the recovery as well.
+    if injector.seeded.chance(35) {
+        world.sleep(IDLE_CHECKPOINT).await;
+    }
     if injector.seeded.chance(70) {
         injector.stop_brokers().await;
     }
@@ -104,7 +111,8 @@ async fn lead_with(
     .await
 }
 
-/// Reads a whole partition from `leader` at both isolation levels, and notes the reads in the model.
+/// Reads a whole partition from `leader` at both isolation levels, and notes the reads in the
+/// model.
 async fn read_leader(
     load: &Load,
     admin: &Admin,

@@ -42,6 +42,7 @@ use tail::{MetadataTail, MetadataUpdate};
 
 mod connection;
 pub(crate) mod disk;
+mod join;
 mod lease;
 mod new_replicas;
 mod persisted_state;
@@ -131,24 +132,16 @@ impl ControllerLink {
             mutation_quota: Quota::new(changes, quota::BURST),
         });
         let mut tail = MetadataTail::default();
-        link.catch_up(shard, &mut tail, None).await?;
-        link.persisted.update(shard, tail.image(), None).await?;
-        let logs_on_disk = inventory::collect(shard).await?;
-        if link.persisted.is_outdated(tail.image(), &link.record) {
-            tracing::warn!(
-                "the data directory is a copy from before this broker's last start; its logs will be replicated again from other replicas, where they exist"
-            );
-        }
-        // The controller must be informed of replicas that lost data before it can elect them as
-        // leaders.
-        let lost = inventory::lost_replicas(shard, tail.image(), &logs_on_disk);
-        for partition in &lost {
-            tracing::warn!(%partition, "the log is missing or has lost records; it will be replicated again if other replicas exist");
-        }
-        let lost = if lost.is_empty() { Lost::Nothing } else { Lost::Logs(lost) };
-        let epoch = link.register(shard, lost).await?;
-        link.catch_up(shard, &mut tail, Offset::new(epoch)).await?;
-        link.persisted.update(shard, tail.image(), Some(link.record.broker)).await?;
+        let logs_on_disk = loop {
+            match link.join(shard, &mut tail).await {
+                // The first metadata came from a coordinator of the old quorum. No shard has
+                // applied it, so the broker only has to register again.
+                Err(ChangeError::QuorumRecovered) => {
+                    tracing::info!("the quorum was recovered during the start; registering again");
+                }
+                joined => break joined?,
+            }
+        };
         let owners = inventory::adopt(shard, tail.image(), logs_on_disk).await?;
         let mut new_replicas = NewReplicas::default();
         new_replicas

@@ -37,7 +37,7 @@ pub(crate) mod settings;
 mod state;
 mod verification;
 
-pub(crate) use markers::write_local_markers;
+pub(crate) use markers::{find_marker_partition, write_local_markers};
 pub(crate) use requests::{TransactionListing, add, describe, end, init, list, verify};
 pub(crate) use transaction::{
     AddPartitionsParams, EndTxnParams, InitProducerParams, ProducerIdAndEpoch, STALE_CONNECTION,

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use protocol::{ErrorCode, Offset};
+use runtime::Nanos;
 
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered;
@@ -168,4 +169,20 @@ pub(crate) async fn trim(
         partition.was_trimmed();
     }
     Ok(tiered::log_start(&shard, &partition.log))
+}
+
+/// Waits until the followers have adopted the log start offset `start`, at most until `deadline`.
+/// The metadata holds the start offset of a tiered partition, so its followers are not awaited.
+///
+/// # Errors
+/// Fails if the leader changes or the deadline passes. The records may still be deleted.
+pub(crate) async fn await_trim(
+    shard: Rc<Shard>,
+    partition: Rc<Partition>,
+    (start, deadline): (i64, Nanos),
+) -> Result<i64, ErrorCode> {
+    if partition.config().tiering.is_none() {
+        partition.until_trimmed(&shard, Offset::new(start).unwrap_or_default(), deadline).await?;
+    }
+    Ok(start)
 }

@@ -78,14 +78,15 @@ pub(crate) enum Tier {
     Loading,
 }
 
-/// How the visible records after a fetch offset relate to those that a read has returned.
+/// Whether a partition has more records for the consumer than a read returned. A fetch waits for
+/// `min_bytes` only if it has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Backlog {
-    /// The read has returned all of them.
+    /// The read reached the high watermark, or the last stable offset for `read_committed`.
     Returned,
-    /// There are more than the read could return.
+    /// The read stopped earlier, at a size limit.
     Larger,
-    /// The fetch offset is in an older segment than the end of the visible records.
+    /// The read stopped earlier, and began in an older segment. Kafka then responds at once.
     OlderSegment,
 }
 

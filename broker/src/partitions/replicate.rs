@@ -14,7 +14,7 @@
 //! same state machines run in the simulator (`replicate/tests`).
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -60,8 +60,8 @@ pub(crate) struct Replication {
     /// The partitions that this shard follows, and the fetcher for each leader broker.
     follower_logs: RefCell<Map<TopicPartition, Rc<FollowerLog>>>,
     fetchers: RefCell<BTreeMap<BrokerId, Rc<Fetcher>>>,
-    /// On shard 0: the brokers whose reachability is being tested.
-    probed: RefCell<BTreeSet<BrokerId>>,
+    /// On shard 0: the brokers whose reachability is being tested, and whether a test has failed.
+    probed: RefCell<BTreeMap<BrokerId, bool>>,
     /// Maintains the ISRs of the partitions that this shard leads.
     pub(crate) isr_manager: IsrManager,
     pub(crate) followers: Arc<Followers>,

@@ -89,7 +89,9 @@ counters! {
     IsrExpansions "corelog_isr_expansions_total"
         "Times the ISR of a partition led by this broker became larger.";
     ReplicaRebuilds "corelog_replica_rebuilds_total"
-        "Times a follower's log was emptied, to be replicated again, because it was damaged or too far behind.";
+        "Times a follower's log was emptied, to be replicated again, because it was damaged or had missed tombstones that compaction removed.";
+    RemovalWaits "corelog_tombstone_removal_waits_total"
+        "Times a leader kept tombstones beyond delete.retention.ms because a follower had not compacted them. The log names the follower.";
     UnreachableReports "corelog_unreachable_broker_reports_total"
         "Times this broker failed to connect to an unfenced broker and reported that to the controller.";
     Leaderships "corelog_leader_elections_total"

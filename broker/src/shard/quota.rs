@@ -159,6 +159,8 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::AlterScram(_)
         | Command::ReportLogEnds { .. }
         | Command::ReportUnreachable { .. }
+        | Command::DeferMarkers(_)
+        | Command::RemoveMarkers(..)
         | Command::DescribeSettings
         | Command::ReportLoss { .. } => None,
     }

@@ -126,6 +126,7 @@ impl ClusterHealth {
         };
         health.check_coordinators();
         health.check_brokers();
+        health.check_connections(&report.failed_connections);
         health.check_missing_brokers(report.default_replication_factor);
         health.check_partitions();
         health
@@ -238,6 +239,22 @@ impl ClusterHealth {
         }
     }
 
+    /// Reports the brokers that respond to clients, but not to their followers.
+    fn check_connections(&mut self, failed: &[(i32, i32)]) {
+        for BrokerStatus { id, is_up, .. } in self.brokers.clone() {
+            let from = failed.iter().filter(|(_, to)| *to == id).map(|(from, _)| from.to_string());
+            let from = from.collect::<Vec<_>>().join(", ");
+            if is_up && !from.is_empty() && !self.unreachable_brokers.contains(&id) {
+                let message = format!(
+                    "broker {id} accepts no connection for replication from brokers: {from}"
+                );
+                let remedy = "check the firewall for its native port, its advertised address and \
+                              its connection limit; the followers' logs have the error";
+                self.add(Severity::Warning, "replication_unreachable", message, remedy);
+            }
+        }
+    }
+
     /// Reports the brokers that a new cluster still lacks, as far as its configuration shows them.
     fn check_missing_brokers(&mut self, default_replication_factor: Option<usize>) {
         for id in self.unregistered_brokers.clone() {
@@ -279,7 +296,11 @@ impl ClusterHealth {
             reassigning,
             ..
         } = self.partitions.clone();
-        let catch_up = "start the brokers that are down, and wait until they have caught up";
+        let catch_up = if self.brokers.iter().all(|it| it.is_up) {
+            "wait until the replicas have caught up; if they do not, read their brokers' logs"
+        } else {
+            "start the brokers that are down, and wait until they have caught up"
+        };
         let has_several_brokers = self.brokers.len() > 1;
         let mut check = |set, severity, kind, (singular, plural), remedy| {
             if let Some(message) = describe(set, plural, Some(singular)) {

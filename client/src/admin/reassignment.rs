@@ -104,7 +104,10 @@ impl Admin {
         &self,
         goal: &ReassignmentGoal,
     ) -> Result<Vec<PlannedMove>, ClientError> {
-        let brokers = self.cluster_report().await?.brokers;
+        let (report, responding) = self.newest_report().await?;
+        let mut brokers = report.brokers;
+        // A broker that has just failed is still in the ISR, and must not get the only replica.
+        brokers.iter_mut().for_each(|it| it.is_up &= responding.contains(&it.id));
         if let Some(id) = goal.drain.iter().find(|id| brokers.iter().all(|it| it.id != **id)) {
             return Err(ClientError::Config(format!("broker {id} is not registered")));
         }
@@ -196,6 +199,13 @@ fn blocker(
              records with 'corelog cluster elect --unclean {topic}:{index}'"
         ));
     }
-    let id = ongoing.adding.iter().find(is_down)?;
-    Some(format!("the new replica's broker {id} is down; start it, or cancel the reassignment"))
+    if let Some(id) = ongoing.adding.iter().find(is_down) {
+        return Some(format!(
+            "the new replica's broker {id} is down; start it, or cancel the reassignment"
+        ));
+    }
+    let is_copied = ongoing.adding.iter().all(|id| view.in_sync.contains(id));
+    let mut staying = view.replicas.iter().filter(|id| is_copied && !ongoing.removing.contains(id));
+    let id = staying.find(is_down)?;
+    Some(format!("broker {id} keeps its replica but is down; start it, or cancel the reassignment"))
 }

@@ -38,6 +38,20 @@ pub struct TransactionView {
     pub partitions: Vec<NamedPartition>,
 }
 
+impl TransactionView {
+    /// Whether `open`, of the same producer, may be a part of this transaction. The transaction
+    /// lists a topic that was restored under another name by its old name.
+    fn may_include(&self, open: &OpenTransaction) -> bool {
+        // A record gets its timestamp before the transaction starts, and from another clock.
+        const MARGIN_MS: i64 = 60_000;
+        let written_ms = open.last_timestamp_ms.saturating_add(MARGIN_MS);
+        self.partitions.contains(&open.partition)
+            || self.producer_epoch == open.producer_epoch
+                && self.start_time_ms.is_some_and(|it| it <= written_ms)
+                && self.partitions.iter().any(|(_, index)| *index == open.partition.1)
+    }
+}
+
 /// A transaction that is open in a partition, regardless of its state in the transaction
 /// coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -150,10 +164,8 @@ impl Admin {
         let producers: BTreeSet<i64> = idle.iter().map(|it| it.producer_id).collect();
         for listing in self.list_transactions().await? {
             if producers.contains(&listing.producer_id) {
-                let tracked = self.describe_transaction(&listing.id).await?.partitions;
-                idle.retain(|it| {
-                    it.producer_id != listing.producer_id || !tracked.contains(&it.partition)
-                });
+                let view = self.describe_transaction(&listing.id).await?;
+                idle.retain(|it| it.producer_id != listing.producer_id || !view.may_include(it));
             }
         }
         Ok(idle)

@@ -197,7 +197,8 @@ fn small_and_large_batches_of_several_topics_share_a_request() {
             || [2, 0, 3, 1].into_iter().flat_map(|partition| topics.map(|it| (it, partition)));
         for (topic, partition) in all() {
             let value = value(topic, partition);
-            producer.send(Record::to(topic).partition(partition).value(&value)).await.unwrap();
+            let record = Record::to(topic).partition(partition).value(&value);
+            drop(producer.send(record).await.unwrap());
         }
         producer.close().await.unwrap();
         assert_eq!(fake.count(Api::Produce), 1);

@@ -16,14 +16,14 @@ const EPOCH_ZERO_MS: i64 = 1_767_225_600_000;
 /// The clock raises no leader epoch above this, so that a wrong clock cannot exhaust the epochs.
 const CLOCK_EPOCH_MAX: i64 = 1 << 30;
 
-/// The leader epoch in which a sole broker continues after a restart at the Unix time `now_ms`.
+/// The lowest leader epoch in which a sole broker continues after a restart at the Unix time
+/// `now_ms`.
 ///
 /// Consumers detect a restore from a backup by the leader epoch (KIP-320), so it must exceed those
 /// that were used after the backup. They are unknown, but earlier, so the epoch follows the clock.
-fn epoch_after_restart(epoch: LeaderEpoch, now_ms: i64) -> LeaderEpoch {
+pub(super) fn clock_epoch(now_ms: i64) -> LeaderEpoch {
     let seconds = (now_ms.saturating_sub(EPOCH_ZERO_MS) / 1_000).clamp(0, CLOCK_EPOCH_MAX);
-    let by_clock = i32::try_from(seconds).ok().and_then(LeaderEpoch::new).unwrap_or_default();
-    epoch.next().expect("leaders change less than 2^31 times").max(by_clock)
+    i32::try_from(seconds).ok().and_then(LeaderEpoch::new).unwrap_or_default()
 }
 
 impl Draft<'_> {
@@ -50,6 +50,7 @@ impl Draft<'_> {
         self.add_record(Record::BrokerRegistered(record));
         if is_alone {
             self.skip_producer_ids(broker);
+            self.raise_deleted_epochs(broker, clock_epoch(now_ms));
         }
         let lost_records = |id: &TopicPartition| match &lost {
             Lost::Nothing => false,
@@ -58,8 +59,10 @@ impl Draft<'_> {
         };
         for policy in self.policies_where(|partition| partition.replicas.contains(&broker)) {
             self.update_partition(policy, |partition| {
-                if is_alone && partition.leader.is_some() {
-                    partition.leader_epoch = epoch_after_restart(partition.leader_epoch, now_ms);
+                if is_alone && !metadata::recovery::awaits_log_ends(&(&*partition).into()) {
+                    let next = partition.leader_epoch.next();
+                    let next = next.expect("leaders change less than 2^31 times");
+                    partition.leader_epoch = next.max(clock_epoch(now_ms));
                 }
                 // An outdated directory copy matters only if another replica could have the missing
                 // records.

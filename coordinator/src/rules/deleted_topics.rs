@@ -4,8 +4,8 @@
 //! restorable topic therefore has all its committed records on the replicas in its ISR.
 
 use metadata::image::{DeletedTopic, Image, Topic};
-use metadata::record::{BrokerState, DiskState, PartitionRecord, Record};
-use protocol::{BrokerId, ErrorCode, TopicId, TopicPartition, formats};
+use metadata::record::{BrokerState, DeferredMarker, DiskState, PartitionRecord, Record};
+use protocol::{BrokerId, ErrorCode, LeaderEpoch, TopicId, TopicPartition, formats};
 
 use super::{CommandError, Draft, PARTITIONS_PER_REQUEST};
 
@@ -15,6 +15,9 @@ const RETENTION_MS: &str = "delete.topic.retention.ms";
 const TOPICS_MAX: usize = 1_000;
 /// The maximum number of partitions in all restorable topics. Each log uses memory on its broker.
 const PARTITIONS_MAX: usize = PARTITIONS_PER_REQUEST;
+
+/// The maximum number of deferred transaction markers, of about 50 bytes each.
+pub(super) const MARKERS_MAX: usize = 100_000;
 
 /// Returns the deleted topics to purge at the Unix time `now_ms`: those that have expired, those
 /// with a replica on a full disk, and the oldest with a replica on a disk that is almost full.
@@ -90,12 +93,70 @@ impl Draft<'_> {
         let policy_of =
             |(index, _)| self.policy_for(TopicPartition { topic: id, index }, &deleted.topic);
         let policies: Vec<_> = deleted.topic.indexed().map(policy_of).collect();
+        if *deleted.topic.name != name && self.image.formats() >= formats::DEFERRED_MARKERS {
+            let (name, deleted_ms) = (deleted.topic.name.to_string(), deleted.deleted_ms);
+            self.add_record(Record::FormerTopicName { topic: id, name, deleted_ms });
+        }
         self.add_record(Record::TopicRestored { topic: id, name });
         for policy in policies {
             // The previous leader has resigned, so even the same broker needs a new epoch.
             self.update_partition(policy, next_leader_epoch);
         }
         Ok(())
+    }
+
+    pub(super) fn defer_markers(&mut self, markers: Vec<DeferredMarker>) {
+        for marker in markers {
+            let deleted = self.image.deleted_topic(marker.partition.topic);
+            let partition = deleted.and_then(|it| it.topic.partition(marker.partition.index));
+            if partition.is_some_and(|it| it.leader_epoch == marker.leader_epoch)
+                && !self.image.has_deferred(&marker)
+            {
+                self.add_record(Record::MarkerDeferred(marker));
+            }
+        }
+        // A topic cannot be restored without its markers.
+        while self.image.deferred_marker_count() > MARKERS_MAX {
+            let markers_of = |topic: &Topic| -> usize {
+                let ids =
+                    topic.indexed().map(|(index, _)| TopicPartition { topic: topic.id, index });
+                ids.map(|id| self.image.deferred_markers(id).count()).sum()
+            };
+            let counts = self.image.deleted_topics().map(|it| (markers_of(&it.topic), it.topic.id));
+            let Some((_, topic)) = counts.filter(|(count, _)| *count > 0).max() else { break };
+            self.add_record(Record::TopicDeleted { topic });
+        }
+    }
+
+    /// Applies `change` to each partition of the restorable topics that has a replica on `broker`.
+    fn update_deleted_partitions(
+        &mut self,
+        broker: BrokerId,
+        change: impl Fn(&mut PartitionRecord),
+    ) {
+        let topics = self.image.deleted_topics().map(|it| &it.topic);
+        let partitions = topics.flat_map(|topic| {
+            let held = topic.indexed().filter(|(_, it)| it.replicas.contains(&broker));
+            held.map(|(index, partition)| partition.to_record(topic.id, index))
+        });
+        for before in partitions.collect::<Vec<_>>() {
+            let mut record = before.clone();
+            change(&mut record);
+            if record != before {
+                let epoch = record.partition_epoch.checked_add(1);
+                record.partition_epoch = epoch.expect("a partition changes less than 2^31 times");
+                self.add_record(Record::Partition(record));
+            }
+        }
+    }
+
+    /// Raises the leader epochs of the restorable partitions of a sole broker to `epoch`.
+    pub(super) fn raise_deleted_epochs(&mut self, broker: BrokerId, epoch: LeaderEpoch) {
+        self.update_deleted_partitions(broker, |record| {
+            if !metadata::recovery::awaits_log_ends(&(&*record).into()) {
+                record.leader_epoch = record.leader_epoch.max(epoch);
+            }
+        });
     }
 
     /// Removes `broker` from the ISR and the eligible replicas of each restorable partition for
@@ -105,22 +166,15 @@ impl Draft<'_> {
         broker: BrokerId,
         has_lost: impl Fn(&PartitionRecord) -> bool,
     ) {
-        let topics = self.image.deleted_topics().map(|it| &it.topic);
-        let partitions = topics.flat_map(|topic| {
-            topic.indexed().map(|(index, partition)| partition.to_record(topic.id, index))
+        self.update_deleted_partitions(broker, |record| {
+            let is_trusted = record.in_sync.contains(&broker) || record.eligible.contains(&broker);
+            if is_trusted && has_lost(record) {
+                record.in_sync.retain(|it| *it != broker);
+                record.eligible.retain(|it| *it != broker);
+                record.leader = None;
+                next_leader_epoch(record);
+            }
         });
-        let is_trusted =
-            |it: &PartitionRecord| it.in_sync.contains(&broker) || it.eligible.contains(&broker);
-        let affected: Vec<_> = partitions.filter(|it| is_trusted(it) && has_lost(it)).collect();
-        for mut record in affected {
-            record.in_sync.retain(|it| *it != broker);
-            record.eligible.retain(|it| *it != broker);
-            record.leader = None;
-            next_leader_epoch(&mut record);
-            let epoch = record.partition_epoch.checked_add(1);
-            record.partition_epoch = epoch.expect("a partition changes less than 2^31 times");
-            self.add_record(Record::Partition(record));
-        }
     }
 }
 

@@ -101,8 +101,8 @@ impl Draft<'_> {
         // ignored if it returns.
         let replica_removed = before.replicas.iter().any(|broker| !after.replicas.contains(broker));
         if after.leader != before.leader || replica_removed {
-            after.leader_epoch =
-                before.leader_epoch.next().expect("leaders change less than 2^31 times");
+            let next = before.leader_epoch.next().expect("leaders change less than 2^31 times");
+            after.leader_epoch = after.leader_epoch.max(next);
         }
         let epoch = before.partition_epoch.checked_add(1);
         after.partition_epoch = epoch.expect("a partition changes less than 2^31 times");
@@ -185,7 +185,8 @@ fn remove_unwritable(
 }
 
 /// Completes the reassignment once all added replicas are in sync and the ISR meets its minimum
-/// without the removed ones.
+/// without the removed ones. A lower replication factor does not give up an in-sync replica while
+/// one that stays is out of sync (KAFKA-15665).
 fn complete_reassignment(record: &mut PartitionRecord, configured_min: u32) {
     if record.target.is_empty() {
         return;
@@ -193,7 +194,9 @@ fn complete_reassignment(record: &mut PartitionRecord, configured_min: u32) {
     let stays = |broker: &BrokerId| record.target.contains(broker);
     let kept = record.in_sync.iter().filter(|broker| stays(broker)).count();
     let joined = record.adding.iter().all(|broker| record.in_sync.contains(broker));
-    if joined && kept >= in_sync_min(record.target.len(), 0, configured_min) {
+    let shrinks = record.target.len() + record.adding.len() < record.replicas.len();
+    let is_premature = shrinks && kept < record.in_sync.len().min(record.target.len());
+    if joined && !is_premature && kept >= in_sync_min(record.target.len(), 0, configured_min) {
         record.replicas = std::mem::take(&mut record.target);
         record.adding.clear();
         let replicas = &record.replicas;

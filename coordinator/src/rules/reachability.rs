@@ -22,9 +22,14 @@ impl Draft<'_> {
             let Some(partition) = partition.filter(|it| self.is_unreachable(it, leader)) else {
                 continue;
             };
+            // A replica that is out of sync can catch up only with a leader that it reaches.
+            let is_better = |it: &BrokerId| {
+                !self.is_unreachable(partition, *it)
+                    || !self.has_follower(partition, leader) && self.has_follower(partition, *it)
+            };
             let candidates = self
                 .complete_replicas(partition)
-                .filter(|it| self.is_writable(*it) && !self.is_unreachable(partition, *it));
+                .filter(|it| self.is_writable(*it) && is_better(it));
             let Some(successor) = candidates.min_by_key(|it| !partition.in_sync.contains(it))
             else {
                 continue;
@@ -45,6 +50,13 @@ impl Draft<'_> {
         let mut others = self.complete_replicas(partition).filter(|it| *it != replica).peekable();
         others.peek().is_some()
             && others.all(|other| self.controller.unreachable.contains(&(other, replica)))
+    }
+
+    /// Whether any other active replica can reach `replica`, as far as it has reported.
+    fn has_follower(&self, partition: &Partition, replica: BrokerId) -> bool {
+        let mut others = partition.replicas.iter().filter(|it| **it != replica);
+        others
+            .any(|it| self.is_active(*it) && !self.controller.unreachable.contains(&(*it, replica)))
     }
 
     /// The active replicas that have all committed records, in order of preference.

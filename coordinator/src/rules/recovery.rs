@@ -9,6 +9,7 @@ use metadata::recovery::awaits_log_ends;
 use protocol::{LeaderEpoch, TopicPartition};
 
 use super::Draft;
+use super::brokers::clock_epoch;
 
 /// Clients cache leader epochs, and an epoch without a leader is in no log. The new epoch skips
 /// this many beyond the newest in any log.
@@ -16,13 +17,16 @@ const EPOCH_MARGIN: i32 = 1_000;
 
 impl Draft<'_> {
     /// Elects a leader for each waiting partition whose registered replicas are all in `reports`.
-    pub(super) fn elect_from_log_ends(&mut self, reports: &[LogEnd]) {
+    pub(super) fn elect_from_log_ends(&mut self, reports: &[LogEnd], now_ms: i64) {
         let mut by_partition: BTreeMap<TopicPartition, Vec<&LogEnd>> = BTreeMap::new();
         for report in reports {
             by_partition.entry(report.partition).or_default().push(report);
         }
         for (id, reports) in by_partition {
-            if let Some(record) = self.elect_most_complete(id, &reports) {
+            if let Some(mut record) = self.elect_most_complete(id, &reports) {
+                if self.image.brokers().count() == 1 {
+                    record.leader_epoch = record.leader_epoch.max(clock_epoch(now_ms));
+                }
                 self.add_record(Record::Partition(record));
             }
         }

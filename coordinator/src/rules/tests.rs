@@ -3,6 +3,7 @@
 mod acls_and_quotas;
 mod cluster;
 mod configs;
+mod deleted_topics;
 mod disks;
 mod reachability;
 mod recovery;

@@ -113,6 +113,14 @@ impl Image {
                 self.record_removal(*broker, (*topic, *index));
                 Ok(())
             }
+            Record::MarkerDeferred(marker) => self.defer_marker(marker),
+            Record::MarkersWritten { partition, leader_epoch } => {
+                self.remove_written_markers(*partition, *leader_epoch);
+                Ok(())
+            }
+            Record::FormerTopicName { topic, name, deleted_ms } => {
+                self.add_former_name(*topic, name, *deleted_ms)
+            }
             Record::TopicSoftDeleted { topic, deleted_ms, expires_ms } => {
                 self.soft_delete_topic(*topic, *deleted_ms, *expires_ms)
             }
@@ -248,6 +256,7 @@ impl Image {
         let partitions = topic.into_iter().flat_map(|it| &it.partitions);
         let brokers: BTreeSet<BrokerId> = partitions.flat_map(|it| &it.replicas).copied().collect();
         self.delete_topic(id)?;
+        self.forget_markers(id);
         for broker in brokers {
             self.record_removal(broker, (id, None));
         }

@@ -83,6 +83,9 @@ impl Changes {
             Record::TopicCreated { .. }
             | Record::DiskStateChanged { .. }
             | Record::ReplicaRemoved { .. }
+            | Record::MarkerDeferred(_)
+            | Record::MarkersWritten { .. }
+            | Record::FormerTopicName { .. }
             | Record::BrokerRemoved { .. }
             | Record::ProducerIdsAllocated { .. }
             | Record::ScramSet { .. }

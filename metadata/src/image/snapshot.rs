@@ -55,6 +55,7 @@ impl Image {
         for (_, topic) in self.topics.iter() {
             push_topic(&mut records, topic);
         }
+        records.extend(self.marker_records());
         records
     }
 

@@ -104,10 +104,10 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     }
 
     /// The entries from `start` on, in order.
-    pub(crate) fn iter_from<Q: Ord + ?Sized>(
-        &self,
+    pub(crate) fn iter_from<'a, Q: Ord + ?Sized>(
+        &'a self,
         start: Bound<&Q>,
-    ) -> impl Iterator<Item = (&K, &V)>
+    ) -> impl Iterator<Item = (&'a K, &'a V)> + use<'a, K, V, Q>
     where
         K: Borrow<Q>,
     {

@@ -10,7 +10,8 @@ use super::encode::{
     TOPIC_CREATED, TOPIC_DELETED, TOPIC_RESTORED, TOPIC_SOFT_DELETED, WITH_SERVED_EPOCH,
 };
 use super::encode::{
-    REMOTE_LOG_ADVANCED, REMOTE_LOGS_REMOVED, REMOTE_SEGMENT_ADDED, REPLICA_REMOVED,
+    FORMER_TOPIC_NAME, MARKER_DEFERRED, MARKERS_WRITTEN, REMOTE_LOG_ADVANCED, REMOTE_LOGS_REMOVED,
+    REMOTE_SEGMENT_ADDED, REPLICA_REMOVED,
 };
 use super::{
     BrokerRecord, BrokerState, DecodeError, MemberKey, PartitionRecord, RECORD_BYTES_MAX, Record,
@@ -33,7 +34,7 @@ impl Record {
         let known = match kind {
             BROKER_REGISTERED => WITH_SERVED_EPOCH,
             PARTITION => CLUSTERED,
-            TOPIC_CREATED..=REPLICA_REMOVED | REMOTE_SEGMENT_ADDED..=REMOTE_LOGS_REMOVED => FIRST,
+            TOPIC_CREATED..=MARKERS_WRITTEN => FIRST,
             unknown => return Err(DecodeError::UnknownKind(unknown)),
         };
         if version > known {
@@ -57,6 +58,16 @@ impl Record {
                 broker: fields.take("broker id")?,
                 topic: topic(&mut fields)?,
                 index: fields.take("partition index")?,
+            },
+            MARKER_DEFERRED => Self::MarkerDeferred(fields.take("marker")?),
+            MARKERS_WRITTEN => Self::MarkersWritten {
+                partition: fields.take("partition")?,
+                leader_epoch: fields.take("leader epoch")?,
+            },
+            FORMER_TOPIC_NAME => Self::FormerTopicName {
+                topic: topic(&mut fields)?,
+                name: fields.take("topic name")?,
+                deleted_ms: fields.take("deletion time")?,
             },
             DISK_STATE_CHANGED => Self::DiskStateChanged {
                 broker: fields.take("broker id")?,

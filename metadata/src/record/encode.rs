@@ -26,9 +26,12 @@ pub(super) const DISK_STATE_CHANGED: u8 = 17;
 pub(super) const TOPIC_SOFT_DELETED: u8 = 18;
 pub(super) const TOPIC_RESTORED: u8 = 19;
 pub(super) const REPLICA_REMOVED: u8 = 20;
+pub(super) const MARKER_DEFERRED: u8 = 21;
 pub(super) const REMOTE_SEGMENT_ADDED: u8 = 22;
 pub(super) const REMOTE_LOG_ADVANCED: u8 = 23;
 pub(super) const REMOTE_LOGS_REMOVED: u8 = 24;
+pub(super) const FORMER_TOPIC_NAME: u8 = 25;
+pub(super) const MARKERS_WRITTEN: u8 = 26;
 
 pub(super) const RESOURCE_TOPIC: u8 = 1;
 pub(super) const RESOURCE_BROKER: u8 = 2;
@@ -75,6 +78,21 @@ impl Record {
                 broker.put(out);
                 topic.put(out);
                 index.put(out);
+            }
+            Self::MarkerDeferred(marker) => {
+                out.extend([MARKER_DEFERRED, FIRST]);
+                marker.put(out);
+            }
+            Self::MarkersWritten { partition, leader_epoch } => {
+                out.extend([MARKERS_WRITTEN, FIRST]);
+                partition.put(out);
+                leader_epoch.put(out);
+            }
+            Self::FormerTopicName { topic, name, deleted_ms } => {
+                out.extend([FORMER_TOPIC_NAME, FIRST]);
+                topic.put(out);
+                name.put(out);
+                deleted_ms.put(out);
             }
             Self::DiskStateChanged { broker, state } => {
                 out.extend([DISK_STATE_CHANGED, FIRST]);

@@ -7,6 +7,19 @@ use crate::acl::tests::any_acl;
 use crate::quota::tests::{any_entity, any_key};
 
 /// Generates any encodable record, whether or not it could be applied to an image.
+pub(crate) fn any_marker() -> impl Strategy<Value = DeferredMarker> {
+    let numbers = any::<(u8, i64, i16, i32, bool, bool)>();
+    (topic(), numbers).prop_map(|(topic, it)| DeferredMarker {
+        partition: TopicPartition { topic, index: PartitionIndex::ZERO },
+        leader_epoch: LeaderEpoch::new(it.0.into()).unwrap(),
+        producer_id: it.1,
+        producer_epoch: it.2,
+        coordinator_epoch: it.3,
+        committed: it.4,
+        bumps_epoch: it.5,
+    })
+}
+
 pub(crate) fn any_record() -> BoxedStrategy<Record> {
     let name = "[a-z._-]{0,8}";
     prop_oneof![
@@ -19,6 +32,13 @@ pub(crate) fn any_record() -> BoxedStrategy<Record> {
         1 => (topic(), name).prop_map(|(topic, name)| Record::TopicRestored { topic, name }),
         1 => (broker(), topic(), prop::option::of(0..3)).prop_map(|(broker, topic, index)| {
             Record::ReplicaRemoved { broker, topic, index: index.and_then(PartitionIndex::new) }
+        }),
+        1 => any_marker().prop_map(Record::MarkerDeferred),
+        1 => any_marker().prop_map(|it| {
+            Record::MarkersWritten { partition: it.partition, leader_epoch: it.leader_epoch }
+        }),
+        1 => (topic(), name, any::<i64>()).prop_map(|(topic, name, deleted_ms)| {
+            Record::FormerTopicName { topic, name, deleted_ms }
         }),
         1 => (broker(), disk_state())
             .prop_map(|(broker, state)| Record::DiskStateChanged { broker, state }),

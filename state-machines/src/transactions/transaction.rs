@@ -82,6 +82,8 @@ pub struct TxnMarkers {
     pub producer: ProducerIdAndEpoch,
     pub committed: bool,
     pub version: i16,
+    /// When the transaction started, in Unix milliseconds.
+    pub started_ms: i64,
     pub partitions: Vec<NamedPartition>,
 }
 
@@ -323,6 +325,7 @@ impl Transaction {
             producer: ProducerIdAndEpoch { id: self.metadata.producer, epoch: self.metadata.epoch },
             committed: self.metadata.state == TxnState::PrepareCommit,
             version: self.metadata.version,
+            started_ms: self.metadata.started_ms,
             partitions: self.unmarked.iter().cloned().collect(),
         }));
     }

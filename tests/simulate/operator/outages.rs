@@ -56,7 +56,7 @@ impl Operator<'_> {
             files.filter(|it| it.to_string_lossy().contains("/checkpoint-")).collect()
         };
         let before: Vec<_> = (1..=BROKERS.into()).map(checkpoints).collect();
-        self.sleep(22_000..25_000).await;
+        self.world.sleep(crate::verify::IDLE_CHECKPOINT).await;
         let views = self.views().await;
         let has_written = |id: &i32| checkpoints(*id) != before[*id as usize - 1];
         self.reach_where(&views, |it| it.replicas.iter().any(has_written));

@@ -112,8 +112,8 @@ impl Operator<'_> {
         self.reassign(&after).await.iter().for_each(|name| self.reach(name));
     }
 
-    /// Moves replicas off a broker and back. `MoveAndCancel` does not wait for the first move, which
-    /// the broker may therefore never see.
+    /// Moves replicas off a broker and back. `MoveAndCancel` does not wait for the first move,
+    /// which the broker may therefore never see.
     pub(super) async fn move_and_back(&mut self) {
         let before = self.assignment().await;
         let after = self.replace_one(&before);

@@ -1,28 +1,36 @@
 //! Writes a transaction's markers to its partitions, retrying until all in-sync replicas of each
 //! have the marker.
 
-use std::collections::BTreeMap;
+mod targets;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::Image;
+use metadata::control::Command;
+use metadata::record::DeferredMarker;
 use protocol::kafka::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
-use protocol::{BrokerId, ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
+use protocol::{BrokerId, ErrorCode, ProducerEpoch, ProducerId, TopicId, TopicPartition, formats};
 use runtime::ShardId;
 use storage::TransactionEnd;
 
 use super::state::TransactionPartition;
-use super::transaction::{NamedPartition, TRANSACTION_V2, TxnMarkers};
+use super::transaction::{TRANSACTION_V2, TxnMarkers};
 use crate::coordinators::groups;
 use crate::partitions::append::until_committed;
-use crate::partitions::scatter;
 use crate::shard::{LocalFuture, Shard};
+
+pub(crate) use targets::find_marker_partition;
 
 /// The initial and the maximum backoff between attempts to write markers.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Markers that are still pending after this long are logged.
+const REPORT_AFTER: Duration = Duration::from_secs(30);
 /// Timeout for replicating a marker in one attempt.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -53,26 +61,19 @@ pub(super) async fn write_all(
         bumps_epoch: txn_markers.version >= TRANSACTION_V2,
     };
     let mut remaining = txn_markers.partitions;
-    let mut backoff = RETRY_BACKOFF;
+    let (mut backoff, began, mut is_reported) = (RETRY_BACKOFF, shard.world.now(), false);
     loop {
-        let outcomes = write_once(shard, end, &remaining).await;
+        let targets =
+            targets::of_transaction(&shard.view.image(), &remaining, txn_markers.started_ms);
+        let failed = write_once(shard, end, targets).await;
         if context.is_closed() {
             // The new transaction coordinator replays the decision and writes the remaining
             // markers.
             return;
         }
-        let mut done = Vec::new();
-        let mut to_retry = Vec::new();
-        for (partition, outcome) in remaining.into_iter().zip(outcomes) {
-            match outcome {
-                // The partition has seen a newer producer or coordinator epoch, so this marker is
-                // obsolete.
-                Ok(())
-                | Err(ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced) => {
-                    done.push(partition);
-                }
-                Err(_) => to_retry.push(partition),
-            }
+        let (mut done, mut to_retry) = (Vec::new(), Vec::new());
+        for (slot, partition) in remaining.into_iter().enumerate() {
+            if failed.contains(&slot) { &mut to_retry } else { &mut done }.push(partition);
         }
         // An ID is never deleted while it has pending markers.
         let _found =
@@ -80,59 +81,110 @@ pub(super) async fn write_all(
         if to_retry.is_empty() {
             return;
         }
-        tracing::debug!(
-            id = id.to_string(),
-            partitions = to_retry.len(),
-            "markers cannot be written yet; retrying"
-        );
+        let (topic, partitions) = (&*to_retry[0].0, to_retry.len());
+        if !is_reported && shard.world.now().since(began) > REPORT_AFTER {
+            is_reported = true;
+            tracing::warn!(
+                id = id.to_string(),
+                topic,
+                partitions,
+                "a transaction's markers cannot be written, so read_committed consumers wait; check the partitions' leaders"
+            );
+        }
         remaining = to_retry;
         shard.world.sleep(backoff).await;
         backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
     }
 }
 
-/// Sends the markers to all partition leaders concurrently, once.
+/// Sends the markers to all partition leaders concurrently, once. Returns the slots of the
+/// `targets` that must be retried.
 async fn write_once(
     shard: &Rc<Shard>,
     end: TransactionEnd,
-    partitions: &[NamedPartition],
-) -> Vec<Outcome> {
+    targets: Vec<(usize, TopicPartition)>,
+) -> BTreeSet<usize> {
     let image = shard.view.image();
-    // A topic that is missing has been deleted, since it existed when it was added. It needs no
-    // marker.
-    let mut outcomes: Vec<Outcome> = vec![Ok(()); partitions.len()];
+    let (mut failed, mut deleted) = (BTreeSet::new(), Vec::new());
     let mut by_leader: BTreeMap<BrokerId, Vec<(usize, TopicPartition)>> = BTreeMap::new();
-    for (slot, (topic, index)) in partitions.iter().enumerate() {
-        let Some(id) = scatter::find(&image, topic, *index) else { continue };
-        match image.partition(id.topic, id.index).and_then(|assignment| assignment.leader) {
-            Some(leader) => by_leader.entry(leader).or_default().push((slot, id)),
-            None => outcomes[slot] = Err(ErrorCode::LeaderNotAvailable),
+    for (slot, id) in targets {
+        match image.partition(id.topic, id.index).map(|assignment| assignment.leader) {
+            Some(Some(leader)) => by_leader.entry(leader).or_default().push((slot, id)),
+            Some(None) => drop(failed.insert(slot)),
+            None => deleted.push((slot, id)),
         }
     }
-    let local = by_leader.remove(&shard.node.broker_id).unwrap_or_default();
-    let mut pending: Vec<(Vec<usize>, LocalFuture<Vec<Outcome>>)> = Vec::new();
-    for (leader, parts) in by_leader {
-        let slots: Vec<usize> = parts.iter().map(|(slot, _)| *slot).collect();
-        let subset: Vec<NamedPartition> =
-            slots.iter().map(|slot| partitions[*slot].clone()).collect();
-        let owner_shard = Rc::clone(shard);
-        pending.push((
-            slots,
-            Box::pin(async move { write_remote_markers(&owner_shard, leader, end, &subset).await }),
-        ));
-    }
-    let slots = local.iter().map(|(slot, _)| *slot).collect();
-    let ids: Vec<TopicPartition> = local.iter().map(|(_, id)| *id).collect();
-    let owner_shard = Rc::clone(shard);
-    pending
-        .push((slots, Box::pin(async move { write_local_markers(&owner_shard, end, ids).await })));
-    let (slots, pending): (Vec<_>, Vec<_>) = pending.into_iter().unzip();
-    for (slots, results) in slots.into_iter().zip(join_all(pending).await) {
-        for (slot, outcome) in slots.into_iter().zip(results) {
-            outcomes[slot] = outcome;
+    let groups = by_leader.into_iter().map(|(leader, parts)| (Some(leader), parts));
+    let groups = groups.chain((!deleted.is_empty()).then_some((None, deleted)));
+    let send = |(leader, parts): (Option<BrokerId>, Vec<(usize, TopicPartition)>)| {
+        let (slots, ids): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
+        let (shard, image) = (Rc::clone(shard), Rc::clone(&image));
+        let pending: LocalFuture<Vec<Outcome>> =
+            match leader {
+                Some(leader) if leader == shard.node.broker_id => {
+                    Box::pin(async move { write_local_markers(&shard, end, ids).await })
+                }
+                Some(leader) => Box::pin(async move {
+                    write_remote_markers(&shard, &image, leader, end, &ids).await
+                }),
+                None => Box::pin(async move { defer_markers(&shard, &image, end, &ids).await }),
+            };
+        (slots, pending)
+    };
+    let (slots, pending): (Vec<_>, Vec<_>) = groups.map(send).unzip();
+    let outcomes = join_all(pending).await.into_iter().flatten();
+    for (slot, outcome) in slots.into_iter().flatten().zip(outcomes) {
+        match outcome {
+            // The partition has seen a newer producer or coordinator epoch, so this marker is
+            // obsolete.
+            Ok(())
+            | Err(ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced) => {}
+            Err(_) => drop(failed.insert(slot)),
         }
     }
-    outcomes
+    failed
+}
+
+/// Has the controller store the markers of partitions that are deleted but restorable in `image`.
+async fn defer_markers(
+    shard: &Rc<Shard>,
+    image: &Image,
+    end: TransactionEnd,
+    ids: &[TopicPartition],
+) -> Vec<Outcome> {
+    if image.formats() < formats::DEFERRED_MARKERS {
+        tracing::warn!(producer = %end.producer.get(), "a transaction ends without a marker in a deleted topic; run `corelog cluster finalize` so that restored topics get their markers");
+        return vec![Ok(()); ids.len()];
+    }
+    let marker_for = |id: &TopicPartition| {
+        let partition = image.deleted_topic(id.topic)?.topic.partition(id.index)?;
+        Some(DeferredMarker {
+            partition: *id,
+            leader_epoch: partition.leader_epoch,
+            producer_id: end.producer.get(),
+            producer_epoch: end.epoch.get(),
+            coordinator_epoch: end.coordinator_epoch,
+            committed: end.committed,
+            bumps_epoch: end.bumps_epoch,
+        })
+    };
+    let markers: Vec<Option<DeferredMarker>> = ids.iter().map(marker_for).collect();
+    let missing: Vec<_> =
+        markers.iter().flatten().filter(|it| !image.has_deferred(it)).copied().collect();
+    if !missing.is_empty()
+        && let Err(error) = shard.decide(Command::DeferMarkers(missing)).await
+    {
+        tracing::warn!(%error, "failed to store the transaction markers of a deleted topic; retrying");
+    }
+    // The topic may have been restored meanwhile. The retry then writes to its leaders.
+    let image = shard.view.image();
+    let outcome = |marker: Option<DeferredMarker>| match marker {
+        Some(it) if !image.has_deferred(&it) && image.keeps_logs_of(it.partition.topic) => {
+            Err(ErrorCode::LeaderNotAvailable)
+        }
+        Some(_) | None => Ok(()),
+    };
+    markers.into_iter().map(outcome).collect()
 }
 
 /// Runs futures concurrently and returns their outputs in order.
@@ -156,17 +208,23 @@ async fn join_all<T>(mut running: Vec<LocalFuture<T>>) -> Vec<T> {
 /// Sends a WriteTxnMarkers request to another broker.
 async fn write_remote_markers(
     shard: &Rc<Shard>,
+    image: &Image,
     leader: BrokerId,
     end: TransactionEnd,
-    partitions: &[NamedPartition],
+    partitions: &[TopicPartition],
 ) -> Vec<Outcome> {
-    let mut topics: Vec<WritableTxnMarkerTopic<'_>> = Vec::new();
-    for (name, index) in partitions {
-        match topics.last_mut() {
-            Some(last) if *last.name == **name => last.partition_indexes.push(*index),
-            _ => topics.push(WritableTxnMarkerTopic { name, partition_indexes: vec![*index] }),
-        }
-    }
+    // In the leader's metadata, the name may belong to another topic.
+    let address = |id: TopicId| match image.topic(id) {
+        Some(topic) if image.formats() < formats::DEFERRED_MARKERS => topic.name.to_string(),
+        Some(_) | None => format!("{}{id}", targets::ID_PREFIX),
+    };
+    let by_topic = || partitions.chunk_by(|one, next| one.topic == next.topic);
+    let names: Vec<String> = by_topic().map(|it| address(it[0].topic)).collect();
+    let topics = names.iter().zip(by_topic()).map(|(name, ids)| WritableTxnMarkerTopic {
+        name,
+        partition_indexes: ids.iter().map(|it| it.index.get()).collect(),
+    });
+    let topics = topics.collect();
     let marker = WritableTxnMarker {
         producer_id: end.producer.get(),
         producer_epoch: end.epoch.get(),

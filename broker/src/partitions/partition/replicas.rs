@@ -5,13 +5,16 @@
 //! offset.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use metadata::image::Partition as PartitionMetadata;
+use metadata::image::{Image, Partition as PartitionMetadata};
 use metadata::record::BrokerState;
 use protocol::mutation::{self, Bug};
-use protocol::{BrokerId, ErrorCode, Offset};
+use protocol::native::replica::ReplicaFetchEntry;
+use protocol::{BrokerId, ErrorCode, Offset, formats};
 use runtime::Nanos;
 use runtime::sync::Notify;
 use storage::{CompactionBounds, LogObserver};
@@ -26,9 +29,17 @@ use crate::shard::latency::Commit;
 use crate::shard::latency::trace::LastFollower;
 use crate::shard::metrics::Count;
 
+/// How often a DeleteRecords request checks the replicas that it waits for, at least.
+const TRIM_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A shorter wait for a follower's compaction is not reported.
+const REMOVAL_WAIT_MIN: Duration = Duration::from_secs(60);
+
 pub(super) struct ReplicationState {
     leader: RefCell<Leader>,
     compaction: RefCell<FollowerCompaction>,
+    /// What each follower last reported: its durable log start offset and its log end offset.
+    extents: RefCell<BTreeMap<BrokerId, Range<Offset>>>,
     /// A copy of the leader state machine's high watermark, for cheap reads.
     high_watermark: Cell<i64>,
     /// Notified when the high watermark advances or this broker stops leading.
@@ -98,6 +109,7 @@ impl Partition {
                 high_watermark: Cell::new(leader.high_watermark().get()),
                 leader: RefCell::new(leader),
                 compaction: RefCell::default(),
+                extents: RefCell::default(),
                 changed: Notify::new(),
                 feeds: RefCell::default(),
                 last_commit: Cell::new(u64::MAX),
@@ -213,10 +225,55 @@ impl Partition {
         Ok(status)
     }
 
-    /// Records the offset below which a follower has compacted its log.
-    pub(crate) fn on_follower_cleaned(&self, follower: BrokerId, cleaned: Offset) {
-        if let Some(replicas) = self.replicas.get() {
-            replicas.compaction.borrow_mut().on_report(follower, cleaned);
+    /// Records how far a follower has trimmed, copied and compacted its log.
+    pub(crate) fn on_follower_report(&self, follower: BrokerId, entry: &ReplicaFetchEntry) {
+        let Some(replicas) = self.replicas.get() else { return };
+        replicas.compaction.borrow_mut().on_report(follower, entry.cleaned);
+        let before = replicas.extents.borrow_mut().insert(follower, entry.log_start..entry.end);
+        if before.is_none_or(|it| it.start < entry.log_start) {
+            replicas.changed.notify_all();
+        }
+        if entry.end < self.log.compaction_bounds().removal {
+            self.log.set_being_copied(true);
+        }
+    }
+
+    /// Whether a follower has durably removed the records below `start`. Older releases do not
+    /// report that, so it is assumed until the format level excludes them.
+    fn has_trimmed(&self, image: &Image, follower: BrokerId, start: Offset) -> bool {
+        let extent = self.replicas.get().and_then(|it| it.extents.borrow().get(&follower).cloned());
+        extent.map_or(Offset::ZERO, |it| it.start) >= start
+            || image.formats() < formats::REPLICATED_LOG_START
+    }
+
+    /// Waits until no replica that can be elected has records below `start` (KIP-107).
+    ///
+    /// # Errors
+    /// Fails if this broker stops leading, or with `RequestTimedOut` at `deadline`.
+    pub(crate) async fn until_trimmed(
+        &self,
+        shard: &Shard,
+        start: Offset,
+        deadline: Nanos,
+    ) -> Result<(), ErrorCode> {
+        let Some(replicas) = self.replicas.get() else { return Ok(()) };
+        loop {
+            let (changed, image) = (replicas.changed.notified(), shard.view.image());
+            if !self.serves_clients() {
+                return Err(ErrorCode::NotLeaderOrFollower);
+            }
+            let mut electable: Vec<BrokerId> = replicas.leader.borrow().maximal_isr().collect();
+            let assignment = image.partition(self.id.topic, self.id.index);
+            electable.extend(assignment.iter().flat_map(|it| &it.eligible));
+            electable.retain(|it| *it != shard.node.broker_id);
+            if electable.iter().all(|it| self.has_trimmed(&image, *it, start)) {
+                return Ok(());
+            }
+            if shard.world.now() >= deadline {
+                return Err(ErrorCode::RequestTimedOut);
+            }
+            // A smaller ISR sends no notification.
+            let _in_time = shard.world.timeout(TRIM_CHECK_INTERVAL, changed).await;
         }
     }
 
@@ -225,17 +282,34 @@ impl Partition {
     pub(crate) fn advance_removal_offset(&self, shard: &Shard) {
         let (bounds, cleaned) = (self.log.compaction_bounds(), self.log.cleaned_offset());
         let replicas = self.replicas.get().filter(|_| !self.resigned.get());
-        let Some(replicas) = replicas.filter(|_| cleaned > bounds.removal) else { return };
+        let Some(replicas) = replicas else { return };
+        if bounds.removal > Offset::ZERO {
+            let (leader, extents) = (replicas.leader.borrow(), replicas.extents.borrow());
+            let mut known = leader.committed_isr().replicas.iter().filter_map(|it| extents.get(it));
+            self.log.set_being_copied(known.any(|it| it.end < bounds.removal));
+        }
+        if cleaned <= bounds.removal {
+            return;
+        }
         let Some(settings) = self.log.config().compaction else { return };
         let offline_max = Duration::from_millis(settings.delete_retention_ms.max(0).unsigned_abs());
         let (image, leader) = (shard.view.image(), replicas.leader.borrow());
-        let others =
-            leader.committed_isr().replicas.iter().filter(|it| **it != shard.node.broker_id);
-        let followers = others
-            .map(|id| (*id, image.broker(*id).is_none_or(|it| it.state == BrokerState::Fenced)));
+        let (now, outages) = (shard.world.now(), shard.replication.isr_manager.outages.borrow());
+        let is_awaited = |id: &BrokerId| match image.broker(*id).map(|it| it.state) {
+            Some(BrokerState::Fenced) => !outages.exceeds(now, *id, offline_max),
+            state => state.is_some() && *id != shard.node.broker_id,
+        };
+        let others = leader.committed_isr().replicas.iter().copied().filter(is_awaited);
         let mut compaction = replicas.compaction.borrow_mut();
-        let removal =
-            compaction.cleaned_everywhere(shard.world.now(), cleaned, followers, offline_max);
+        let slowest = compaction.slowest(others);
+        let removal = slowest.map_or(cleaned, |(offset, _)| offset.min(cleaned));
+        if let Some((offset, follower)) = slowest.filter(|_| removal <= bounds.removal)
+            && compaction.on_waiting(now, bounds.removal, offline_max.max(REMOVAL_WAIT_MIN))
+        {
+            shard.metrics.add(Count::RemovalWaits, 1);
+            let topic = image.topic(self.id.topic).map(|it| &*it.name);
+            tracing::info!(topic, partition = %self.id.index, %follower, %offset, %cleaned, "tombstones stay beyond delete.retention.ms, because a follower has not compacted as far as the leader");
+        }
         // A failure means that the store is fenced or the log is deleted, and has been logged.
         if removal > bounds.removal
             && self.log.set_compaction_bounds(CompactionBounds { removal, ..bounds }).is_ok()
@@ -254,11 +328,21 @@ impl Partition {
             feeds.iter().filter_map(Weak::upgrade).any(|feed| feed.is_connected_to(peer, now))
                 || mutation::on(Bug::SilentFollowerJoinsIsr)
         };
+        // A replica that joins the ISR could otherwise bring back deleted records.
+        let is_trimmed = |peer: &PeerIdentity| {
+            let is_trimmed = self.has_trimmed(&image, peer.broker, self.log.log_start_offset());
+            if !is_trimmed {
+                // Retention moves the log start offset without notifying the followers.
+                self.was_trimmed();
+            }
+            is_trimmed
+        };
         let is_eligible = |peer: &PeerIdentity| {
             image.broker(peer.broker).is_some_and(|known| {
                 known.epoch == peer.broker_epoch && known.state == BrokerState::Serving
             }) && image.disk_state(peer.broker).is_writable()
                 && is_connected(peer)
+                && is_trimmed(peer)
         };
         replicas.leader.borrow_mut().next_isr_request(
             now,
@@ -354,6 +438,7 @@ impl Partition {
         self.log.notify_watchers();
         if let Some(replicas) = self.replicas.get() {
             self.log.set_observer(None);
+            self.log.set_being_copied(false);
             replicas.changed.notify_all();
             self.each_feed(|feed| feed.notify_records(self.id));
         }

@@ -12,12 +12,14 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::control::Command;
 use protocol::batch::{CheckedBatch, ProducerStamp};
 use protocol::{ErrorCode, Offset, ProducerEpoch, ProducerId};
-use runtime::Nanos;
-use storage::{AppendContext, AppendOrigin, TransactionEnd};
+use runtime::{Nanos, TaskClass};
+use storage::{AppendContext, AppendError, AppendOrigin, TransactionEnd};
 
 use super::{AppendedBatch, BatchOrigin, LogAppendInfo, Partition, ProduceError, append_error};
 use crate::shard::Shard;
@@ -25,6 +27,8 @@ use crate::shard::Shard;
 /// Above this number of entries, those older than `VERIFICATION_RETENTION` are evicted.
 const VERIFICATIONS_MAX: usize = 1_000;
 const VERIFICATION_RETENTION: Duration = Duration::from_secs(60);
+/// The time between attempts to write deferred markers.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Verification state of the producers that write, or are about to write, to this partition in a
 /// transaction.
@@ -32,6 +36,8 @@ const VERIFICATION_RETENTION: Duration = Duration::from_secs(60);
 pub(super) struct Verifications {
     producers: RefCell<BTreeMap<i64, Entry>>,
     next_guard: Cell<u64>,
+    /// Whether [`Partition::write_deferred_markers`] has yet to succeed.
+    has_deferred_markers: Cell<bool>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -143,6 +149,11 @@ impl Partition {
             let text = "a batch of an idempotent producer without a sequence number";
             return Err(ProduceError::new(ErrorCode::InvalidRecord, text));
         }
+        if self.verifications.has_deferred_markers.get() {
+            self.record_transactional_rejection(now, id.get(), base_sequence.unwrap_or(-1));
+            let text = "the markers of the restored topic are not written yet";
+            return Err(ProduceError::new(ErrorCode::NotEnoughReplicas, text));
+        }
         if self.log.open_transaction(id) == Some(epoch) {
             return Ok(());
         }
@@ -176,17 +187,11 @@ impl Partition {
         if !self.serves_clients() {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
-        if !self.has_min_isr() {
+        if !self.has_min_isr() || self.verifications.has_deferred_markers.get() {
             return Err(ErrorCode::NotEnoughReplicas.into());
         }
-        let context = AppendContext {
-            epoch: self.epoch(),
-            now_ms: shard.world.wall_ms(),
-            origin: AppendOrigin::Coordinator,
-            max_timestamp: None,
-        };
-        let appended =
-            self.log.end_transaction(end, context).map_err(|error| append_error(&error))?;
+        let appended = self.log.end_transaction(end, self.marker_context(shard));
+        let appended = appended.map_err(|error| append_error(&error))?;
         debug_assert!(
             self.log.open_transaction(end.producer).is_none(),
             "a marker must end the producer's open transaction"
@@ -200,6 +205,81 @@ impl Partition {
         };
         let commits_at = self.is_replicated().then(|| appended.next_offset.get());
         Ok(AppendedBatch { info, ticket: appended.ticket, commits_at })
+    }
+
+    fn marker_context(&self, shard: &Shard) -> AppendContext {
+        AppendContext {
+            epoch: self.epoch(),
+            now_ms: shard.world.wall_ms(),
+            origin: AppendOrigin::Coordinator,
+            max_timestamp: None,
+        }
+    }
+
+    /// Ends the transactions that were decided while the topic was deleted. Until the controller
+    /// has removed their markers, the partition accepts no other marker and no transactional batch,
+    /// so that no later leader can apply them to a new transaction.
+    pub(crate) fn write_deferred_markers(self: &Rc<Self>, shard: &Rc<Shard>) {
+        if !self.has_stored_markers(shard) {
+            return;
+        }
+        self.verifications.has_deferred_markers.set(true);
+        let (this, task_shard) = (Rc::clone(self), Rc::clone(shard));
+        shard.world.spawn(TaskClass::Serve, async move {
+            while this.has_stored_markers(&task_shard) {
+                if this.has_resigned() || task_shard.is_stopping() {
+                    return;
+                }
+                if let Err(error) = this.commit_deferred_markers(&task_shard).await {
+                    tracing::warn!(partition = %this.id, error, "failed to write the transaction markers of a restored topic; retrying");
+                    task_shard.world.sleep(RETRY_BACKOFF).await;
+                }
+            }
+            this.verifications.has_deferred_markers.set(false);
+        });
+    }
+
+    fn has_stored_markers(&self, shard: &Shard) -> bool {
+        shard.view.image().deferred_markers(self.id).any(|it| it.leader_epoch < self.epoch())
+    }
+
+    async fn commit_deferred_markers(&self, shard: &Rc<Shard>) -> Result<(), String> {
+        self.append_deferred_markers(shard).map_err(|error| error.to_string())?;
+        let end = self.log.log_end_offset().get();
+        if self.high_watermark() < end {
+            self.on_high_watermark(end - 1).await;
+        }
+        if self.has_resigned() {
+            return Ok(());
+        }
+        if self.high_watermark() < end {
+            return Err("the broker cannot commit records".to_owned());
+        }
+        let removed = shard.decide(Command::RemoveMarkers(self.id, self.epoch())).await;
+        removed.map(drop).map_err(|error| error.to_string())
+    }
+
+    fn append_deferred_markers(&self, shard: &Shard) -> Result<(), AppendError> {
+        for marker in shard.view.image().deferred_markers(self.id) {
+            let ids =
+                ProducerId::new(marker.producer_id).zip(ProducerEpoch::new(marker.producer_epoch));
+            let is_open = |id| self.log.has_transaction_from(id, marker.leader_epoch);
+            let Some((producer, epoch)) = ids.filter(|(id, _)| is_open(*id)) else { continue };
+            let end = TransactionEnd {
+                producer,
+                epoch,
+                committed: marker.committed,
+                coordinator_epoch: marker.coordinator_epoch,
+                bumps_epoch: marker.bumps_epoch,
+            };
+            match self.log.end_transaction(&end, self.marker_context(shard)) {
+                Ok(_)
+                | Err(AppendError::ProducerFenced { .. } | AppendError::CoordinatorFenced { .. }) =>
+                    {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// The last stable offset. Every transaction below it has ended, and `read_committed` consumers

@@ -36,7 +36,7 @@ impl VisibleLog<'_> {
             return None;
         }
         let last_fetched = LeaderEpoch::new(fetch.last_fetched_epoch)?;
-        let mut result = self.offsets(shard, fetch.offset);
+        let mut result = self.offsets(shard, self.high_watermark);
         match epoch_end(last_fetched).filter(|_| fetch.offset >= result.log_start_offset) {
             Some((epoch, end)) if epoch == last_fetched && end.get() >= fetch.offset => {
                 return None;

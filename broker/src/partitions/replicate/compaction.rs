@@ -14,37 +14,47 @@ use storage::CompactionBounds;
 pub(crate) struct FollowerCompaction {
     /// Each follower's last reported cleaned offset.
     cleaned: BTreeMap<BrokerId, Offset>,
-    /// Since when each offline follower has been offline.
-    offline_since: BTreeMap<BrokerId, Nanos>,
+    /// Since when the removal offset has been waiting at an offset, until that is reported.
+    waiting: Option<(Offset, Option<Nanos>)>,
 }
 
 impl FollowerCompaction {
     /// Records a follower's report. The offset decreases when a follower empties its log.
     pub(crate) fn on_report(&mut self, follower: BrokerId, cleaned: Offset) {
         self.cleaned.insert(follower, cleaned);
-        self.offline_since.remove(&follower);
     }
 
-    /// Returns the offset below which the leader, at `own`, and all `followers` are compacted. Each
-    /// follower comes with whether it is offline; one that has been for longer than `offline_max`
-    /// is left out.
-    pub(crate) fn cleaned_everywhere(
-        &mut self,
-        now: Nanos,
-        own: Offset,
-        followers: impl Iterator<Item = (BrokerId, bool)>,
-        offline_max: Duration,
-    ) -> Offset {
-        let mut lowest = own;
-        for (follower, is_offline) in followers {
-            if !is_offline {
-                self.offline_since.remove(&follower);
-            } else if now.since(*self.offline_since.entry(follower).or_insert(now)) > offline_max {
-                continue;
-            }
-            lowest = lowest.min(self.cleaned.get(&follower).copied().unwrap_or(Offset::ZERO));
-        }
-        lowest
+    /// Returns the one of `followers` that has compacted least, with its cleaned offset.
+    pub(crate) fn slowest(
+        &self,
+        followers: impl Iterator<Item = BrokerId>,
+    ) -> Option<(Offset, BrokerId)> {
+        followers.map(|id| (self.cleaned.get(&id).copied().unwrap_or(Offset::ZERO), id)).min()
+    }
+
+    /// Notes that a follower keeps the removal offset at `removal`. Returns true once for each
+    /// offset, when that has lasted for longer than `limit`.
+    pub(crate) fn on_waiting(&mut self, now: Nanos, removal: Offset, limit: Duration) -> bool {
+        let since = self.waiting.filter(|(at, _)| *at == removal).map_or(Some(now), |it| it.1);
+        let is_overdue = since.is_some_and(|it| now.since(it) > limit);
+        self.waiting = Some((removal, since.filter(|_| !is_overdue)));
+        is_overdue
+    }
+}
+
+/// Since when the fenced brokers have been fenced, as far as one shard has observed.
+#[derive(Debug, Default)]
+pub(crate) struct Outages(BTreeMap<BrokerId, Nanos>);
+
+impl Outages {
+    /// Notes which brokers are fenced now.
+    pub(crate) fn update(&mut self, now: Nanos, fenced: impl Iterator<Item = BrokerId>) {
+        self.0 = fenced.map(|id| (id, self.0.get(&id).copied().unwrap_or(now))).collect();
+    }
+
+    /// Whether `broker` has been fenced for longer than `limit`.
+    pub(crate) fn exceeds(&self, now: Nanos, broker: BrokerId, limit: Duration) -> bool {
+        self.0.get(&broker).is_some_and(|since| now.since(*since) > limit)
     }
 }
 
@@ -99,26 +109,33 @@ mod tests {
         CompactionBounds { removal: offset(removal), superseding: offset(superseding) }
     }
 
+    fn at(seconds: u64) -> Nanos {
+        Nanos::ZERO + Duration::from_secs(seconds)
+    }
+
     #[test]
-    fn removal_waits_for_every_follower_until_it_has_been_offline_too_long() {
+    fn removal_waits_for_the_slowest_follower_and_says_so_once() {
         let [second, third] = [2, 3].map(|id| BrokerId::new(id).unwrap());
         let mut followers = FollowerCompaction::default();
-        let at = |followers: &mut FollowerCompaction, seconds, is_third_offline| {
-            let now = Nanos::ZERO + Duration::from_secs(seconds);
-            let states = [(second, false), (third, is_third_offline)].into_iter();
-            followers.cleaned_everywhere(now, offset(90), states, Duration::from_secs(10)).get()
-        };
         followers.on_report(second, offset(80));
-        assert_eq!(at(&mut followers, 0, false), 0, "the third replica has not reported");
-        followers.on_report(third, offset(20));
-        assert_eq!(at(&mut followers, 100, false), 20, "a slow replica is awaited");
-        assert_eq!(at(&mut followers, 101, true), 20);
-        assert_eq!(at(&mut followers, 111, true), 20);
-        assert_eq!(at(&mut followers, 112, true), 80);
-        assert_eq!(at(&mut followers, 113, false), 20);
-        assert_eq!(at(&mut followers, 114, true), 20, "each outage counts from its start");
-        followers.on_report(third, offset(20));
-        assert_eq!(at(&mut followers, 200, true), 20, "a report ends an outage");
+        assert_eq!(followers.slowest([second, third].into_iter()), Some((offset(0), third)));
+        followers.on_report(third, offset(90));
+        assert_eq!(followers.slowest([second, third].into_iter()), Some((offset(80), second)));
+        let reports = [(0, 5), (11, 5), (30, 5), (31, 6), (42, 6)].map(|(now, removal)| {
+            followers.on_waiting(at(now), offset(removal), Duration::from_secs(10))
+        });
+        assert_eq!(reports, [false, true, false, false, true]);
+    }
+
+    #[test]
+    fn each_outage_counts_from_its_start() {
+        let (broker, mut outages) = (BrokerId::new(2).unwrap(), Outages::default());
+        let states = [(0, true), (10, true), (11, true), (12, false), (13, true), (24, true)];
+        let exceeded = states.map(|(now, is_fenced)| {
+            outages.update(at(now), is_fenced.then_some(broker).into_iter());
+            outages.exceeds(at(now), broker, Duration::from_secs(10))
+        });
+        assert_eq!(exceeded, [false, false, true, false, false, true]);
     }
 
     #[test]
@@ -130,7 +147,7 @@ mod tests {
             ("in sync", (20, 60), 60, 100, (50, 70), Some((50, 60))),
             ("not yet compacted", (20, 30), 30, 60, (50, 70), Some((30, 70))),
             ("ahead of a new leader", (50, 60), 60, 100, (20, 70), Some((50, 60))),
-            ("copied gaps that the leader lacks", (0, 70), 0, 30, (0, 0), None),
+            ("copied gaps that a new leader lacks", (0, 70), 0, 30, (0, 0), None),
             ("offline for too long", (20, 30), 30, 49, (50, 70), None),
             ("copying from a less compacted leader", (50, 70), 0, 30, (20, 30), None),
         ];

@@ -115,7 +115,7 @@ impl Feed {
                 let (before, now) = (partition.high_watermark(), shard.world.now());
                 let found = partition.on_follower_fetch(now, self.peer, &position, self);
                 if found.is_ok() {
-                    partition.on_follower_cleaned(self.peer.broker, entry.cleaned);
+                    partition.on_follower_report(self.peer.broker, entry);
                 }
                 let follower = LastFollower { broker: self.peer.broker, delay: entry.delay };
                 partition.record_commit(shard, before, now, follower);

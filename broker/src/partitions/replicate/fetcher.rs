@@ -192,7 +192,7 @@ impl Fetcher {
                 continue;
             }
             let began = shard.world.now();
-            let Err(error) = self.run_connection(shard).await;
+            let Err(error) = self.run_connection(shard).await else { continue };
             let now = shard.world.now();
             if now.since(began) > BACKOFF_MAX {
                 backoff = BACKOFF_MIN;
@@ -212,11 +212,8 @@ impl Fetcher {
         }
     }
 
-    /// Replicates over one connection until it fails.
-    async fn run_connection(
-        self: &Rc<Self>,
-        shard: &Rc<Shard>,
-    ) -> Result<std::convert::Infallible, String> {
+    /// Replicates over one connection until it fails or no partition is left.
+    async fn run_connection(self: &Rc<Self>, shard: &Rc<Shard>) -> Result<(), String> {
         let peer = peers::connect(shard, self.leader).await?;
         self.forgotten.borrow_mut().clear();
         let follower_logs: Vec<Rc<FollowerLog>> =
@@ -228,11 +225,7 @@ impl Fetcher {
         or(self.fetch_loop(shard, &peer), self.report_loop(shard, &peer)).await
     }
 
-    async fn fetch_loop(
-        self: &Rc<Self>,
-        shard: &Rc<Shard>,
-        peer: &Peer,
-    ) -> Result<std::convert::Infallible, String> {
+    async fn fetch_loop(self: &Rc<Self>, shard: &Rc<Shard>, peer: &Peer) -> Result<(), String> {
         let registered = registration(shard);
         let mut in_flight = self.send_fetch(shard, peer).await;
         loop {
@@ -257,6 +250,10 @@ impl Fetcher {
             let response = response.map_err(|error| error.to_string())?;
             self.last_response.set(Some(shard.world.now()));
             self.handle_response(shard, &response).await.map_err(|error| error.to_string())?;
+            // To a broker that cannot reach the controller, a fetch shows that it still leads.
+            if self.follower_logs.borrow().is_empty() {
+                return Ok(());
+            }
         }
     }
 
@@ -346,11 +343,7 @@ impl Fetcher {
     }
 
     /// Reports durable offsets to the leader, batching all partitions of a journal group.
-    async fn report_loop(
-        &self,
-        shard: &Rc<Shard>,
-        peer: &Peer,
-    ) -> Result<std::convert::Infallible, String> {
+    async fn report_loop(&self, shard: &Rc<Shard>, peer: &Peer) -> Result<(), String> {
         loop {
             let more = self.became_durable.notified();
             let newly_durable = std::mem::take(&mut *self.newly_durable.borrow_mut());
@@ -365,6 +358,7 @@ impl Fetcher {
                 let follower_logs = self.follower_logs.borrow();
                 let logs = newly_durable.iter().filter_map(|id| follower_logs.get(id));
                 logs.filter(|follower_log| !follower_log.is_truncating())
+                    .inspect(|follower_log| follower_log.adopt_log_start(shard))
                     .map(|follower_log| ReplicaFetchEntry { delay, ..follower_log.entry() })
                     .collect()
             };

@@ -44,6 +44,10 @@ pub(crate) struct FollowerLog {
     phase: Cell<Phase>,
     /// The offset from which the leader is expected to send next.
     expected: Cell<Offset>,
+    /// The leader's log start offset, which this log adopts as far as it is durable.
+    leader_start: Cell<Offset>,
+    /// While a change of the log start offset is not durable: the offset before the change.
+    start_before_trim: Cell<Option<Offset>>,
     /// Whether replication of this partition has stopped.
     has_ended: Cell<bool>,
     /// Notified when the high watermark advances or replication stops.
@@ -94,6 +98,8 @@ impl FollowerLog {
             follower: RefCell::new(Follower::new(leader, epoch, known)),
             phase: Cell::new(Phase::PositionDue(Nanos::ZERO)),
             expected: Cell::new(Offset::ZERO),
+            leader_start: Cell::new(Offset::ZERO),
+            start_before_trim: Cell::new(None),
             has_ended: Cell::new(false),
             changed: Notify::new(),
             fetcher: Rc::downgrade(fetcher),
@@ -141,7 +147,7 @@ impl FollowerLog {
             end: position.end,
             last_epoch: position.last_epoch,
             durable: position.durable,
-            log_start: self.log.log_start_offset(),
+            log_start: self.start_before_trim.get().unwrap_or_else(|| self.log.log_start_offset()),
             cleaned: self.log.cleaned_offset(),
             delay: 0,
         }
@@ -182,7 +188,7 @@ impl FollowerLog {
                 return self.restart_in_batch((shard, fetcher), base, outcome, batches);
             }
             let Some(bounds) = self.bounds_after(outcome) else {
-                let reason = "it lacks tombstones or transaction markers that compaction removed";
+                let reason = "it may lack records that compaction has removed on the leader";
                 return self.rebuild(shard, fetcher, reason);
             };
             // The store is fenced or the log is deleted, and either has been logged.
@@ -194,7 +200,7 @@ impl FollowerLog {
             FollowerAction::Append => match self.append(shard, epoch, (batches, response)).await {
                 Ok(()) => {
                     self.expected.set(outcome.next);
-                    self.update_offsets(&state);
+                    self.update_offsets(shard, &state);
                 }
                 Err(error) => {
                     if !matches!(error, AppendError::Full | AppendError::Busy | AppendError::Fenced)
@@ -204,7 +210,7 @@ impl FollowerLog {
                     if self.phase.get() == Phase::Streaming {
                         // Deleting records on the leader must free space on a full follower, too.
                         if matches!(error, AppendError::Full) {
-                            self.update_offsets(&state);
+                            self.update_offsets(shard, &state);
                         }
                         fetcher.retry_later(shard, self);
                     }
@@ -229,7 +235,8 @@ impl FollowerLog {
         }
     }
 
-    /// See [`FollowerCopy::continue_from`].
+    /// The compaction bounds of the log once it has the batches of `outcome`. `None` if the log
+    /// must be copied again.
     fn bounds_after(&self, outcome: &ReplicaFetchOutcome) -> Option<CompactionBounds> {
         let own = self.log.compaction_bounds();
         let leader =
@@ -237,9 +244,13 @@ impl FollowerLog {
         if own == leader {
             return Some(own);
         }
-        let (cleaned, end) = (self.log.cleaned_offset(), self.log.log_end_offset());
-        FollowerCopy { bounds: own, cleaned, end, is_empty: self.log.is_empty() }
-            .continue_from(leader)
+        let copy = FollowerCopy {
+            bounds: own,
+            cleaned: self.log.cleaned_offset(),
+            end: self.log.log_end_offset(),
+            is_empty: self.log.is_empty(),
+        };
+        copy.continue_from(leader)
     }
 
     /// Validates the batches and appends them unchanged. Yields between batches, so the partition's
@@ -271,18 +282,38 @@ impl FollowerLog {
     }
 
     /// Adopts the leader's high watermark and log start offset.
-    fn update_offsets(&self, state: &LeaderResponse) {
+    fn update_offsets(self: &Rc<Self>, shard: &Rc<Shard>, state: &LeaderResponse) {
         let mut follower = self.follower.borrow_mut();
         if follower.update_high_watermark(state, &self.log) {
             self.log.update_high_watermark(follower.high_watermark());
             self.changed.notify_all();
         }
-        let start = state.log_start.min(self.log.durable_offset());
-        if start > self.log.log_start_offset()
-            && let Err(error) = self.log.trim(start)
-        {
-            tracing::warn!(partition = %self.id, %error, "failed to advance the log start offset to the leader's");
+        self.leader_start.set(state.log_start);
+        self.adopt_log_start(shard);
+    }
+
+    /// Moves the log start offset towards the leader's, and reports it once it is durable.
+    pub(super) fn adopt_log_start(self: &Rc<Self>, shard: &Rc<Shard>) {
+        let before = self.log.log_start_offset();
+        let start = self.leader_start.get().min(self.log.durable_offset());
+        if start <= before || self.start_before_trim.get().is_some() || self.has_ended() {
+            return;
         }
+        let ticket = match self.log.trim(start) {
+            Ok(ticket) => ticket,
+            Err(error) => {
+                return tracing::warn!(partition = %self.id, %error, "failed to advance the log start offset to the leader's");
+            }
+        };
+        self.start_before_trim.set(Some(before));
+        let (this, task_shard) = (Rc::clone(self), Rc::clone(shard));
+        shard.world.spawn(TaskClass::Serve, async move {
+            // A failure fences the store, and has been logged.
+            if task_shard.store.durable(ticket).await.is_ok() {
+                this.start_before_trim.set(None);
+                this.fetcher.upgrade().inspect(|it| it.on_durable(this.id));
+            }
+        });
     }
 
     /// Serves a consumer in this broker's rack (KIP-392). Any error sends the consumer back to the
@@ -342,7 +373,8 @@ impl FollowerLog {
     /// offset.
     pub(super) fn rebuild(self: &Rc<Self>, shard: &Rc<Shard>, fetcher: &Rc<Fetcher>, reason: &str) {
         let ((leader, epoch), end) = (self.leader(), self.log.log_end_offset());
-        tracing::warn!(partition = %self.id, %leader, %epoch, %end, reason, "emptying the replica and replicating it again");
+        let topic = shard.view.image().topic(self.id.topic).map(|it| it.name.to_string());
+        tracing::warn!(topic, partition = %self.id, %leader, %epoch, %end, reason, "emptying the replica and replicating it again");
         shard.metrics.add(Count::ReplicaRebuilds, 1);
         self.truncate(shard, fetcher, FollowerAction::RestartAt(Offset::ZERO), &[]);
     }
@@ -404,6 +436,7 @@ impl FollowerLog {
         change: impl AsyncFnOnce(&Self, &Shard) -> Result<(), Box<dyn Error>> + 'static,
     ) {
         self.phase.set(Phase::Truncating);
+        self.leader_start.set(Offset::ZERO);
         let (this, fetcher, task_shard) = (Rc::clone(self), Rc::clone(fetcher), Rc::clone(shard));
         shard.world.spawn(TaskClass::Serve, async move {
             let outcome = change(&this, &task_shard).await;

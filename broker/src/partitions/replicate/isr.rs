@@ -6,9 +6,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use metadata::control::{AlterInSync, Command, InSyncChange, Reply};
+use metadata::record::BrokerState;
 use protocol::TopicPartition;
 use runtime::sync::Notify;
 
+use super::compaction::Outages;
 use super::leader::IsrRequest;
 use crate::shard::Shard;
 use crate::shard::settings;
@@ -28,6 +30,7 @@ pub(crate) struct IsrManager {
     /// Partitions in which a follower may have caught up.
     candidates: RefCell<BTreeSet<TopicPartition>>,
     woken: Notify,
+    pub(crate) outages: RefCell<Outages>,
 }
 
 impl IsrManager {
@@ -58,6 +61,9 @@ impl IsrManager {
             let mut candidates = std::mem::take(&mut *isr_manager.candidates.borrow_mut());
             if shard.world.now().since(last_check) >= interval {
                 last_check = shard.world.now();
+                let image = shard.view.image();
+                let fenced = image.brokers().filter(|it| it.state == BrokerState::Fenced);
+                isr_manager.outages.borrow_mut().update(last_check, fenced.map(|it| it.broker));
                 let led = shard.partitions();
                 candidates.extend(led.iter().filter(|it| it.is_replicated()).map(|it| it.id));
             }

@@ -128,6 +128,11 @@ impl Leader {
         others.min_by_key(|member| self.followers.get(member).and_then(|it| it.durable)).copied()
     }
 
+    /// The members of the committed ISR and of a proposed one. Some appear twice.
+    pub(crate) fn maximal_isr(&self) -> impl Iterator<Item = BrokerId> {
+        self.committed_isr.in_sync.iter().chain(self.pending_isr.iter().flatten()).copied()
+    }
+
     /// The ISR as committed by the controller.
     pub(crate) fn committed_isr(&self) -> &CommittedIsr {
         &self.committed_isr

@@ -5,6 +5,7 @@
 //! until it succeeds, also after the leader was replaced: the reports keep leadership from moving
 //! back.
 
+use std::collections::btree_map::Entry;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -32,7 +33,10 @@ pub(crate) async fn watch_leaders(shard: Rc<Shard>) {
             if fetcher.is_waiting(now, SILENCE_MAX) {
                 // No reply is awaited: a stopped shard reports nothing.
                 drop(shard.send(ShardId(0), move |first: Rc<Shard>| {
-                    if first.replication.probed.borrow_mut().insert(leader) {
+                    if let Entry::Vacant(probed) =
+                        first.replication.probed.borrow_mut().entry(leader)
+                    {
+                        probed.insert(false);
                         first.world.spawn(TaskClass::Serve, probe(Rc::clone(&first), leader));
                     }
                     async {}
@@ -40,6 +44,15 @@ pub(crate) async fn watch_leaders(shard: Rc<Shard>) {
             }
         }
     }
+}
+
+/// Returns the ids of the unfenced brokers to which this broker currently fails to connect.
+pub(crate) async fn unreachable_peers(shard: &Rc<Shard>) -> Vec<i32> {
+    let peers = shard.on(ShardId(0), |first: Rc<Shard>| async move {
+        let probed = first.replication.probed.borrow();
+        probed.iter().filter(|(_, has_failed)| **has_failed).map(|(id, _)| id.get()).collect()
+    });
+    peers.await.unwrap_or_default()
 }
 
 /// Reports `peer` to the controller for as long as it is unfenced and accepts no connection.
@@ -60,6 +73,7 @@ async fn probe(shard: Rc<Shard>, peer: BrokerId) {
         }
         shard.metrics.add(Count::UnreachableReports, 1);
         if !std::mem::replace(&mut is_reported, true) {
+            shard.replication.probed.borrow_mut().insert(peer, true);
             tracing::warn!(broker = %peer, error, "cannot connect to the native listener of a broker; its partitions move to other leaders if none of their followers can");
         }
         let report = Command::ReportUnreachable { broker: shard.node.broker_id, peer };

@@ -1,6 +1,8 @@
 //! DeleteRecords (key 21), versions 0 to 2: advances the log start offset, permanently deleting the
 //! records below it.
 
+use std::time::Duration;
+
 use metadata::acl::Operation;
 use protocol::ErrorCode;
 use protocol::kafka::delete_records::{
@@ -9,12 +11,16 @@ use protocol::kafka::delete_records::{
 };
 
 use super::{Request, RequestError};
-use crate::partitions::list_offsets::trim;
+use crate::partitions::list_offsets::{await_trim, trim};
 use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
 use crate::server::authorizer::Authorizer;
 
-/// Trims each partition. Responds once the new log start offsets are durable.
+/// The longest wait for the followers.
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+
+/// Trims each partition. Responds once the new log start offsets are durable on all replicas that
+/// can be elected (KIP-107), or the request's timeout has passed.
 pub(super) async fn handle(
     request: &Request,
     authorizer: &Authorizer,
@@ -30,7 +36,16 @@ pub(super) async fn handle(
             queries.push((id.filter(|_| !rejected.contains(topic.name)), partition.offset));
         }
     }
-    let mut results = scatter::each(&request.shard, queries, trim).await.into_iter();
+    let timeout = Duration::from_millis(body.timeout_ms.max(0).unsigned_abs().into());
+    let deadline = request.shard.world.now() + timeout.min(TIMEOUT_MAX);
+    let ids: Vec<_> = queries.iter().map(|(id, _)| *id).collect();
+    let trimmed = scatter::each(&request.shard, queries, trim).await;
+    let waits = ids
+        .into_iter()
+        .zip(&trimmed)
+        .map(|(id, start)| (id.filter(|_| start.is_ok()), (start.unwrap_or_default(), deadline)));
+    let replicated = scatter::each(&request.shard, waits.collect(), await_trim).await;
+    let mut results = trimmed.into_iter().zip(replicated).map(|(first, then)| first.and(then));
     let topics = body.topics.iter().map(|topic| DeleteRecordsTopicResult {
         name: topic.name,
         partitions: topic

@@ -56,7 +56,9 @@ pub(super) async fn handle(
             is_future_key: false,
         });
     }
-    let space = shard.world.disk().space(&shard.config.dir).await.ok();
+    let space = shard.world.disk().space(&shard.config.dir).await;
+    let space =
+        space.inspect_err(|error| tracing::warn!(%error, "cannot query the free disk space")).ok();
     let directory = shard.config.dir.to_string_lossy();
     let fenced = shard.store.fenced().is_some();
     let result = DescribeLogDirsResult {

@@ -15,9 +15,8 @@ use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 use storage::TransactionEnd;
 
 use super::{Request, RequestError};
-use crate::coordinators::transactions::write_local_markers;
+use crate::coordinators::transactions::{find_marker_partition, write_local_markers};
 use crate::partitions::response::EncodedResponse;
-use crate::partitions::scatter;
 use crate::server::authorizer::Authorizer;
 use crate::shard::Shard;
 
@@ -91,7 +90,10 @@ pub(in crate::server) async fn respond<'a>(
 async fn write(shard: &Rc<Shard>, marker: &WritableTxnMarker<'_>) -> Vec<ErrorCode> {
     let image = shard.view.image();
     let partitions = marker.topics.iter().flat_map(|topic| {
-        topic.partition_indexes.iter().map(|index| scatter::find(&image, topic.name, *index))
+        topic
+            .partition_indexes
+            .iter()
+            .map(|index| find_marker_partition(&image, topic.name, *index))
     });
     let partitions: Vec<_> = partitions.collect();
     let producer =

@@ -1,5 +1,6 @@
 //! Lists, restores and purges deleted topics.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 
 use clap::Args;
@@ -119,7 +120,8 @@ pub(super) async fn restore(
     let partitions = view.iter().flat_map(|it| &it.partitions);
     let offline: Vec<i32> =
         partitions.filter(|it| it.leader.is_none()).map(|it| it.index).collect();
-    let open = admin.open_transactions(name).await.ok().map(|it| it.len());
+    let open = admin.open_transactions(name).await.ok();
+    let open = open.map(|all| all.iter().map(|it| it.producer_id).collect::<BTreeSet<_>>().len());
     if topic.json {
         let line = serde_json::json!({
             "name": name,
@@ -142,7 +144,7 @@ pub(super) async fn restore(
         let command = format!("corelog transaction hanging --topic {name}");
         print_line(
             out,
-            &format!("{open} transactions were open at the deletion; see '{command}'"),
+            &format!("open transactions: {open}; if one does not end, see '{command}'"),
         )?;
     }
     Ok(())

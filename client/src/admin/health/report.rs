@@ -31,7 +31,9 @@ impl Admin {
     }
 
     /// Like [`Self::cluster_report`]. Also returns the ids of the brokers that responded.
-    pub(super) async fn newest_report(&self) -> Result<(ClusterReport, Vec<i32>), ClientError> {
+    pub(in crate::admin) async fn newest_report(
+        &self,
+    ) -> Result<(ClusterReport, Vec<i32>), ClientError> {
         let world = self.cluster.world();
         let deadline = world.now() + ELECTION_TIMEOUT;
         loop {
@@ -49,6 +51,7 @@ impl Admin {
             }
             let unregistered: BTreeSet<i32> =
                 reports.iter().flat_map(|it| &it.unregistered_brokers).copied().collect();
+            let failed = reports.iter().flat_map(|it| it.failed_connections.clone()).collect();
             let newest = reports
                 .into_iter()
                 .max_by_key(|it| (it.controller().is_some(), it.metadata_offset));
@@ -57,6 +60,7 @@ impl Admin {
                 (None, Some(error)) if responding.is_empty() => return Err(error),
                 (None, _) => self.report_from_kafka_apis().await?,
             };
+            report.failed_connections = failed;
             let is_missing = |id: &i32| report.brokers.iter().all(|it| it.id != *id);
             report.unregistered_brokers = unregistered.into_iter().filter(is_missing).collect();
             let up = report.coordinators.iter().filter(|it| it.is_up).count();

@@ -66,6 +66,16 @@ fn new_cluster_is_unhealthy_until_its_brokers_have_registered() {
 }
 
 #[test]
+fn broker_that_its_followers_cannot_reach_is_named() {
+    let failed_connections = vec![(2, 1), (3, 1)];
+    let report = ClusterReport { failed_connections, ..report(&[1, 2, 3], &[2, 3]) };
+    let health = ClusterHealth::new(report, &[1, 2, 3]);
+    let message = "broker 1 accepts no connection for replication from brokers: 2, 3";
+    assert_eq!(health.problems[0].message, message);
+    assert!(health.problems.iter().all(|it| !it.remedy.contains("are down")), "{health:?}");
+}
+
+#[test]
 fn with_one_node_down_no_other_can_stop() {
     let health = ClusterHealth::new(report(&[1, 2], &[1, 2]), &[1, 2]);
     assert!(!health.is_healthy());

@@ -127,12 +127,14 @@ impl Planner<'_> {
             while self.target[at].replicas.len() > factor {
                 let assignment = &self.target[at];
                 // Remove replicas on draining brokers first, then on down or cordoned brokers, then
-                // on the most loaded broker. Keep the preferred leader if its broker is available.
+                // in the rack with the most replicas, then on the most loaded broker. Keep the
+                // preferred leader if its broker is available.
                 let may_go = assignment.replicas.iter().enumerate();
                 let may_go = may_go.filter(|(slot, id)| *slot > 0 || !self.loads.contains_key(id));
-                let least_wanted = may_go.max_by_key(|(_, id)| {
+                let least_wanted = may_go.max_by_key(|(slot, id)| {
+                    let in_rack = self.replicas_in_same_rack(assignment, *slot, **id);
                     let load = self.loads.get(id).map(|load| (load.replicas, load.bytes));
-                    (draining.contains(id), load.is_none(), load)
+                    (draining.contains(id), load.is_none(), in_rack, load)
                 });
                 let Some((slot, _)) = least_wanted else { break };
                 let (gone, bytes) = (self.target[at].replicas.remove(slot), self.target[at].bytes);

@@ -442,6 +442,16 @@ fn a_partition_moves_once_its_new_replicas_are_in_sync() {
 }
 
 #[test]
+fn lower_replication_factor_keeps_a_live_replica_until_the_others_are_in_sync() {
+    let mut cluster = Cluster::with(3, &[1, 2, 3], "1");
+    cluster.alter_isr(cluster.request(&[1, 2])).unwrap();
+    cluster.reassign(Some(&[1, 3])).unwrap();
+    assert_eq!(cluster.first().1.replicas.len(), 3);
+    cluster.alter_isr(cluster.request(&[1, 2, 3])).unwrap();
+    assert_eq!(cluster.summary(), "1@1 [1 3] ()");
+}
+
+#[test]
 fn broker_is_unregistered_only_if_fenced_and_not_the_last_isr_member() {
     let mut cluster = Cluster::with(3, &[1, 2], "2");
     let remove = |cluster: &mut Cluster, id| match cluster.run(Command::RemoveBroker(broker(id))) {

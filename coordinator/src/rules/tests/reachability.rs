@@ -41,3 +41,13 @@ fn leadership_does_not_alternate_between_brokers_that_cannot_reach_each_other() 
     assert_eq!(cluster.report_unreachable(2, 1), "2@1 [1 2] ()");
     assert_eq!(cluster.report_unreachable(1, 2), "2@1 [1 2] ()");
 }
+
+#[test]
+fn successor_may_be_reachable_only_by_a_replica_that_is_out_of_sync() {
+    let mut cluster = Cluster::with(3, &[1, 2, 3], "2");
+    cluster.alter_isr(cluster.request(&[1, 2])).unwrap();
+    cluster.report_unreachable(1, 2);
+    assert_eq!(cluster.report_unreachable(2, 1), "1@0 [1 2] ()");
+    assert_eq!(cluster.report_unreachable(3, 1), "2@1 [1 2] ()");
+    assert_eq!(cluster.report_unreachable(3, 2), "2@1 [1 2] ()");
+}

@@ -6,10 +6,10 @@ use super::super::{
     OperationKind, Reassignment, Registration, UpgradeType,
 };
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
-use crate::record::{BrokerRecord, MemberKey};
+use crate::record::{BrokerRecord, DeferredMarker, MemberKey};
 
 /// The highest command kind.
-const NEWEST: u8 = 42;
+const NEWEST: u8 = 44;
 
 impl Command {
     /// Appends the encoded command to `out`.
@@ -56,6 +56,8 @@ variants! { Command:
     40 ReportLogEnds { broker, logs };
     41 DescribeSettings;
     42 ReportUnreachable { broker, peer };
+    43 DeferMarkers(markers);
+    44 RemoveMarkers(partition, leader_epoch);
 }
 
 variants! { Mode:
@@ -109,6 +111,9 @@ structs! {
     AlterScram { deletions, upsertions, decoy_key }
     AlterQuotas { entity, changes }
     LogEnd { partition, broker, broker_epoch, leader_epoch, end, is_intact }
+    DeferredMarker {
+        partition, leader_epoch, producer_id, producer_epoch, coordinator_epoch, committed, bumps_epoch
+    }
 }
 
 /// Encodes a registration request, which omits the controller-only `served` field.

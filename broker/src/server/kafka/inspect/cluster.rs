@@ -19,6 +19,7 @@ pub(super) async fn report(
     let shard = &request.shard;
     let coordinators = quorum::status(shard).await;
     let unregistered_brokers = quorum::unregistered_brokers(shard, &coordinators).await;
+    let peers = crate::partitions::replicate::reachability::unreachable_peers(shard).await;
     let image = shard.view.image();
     let default_replication_factor =
         shard.view.described_settings.borrow().as_ref().and_then(|it| {
@@ -29,6 +30,7 @@ pub(super) async fn report(
         metadata_offset: image.version().get(),
         coordinators,
         unregistered_brokers,
+        failed_connections: peers.into_iter().map(|to| (shard.node.broker_id.get(), to)).collect(),
         default_replication_factor,
         brokers: image.brokers().map(|it| broker_status(&image, it, listener)).collect(),
         ..ClusterReport::default()

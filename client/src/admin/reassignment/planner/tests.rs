@@ -143,3 +143,11 @@ fn internal_topics_are_lowered_only_by_name_or_for_lack_of_brokers() {
     let named = ReassignmentGoal { topics: vec![offsets.to_owned()], ..goal(&[], Some(2)) };
     assert_eq!(lengths(&named), [(offsets.to_owned(), 2)]);
 }
+
+#[test]
+fn lower_replication_factor_keeps_replicas_in_different_racks() {
+    let brokers = [broker(1, "a"), broker(2, "a"), broker(3, "b")];
+    let partitions: Vec<_> = (0..6).map(|index| assignment(index, &[2, 1, 3], 10)).collect();
+    let moves = plan(&partitions, &brokers, &goal(&[], Some(2))).unwrap();
+    assert_eq!(moves.iter().map(|it| &it.to[1..]).collect::<Vec<_>>(), [[3]; 6]);
+}

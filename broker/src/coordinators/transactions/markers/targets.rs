@@ -1,0 +1,72 @@
+//! Finds the logs in which a transaction may have records. A transaction lists its topics by name,
+//! and a name can pass to another topic while the transaction is open.
+
+use std::collections::BTreeMap;
+
+use metadata::Image;
+use protocol::{PartitionIndex, TopicId, TopicPartition};
+
+use crate::coordinators::transactions::transaction::NamedPartition;
+use crate::partitions::scatter;
+
+/// How far the clocks of the controller and a transaction coordinator may differ, in milliseconds.
+const CLOCK_SKEW_MAX_MS: i64 = 60_000;
+/// Marks a topic id in the name field of WriteTxnMarkers. No topic name contains a colon.
+pub(super) const ID_PREFIX: &str = "id:";
+
+/// Returns the partitions that need the marker of a transaction that started at the Unix time
+/// `started_ms`, each with its position in `partitions`. Some may belong to restorable topics.
+pub(super) fn of_transaction(
+    image: &Image,
+    partitions: &[NamedPartition],
+    started_ms: i64,
+) -> Vec<(usize, TopicPartition)> {
+    let current = |(slot, (name, index)): (usize, &NamedPartition)| {
+        Some((slot, scatter::find(image, name, *index)?))
+    };
+    let mut targets: Vec<_> = partitions.iter().enumerate().filter_map(current).collect();
+    // A missing partition existed when it was added, whatever the clocks say.
+    let is_missing = |name: &str| {
+        let mut named = partitions.iter().filter(|(it, _)| **it == *name);
+        named.any(|(_, index)| scatter::find(image, name, *index).is_none())
+    };
+    let is_any_missing = targets.len() < partitions.len();
+    let mut holders = Vec::new();
+    // Of the topics that seem to have lost a name before the start, only the last can have had it.
+    let mut earlier: BTreeMap<&str, (i64, TopicId)> = BTreeMap::new();
+    for (id, name, deleted_ms) in image.former_names() {
+        if deleted_ms >= started_ms {
+            holders.push((name, id));
+        } else if deleted_ms >= started_ms.saturating_sub(CLOCK_SKEW_MAX_MS)
+            || is_any_missing && is_missing(name)
+        {
+            let last = earlier.entry(name).or_insert((deleted_ms, id));
+            *last = (deleted_ms, id).max(*last);
+        }
+    }
+    holders.extend(earlier.into_iter().map(|(name, (_, id))| (name, id)));
+    for (former, id) in holders {
+        let live = image.topic(id);
+        let topic = live.or(image.deleted_topic(id).map(|it| &it.topic));
+        let Some(topic) = topic.filter(|it| live.is_none() || *it.name != *former) else {
+            continue;
+        };
+        let named = partitions.iter().enumerate().filter(|(_, (name, _))| **name == *former);
+        targets.extend(named.filter_map(|(slot, (_, index))| {
+            let index = PartitionIndex::new(*index).filter(|it| topic.partition(*it).is_some())?;
+            Some((slot, TopicPartition { topic: id, index }))
+        }));
+    }
+    targets
+}
+
+/// Finds a partition of a WriteTxnMarkers request, where `topic` is a name or a prefixed topic id.
+pub(crate) fn find_marker_partition(
+    image: &Image,
+    topic: &str,
+    index: i32,
+) -> Option<TopicPartition> {
+    let Some(id) = topic.strip_prefix(ID_PREFIX) else { return scatter::find(image, topic, index) };
+    let id = TopicPartition { topic: id.parse().ok()?, index: PartitionIndex::new(index)? };
+    image.partition(id.topic, id.index).map(|_| id)
+}

@@ -1,0 +1,119 @@
+//! Lets a transaction end in a topic that was deleted after the transaction wrote to it.
+//!
+//! A deleted topic has no leaders, so the controller stores its markers, and each leader writes
+//! them after a restore. Transactions list their topics by name, so a topic that is restored under
+//! another name also keeps its former name.
+
+use std::ops::Bound;
+use std::rc::Rc;
+
+use protocol::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
+
+use super::{ApplyReason, Image};
+use crate::record::{DeferredMarker, Record};
+
+/// How many former names of restored topics are kept. The oldest are dropped.
+const FORMER_NAMES_MAX: usize = 1_000;
+
+/// The partition, producer id, leader epoch and transaction coordinator epoch of a marker.
+pub(super) type MarkerKey = (TopicPartition, i64, LeaderEpoch, i32);
+
+fn key_of(marker: &DeferredMarker) -> MarkerKey {
+    (marker.partition, marker.producer_id, marker.leader_epoch, marker.coordinator_epoch)
+}
+
+impl Image {
+    /// The markers that were deferred for a partition, in order for each producer.
+    pub fn deferred_markers(&self, id: TopicPartition) -> impl Iterator<Item = &DeferredMarker> {
+        self.markers_from(id, i64::MIN).take_while(move |it| it.partition == id)
+    }
+
+    /// The number of deferred markers of all partitions.
+    pub fn deferred_marker_count(&self) -> usize {
+        self.markers.len()
+    }
+
+    /// Whether `marker`, or one that ends the producer's transaction before it, is stored. A
+    /// producer has at most one open transaction in a partition when its topic is deleted.
+    pub fn has_deferred(&self, marker: &DeferredMarker) -> bool {
+        let of_producer = |it: &&DeferredMarker| {
+            (it.partition, it.producer_id) == (marker.partition, marker.producer_id)
+        };
+        let stored = self.markers_from(marker.partition, marker.producer_id);
+        stored.take_while(of_producer).any(|it| {
+            it.leader_epoch >= marker.leader_epoch
+                && it.coordinator_epoch >= marker.coordinator_epoch
+        })
+    }
+
+    fn markers_from(
+        &self,
+        id: TopicPartition,
+        producer_id: i64,
+    ) -> impl Iterator<Item = &DeferredMarker> {
+        let first: MarkerKey = (id, producer_id, LeaderEpoch::ZERO, i32::MIN);
+        self.markers.iter_from(Bound::Included(&first)).map(|(_, marker)| marker)
+    }
+
+    /// The names that topics lost by a deletion: the topic, the name, and the time of the deletion
+    /// in Unix milliseconds. The topic is restorable, or was restored under another name.
+    pub fn former_names(&self) -> impl Iterator<Item = (TopicId, &str, i64)> {
+        let deleted = self.deleted_topics().map(|it| (it.topic.id, &*it.topic.name, it.deleted_ms));
+        deleted.chain(self.renamed.iter().map(|((id, name), ms)| (*id, name.as_str(), *ms)))
+    }
+
+    pub(super) fn defer_marker(&mut self, marker: &DeferredMarker) -> Result<(), ApplyReason> {
+        if !self.keeps_logs_of(marker.partition.topic) {
+            return Err(ApplyReason::UnknownTopic(marker.partition.topic));
+        }
+        self.markers.insert(key_of(marker), *marker);
+        Ok(())
+    }
+
+    pub(super) fn add_former_name(
+        &mut self,
+        id: TopicId,
+        name: &str,
+        deleted_ms: i64,
+    ) -> Result<(), ApplyReason> {
+        if !self.keeps_logs_of(id) {
+            return Err(ApplyReason::UnknownTopic(id));
+        }
+        let renamed = Rc::make_mut(&mut self.renamed);
+        renamed.insert((id, name.to_owned()), deleted_ms);
+        let oldest = renamed.iter().min_by_key(|(_, ms)| **ms).map(|(key, _)| key.clone());
+        if let Some(oldest) = oldest.filter(|_| renamed.len() > FORMER_NAMES_MAX) {
+            renamed.remove(&oldest);
+        }
+        Ok(())
+    }
+
+    /// Removes the markers of a partition that were deferred before `epoch`.
+    pub(super) fn remove_written_markers(&mut self, id: TopicPartition, epoch: LeaderEpoch) {
+        let written = self.deferred_markers(id).filter(|it| it.leader_epoch < epoch);
+        for key in written.map(key_of).collect::<Vec<_>>() {
+            self.markers.remove(&key);
+        }
+    }
+
+    /// Removes the markers and former names of a purged topic.
+    pub(super) fn forget_markers(&mut self, topic: TopicId) {
+        let first = TopicPartition { topic, index: PartitionIndex::ZERO };
+        let first: MarkerKey = (first, i64::MIN, LeaderEpoch::ZERO, i32::MIN);
+        let keys = self.markers.iter_from(Bound::Included(&first)).map(|(key, _)| *key);
+        for key in keys.take_while(|it| it.0.topic == topic).collect::<Vec<_>>() {
+            self.markers.remove(&key);
+        }
+        if self.renamed.keys().any(|(id, _)| *id == topic) {
+            Rc::make_mut(&mut self.renamed).retain(|(id, _), _| *id != topic);
+        }
+    }
+
+    /// The records that restore the markers and former names from a snapshot.
+    pub(super) fn marker_records(&self) -> impl Iterator<Item = Record> {
+        let names = self.renamed.iter().map(|((topic, name), deleted_ms)| {
+            Record::FormerTopicName { topic: *topic, name: name.clone(), deleted_ms: *deleted_ms }
+        });
+        names.chain(self.markers.iter().map(|(_, marker)| Record::MarkerDeferred(*marker)))
+    }
+}
