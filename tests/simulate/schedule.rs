@@ -109,12 +109,13 @@ async fn start_clients(world: &World, load: &Load) {
         eventually(world, "the share group is configured", alter).await;
     }
     load.start(Role::ALL);
-    for topic in &mix.internal {
-        eventually(world, &topic.name, async || admin.describe_topic(&topic.name).await).await;
+    // A share group also stores its members in the offsets topic.
+    let offsets = mix.has(Feature::Shared).then_some("__consumer_offsets");
+    for name in mix.internal.iter().map(|it| it.name.as_str()).chain(offsets) {
+        eventually(world, name, async || admin.describe_topic(name).await).await;
         // With a lower minimum, the loss of one disk may need an unclean election.
         let changes = [ConfigChange::Set("min.insync.replicas".into(), "2".into())];
-        eventually(world, &topic.name, async || admin.alter_configs(&topic.name, &changes).await)
-            .await;
+        eventually(world, name, async || admin.alter_configs(name, &changes).await).await;
     }
 }
 
