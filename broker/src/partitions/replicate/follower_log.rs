@@ -407,7 +407,8 @@ impl FollowerLog {
             this.log.set_compaction_bounds(bounds)?;
             let appended = this.log.append_received(&batch, replica_context(shard, epoch), None)?;
             shard.store.durable(appended.ticket).await?;
-            this.log.trim(start)?;
+            // The leader takes the next reported log start offset as durable.
+            shard.store.durable(this.log.trim(start)?).await?;
             Ok(())
         });
     }
