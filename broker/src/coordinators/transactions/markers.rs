@@ -88,7 +88,7 @@ pub(super) async fn write_all(
                 id = id.to_string(),
                 topic,
                 partitions,
-                "a transaction's markers cannot be written, so read_committed consumers wait; check the partitions' leaders"
+                "a transaction's markers cannot be written, so read_committed consumers wait; check the partitions' leaders, or if the topic is deleted run `corelog cluster finalize`"
             );
         }
         remaining = to_retry;
@@ -153,8 +153,8 @@ async fn defer_markers(
     ids: &[TopicPartition],
 ) -> Vec<Outcome> {
     if image.formats() < formats::DEFERRED_MARKERS {
-        tracing::warn!(producer = %end.producer.get(), "a transaction ends without a marker in a deleted topic; run `corelog cluster finalize` so that restored topics get their markers");
-        return vec![Ok(()); ids.len()];
+        // The transaction waits until the topic is restored or purged, or the level is raised.
+        return vec![Err(ErrorCode::LeaderNotAvailable); ids.len()];
     }
     let marker_for = |id: &TopicPartition| {
         let partition = image.deleted_topic(id.topic)?.topic.partition(id.index)?;

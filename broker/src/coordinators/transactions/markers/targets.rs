@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use metadata::Image;
-use protocol::{PartitionIndex, TopicId, TopicPartition};
+use protocol::{PartitionIndex, TopicId, TopicPartition, formats};
 
 use crate::coordinators::transactions::transaction::NamedPartition;
 use crate::partitions::scatter;
@@ -31,13 +31,15 @@ pub(super) fn of_transaction(
         named.any(|(_, index)| scatter::find(image, name, *index).is_none())
     };
     let is_any_missing = targets.len() < partitions.len();
+    // Where markers cannot be deferred, an extra one would block the transaction.
+    let skew_ms = if image.formats() < formats::DEFERRED_MARKERS { 0 } else { CLOCK_SKEW_MAX_MS };
     let mut holders = Vec::new();
     // Of the topics that seem to have lost a name before the start, only the last can have had it.
     let mut earlier: BTreeMap<&str, (i64, TopicId)> = BTreeMap::new();
     for (id, name, deleted_ms) in image.former_names() {
         if deleted_ms >= started_ms {
             holders.push((name, id));
-        } else if deleted_ms >= started_ms.saturating_sub(CLOCK_SKEW_MAX_MS)
+        } else if deleted_ms >= started_ms.saturating_sub(skew_ms)
             || is_any_missing && is_missing(name)
         {
             let last = earlier.entry(name).or_insert((deleted_ms, id));
