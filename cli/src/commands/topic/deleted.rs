@@ -120,14 +120,14 @@ pub(super) async fn restore(
     let partitions = view.iter().flat_map(|it| &it.partitions);
     let offline: Vec<i32> =
         partitions.filter(|it| it.leader.is_none()).map(|it| it.index).collect();
-    let open = admin.open_transactions(name).await.ok();
+    let open = admin.open_transactions(name).await;
     let open = open.map(|all| all.iter().map(|it| it.producer_id).collect::<BTreeSet<_>>().len());
     if topic.json {
         let line = serde_json::json!({
             "name": name,
             "id": id.to_string(),
             "offline_partitions": offline,
-            "open_transactions": open,
+            "open_transactions": open.ok(),
         });
         return print_line(out, &line.to_string());
     }
@@ -140,14 +140,13 @@ pub(super) async fn restore(
         let text = format!("partitions {offline:?} have no leader: no in-sync replica is running");
         print_line(out, &text)?;
     }
-    if let Some(open @ 1..) = open {
-        let command = format!("corelog transaction hanging --topic {name}");
-        print_line(
-            out,
-            &format!("open transactions: {open}; if one does not end, see '{command}'"),
-        )?;
-    }
-    Ok(())
+    let command = format!("corelog transaction hanging --topic {name}");
+    let text = match open {
+        Ok(0) => return Ok(()),
+        Ok(open) => format!("open transactions: {open}; if one does not end, see '{command}'"),
+        Err(error) => format!("cannot check for open transactions ({error}); try '{command}'"),
+    };
+    print_line(out, &text)
 }
 
 pub(super) async fn purge(
