@@ -26,7 +26,7 @@ pub(crate) use placement::add_missing_replicas;
 /// How long the operator waits for an action to take effect.
 const EFFECT_WITHIN: Duration = Duration::from_secs(4);
 
-/// One action in progress.
+/// Performs one operator action, such as a reassignment, on the simulated cluster.
 pub(crate) struct Operator<'a> {
     pub(crate) injector: &'a mut FaultInjector,
     pub(crate) world: World,

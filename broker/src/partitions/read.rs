@@ -84,9 +84,10 @@ pub(crate) enum Tier {
 pub(crate) enum Backlog {
     /// The read reached the high watermark, or the last stable offset for `read_committed`.
     Returned,
-    /// The read stopped earlier, at a size limit.
+    /// A size limit ended the read, and more records are visible.
     Larger,
-    /// The read stopped earlier, and began in an older segment. Kafka then responds at once.
+    /// The read began in an older segment than the last visible record. Kafka then responds at
+    /// once.
     OlderSegment,
 }
 

@@ -29,10 +29,10 @@ use crate::shard::latency::Commit;
 use crate::shard::latency::trace::LastFollower;
 use crate::shard::metrics::Count;
 
-/// How often a DeleteRecords request checks the replicas that it waits for, at least.
+/// The maximum interval at which a waiting DeleteRecords request checks the followers.
 const TRIM_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A shorter wait for a follower's compaction is not reported.
+/// The minimum time that a follower must delay the removal of tombstones before that is logged.
 const REMOVAL_WAIT_MIN: Duration = Duration::from_secs(60);
 
 pub(super) struct ReplicationState {
@@ -272,7 +272,7 @@ impl Partition {
             if shard.world.now() >= deadline {
                 return Err(ErrorCode::RequestTimedOut);
             }
-            // A smaller ISR sends no notification.
+            // The timeout is needed because `changed` is not notified when the ISR shrinks.
             let _in_time = shard.world.timeout(TRIM_CHECK_INTERVAL, changed).await;
         }
     }
@@ -328,7 +328,8 @@ impl Partition {
             feeds.iter().filter_map(Weak::upgrade).any(|feed| feed.is_connected_to(peer, now))
                 || mutation::on(Bug::SilentFollowerJoinsIsr)
         };
-        // A replica that joins the ISR could otherwise bring back deleted records.
+        // A replica joins the ISR only with the leader's log start offset, or its election would
+        // bring back deleted records.
         let is_trimmed = |peer: &PeerIdentity| {
             let is_trimmed = self.has_trimmed(&image, peer.broker, self.log.log_start_offset());
             if !is_trimmed {

@@ -14,7 +14,8 @@ use storage::CompactionBounds;
 pub(crate) struct FollowerCompaction {
     /// Each follower's last reported cleaned offset.
     cleaned: BTreeMap<BrokerId, Offset>,
-    /// Since when the removal offset has been waiting at an offset, until that is reported.
+    /// The removal offset that a follower keeps from advancing, and since when. The time is `None`
+    /// once the delay has been logged.
     waiting: Option<(Offset, Option<Nanos>)>,
 }
 

@@ -250,7 +250,8 @@ impl Fetcher {
             let response = response.map_err(|error| error.to_string())?;
             self.last_response.set(Some(shard.world.now()));
             self.handle_response(shard, &response).await.map_err(|error| error.to_string())?;
-            // To a broker that cannot reach the controller, a fetch shows that it still leads.
+            // Close an idle connection. A broker that cannot reach the controller takes any fetch
+            // as evidence that it is still the leader.
             if self.follower_logs.borrow().is_empty() {
                 return Ok(());
             }

@@ -283,7 +283,8 @@ impl Leader {
             };
             // The high watermark is fixed while the ISR is too small, so a follower that was
             // just removed has reached it too.
-            // A report alone does not show that it receives records.
+            // It must also have caught up recently: its reports can arrive while it receives
+            // nothing.
             let would_stay = !progress.lags(now, end, lag_max.min(SILENCE_MAX))
                 || mutation::on(Bug::SilentFollowerJoinsIsr);
             would_stay

@@ -25,7 +25,8 @@ pub(super) fn of_transaction(
         Some((slot, scatter::find(image, name, *index)?))
     };
     let mut targets: Vec<_> = partitions.iter().enumerate().filter_map(current).collect();
-    // A missing partition existed when it was added, whatever the clocks say.
+    // A partition that is missing now existed when the transaction added it, so its topic was
+    // deleted later, regardless of the timestamps.
     let is_missing = |name: &str| {
         let mut named = partitions.iter().filter(|(it, _)| **it == *name);
         named.any(|(_, index)| scatter::find(image, name, *index).is_none())
@@ -34,7 +35,8 @@ pub(super) fn of_transaction(
     // Where markers cannot be deferred, an extra one would block the transaction.
     let skew_ms = if image.formats() < formats::DEFERRED_MARKERS { 0 } else { CLOCK_SKEW_MAX_MS };
     let mut holders = Vec::new();
-    // Of the topics that seem to have lost a name before the start, only the last can have had it.
+    // For each name, the last topic that was deleted before the transaction started. With clock
+    // skew, the transaction may still have written to it.
     let mut earlier: BTreeMap<&str, (i64, TopicId)> = BTreeMap::new();
     for (id, name, deleted_ms) in image.former_names() {
         if deleted_ms >= started_ms {
