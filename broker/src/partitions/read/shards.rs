@@ -59,8 +59,17 @@ pub(super) async fn read(
     let mut budget = Budget { bytes: max_bytes, is_first: true };
     // A partition without an owner gets its error on this shard.
     let owner = |fetch: &PartitionFetch| shard.view.owner(fetch.partition).unwrap_or(shard.id);
-    if shard.count() == 1 || fetches.iter().all(|fetch| owner(fetch) == shard.id) {
-        return read_local(shard, fetches, budget, signal).await;
+    let first = fetches.first().filter(|_| shard.count() > 1).map_or(shard.id, owner);
+    let gone = || PartitionFetchResult::error(ShardGone.code());
+    // A session reads only its changed partitions, which often belong to one shard.
+    if shard.count() == 1 || fetches.iter().skip(1).all(|fetch| owner(fetch) == first) {
+        if first == shard.id {
+            return read_local(shard, fetches, budget, signal).await;
+        }
+        let group = ShardFetch { owner: first, fetches: fetches.to_vec(), max_bytes };
+        let mut results = begin(shard, group, budget, signal).results(shard, signal).await;
+        results.resize_with(fetches.len(), gone);
+        return results;
     }
     // The shards are ordered by their first partition, so that a client can give any partition
     // priority. `positions` has each partition's index in `groups`.
@@ -93,7 +102,6 @@ pub(super) async fn read(
             by_shard.push(results.into_iter());
         }
     }
-    let gone = || PartitionFetchResult::error(ShardGone.code());
     let results = positions.iter().map(|at| by_shard[*at].next().unwrap_or_else(gone));
     let mut results: Vec<_> = results.collect();
     let with_records = results.iter().position(|it| it.bytes > 0).unwrap_or(results.len());
