@@ -16,7 +16,7 @@ use crate::machines::{
     BROKERS, COORDINATORS, ClusterNode, Machines, all_nodes, brokers, coordinators,
 };
 use crate::mix::pick;
-use crate::{damage, disks, operator};
+use crate::{damage, disks, operator, replicas};
 
 /// Shutdown timeout: longer than a broker's combined waits for leadership transfer, clients and
 /// shards.
@@ -384,6 +384,9 @@ impl FaultInjector {
         // A broker whose disk has failed may have no replicas, and exit after this.
         self.expected_failures.retain(|_, it| *it != ExpectedFailure::Damaged);
         (self.is_disturbed, self.has_lost_copy) = (false, false);
+        if self.seeded.chance(30) {
+            replicas::check_durable(&self.machines, &world, self.seeded.bits()).await;
+        }
     }
 
     /// Like [`Self::recover_fully`], and gives every partition enough replicas to lose one.

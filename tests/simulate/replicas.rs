@@ -1,17 +1,22 @@
-//! Checks that all replicas of each partition end up byte-identical.
+//! Checks the replicas on the brokers' disks: each in-sync replica has the committed records, and
+//! all replicas of a partition end up byte-identical.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::Admin;
+use client::{Admin, OffsetQuery, PartitionView, TopicView};
 use protocol::{PartitionIndex, TopicPartition};
 use runtime::World;
+use runtime::sim::{DiskFaults, NodeId, SimDisk};
 use storage::{Log, Manifest, ReadLimit, Store, StoreConfig};
 use tests::replicas::{Replica, compare as compare_copies};
 
+use crate::health::describe_all;
 use crate::load::connect;
 use crate::machines::{Machines, brokers, tiny};
 
+/// The machine on which copies of the brokers' disks are opened.
+const INSPECTOR: NodeId = NodeId(46);
 /// Time for in-sync followers to fetch the last records after producing has stopped.
 const SETTLED: Duration = Duration::from_secs(1);
 
@@ -38,12 +43,78 @@ pub(crate) async fn assigned(world: &World) -> Assignment {
         let topic =
             admin.describe_topic(name).await.expect("a healthy cluster describes its topics");
         for partition in &topic.partitions {
-            let index = PartitionIndex::new(partition.index).expect("a valid partition index");
-            let id = TopicPartition { topic: topic.id(), index };
-            assigned.insert(id, (name.clone(), partition.replicas.clone()));
+            assigned.insert(id_of(&topic, partition), (name.clone(), partition.replicas.clone()));
         }
     }
     assigned
+}
+
+fn id_of(topic: &TopicView, partition: &PartitionView) -> TopicPartition {
+    let index = PartitionIndex::new(partition.index).expect("a valid partition index");
+    TopicPartition { topic: topic.id(), index }
+}
+
+/// Recovers the stores on `disk`, and calls `visit` with each log.
+async fn recover(machines: &Machines, disk: SimDisk, mut visit: impl AsyncFnMut(Log)) {
+    let sim = &machines.sim;
+    disk.set_faults(DiskFaults::instant());
+    sim.set_disk(INSPECTOR, disk);
+    let manifest = Manifest::read(&sim.world(INSPECTOR), "/data".as_ref()).await;
+    for context in sim.shards(INSPECTOR, manifest.expect("an intact disk").shards as usize) {
+        let config = StoreConfig {
+            journal_bytes: 2 << 20,
+            tuning: tiny(),
+            ..StoreConfig::new("/data", context.shard)
+        };
+        let (store, _) = Store::open(context.world, config).await.expect("an intact disk");
+        for log in store.logs() {
+            visit(log).await;
+        }
+        store.close().await.expect("an intact disk");
+    }
+    sim.kill(INSPECTOR);
+}
+
+/// Checks that each in-sync replica would have all committed records if its broker lost power now.
+/// The brokers keep running; `seed` decides which unsynced writes the copies of their disks keep.
+///
+/// After a real restart, replication would often repair such a loss before a client noticed it.
+pub(crate) async fn check_durable(machines: &Machines, world: &World, seed: u64) {
+    let admin = Admin::new(&connect(world, false).await);
+    let mut committed = BTreeMap::new();
+    for topic in describe_all(world, &admin).await {
+        for partition in &topic.partitions {
+            let end = admin.list_offset(topic.name(), partition.index, OffsetQuery::Latest).await;
+            let end = end.ok().and_then(|it| it.offset).unwrap_or(0);
+            committed.insert(id_of(&topic, partition), (partition.clone(), end));
+        }
+    }
+    let disks: Vec<_> = brokers().map(|it| machines.sim.disk(it.machine()).crash(seed)).collect();
+    let mut ends = BTreeMap::new();
+    for (disk, id) in disks.into_iter().zip(1..) {
+        let note = async |log: Log| {
+            ends.insert((log.partition(), id), log.log_end_offset().get());
+        };
+        recover(machines, disk, note).await;
+    }
+    // A replica may have left meanwhile, and that takes time to reach every broker's metadata.
+    world.sleep(crate::health::POLL_INTERVAL).await;
+    for topic in describe_all(world, &admin).await {
+        for partition in &topic.partitions {
+            let id = id_of(&topic, partition);
+            let Some((_, end)) = committed.get(&id).filter(|it| it.0 == *partition) else {
+                continue;
+            };
+            for broker in &partition.in_sync {
+                let found = ends.get(&(id, *broker));
+                assert!(
+                    found.unwrap_or(&0) >= end,
+                    "after a power cut, the log of {} ({id}) on broker {broker} would end at {found:?}, below the high watermark {end}",
+                    topic.name()
+                );
+            }
+        }
+    }
 }
 
 /// Kills all brokers and compares the replicas on their disks.
@@ -55,24 +126,13 @@ pub(crate) async fn compare(
     brokers().for_each(|broker| machines.sim.end_process(broker.machine()));
     let mut copies: BTreeMap<TopicPartition, Vec<Replica>> = BTreeMap::new();
     for (broker, id) in brokers().zip(1..) {
-        let machine = machines.sim.world(broker.machine());
-        let manifest = Manifest::read(&machine, "/data".as_ref()).await;
-        let shards = manifest.expect("an intact disk").shards;
-        for context in machines.sim.shards(broker.machine(), shards as usize) {
-            let config = StoreConfig {
-                journal_bytes: 2 << 20,
-                tuning: tiny(),
-                ..StoreConfig::new("/data", context.shard)
-            };
-            let (store, _) = Store::open(context.world, config).await.expect("an intact disk");
-            for log in store.logs() {
-                let partition = log.partition();
-                if assigned.get(&partition).is_some_and(|(_, replicas)| replicas.contains(&id)) {
-                    copies.entry(partition).or_default().push(read(id, &log).await);
-                }
+        let note = async |log: Log| {
+            let partition = log.partition();
+            if assigned.get(&partition).is_some_and(|(_, replicas)| replicas.contains(&id)) {
+                copies.entry(partition).or_default().push(read(id, &log).await);
             }
-            store.close().await.expect("an intact disk");
-        }
+        };
+        recover(machines, machines.sim.disk(broker.machine()), note).await;
     }
     for (partition, (name, wanted)) in &assigned {
         let copies = copies.entry(*partition).or_default();

@@ -21,9 +21,23 @@ const KEYS: u64 = 4;
 const LARGE: u64 = 9 << 10;
 
 /// Writes to random partitions until the client stops.
+///
+/// Many applications replace their producer. Logs then keep the state of producers whose batches
+/// are all deleted or compacted, and new replicas must copy it.
 pub(super) async fn run(mut client: Client) {
-    let mut writer = Writer::new(&client.load, &client.world).await;
+    let batches_max = pick(&mut client.seeded, &[6, 30, 10_000]);
     while client.is_running() {
+        let batches = 1 + client.seeded.below(batches_max);
+        run_producer(&mut client, batches).await;
+    }
+}
+
+async fn run_producer(client: &mut Client, batches: u64) {
+    let mut writer = Writer::new(&client.load, &client.world).await;
+    for _ in 0..batches {
+        if !client.is_running() {
+            break;
+        }
         let topic = pick(&mut client.seeded, &client.load.mix().topics);
         let (index, mut sends) = (topic.any_partition(&mut client.seeded), Vec::new());
         // Some batches have several records, so that a log can start inside a batch.
