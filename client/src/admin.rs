@@ -24,7 +24,6 @@ pub(crate) mod users;
 use std::rc::Rc;
 
 use protocol::error_code::ErrorCode;
-use protocol::native::configs::Resource;
 
 pub use self::browse::{AuthorizedResource, BatchFetch, FetchedBatches};
 pub use self::formats::FormatLevels;
@@ -40,6 +39,7 @@ use crate::cluster::Cluster;
 use crate::config::Isolation;
 use crate::error::{ChannelError, ClientError};
 use crate::view::{ClusterView, TopicView};
+use crate::wire::ConfigResource;
 use crate::wire::Peer;
 
 /// An admin client for topics, settings, groups, transactions, ACLs, users and replica placement.
@@ -143,7 +143,7 @@ impl Admin {
     /// [`ClientError::NoSuchTopic`] if the topic does not exist; [`ClientError::Rejected`] for any
     /// other broker error.
     pub async fn describe_configs(&self, topic: &str) -> Result<Vec<ConfigEntry>, ClientError> {
-        match self.peer().await?.describe_configs(Resource::Topic(topic)).await? {
+        match self.peer().await?.describe_configs(ConfigResource::Topic(topic)).await? {
             Ok(mut entries) => {
                 entries.sort_by(|one, other| one.name.cmp(&other.name));
                 Ok(entries)
@@ -163,7 +163,8 @@ impl Admin {
         topic: &str,
         changes: &[ConfigChange],
     ) -> Result<(), ClientError> {
-        let status = self.peer().await?.alter_configs(Resource::Topic(topic), changes).await?;
+        let status =
+            self.peer().await?.alter_configs(ConfigResource::Topic(topic), changes).await?;
         check_topic_status(topic, status)
     }
 

@@ -1,9 +1,20 @@
 //! A broker connection that hides which wire protocol is in use from the rest of the client.
 
+/// Evaluates `$call` for the connection of a [`Peer`], whichever its protocol.
+macro_rules! each {
+    ($self:ident, $connection:ident => $call:expr) => {
+        match &$self.connection {
+            Connection::Kafka($connection) => $call,
+            Connection::Native($connection) => $call,
+        }
+    };
+}
+
 mod cluster_admin;
 mod kafka;
 pub(crate) mod native;
 mod sasl;
+mod topics;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,15 +23,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use metadata::acl::{Acl, AclFilter};
-use protocol::native::configs::Resource;
 use runtime::World;
 
 pub use self::kafka::raw::{PendingResponse, RawConnection, RawResponse};
+pub(crate) use self::topics::ConfigResource;
 use self::transactions::KeyType;
 use crate::accumulator::ProducerIdAndEpoch;
 use crate::admin::formats::FormatLevels;
 use crate::admin::groups::{GroupListing, GroupOffset, GroupView};
-use crate::admin::model::{ConfigChange, ConfigEntry, NewTopic};
 use crate::admin::placement::{NamedPartition, PartitionReassignment, QuorumMember};
 use crate::admin::shares::ShareOffset;
 use crate::admin::transactions::{OpenTransaction, TransactionListing, TransactionView};
@@ -53,15 +63,6 @@ enum Connection {
 pub(crate) enum PendingProduce {
     Kafka(kafka::PendingProduce),
     Native(native::PendingProduce),
-}
-
-macro_rules! each {
-    ($self:ident, $connection:ident => $call:expr) => {
-        match &$self.connection {
-            Connection::Kafka($connection) => $call,
-            Connection::Native($connection) => $call,
-        }
-    };
 }
 
 impl Peer {
@@ -161,42 +162,6 @@ impl Peer {
         parts: &[OffsetPart],
     ) -> Result<Vec<Option<OffsetResult>>, ClientError> {
         each!(self, connection => connection.list_offsets(isolation, parts).await)
-    }
-
-    /// Creates a topic.
-    pub(crate) async fn create_topic(&self, topic: &NewTopic) -> Result<ApiStatus, ClientError> {
-        each!(self, connection => connection.create_topic(topic).await)
-    }
-
-    /// Deletes a topic.
-    pub(crate) async fn delete_topic(&self, name: &str) -> Result<ApiStatus, ClientError> {
-        each!(self, connection => connection.delete_topic(name).await)
-    }
-
-    /// Increases a topic's partition count to `count`.
-    pub(crate) async fn create_partitions(
-        &self,
-        name: &str,
-        count: i32,
-    ) -> Result<ApiStatus, ClientError> {
-        each!(self, connection => connection.create_partitions(name, count).await)
-    }
-
-    /// Returns the settings of a topic or a group.
-    pub(crate) async fn describe_configs(
-        &self,
-        resource: Resource<'_>,
-    ) -> Result<Result<Vec<ConfigEntry>, ApiStatus>, ClientError> {
-        each!(self, connection => connection.describe_configs(resource).await)
-    }
-
-    /// Sets or resets individual settings of a topic, a broker or a group.
-    pub(crate) async fn alter_configs(
-        &self,
-        resource: Resource<'_>,
-        changes: &[ConfigChange],
-    ) -> Result<ApiStatus, ClientError> {
-        each!(self, connection => connection.alter_configs(resource, changes).await)
     }
 
     /// Returns the broker id of a group's coordinator.
@@ -495,15 +460,5 @@ impl Peer {
                 "this operation requires the Kafka protocol: use --protocol kafka and the Kafka port".to_owned(),
             )),
         }
-    }
-
-    /// Advances a partition's log start offset to `offset` (-1 for the end) and returns the new
-    /// value.
-    pub(crate) async fn delete_records(
-        &self,
-        part: &OffsetPart,
-        offset: i64,
-    ) -> Result<Result<i64, ApiStatus>, ClientError> {
-        each!(self, connection => connection.delete_records(part, offset).await)
     }
 }

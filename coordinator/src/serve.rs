@@ -412,12 +412,6 @@ impl Connection {
             | Kind::Fetch
             | Kind::ListOffsets
             | Kind::InitProducer
-            | Kind::DeleteRecords
-            | Kind::CreateTopics
-            | Kind::DeleteTopics
-            | Kind::CreatePartitions
-            | Kind::DescribeConfigs
-            | Kind::AlterConfigs
             | Kind::ReplicaFetch
             | Kind::KafkaCall => Err(RequestError::Rejected(
                 ErrorCode::MismatchedEndpointType,

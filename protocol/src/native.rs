@@ -31,20 +31,17 @@ mod generated;
 mod parts;
 
 pub mod cluster;
-pub mod configs;
 pub mod error_response;
 pub mod fetch;
 pub mod handshake;
 pub mod kafka_call;
 pub mod metadata;
 pub mod offsets;
-pub mod outcomes;
 pub mod produce;
 pub mod producer;
 pub mod quorum;
 pub mod raft;
 pub mod replica;
-pub mod topics;
 #[cfg(any(test, fuzzing))]
 pub mod visit;
 

@@ -3,8 +3,10 @@
 use std::time::{Duration, Instant};
 
 use protocol::batch::RawBatch;
-use protocol::native::topics::{CreateTopics, NewTopic};
-use protocol::native::{FRAME_BYTES_MAX, Kind, fetch, offsets, outcomes, produce, producer};
+use protocol::kafka::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use protocol::native::{FRAME_BYTES_MAX, Kind, fetch, offsets, produce, producer};
 use protocol::{ErrorCode, ProducerId, TopicId, TopicPartition};
 
 use super::peer::{Peer, batch, frame, part, stamped};
@@ -302,20 +304,17 @@ fn list_offsets_and_delete_records() {
     let unknown = part(TopicId::new([8; 16]), 0);
     assert_eq!(list(&mut peer, unknown, -1, -1).error, ErrorCode::UnknownTopicId);
 
-    let wanted = |partition, before| offsets::Deletion { partition, before };
-    let entries = [wanted(here, 3), wanted(here, 99), wanted(unknown, 0), wanted(here, -1)];
-    let request = offsets::DeleteRecords { entries: &entries, timeout_ms: 5_000 };
-    let response = peer.round_trip(&[], |id, encoder| request.encode(id, encoder));
-    let response_frame = frame(&response);
-    let view = outcomes::AdminResponseView::read(&response_frame, Kind::DeleteRecords).unwrap();
-    let result: Vec<_> = view.outcomes().map(|it| (it.error, it.log_start_offset)).collect();
-    let expected = [
-        (ErrorCode::None, 3),
-        (ErrorCode::OffsetOutOfRange, -1),
-        (ErrorCode::UnknownTopicId, -1),
-        (ErrorCode::None, 4),
-    ];
-    assert_eq!(result, expected);
+    for (offset, expected) in [
+        (3, (ErrorCode::None, 3)),
+        (99, (ErrorCode::OffsetOutOfRange, -1)),
+        (-1, (ErrorCode::None, 4)),
+    ] {
+        let partitions = vec![DeleteRecordsPartition { partition_index: here.index.get(), offset }];
+        let topics = vec![DeleteRecordsTopic { name: "data-offsets", partitions }];
+        let response = peer.call(&DeleteRecordsRequest { topics, timeout_ms: 30_000 });
+        let result = &response.topics[0].partitions[0];
+        assert_eq!((result.error_code, result.low_watermark), expected);
+    }
     assert_eq!(list(&mut peer, here, -1, offsets::EARLIEST).offset, 4);
 }
 
@@ -323,12 +322,7 @@ fn list_offsets_and_delete_records() {
 fn batch_too_large_for_fetch_response_returns_message_too_large() {
     let mut peer = Peer::with_handshake();
     let configs = [("max.message.bytes", "20000000")];
-    let topics = [NewTopic { name: "data-large", partitions: 1, replicas: 1, configs: &configs }];
-    let request = CreateTopics { topics: &topics, timeout_ms: 5_000, dry_run: false };
-    let response = peer.round_trip(&[], |id, encoder| request.encode(id, encoder));
-    let response_frame = frame(&response);
-    let view = outcomes::AdminResponseView::read(&response_frame, Kind::CreateTopics).unwrap();
-    let here = part(view.outcomes().next().unwrap().topic.unwrap(), 0);
+    let here = part(peer.create_with("data-large", 1, &configs), 0);
     // The largest batch that fits in a produce frame; a fetch response has a larger header.
     let entries = [produce::ProduceEntry { partition: here, batch_bytes: 1 }];
     let request = produce::ProduceRequest {

@@ -7,9 +7,13 @@ use std::time::Duration;
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
 use protocol::crc::{crc32c, crc32c_append};
+use protocol::kafka::Request;
+use protocol::kafka::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::native::error_response::ErrorResponse;
-use protocol::native::topics::{CreateTopics, NewTopic};
-use protocol::native::{Encoder, Frame, FrameError, Kind, handshake, outcomes};
+use protocol::native::kafka_call::KafkaCallRequest;
+use protocol::native::{Encoder, Frame, FrameError, Kind, handshake};
+use protocol::reader::Reader;
+use protocol::wire::Wire;
 use protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 
 /// Generous for a busy machine; only a broken broker reaches it.
@@ -102,16 +106,41 @@ impl Peer {
         }
     }
 
+    /// Tunnels a Kafka request in its newest version, and returns the response.
+    pub(crate) fn call<'q, Q: Request + Wire<'q>>(&mut self, request: &Q) -> Q::Response<'static> {
+        let (version, mut body) = (Q::API.newest(), Vec::new());
+        request.encode(&mut body, version).unwrap();
+        let call = KafkaCallRequest { api: Q::API.key(), version: version.number };
+        let response = self.round_trip(&body, |id, out| call.encode(body.len(), id, out)).leak();
+        assert_eq!(ErrorResponse::read(&frame(response)), Ok(None));
+        Wire::decode(&mut Reader::response(frame(response).payload()), version).unwrap()
+    }
+
     /// Creates a topic and returns its id.
     pub(crate) fn create(&mut self, name: &str, partitions: i32) -> TopicId {
-        let topics = [NewTopic { name, partitions, replicas: 1, configs: &[] }];
-        let request = CreateTopics { topics: &topics, timeout_ms: 5_000, dry_run: false };
-        let response = self.round_trip(&[], |id, encoder| request.encode(id, encoder));
-        let frame = frame(&response);
-        let view = outcomes::AdminResponseView::read(&frame, Kind::CreateTopics).unwrap();
-        let created = view.outcomes().next().unwrap();
-        assert_eq!(created.error, ErrorCode::None, "{}", created.message);
-        created.topic.unwrap()
+        self.create_with(name, partitions, &[])
+    }
+
+    pub(crate) fn create_with(
+        &mut self,
+        name: &str,
+        num_partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> TopicId {
+        let configs =
+            configs.iter().map(|(name, value)| CreatableTopicConfig { name, value: Some(value) });
+        let (configs, assignments) = (configs.collect(), Vec::new());
+        let topics = vec![CreatableTopic {
+            name,
+            num_partitions,
+            replication_factor: 1,
+            assignments,
+            configs,
+        }];
+        let response =
+            self.call(&CreateTopicsRequest { topics, timeout_ms: 30_000, validate_only: false });
+        assert_eq!(response.topics[0].error_code, ErrorCode::None, "{response:?}");
+        response.topics[0].topic_id
     }
 }
 

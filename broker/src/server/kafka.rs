@@ -405,9 +405,11 @@ fn reject_unsupported(
 }
 
 /// Returns true for the Kafka APIs that native clients send wrapped in native frames, because
-/// native equivalents would be identical: coordinator lookup and transaction control.
+/// native equivalents would be identical: transaction control and topic administration.
 pub(in crate::server) const fn is_tunneled(api: Api) -> bool {
     matches!(api, Api::FindCoordinator | Api::InitProducerId | Api::TxnOffsetCommit | Api::EndTxn)
+        || matches!(api, Api::CreateTopics | Api::DeleteTopics | Api::CreatePartitions)
+        || matches!(api, Api::DescribeConfigs | Api::IncrementalAlterConfigs | Api::DeleteRecords)
 }
 
 /// Serves a tunneled Kafka request, given its body, and returns the response body.
@@ -433,6 +435,14 @@ pub(in crate::server) async fn serve_tunneled(
         Api::InitProducerId => init_producer_id::handle(&request, &authorizer).await,
         Api::TxnOffsetCommit => txn_offset_commit::handle(&request, &authorizer).await,
         Api::EndTxn => end_txn::handle(&request, &authorizer).await,
+        Api::CreateTopics => create_topics::handle(&request, &authorizer).await,
+        Api::DeleteTopics => delete_topics::handle(&request, &authorizer).await,
+        Api::CreatePartitions => create_partitions::handle(&request, &authorizer).await,
+        Api::DescribeConfigs => describe_configs::handle(&request, &authorizer).await,
+        Api::IncrementalAlterConfigs => {
+            incremental_alter_configs::handle(&request, &authorizer).await
+        }
+        Api::DeleteRecords => delete_records::handle(&request, &authorizer).await,
         _ => find_coordinator::handle(&request, &authorizer).await,
     };
     Ok(response?.into_head().split_off(request.response_header().len()))

@@ -11,13 +11,11 @@ use ::metadata::Image;
 use ::metadata::control;
 use bytes::Bytes;
 use protocol::native::error_response::ErrorResponse;
-use protocol::native::outcomes::Outcome;
 use protocol::native::{Encoder, FRAME_BYTES_MAX, Frame, FrameError, Kind, frame_size};
 use protocol::{ErrorCode, TopicPartition};
 use runtime::Nanos;
 
 use crate::partitions::response::EncodedResponse;
-use crate::server::audit;
 use crate::server::authorizer::Authorizer;
 use crate::server::client_quotas::ClientQuotas;
 use crate::server::connection::{Connection, RequestOutcome};
@@ -27,7 +25,6 @@ use crate::shard::latency::trace::ApiId;
 use crate::shard::listener::NATIVE_LISTENER;
 use crate::shard::metrics::apis::AnyApi;
 
-mod configs;
 mod fetch;
 mod handshake;
 mod kafka_call;
@@ -37,7 +34,6 @@ mod produce;
 mod producer;
 mod replica;
 mod sasl_session;
-mod topics;
 
 /// Maximum frame size before the handshake and authentication are complete: far more than any
 /// handshake needs, far less than a produce.
@@ -104,13 +100,6 @@ impl Request<'_> {
     fn count_outcomes(&self, codes: impl IntoIterator<Item = ErrorCode>) {
         let api = AnyApi::Native(self.frame.kind());
         codes.into_iter().for_each(|code| self.shard.metrics.apis.outcome(api, code));
-    }
-
-    /// Writes the requested changes and their results to the audit log.
-    fn audit<'n>(&self, names: impl Iterator<Item = &'n str>, outcomes: &[Outcome<'_>]) {
-        let what = format!("{:?}", self.frame.kind());
-        let results = names.zip(outcomes.iter().map(|it| it.error));
-        audit::changed(self.shard, &self.connection.caller(), &what, results);
     }
 }
 
@@ -247,13 +236,7 @@ async fn serve(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
         Kind::Hello => handshake::handle(request),
         Kind::Metadata => metadata::handle(request).await,
         Kind::ListOffsets => offsets::list(request).await,
-        Kind::DeleteRecords => offsets::delete_records(request).await,
         Kind::InitProducer => producer::handle(request).await,
-        Kind::CreateTopics => topics::create(request).await,
-        Kind::DeleteTopics => topics::delete(request).await,
-        Kind::CreatePartitions => topics::create_partitions(request).await,
-        Kind::DescribeConfigs => configs::describe(request),
-        Kind::AlterConfigs => configs::alter(request).await,
         Kind::KafkaCall => kafka_call::handle(request).await,
         Kind::Heartbeat
         | Kind::Follow

@@ -1,9 +1,8 @@
 //! Admin operations on the settings of one broker or of all brokers (KIP-226).
 
-use protocol::native::configs::Resource;
-
 use super::{Admin, ConfigChange, ConfigEntry, check_status};
 use crate::error::ClientError;
+use crate::wire::ConfigResource;
 
 /// The broker setting that excludes log directories from new assignments (KIP-1066).
 pub(super) const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
@@ -23,7 +22,7 @@ impl Admin {
             None => (self.peer().await?, String::new()),
         };
         let mut entries = peer
-            .describe_configs(Resource::Broker(&name))
+            .describe_configs(ConfigResource::Broker(&name))
             .await?
             .map_err(|it| ClientError::Rejected { code: it.error, message: it.message })?;
         entries.sort_by(|one, other| one.name.cmp(&other.name));
@@ -41,7 +40,9 @@ impl Admin {
         changes: &[ConfigChange],
     ) -> Result<(), ClientError> {
         let name = broker.map_or_else(String::new, |id| id.to_string());
-        check_status(self.peer().await?.alter_configs(Resource::Broker(&name), changes).await?)
+        check_status(
+            self.peer().await?.alter_configs(ConfigResource::Broker(&name), changes).await?,
+        )
     }
 
     /// Excludes a broker from the assignment of new partitions, or includes it again (KIP-1066).

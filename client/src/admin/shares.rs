@@ -1,9 +1,8 @@
 //! Admin operations on share groups (KIP-932): offsets, in-flight records and group settings.
 
-use protocol::native::configs::Resource;
-
 use super::{Admin, ConfigChange, ConfigEntry, ConfigSource, GroupOffset, check_status};
 use crate::error::ClientError;
+use crate::wire::ConfigResource;
 
 /// A share group's progress in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,9 +24,6 @@ pub struct ShareOffset {
     /// The number of records waiting to be copied to the dead-letter topic.
     pub archiving: Option<i64>,
 }
-
-/// Kafka's config resource type for groups.
-const GROUP: u8 = 32;
 
 impl Admin {
     /// Returns a share group's progress, sorted by topic and partition (DescribeShareGroupOffsets).
@@ -69,7 +65,7 @@ impl Admin {
         &self,
         group: &str,
     ) -> Result<Vec<ConfigEntry>, ClientError> {
-        let resource = Resource::Unknown(GROUP, group);
+        let resource = ConfigResource::Group(group);
         let described = self.peer().await?.describe_configs(resource).await?;
         described.map_err(|it| ClientError::Rejected { code: it.error, message: it.message })
     }
@@ -86,7 +82,7 @@ impl Admin {
         group: &str,
         changes: &[ConfigChange],
     ) -> Result<(), ClientError> {
-        let resource = Resource::Unknown(GROUP, group);
+        let resource = ConfigResource::Group(group);
         check_status(self.peer().await?.alter_configs(resource, changes).await?)?;
         let (world, config) = (self.cluster.world(), self.cluster.config());
         let deadline = world.now() + config.metadata_timeout;

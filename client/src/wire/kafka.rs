@@ -2,7 +2,6 @@
 //! its response.
 
 mod acls;
-mod admin;
 mod authorized;
 mod data;
 mod deleted_topics;
@@ -125,6 +124,10 @@ impl KafkaConnection {
 
     pub(super) fn channel(&self) -> &Channel {
         &self.shared.channel
+    }
+
+    pub(super) fn timeout_ms(&self) -> i32 {
+        i32::try_from(self.shared.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
     pub(super) fn transaction_version(&self) -> TransactionVersion {

@@ -1,7 +1,6 @@
 //! The native protocol: a handshake, then frames with FlatBuffers headers followed by batches,
 //! which are sent without copying.
 
-mod admin;
 mod data;
 
 use std::cell::RefCell;
@@ -15,7 +14,7 @@ use protocol::ids::{PartitionIndex, ProducerId, TopicId, TopicPartition};
 use protocol::kafka::Request;
 use protocol::native::error_response::ErrorResponse;
 use protocol::native::kafka_call::KafkaCallRequest;
-use protocol::native::topics::TopicRef as WireTopic;
+use protocol::native::metadata::TopicRef as WireTopic;
 use protocol::native::{Encoder, Frame, FrameError, VERSION, handshake, metadata, producer};
 use protocol::wire::{Version, Wire};
 

@@ -196,7 +196,7 @@ pub(super) fn read<'a, T: Wire<'a>>(
 ) -> Result<T, ChannelError> {
     let malformed =
         |error: DecodeError| transport.channel().malformed(format!("invalid response: {error}"));
-    T::decode(&mut Reader::response(reply), version).map_err(malformed)
+    T::decode(&mut Reader::response(reply).with_relaxed_budget(), version).map_err(malformed)
 }
 
 fn authentication_error(transport: &impl KafkaTransport, reason: &str) -> ChannelError {

@@ -80,6 +80,7 @@ macro_rules! kinds {
         /// Numbers 64 to 95 are reserved for replication (replica fetch, epoch end offsets, ISR
         /// changes), 96 to 127 for the controller (broker registration and heartbeats, metadata
         /// snapshots and deltas), 128 to 159 for Raft, and 160 to 191 for groups and transactions.
+        /// Numbers 36 and 48 to 52 are retired.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(u16)]
         pub enum Kind {
@@ -112,12 +113,6 @@ kinds! {
     33 Fetch: "Reads record batches, returned in the response payload.";
     34 ListOffsets: "Looks up the earliest offset, the latest offset, or the offset for a timestamp.";
     35 InitProducer: "Assigns an id and epoch to an idempotent or transactional producer.";
-    36 DeleteRecords: "Advances the log start offset of partitions.";
-    48 CreateTopics: "Creates topics.";
-    49 DeleteTopics: "Deletes topics.";
-    50 CreatePartitions: "Adds partitions to topics.";
-    51 DescribeConfigs: "Describes configs and their sources.";
-    52 AlterConfigs: "Changes individual configs.";
     64 ReplicaFetch: "Reports a follower's progress and fetches new batches, returned in the response payload.";
     97 Heartbeat: "A broker's heartbeat to the controller.";
     98 Follow: "Fetches metadata records for a broker, returned in the response payload.";
@@ -126,7 +121,7 @@ kinds! {
     129 SnapshotPiece: "Fetches a piece of a coordinator's snapshot, returned in the response payload.";
     130 Identify: "Exchanges identities between coordinators.";
     131 Quorum: "Describes or changes the members of the quorum.";
-    160 KafkaCall: "An inter-broker Kafka request; the payloads are the request and response bodies.";
+    160 KafkaCall: "A tunneled Kafka request; the payloads are the request and response bodies.";
 }
 
 impl Kind {

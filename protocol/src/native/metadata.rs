@@ -3,15 +3,25 @@
 //! One request type covers listing topics, describing topics and describing the cluster: see
 //! [`MetadataRequest::list`], [`MetadataRequest::describe`] and [`MetadataRequest::cluster`].
 
-use super::encoder::Encoder;
+use flatbuffers::WIPOffset;
+
+use super::encoder::{Builder, Encoder};
 use super::frame::{Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
 use super::parts::{check_index, no_payload, topic_id, uuid};
-use super::topics::{TopicRef, check_topic_refs, read_topic_ref, topic_ref};
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 mod write;
+
+/// A topic by its name or its id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TopicRef<'a> {
+    /// By name.
+    Name(&'a str),
+    /// By id.
+    Id(TopicId),
+}
 
 /// A native Metadata request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -375,5 +385,38 @@ impl<'a> Ids<'a> {
 
     fn iter(self) -> impl ExactSizeIterator<Item = i32> + use<'a> {
         (self.from..self.from + self.count).map(move |at| self.all.get(at))
+    }
+}
+
+fn topic_ref<'b>(
+    topic: &TopicRef<'_>,
+    builder: &mut Builder,
+) -> WIPOffset<generated::TopicRef<'b>> {
+    let (name, id) = match topic {
+        TopicRef::Name(name) => (Some(builder.create_string(name)), None),
+        TopicRef::Id(id) => (None, Some(uuid(*id))),
+    };
+    generated::TopicRef::create(builder, &generated::TopicRefArgs { name, id: id.as_ref() })
+}
+
+/// Checks that every reference has a name or an id, as [`read_topic_ref`] requires.
+fn check_topic_refs<'a>(
+    frame: &Frame<'_>,
+    topics: flatbuffers::Vector<'a, flatbuffers::ForwardsUOffset<generated::TopicRef<'a>>>,
+) -> Result<(), FrameError> {
+    frame.check_entry_count(topics.len())?;
+    let nameless = |it: generated::TopicRef<'_>| it.name().is_none() && it.id().is_none();
+    if topics.iter().any(nameless) {
+        Err(frame.invalid_field("a topic without name and id"))
+    } else {
+        Ok(())
+    }
+}
+
+fn read_topic_ref(topic: generated::TopicRef<'_>) -> TopicRef<'_> {
+    match (topic.name(), topic.id()) {
+        (Some(name), _) => TopicRef::Name(name),
+        (None, Some(id)) => TopicRef::Id(topic_id(id)),
+        (None, None) => TopicRef::Name(""),
     }
 }

@@ -1,4 +1,4 @@
-//! ListOffsets (kind 34) and DeleteRecords (kind 36).
+//! ListOffsets (kind 34).
 
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
@@ -177,84 +177,5 @@ impl<'a> ListOffsetsResponseView<'a> {
             timestamp: it.timestamp(),
             leader_epoch: it.leader_epoch(),
         })
-    }
-}
-
-/// The records to delete from one partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Deletion {
-    /// The partition.
-    pub partition: TopicPartition,
-    /// Records below this offset are deleted; -1 deletes all.
-    pub before: i64,
-}
-
-/// A DeleteRecords request. The response is an [`outcomes`](super::outcomes) message with one
-/// outcome per entry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DeleteRecords<'a> {
-    /// One per partition; at most [`super::ENTRIES_MAX`].
-    pub entries: &'a [Deletion],
-    /// How long to wait for all replicas to apply the deletion, in milliseconds.
-    pub timeout_ms: i32,
-}
-
-/// A zero-copy view of a delete-records request.
-#[derive(Debug, Clone, Copy)]
-pub struct DeleteRecordsView<'a> {
-    table: generated::DeleteRecordsRequest<'a>,
-}
-
-impl DeleteRecords<'_> {
-    /// Encodes the request frame, which has no payload.
-    ///
-    /// # Errors
-    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
-    pub fn encode<'e>(
-        &self,
-        correlation: u64,
-        encoder: &'e mut Encoder,
-    ) -> Result<&'e [u8], FrameError> {
-        encoder.request(Kind::DeleteRecords, correlation, 0, |builder| {
-            let entries = self.entries.iter().map(|it| {
-                let TopicPartition { topic, index } = it.partition;
-                generated::DeleteRecordsEntry::new(&uuid(topic), index.get(), 0, it.before)
-            });
-            let entries = Some(builder.create_vector_from_iter(entries));
-            let timeout_ms = self.timeout_ms;
-            let fields = generated::DeleteRecordsRequestArgs { entries, timeout_ms };
-            generated::DeleteRecordsRequest::create(builder, &fields)
-        })
-    }
-}
-
-impl<'a> DeleteRecordsView<'a> {
-    /// Decodes the request.
-    ///
-    /// # Errors
-    /// Fails if the frame has another kind or direction, or is malformed.
-    pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table =
-            frame.table::<generated::DeleteRecordsRequest<'a>>(Kind::DeleteRecords, false)?;
-        no_payload(frame)?;
-        let entries = table.entries().unwrap_or_default();
-        frame.check_entry_count(entries.len())?;
-        for entry in entries {
-            check_index(frame, entry.partition())?;
-        }
-        Ok(Self { table })
-    }
-
-    /// Returns [`DeleteRecords::entries`].
-    pub fn entries(&self) -> impl ExactSizeIterator<Item = Deletion> + use<'a> {
-        self.table.entries().unwrap_or_default().iter().map(|it| Deletion {
-            partition: partition(it.topic(), it.partition()),
-            before: it.before(),
-        })
-    }
-
-    /// Returns [`DeleteRecords::timeout_ms`].
-    pub fn timeout_ms(&self) -> i32 {
-        self.table.timeout_ms()
     }
 }

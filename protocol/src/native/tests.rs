@@ -3,11 +3,9 @@
 use flatbuffers::FlatBufferBuilder;
 use proptest::prelude::*;
 
-use super::configs::{self, AlterConfigs, Change, Changes, DescribeConfigs, Resource};
 use super::error_response::ErrorResponse;
 use super::generated::corelog::native as generated;
-use super::outcomes::{self, Outcome};
-use super::topics::{CreatePartitions, CreateTopics, DeleteTopics, NewTopic, TopicRef};
+use super::metadata::TopicRef;
 use super::visit::visit;
 use super::*;
 use crate::epoch::LeaderEpoch;
@@ -282,11 +280,11 @@ fn shared_table_amplification_is_rejected() {
     let topic =
         generated::TopicRef::create(&mut builder, &generated::TopicRefArgs { name, id: None });
     let topics = Some(builder.create_vector(&vec![topic; 5_000]));
-    let fields = generated::DeleteTopicsRequestArgs { topics, timeout_ms: 1 };
-    let root = generated::DeleteTopicsRequest::create(&mut builder, &fields);
+    let fields = generated::MetadataRequestArgs { topics, ..Default::default() };
+    let root = generated::MetadataRequest::create(&mut builder, &fields);
     builder.finish(root, None);
-    let bytes = raw_frame(Kind::DeleteTopics.number(), 0, builder.finished_data(), &[]);
-    assert_eq!(visit(&bytes), Err(FrameError::Header { kind: Kind::DeleteTopics }));
+    let bytes = raw_frame(Kind::Metadata.number(), 0, builder.finished_data(), &[]);
+    assert_eq!(visit(&bytes), Err(FrameError::Header { kind: Kind::Metadata }));
 }
 
 #[test]
@@ -314,7 +312,6 @@ fn negative_partition_is_rejected_in_every_message() {
         "replica_fetch_response",
         "fetch_response",
         "list_offsets_request",
-        "delete_records_request",
     ];
     assert_eq!(rejected, expected);
 }
@@ -326,9 +323,9 @@ fn too_many_tables_are_rejected() {
     // The request itself is a table too.
     for (count, expected) in [
         (TABLES_MAX - 1, Ok(TABLES_MAX - 1)),
-        (TABLES_MAX, Err(FrameError::Header { kind: Kind::DeleteTopics })),
+        (TABLES_MAX, Err(FrameError::Header { kind: Kind::Metadata })),
     ] {
-        let request = DeleteTopics { topics: &topics[..count], timeout_ms: 1 };
+        let request = metadata::MetadataRequest::describe(&topics[..count]);
         assert_eq!(visit(request.encode(1, &mut encoder).unwrap()), expected, "{count}");
     }
 }

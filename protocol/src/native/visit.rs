@@ -2,8 +2,8 @@
 
 use super::error_response::ErrorResponse;
 use super::{
-    Frame, FrameError, Kind, cluster, configs, fetch, handshake, kafka_call, metadata, offsets,
-    outcomes, produce, producer, quorum, raft, replica, topics,
+    Frame, FrameError, Kind, cluster, fetch, handshake, kafka_call, metadata, offsets, produce,
+    producer, quorum, raft, replica,
 };
 
 /// Decodes a frame according to its kind, reads its contents, and returns a count of the bytes and
@@ -61,35 +61,6 @@ pub fn visit(bytes: &[u8]) -> Result<usize, FrameError> {
         (Kind::InitProducer, true) => {
             let _identity = producer::InitProducerResponse::read(&frame)?;
         }
-        (Kind::DeleteRecords, false) => {
-            seen += offsets::DeleteRecordsView::read(&frame)?.entries().count();
-        }
-        (Kind::CreateTopics, false) => {
-            for topic in topics::CreateTopicsView::read(&frame)?.topics() {
-                seen += topic.name().len() + topic.configs().count();
-            }
-        }
-        (Kind::DeleteTopics, false) => {
-            seen += topics::DeleteTopicsView::read(&frame)?.topics().count();
-        }
-        (Kind::CreatePartitions, false) => {
-            seen += topics::CreatePartitionsView::read(&frame)?.topics().count();
-        }
-        (Kind::DescribeConfigs, false) => {
-            for query in configs::DescribeConfigsView::read(&frame)?.resources() {
-                seen += query.keys().map(str::len).sum::<usize>();
-            }
-        }
-        (Kind::DescribeConfigs, true) => {
-            for resource in configs::DescribeConfigsResponseView::read(&frame)?.resources() {
-                seen += resource.entries().map(|it| it.name.len()).sum::<usize>();
-            }
-        }
-        (Kind::AlterConfigs, false) => {
-            for resource in configs::AlterConfigsView::read(&frame)?.resources() {
-                seen += resource.changes().count();
-            }
-        }
         (Kind::Heartbeat, false) => {
             let _alive = cluster::Heartbeat::read(&frame)?;
         }
@@ -144,17 +115,6 @@ pub fn visit(bytes: &[u8]) -> Result<usize, FrameError> {
         (Kind::ReplicaFetch, true) => {
             let response = replica::ReplicaFetchResponseView::read(&frame)?;
             seen += response.outcomes().map(|(_, batches)| batches.len()).sum::<usize>();
-        }
-        (
-            Kind::DeleteRecords
-            | Kind::CreateTopics
-            | Kind::DeleteTopics
-            | Kind::CreatePartitions
-            | Kind::AlterConfigs,
-            true,
-        ) => {
-            let response = outcomes::AdminResponseView::read(&frame, frame.kind())?;
-            seen += response.outcomes().map(|it| it.message.len()).sum::<usize>();
         }
     }
     Ok(seen)

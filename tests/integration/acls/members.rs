@@ -193,7 +193,7 @@ fn s25_client_listener_rejects_inter_broker_apis_without_acls() {
 #[test]
 fn repeated_topic_names_cannot_inflate_native_metadata_response() {
     use protocol::native::metadata;
-    use protocol::native::topics::TopicRef;
+    use protocol::native::metadata::TopicRef;
     if is_apache_kafka() {
         return;
     }

@@ -1,8 +1,8 @@
 //! Kafka requests tunneled over the native protocol.
 //!
 //! Brokers use them to verify transactions, write transaction markers, access share group state and
-//! in-flight counts, and look up end offsets. Clients use them to find their transaction
-//! coordinator and to end transactions.
+//! in-flight counts, and look up end offsets. Clients use them to administer topics, to find
+//! their transaction coordinator and to end transactions.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -6,8 +6,8 @@ use std::ops::Bound;
 use metadata::acl::Operation;
 use metadata::{Image, Topic, topic_name};
 use protocol::native::TABLES_MAX;
+use protocol::native::metadata::TopicRef;
 use protocol::native::metadata::{self as wire, MetadataRequestView};
-use protocol::native::topics::TopicRef;
 use protocol::{BrokerId, ErrorCode, TopicId, TopicPartition};
 
 use super::handshake::lane;

@@ -1,15 +1,14 @@
-//! Native ListOffsets and DeleteRecords.
+//! Native ListOffsets.
 
 use metadata::acl::Operation;
 use protocol::ErrorCode;
 use protocol::native::offsets::{
-    DeleteRecordsView, EARLIEST, LATEST, ListOffsetsOutcome, ListOffsetsRequestView,
-    ListOffsetsResponse as Body, MAX_TIMESTAMP,
+    EARLIEST, LATEST, ListOffsetsOutcome, ListOffsetsRequestView, ListOffsetsResponse as Body,
+    MAX_TIMESTAMP,
 };
-use protocol::native::{Kind, outcomes};
 
 use super::{NativeError, Request, not_found};
-use crate::partitions::list_offsets::{OffsetAndTimestamp, OffsetQuery, OffsetSpec, look_up, trim};
+use crate::partitions::list_offsets::{OffsetAndTimestamp, OffsetQuery, OffsetSpec, look_up};
 use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
 
@@ -58,42 +57,4 @@ pub(super) fn offset_spec(timestamp: i64) -> Result<OffsetSpec, ErrorCode> {
         timestamp if timestamp >= 0 => Ok(OffsetSpec::From(timestamp)),
         _ => Err(ErrorCode::UnsupportedVersion),
     }
-}
-
-/// Advances the partitions' log start offsets. Responds once they are durable.
-pub(super) async fn delete_records(request: &Request<'_>) -> Result<EncodedResponse, NativeError> {
-    let body = DeleteRecordsView::read(&request.frame)?;
-    let before = request.shard.view.image();
-    let is_allowed =
-        |topic| request.authorizer.authorize_topic_id(Operation::Delete, &before, topic);
-    let rejected: Vec<bool> =
-        body.entries().map(|entry| !is_allowed(entry.partition.topic)).collect();
-    let queries = body.entries().zip(&rejected);
-    let queries =
-        queries.map(|(entry, rejected)| ((!rejected).then_some(entry.partition), entry.before));
-    let results = scatter::each(request.shard, queries.collect(), trim).await;
-    let image = request.shard.view.image();
-    let outcomes: Vec<outcomes::Outcome<'_>> = body
-        .entries()
-        .zip(results)
-        .zip(rejected)
-        .map(|((entry, result), rejected)| match result {
-            _ if rejected => outcomes::Outcome {
-                error: ErrorCode::TopicAuthorizationFailed,
-                ..outcomes::Outcome::DONE
-            },
-            Ok(log_start_offset) => {
-                outcomes::Outcome { log_start_offset, ..outcomes::Outcome::DONE }
-            }
-            Err(code) => outcomes::Outcome {
-                error: not_found(&image, entry.partition, code),
-                ..outcomes::Outcome::DONE
-            },
-        })
-        .collect();
-    let named = |topic| image.topic(topic).map_or("an unknown topic", |it| &it.name);
-    request.audit(body.entries().map(|entry| named(entry.partition.topic)), &outcomes);
-    request.count_outcomes(outcomes.iter().map(|it| it.error));
-    let body = outcomes::AdminResponse { kind: Kind::DeleteRecords, outcomes: &outcomes };
-    request.encode_response(|correlation, encoder| body.encode(correlation, encoder))
 }

@@ -190,7 +190,7 @@ impl NativeConnection {
         Ok(outcomes)
     }
 
-    pub(super) fn timeout_ms(&self) -> i32 {
+    pub(crate) fn timeout_ms(&self) -> i32 {
         i32::try_from(self.shared.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 }

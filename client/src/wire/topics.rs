@@ -1,28 +1,40 @@
-//! Kafka admin requests for topics: create, delete, add partitions, describe and alter settings,
-//! delete records.
+//! Topic administration: create, delete, add partitions, describe and alter settings, delete
+//! records. Both wire protocols use Kafka's messages for these.
 
+use bytes::Bytes;
 use protocol::error_code::ErrorCode;
+use protocol::kafka::Request;
 use protocol::kafka::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::kafka::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::kafka::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use protocol::kafka::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use protocol::kafka::delete_topics::DeleteTopicsRequest;
 use protocol::kafka::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
 };
 use protocol::kafka::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use protocol::native::configs::Resource;
+use protocol::wire::{Version, Wire};
 
-use super::super::{ApiStatus, ClientError, OffsetPart};
-use super::{KafkaConnection, Reply};
+use super::sasl::{KafkaTransport, read};
+use super::{ApiStatus, ClientError, Connection, OffsetPart, Peer};
 use crate::admin::model::{ConfigChange, ConfigEntry, ConfigSource, NewTopic};
 
-/// Kafka's config resource types and IncrementalAlterConfigs operations.
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
+/// The owner of settings.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ConfigResource<'a> {
+    Topic(&'a str),
+    /// A broker by its id, or the cluster-wide defaults by the empty string.
+    Broker(&'a str),
+    Group(&'a str),
+}
+
+/// The last DeleteTopics version that identifies topics only by name.
+const DELETE_BY_NAME: i16 = 5;
+
+/// The operations of IncrementalAlterConfigs (KIP-339).
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
@@ -30,15 +42,33 @@ fn status(error: ErrorCode, message: Option<&str>) -> ApiStatus {
     ApiStatus { error, message: message.map(str::to_owned) }
 }
 
-impl KafkaConnection {
+impl Peer {
     fn timeout_ms(&self) -> i32 {
-        i32::try_from(self.shared.timeout.as_millis()).unwrap_or(i32::MAX)
+        each!(self, connection => connection.timeout_ms())
+    }
+
+    async fn send<'q, Q: Request + Wire<'q>>(
+        &self,
+        request: &Q,
+        newest: i16,
+    ) -> Result<(Bytes, Version), ClientError> {
+        each!(self, connection => connection.send_kafka(request, newest).await)
+    }
+
+    /// Decodes the response to a request of type `Q`.
+    fn response_to<'r, Q: Request>(
+        &self,
+        _request: &Q,
+        (body, version): &'r (Bytes, Version),
+    ) -> Result<Q::Response<'r>, ClientError> {
+        Ok(each!(self, connection => read(connection, body, *version))?)
     }
 
     /// Closes the connection and returns the error for a response that omits the requested
     /// resource.
     fn missing_from_response(&self, about: &str) -> ClientError {
-        self.channel().malformed(format!("the response has no entry for {about:?}")).into()
+        let message = format!("the response has no entry for {about:?}");
+        each!(self, connection => connection.channel().malformed(message)).into()
     }
 
     pub(crate) async fn create_topic(&self, topic: &NewTopic) -> Result<ApiStatus, ClientError> {
@@ -56,27 +86,21 @@ impl KafkaConnection {
             timeout_ms: self.timeout_ms(),
             validate_only: topic.validate_only,
         };
-        let reply = self.shared.call(&request).await?;
-        let body = self.shared.read(&reply, Reply::body)?;
+        let reply = self.send(&request, i16::MAX).await?;
+        let body = self.response_to(&request, &reply)?;
         let result = body.topics.iter().find(|result| result.name == topic.name);
         let result = result.ok_or_else(|| self.missing_from_response(&topic.name))?;
         Ok(status(result.error_code, result.error_message))
     }
 
     pub(crate) async fn delete_topic(&self, name: &str) -> Result<ApiStatus, ClientError> {
-        let version = self.shared.version(protocol::kafka::Api::DeleteTopics)?;
-        let by_state = version.number >= 6;
         let request = DeleteTopicsRequest {
-            topics: if by_state {
-                vec![DeleteTopicState { name: Some(name), ..Default::default() }]
-            } else {
-                Vec::new()
-            },
-            topic_names: if by_state { Vec::new() } else { vec![name] },
+            topics: Vec::new(),
+            topic_names: vec![name],
             timeout_ms: self.timeout_ms(),
         };
-        let reply = self.shared.call(&request).await?;
-        let body = self.shared.read(&reply, Reply::body)?;
+        let reply = self.send(&request, DELETE_BY_NAME).await?;
+        let body = self.response_to(&request, &reply)?;
         let result = body.responses.iter().find(|result| result.name == Some(name));
         let result = result.ok_or_else(|| self.missing_from_response(name))?;
         Ok(status(result.error_code, result.error_message))
@@ -92,8 +116,8 @@ impl KafkaConnection {
             timeout_ms: self.timeout_ms(),
             validate_only: false,
         };
-        let reply = self.shared.call(&request).await?;
-        let body = self.shared.read(&reply, Reply::body)?;
+        let reply = self.send(&request, i16::MAX).await?;
+        let body = self.response_to(&request, &reply)?;
         let result = body.results.iter().find(|result| result.name == name);
         let result = result.ok_or_else(|| self.missing_from_response(name))?;
         Ok(status(result.error_code, result.error_message))
@@ -101,7 +125,7 @@ impl KafkaConnection {
 
     pub(crate) async fn describe_configs(
         &self,
-        resource: Resource<'_>,
+        resource: ConfigResource<'_>,
     ) -> Result<Result<Vec<ConfigEntry>, ApiStatus>, ClientError> {
         let (resource_type, name) = wire_resource(resource);
         let request = DescribeConfigsRequest {
@@ -113,8 +137,8 @@ impl KafkaConnection {
             include_synonyms: false,
             include_documentation: false,
         };
-        let reply = self.shared.call(&request).await?;
-        let body = self.shared.read(&reply, Reply::body)?;
+        let reply = self.send(&request, i16::MAX).await?;
+        let body = self.response_to(&request, &reply)?;
         let result = body.results.iter().find(|result| result.resource_name == name);
         let result = result.ok_or_else(|| self.missing_from_response(name))?;
         if result.error_code.is_error() {
@@ -125,7 +149,7 @@ impl KafkaConnection {
 
     pub(crate) async fn alter_configs(
         &self,
-        resource: Resource<'_>,
+        resource: ConfigResource<'_>,
         changes: &[ConfigChange],
     ) -> Result<ApiStatus, ClientError> {
         let (resource_type, name) = wire_resource(resource);
@@ -145,13 +169,15 @@ impl KafkaConnection {
             }],
             validate_only: false,
         };
-        let reply = self.shared.call(&request).await?;
-        let body = self.shared.read(&reply, Reply::body)?;
+        let reply = self.send(&request, i16::MAX).await?;
+        let body = self.response_to(&request, &reply)?;
         let result = body.responses.iter().find(|result| result.resource_name == name);
         let result = result.ok_or_else(|| self.missing_from_response(name))?;
         Ok(status(result.error_code, result.error_message))
     }
 
+    /// Advances a partition's log start offset to `offset` (-1 for the end) and returns the new
+    /// value.
     pub(crate) async fn delete_records(
         &self,
         part: &OffsetPart,
@@ -165,8 +191,8 @@ impl KafkaConnection {
             }],
             timeout_ms: self.timeout_ms(),
         };
-        let reply = self.shared.call(&request).await?;
-        let body = self.shared.read(&reply, Reply::body)?;
+        let reply = self.send(&request, i16::MAX).await?;
+        let body = self.response_to(&request, &reply)?;
         let mut results = body.topics.iter().flat_map(|topic| &topic.partitions);
         let result = results.find(|result| result.partition_index == part.partition);
         let result = result.ok_or_else(|| self.missing_from_response(&part.topic.name))?;
@@ -178,11 +204,11 @@ impl KafkaConnection {
 }
 
 /// Returns a resource's type code and name as sent on the wire.
-fn wire_resource(resource: Resource<'_>) -> (i8, &str) {
+fn wire_resource(resource: ConfigResource<'_>) -> (i8, &str) {
     match resource {
-        Resource::Topic(name) => (TOPIC, name),
-        Resource::Broker(id) => (BROKER, id),
-        Resource::Unknown(number, name) => (number.cast_signed(), name),
+        ConfigResource::Topic(name) => (2, name),
+        ConfigResource::Broker(id) => (4, id),
+        ConfigResource::Group(name) => (32, name),
     }
 }
 
