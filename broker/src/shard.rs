@@ -28,7 +28,7 @@ use crate::coordinators::groups::Groups;
 use crate::coordinators::shares::Shares;
 use crate::coordinators::transactions::Transactions;
 use crate::partitions::partition::Partition;
-use crate::partitions::read::remote::RemoteWaits;
+use crate::partitions::read::cross_shard::CrossShardWaits;
 use crate::partitions::replicate::{Followers, Replication};
 use crate::server::audit::Audit;
 use crate::server::connection::registry::ConnectionRegistry;
@@ -175,7 +175,7 @@ pub(crate) struct Reads {
     /// Number of fetches currently waiting for records.
     pub(crate) waiting_fetches: Cell<usize>,
     /// Fetches from other shards that are waiting for this shard's records.
-    pub(crate) remote_waits: RemoteWaits,
+    pub(crate) cross_shard_waits: CrossShardWaits,
     /// The fetch sessions of this shard's connections.
     pub(crate) sessions: FetchSessionCache,
 }
@@ -265,7 +265,7 @@ impl Shard {
             reads: Reads {
                 fetch_memory: Semaphore::new(parts.config.limits.fetch_memory_bytes),
                 waiting_fetches: Cell::new(0),
-                remote_waits: RemoteWaits::default(),
+                cross_shard_waits: CrossShardWaits::default(),
                 sessions: FetchSessionCache::new(&parts.config),
             },
             mailbox: Mailbox {

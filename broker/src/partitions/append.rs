@@ -28,7 +28,7 @@ const INTERNAL_COMMIT_TIMEOUT_MS: i32 = 5_000;
 pub(crate) type PartitionProduceResult = Result<LogAppendInfo, ProduceError>;
 
 /// Records for a partition owned by another shard.
-struct RemoteBatch {
+struct CrossShardBatch {
     slot: usize,
     partition: TopicPartition,
     records: Bytes,
@@ -101,7 +101,7 @@ pub(crate) async fn until_committed(
 }
 
 /// The pending results from another shard, and the slots they belong to.
-type RemoteResults = (OneshotReceiver<Box<dyn Any + Send>>, Vec<usize>);
+type CrossShardResults = (OneshotReceiver<Box<dyn Any + Send>>, Vec<usize>);
 
 /// Initial capacity for the partitions of a request.
 const INITIAL_PARTITION_CAPACITY: usize = 4;
@@ -113,8 +113,8 @@ pub(crate) struct PendingProduce {
     author: BatchOrigin,
     outcomes: Vec<PartitionProduceResult>,
     ticket: Option<Ticket>,
-    remote_batches: Vec<(ShardId, Vec<RemoteBatch>)>,
-    remote: Vec<RemoteResults>,
+    undispatched: Vec<(ShardId, Vec<CrossShardBatch>)>,
+    dispatched: Vec<CrossShardResults>,
     /// Batches waiting for other in-sync replicas.
     uncommitted: Vec<Uncommitted>,
     /// How long to wait for the other replicas.
@@ -134,8 +134,8 @@ impl PendingProduce {
             author,
             outcomes: Vec::with_capacity(INITIAL_PARTITION_CAPACITY),
             ticket: None,
-            remote_batches: Vec::new(),
-            remote: Vec::new(),
+            undispatched: Vec::new(),
+            dispatched: Vec::new(),
             uncommitted: Vec::new(),
             timeout: COMMIT_TIMEOUT_MAX,
             ordered_at: Nanos::ZERO,
@@ -171,7 +171,7 @@ impl PendingProduce {
                 // A placeholder that remains only if the owning shard never responds.
                 self.outcomes.push(Err(ErrorCode::NotLeaderOrFollower.into()));
                 let (slot, records) = (self.outcomes.len() - 1, frame.slice_ref(records));
-                self.queue_for_shard(owner, RemoteBatch { slot, partition, records, is_bulk });
+                self.queue_for_shard(owner, CrossShardBatch { slot, partition, records, is_bulk });
             }
             None => self.reject(shard.view.not_served_error(partition).into()),
         }
@@ -209,10 +209,10 @@ impl PendingProduce {
         Ok(appended.info)
     }
 
-    fn queue_for_shard(&mut self, owner: ShardId, remote_batch: RemoteBatch) {
-        match self.remote_batches.iter_mut().find(|(shard, _)| *shard == owner) {
-            Some((_, remote_batches)) => remote_batches.push(remote_batch),
-            None => self.remote_batches.push((owner, vec![remote_batch])),
+    fn queue_for_shard(&mut self, owner: ShardId, batch: CrossShardBatch) {
+        match self.undispatched.iter_mut().find(|(shard, _)| *shard == owner) {
+            Some((_, batches)) => batches.push(batch),
+            None => self.undispatched.push((owner, vec![batch])),
         }
     }
 
@@ -221,14 +221,14 @@ impl PendingProduce {
     pub(crate) fn dispatch(&mut self, shard: &Rc<Shard>) {
         self.ordered_at = shard.world.now();
         (self.times.target.shard, self.times.appended) = (shard.id, self.ordered_at);
-        for (owner, remote_batches) in std::mem::take(&mut self.remote_batches) {
-            let slots = remote_batches.iter().map(|remote_batch| remote_batch.slot).collect();
+        for (owner, batches) in std::mem::take(&mut self.undispatched) {
+            let slots = batches.iter().map(|batch| batch.slot).collect();
             let (acks, author, timeout) = (self.acks, self.author, self.timeout);
             let response = shard.send(owner, move |shard: Rc<Shard>| {
                 let appended = shard.append_in_order(move |shard| {
                     // Boxed, because the futures below would hold several copies.
                     let mut produce = Box::new(Self { timeout, ..Self::new(acks, author) });
-                    produce.append_remote_batches(shard, remote_batches);
+                    produce.append_from_other_shard(shard, batches);
                     produce
                 });
                 async move {
@@ -243,13 +243,13 @@ impl PendingProduce {
                     (produce.outcomes, produce.times)
                 }
             });
-            self.remote.push((response, slots));
+            self.dispatched.push((response, slots));
         }
     }
 
-    fn append_remote_batches(&mut self, shard: &Shard, remote_batches: Vec<RemoteBatch>) {
+    fn append_from_other_shard(&mut self, shard: &Shard, batches: Vec<CrossShardBatch>) {
         (self.times.target.shard, self.times.began) = (shard.id, shard.world.now());
-        for RemoteBatch { partition, records, is_bulk, .. } in remote_batches {
+        for CrossShardBatch { partition, records, is_bulk, .. } in batches {
             let outcome =
                 self.append_local(shard, partition, &records, is_bulk.then_some(&records));
             self.outcomes.push(outcome);
@@ -259,13 +259,13 @@ impl PendingProduce {
 
     /// Whether results from other shards are outstanding.
     pub(crate) fn awaits_other_shards(&self) -> bool {
-        !self.remote.is_empty()
+        !self.dispatched.is_empty()
     }
 
     /// Waits for the results from other shards. With acks=0 these do not wait for the disk.
     pub(crate) async fn settle_other_shards(&mut self, shard: &Shard) {
         let mut has_waited = false;
-        for (mut response, slots) in std::mem::take(&mut self.remote) {
+        for (mut response, slots) in std::mem::take(&mut self.dispatched) {
             let value = match response.try_take() {
                 Some(value) => value,
                 None => {
@@ -293,7 +293,7 @@ impl PendingProduce {
     /// Returns true if every result is final.
     pub(crate) fn is_settled(&self, shard: &Shard) -> bool {
         self.settled
-            || (self.remote.is_empty()
+            || (self.dispatched.is_empty()
                 && self.ticket.is_none_or(|ticket| shard.store.is_durable(ticket))
                 && self.uncommitted.iter().all(Uncommitted::is_settled))
     }

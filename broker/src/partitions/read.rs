@@ -23,7 +23,7 @@ use crate::shard::metrics::Count;
 use crate::shard::{LocalFuture, Shard};
 
 pub(crate) mod cancellation;
-pub(crate) mod remote;
+pub(crate) mod cross_shard;
 pub(crate) mod session;
 mod shards;
 pub(crate) mod signal;
@@ -329,7 +329,7 @@ fn wakeups<'a>(
     deadline: Nanos,
 ) -> Vec<LocalFuture<()>> {
     let mut wakeups: Vec<LocalFuture<()>> = Vec::new();
-    let mut remote: Map<ShardId, Vec<Awaited>> = Map::default();
+    let mut by_owner: Map<ShardId, Vec<Awaited>> = Map::default();
     for (fetch, result) in read {
         let seen = result.visible_end(fetch.committed);
         let awaited = match result.tier {
@@ -338,15 +338,15 @@ fn wakeups<'a>(
         };
         match shard.view.owner(fetch.partition) {
             Some(owner) if owner == shard.id => wakeups.push(on_new_records(shard, awaited)),
-            Some(owner) => remote.entry(owner).or_default().push(awaited),
+            Some(owner) => by_owner.entry(owner).or_default().push(awaited),
             None => {}
         }
     }
-    for (owner, parts) in remote {
+    for (owner, parts) in by_owner {
         let make_wakeups = |target_shard: &Rc<Shard>| {
             parts.into_iter().map(|it| on_new_records(target_shard, it)).collect()
         };
-        wakeups.push(Box::pin(remote::wait(Rc::clone(shard), owner, deadline, make_wakeups)));
+        wakeups.push(Box::pin(cross_shard::wait(Rc::clone(shard), owner, deadline, make_wakeups)));
     }
     wakeups
 }

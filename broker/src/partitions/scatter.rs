@@ -72,7 +72,7 @@ where
             None => by_owner.push((owner, vec![slot], vec![(id, query)])),
         }
     }
-    let mut remote = Vec::new();
+    let mut cross_shard = Vec::new();
     for (owner, slots, shard_queries) in by_owner {
         if owner == shard.id {
             let local_results = run_all(Rc::clone(shard), shard_queries, handler).await;
@@ -80,10 +80,10 @@ where
         } else {
             let sent = shard
                 .send(owner, move |target_shard| run_all(target_shard, shard_queries, handler));
-            remote.push((sent, slots));
+            cross_shard.push((sent, slots));
         }
     }
-    for (sent, slots) in remote {
+    for (sent, slots) in cross_shard {
         let Ok(value) = sent.await else {
             for slot in slots {
                 results[slot] = Err(ErrorCode::NotLeaderOrFollower);

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-pub use faults::{Budget, CrashPlan, DiskFaults, DiskOp, Latency, Refill};
+pub use faults::{CrashPlan, DiskBudget, DiskFaults, DiskOp, Latency, Refill};
 pub(crate) use file::File;
 use image::Image;
 
@@ -232,7 +232,7 @@ impl SimDisk {
     }
 
     /// Charges an operation of `bytes` to the budgets, and returns when it may start.
-    fn spend(&self, budget: Budget, now: Nanos, bytes: usize) -> Nanos {
+    fn spend(&self, budget: DiskBudget, now: Nanos, bytes: usize) -> Nanos {
         let slice_start = |time: Nanos, slice: Duration| {
             let nanos = time.since(Nanos::ZERO).as_nanos();
             Nanos::ZERO + Duration::from_nanos((nanos - nanos % slice.as_nanos()) as u64)

@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 use std::str::FromStr;
 
 use crate::error::{Error, Result, quote, shorten};
-use crate::limits::{Budget, MAX_INCOMPATIBILITIES};
+use crate::limits::{MAX_INCOMPATIBILITIES, WorkBudget};
 use crate::{Parsed, Schema};
 
 /// Which versions of a subject must be able to read each other's data. Parses from (in any case)
@@ -136,7 +136,7 @@ pub fn check_compatibility(
     let mut found = Vec::new();
     for (index, old) in previous.iter().enumerate().rev().take(count) {
         for &direction in level.directions() {
-            let budget = Budget::new();
+            let budget = WorkBudget::new();
             let mut report = Report {
                 budget: &budget,
                 previous: index,
@@ -168,7 +168,7 @@ pub fn check_compatibility(
 
 /// The state of one comparison of a reader schema with a writer schema.
 pub(crate) struct Report<'a> {
-    pub(crate) budget: &'a Budget,
+    pub(crate) budget: &'a WorkBudget,
     previous: usize,
     direction: Direction,
     path: Vec<String>,

@@ -97,7 +97,7 @@ impl Json {
         });
     }
 
-    /// The cost of copying or comparing this value, in the steps of a `Budget`.
+    /// The cost of copying or comparing this value, in the steps of a `WorkBudget`.
     pub(crate) fn weight(&self) -> usize {
         1 + match self {
             Self::Null | Self::Bool(_) => 0,

@@ -35,7 +35,7 @@ pub(crate) fn at_most(count: usize, limit: usize, what: &'static str) -> Result<
 }
 
 /// Counts the work and the recursion depth of one operation.
-pub(crate) struct Budget {
+pub(crate) struct WorkBudget {
     limit: usize,
     steps: Cell<usize>,
     depth: Cell<usize>,
@@ -44,7 +44,7 @@ pub(crate) struct Budget {
 /// One level of recursion; dropping it leaves the level.
 pub(crate) struct Level<'a>(&'a Cell<usize>);
 
-impl Budget {
+impl WorkBudget {
     pub(crate) fn new() -> Self {
         Self::with_limit(MAX_STEPS)
     }

@@ -22,7 +22,7 @@ use prost_reflect::DescriptorPool;
 
 use crate::Reference;
 use crate::error::{Result, invalid, quote};
-use crate::limits::{Budget, MAX_NAME_BYTES, at_most};
+use crate::limits::{MAX_NAME_BYTES, WorkBudget, at_most};
 use ast::File;
 use symbols::Symbols;
 
@@ -39,7 +39,7 @@ pub(crate) struct ProtobufSchema {
 
 impl ProtobufSchema {
     pub(crate) fn parse(text: &str, references: &[Reference<'_>]) -> Result<Self> {
-        let budget = Budget::new();
+        let budget = WorkBudget::new();
         let mut loader =
             Loader { references, files: Vec::new(), started: BTreeSet::new(), budget: &budget };
         loader.load(MAIN_FILE, text)?;
@@ -48,12 +48,12 @@ impl ProtobufSchema {
     }
 
     pub(crate) fn print(&self, normalize: bool) -> Result<String> {
-        let budget = Budget::new();
+        let budget = WorkBudget::new();
         print::print(&Symbols::new(&self.files, &budget)?, normalize)
     }
 
     pub(crate) fn serialized(&self) -> Result<String> {
-        let budget = Budget::new();
+        let budget = WorkBudget::new();
         let symbols = Symbols::new(&self.files, &budget)?;
         // Without the pool, only the standard options can be encoded.
         let pool = self.pool().cloned().unwrap_or_else(|_| DescriptorPool::global());
@@ -61,12 +61,12 @@ impl ProtobufSchema {
     }
 
     fn pool(&self) -> Result<&DescriptorPool> {
-        let pool = self.pool.get_or_init(|| build_pool(&self.files, &Budget::new()));
+        let pool = self.pool.get_or_init(|| build_pool(&self.files, &WorkBudget::new()));
         pool.as_ref().map_err(Clone::clone)
     }
 }
 
-fn build_pool(files: &[File], budget: &Budget) -> Result<DescriptorPool> {
+fn build_pool(files: &[File], budget: &WorkBudget) -> Result<DescriptorPool> {
     let symbols = Symbols::new(files, budget)?;
     // `prost-reflect` assumes well-formed descriptors.
     symbols.validate()?;
@@ -78,7 +78,7 @@ struct Loader<'a> {
     files: Vec<File>,
     /// The files in `files`, and those whose imports are being loaded.
     started: BTreeSet<String>,
-    budget: &'a Budget,
+    budget: &'a WorkBudget,
 }
 
 impl Loader<'_> {

@@ -71,7 +71,7 @@ pub(super) struct Sample {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Budget {
+struct EstimatedBudget {
     /// Units per second.
     rate: Option<f64>,
     is_stated: bool,
@@ -91,7 +91,7 @@ struct Probe {
 
 #[derive(Debug, Default)]
 pub(super) struct Estimator {
-    budgets: [Budget; 2],
+    budgets: [EstimatedBudget; 2],
     latency: Option<Duration>,
     previous: Sample,
     /// Saturated samples since the last evaluation, and reductions since the saturation began.
@@ -106,7 +106,12 @@ impl Estimator {
         let budgets = [stated.iops, stated.bytes_per_second].map(|rate| {
             let rate = rate.filter(|rate| *rate > 0).map(|rate| rate as f64);
             let probe_interval = PROBE_INTERVAL_MIN;
-            Budget { rate, is_stated: rate.is_some(), probe_interval, ..Budget::default() }
+            EstimatedBudget {
+                rate,
+                is_stated: rate.is_some(),
+                probe_interval,
+                ..EstimatedBudget::default()
+            }
         });
         Self { budgets, ..Self::default() }
     }
@@ -117,7 +122,7 @@ impl Estimator {
     }
 
     pub(super) fn stats(&self) -> DeviceStats {
-        let limits = |keep: fn(&Budget) -> bool| {
+        let limits = |keep: fn(&EstimatedBudget) -> bool| {
             let [iops, bytes_per_second] =
                 self.budgets.map(|it| it.rate.filter(|_| keep(&it)).map(|rate| rate as u64));
             DeviceLimits { iops, bytes_per_second }
@@ -222,7 +227,7 @@ impl Estimator {
     }
 }
 
-impl Budget {
+impl EstimatedBudget {
     /// Starts, continues or ends a probe. `recent` is the rate of the last two samples, and
     /// `before` the rate of the sample before this one.
     fn probe(&mut self, sample: &Sample, (recent, before): (f64, f64), is_journal_paced: bool) {

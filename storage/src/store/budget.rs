@@ -16,7 +16,7 @@ use crate::store::gather::{GroupItem, PendingGroup};
 use crate::store::stats::add;
 
 /// The size of one paced operation. Cloud volumes count up to 256 KiB as one.
-pub(crate) const PIECE_BYTES: usize = 256 << 10;
+pub(crate) const OPERATION_BYTES: usize = 256 << 10;
 /// The unused budget that small journal groups may spend at once.
 const JOURNAL_BURST: Duration = Duration::from_millis(10);
 /// While the device is bandwidth bound, a journal group collects records for up to this long, or
@@ -106,7 +106,7 @@ impl GroupPacer {
         let now = inner.world.now();
         let group_bytes = inner.config.tuning.group_bytes;
         let is_open = !group.closed && group.bytes < group_bytes && !inner.rejects_writes();
-        let is_small = group.bytes < PIECE_BYTES.min(group_bytes);
+        let is_small = group.bytes < OPERATION_BYTES.min(group_bytes);
         if self.wait.is_none()
             && inner.journal.in_flight.borrow().iter().any(|it| !it.runs.is_empty())
             && group.items.iter().any(|it| matches!(it, GroupItem::Run(_)))
@@ -193,7 +193,7 @@ impl StoreInner {
         operation: impl Future<Output = T>,
     ) -> T {
         let device = &self.config.device;
-        let cost = Cost { operations: bytes.div_ceil(PIECE_BYTES) as u64, bytes: bytes as u64 };
+        let cost = Cost { operations: bytes.div_ceil(OPERATION_BYTES) as u64, bytes: bytes as u64 };
         if device.is_limited() {
             // An urgent operation must not queue behind operations that can wait.
             let _first = match is_urgent() {

@@ -21,7 +21,7 @@ use runtime::{File, Nanos, ReadBlock, TaskClass};
 
 use crate::limits::{BLOCK_BYTES, round_down, round_up};
 use crate::store::StoreInner;
-use crate::store::budget::{PIECE_BYTES, Priority};
+use crate::store::budget::{OPERATION_BYTES, Priority};
 
 /// Bounds for the read window: the number of read bytes in flight.
 const WINDOW_MIN: u32 = 64 << 10;
@@ -131,8 +131,8 @@ impl StoreInner {
     async fn read_within_budget(&self, file: &File, range: Range<u32>) -> io::Result<ReadBlock> {
         let blocks = round_down(range.start)..round_up(range.end);
         let mut chunk = self.world.chunk(blocks.len());
-        for at in blocks.clone().step_by(PIECE_BYTES) {
-            let piece = PIECE_BYTES.min((blocks.end - at) as usize);
+        for at in blocks.clone().step_by(OPERATION_BYTES) {
+            let piece = OPERATION_BYTES.min((blocks.end - at) as usize);
             chunk = self.in_background(piece, file.read_into(chunk, at.into(), piece)).await?;
             if chunk.len() < (at - blocks.start) as usize + piece {
                 break;

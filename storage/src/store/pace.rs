@@ -22,7 +22,7 @@ use crate::store::budget::{self, Priority};
 use crate::store::writer::check_write_outcome;
 
 /// Size of one paced write. Larger ones would delay journal writes.
-const PIECE_BYTES: usize = 128 << 10;
+const PACED_WRITE_BYTES: usize = 128 << 10;
 /// Pacing is disabled if a journal file fills faster than this.
 const FILE_FILL_TIME_MIN: Duration = Duration::from_millis(200);
 /// Maximum pause. The limit ensures progress when the journal fills slowly, and bounds the delay
@@ -68,7 +68,8 @@ impl FlushPacer {
         let filled = newest.saturating_sub(self.newest.replace(newest)).max(1);
         let took = now.since(self.began.replace(now));
         let time_per_file = took / u32::try_from(filled).unwrap_or(u32::MAX);
-        let pieces = u32::try_from(file_bytes / PIECE_BYTES as u64).unwrap_or(u32::MAX).max(1);
+        let pieces =
+            u32::try_from(file_bytes / PACED_WRITE_BYTES as u64).unwrap_or(u32::MAX).max(1);
         let pause = (time_per_file / 2 / pieces).min(PAUSE_MAX);
         self.pause.set((time_per_file >= FILE_FILL_TIME_MIN).then_some(pause));
     }
@@ -140,7 +141,7 @@ impl StoreInner {
             if self.pause().is_none() {
                 return self.write_for_flush(file, chunk, at..range.end, write_position).await;
             }
-            let end = range.end.min(at + PIECE_BYTES);
+            let end = range.end.min(at + PACED_WRITE_BYTES);
             let lock = self.journal.pace.lock.acquire(1).await;
             if self.pause().is_none() {
                 // Pacing was disabled while this task waited for the lock.
@@ -148,7 +149,7 @@ impl StoreInner {
             }
             self.write_for_flush(file, chunk, at..end, write_position).await?;
             if let Some(pause) = self.pause() {
-                self.world.sleep(pause.mul_f64((end - at) as f64 / PIECE_BYTES as f64)).await;
+                self.world.sleep(pause.mul_f64((end - at) as f64 / PACED_WRITE_BYTES as f64)).await;
             }
             drop(lock);
             at = end;
@@ -167,8 +168,8 @@ impl StoreInner {
         position: u64,
     ) -> io::Result<()> {
         let pace = &self.journal.pace;
-        for at in range.clone().step_by(budget::PIECE_BYTES) {
-            let end = range.end.min(at + budget::PIECE_BYTES);
+        for at in range.clone().step_by(budget::OPERATION_BYTES) {
+            let end = range.end.min(at + budget::OPERATION_BYTES);
             let lock = pace.lock.acquire(1).await;
             let position_now = || self.journal.ring.borrow().next.position;
             let latest = self.world.now() + PAUSE_MAX;
@@ -207,8 +208,8 @@ impl StoreInner {
                 || self.memory.released.waiting() > 0
                 || self.is_flush_urgent()
         };
-        for at in (0..bytes).step_by(budget::PIECE_BYTES) {
-            let end = bytes.min(at + budget::PIECE_BYTES as u64);
+        for at in (0..bytes).step_by(budget::OPERATION_BYTES) {
+            let end = bytes.min(at + budget::OPERATION_BYTES as u64);
             let is_behind = || at < 3 * (position() - start) || is_urgent();
             if at > 0 && !is_behind() {
                 self.world.sleep(PAUSE_MAX / 2).await;
@@ -235,7 +236,7 @@ mod tests {
         let pace = FlushPacer::new(at(0));
         let time_per_file = |pace: &FlushPacer| {
             let pause = pace.pause.get().expect("pacing is enabled");
-            pause * (FILE / PIECE_BYTES as u64) as u32
+            pause * (FILE / PACED_WRITE_BYTES as u64) as u32
         };
         pace.begin(at(1_000), 1, (1, FILE));
         assert_eq!(time_per_file(&pace), Duration::from_millis(500));

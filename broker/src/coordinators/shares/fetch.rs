@@ -223,12 +223,12 @@ enum Pass {
 
 /// The part of a request's record and byte limits that is still unused.
 #[derive(Debug, Clone, Copy)]
-struct Budget {
+struct AcquireBudget {
     records: i64,
     bytes: usize,
 }
 
-impl Budget {
+impl AcquireBudget {
     fn subtract(&mut self, part: &FetchedSharePartition) {
         self.records -= part.records();
         self.bytes = self.bytes.saturating_sub(part.bytes);
@@ -242,7 +242,7 @@ async fn acquire_all(
     partitions: &[TopicPartition],
     (pass, is_registered): (Pass, bool),
 ) -> Vec<FetchedSharePartition> {
-    let mut budget = Budget { records: params.records, bytes: params.max_bytes };
+    let mut budget = AcquireBudget { records: params.records, bytes: params.max_bytes };
     let absent =
         |id: &TopicPartition| FetchedSharePartition::error(shard.view.not_served_error(*id));
     let mut parts: Vec<FetchedSharePartition> = partitions.iter().map(absent).collect();
@@ -297,7 +297,7 @@ async fn acquire_local(
     shard: &Rc<Shard>,
     params: &ShareFetchParams,
     partitions: &[TopicPartition],
-    mut budget: Budget,
+    mut budget: AcquireBudget,
     (pass, is_registered): (Pass, bool),
 ) -> Vec<FetchedSharePartition> {
     if pass == Pass::Load {
@@ -372,7 +372,7 @@ async fn acquire_from_partition(
     shard: &Rc<Shard>,
     share: &Rc<SharePartition>,
     params: &ShareFetchParams,
-    budget: Budget,
+    budget: AcquireBudget,
     pass: Pass,
 ) -> Result<FetchedSharePartition, ErrorCode> {
     let settings = share.settings(shard);

@@ -23,7 +23,7 @@ use super::requests::{AckOutcome, PartitionAcks, acknowledge};
 use super::states::SharePartitionKey;
 use super::wakeup::PendingAcks;
 use crate::partitions::read::cancellation::CancellationToken;
-use crate::partitions::read::remote::RemoteTask;
+use crate::partitions::read::cross_shard::CrossShardTask;
 use crate::shard::Shard;
 
 /// Maximum response size of a request forwarded to another shard, because its fetch memory is
@@ -176,23 +176,24 @@ async fn fetch_remotely(
     };
     let acknowledged: Vec<TopicPartition> = acks.iter().map(|one| one.partition).collect();
     let requested = partitions.to_vec();
-    let mut call = RemoteTask::begin(shard, shard_id, move |owner_shard, cancelled| async move {
-        let client = Rc::<CancellationToken>::default();
-        let leaves = async {
-            let _cancelled = cancelled.await;
-            client.cancel();
-            pending().await
-        };
-        let ShareFetchResult { acks, parts, .. } =
-            or(leaves, fetch_locally(&owner_shard, acks, &params, &requested, &client)).await;
-        (
-            acks,
-            parts
-                .into_iter()
-                .map(FetchedSharePartition::pack)
-                .collect::<Vec<SendablePartitionData>>(),
-        )
-    });
+    let mut call =
+        CrossShardTask::begin(shard, shard_id, move |owner_shard, cancelled| async move {
+            let client = Rc::<CancellationToken>::default();
+            let leaves = async {
+                let _cancelled = cancelled.await;
+                client.cancel();
+                pending().await
+            };
+            let ShareFetchResult { acks, parts, .. } =
+                or(leaves, fetch_locally(&owner_shard, acks, &params, &requested, &client)).await;
+            (
+                acks,
+                parts
+                    .into_iter()
+                    .map(FetchedSharePartition::pack)
+                    .collect::<Vec<SendablePartitionData>>(),
+            )
+        });
     let ends = async {
         or(client.until_cancelled(), shard.until_stopping()).await;
         None

@@ -17,7 +17,7 @@ use super::requests::AckOutcome;
 use super::settings::GroupSettings;
 use super::states::SharePartitionKey;
 use super::window::{AcknowledgeError, Window};
-use crate::partitions::read::remote;
+use crate::partitions::read::cross_shard;
 use crate::shard::{LocalFuture, Shard};
 
 /// The state of a share-partition that a fetch observed.
@@ -86,7 +86,7 @@ pub(super) fn wakeups(
             futures.extend(awaited.map(|(key, seen)| partition_wakeup(shard, &key, seen, queued)));
         } else {
             let awaited: Vec<_> = awaited.collect();
-            futures.push(Box::pin(remote::wait(
+            futures.push(Box::pin(cross_shard::wait(
                 Rc::clone(shard),
                 shard_id,
                 deadline,

@@ -21,13 +21,13 @@ type Signal<'a> = Option<&'a Arc<ChangeSignal>>;
 
 /// The records that a response can still take.
 #[derive(Debug, Clone, Copy)]
-struct Budget {
+struct ResponseBudget {
     bytes: usize,
     /// Whether the next batch is returned regardless of its size (KIP-74).
     is_first: bool,
 }
 
-impl Budget {
+impl ResponseBudget {
     fn spend(&mut self, bytes: usize) {
         self.bytes = self.bytes.saturating_sub(bytes);
         self.is_first &= bytes == 0;
@@ -44,8 +44,8 @@ struct ShardFetch {
 
 /// A read that has been sent to another shard, or that this shard has yet to do.
 enum PendingRead {
-    Local(Vec<PartitionFetch>, Budget),
-    Remote(OneshotReceiver<Box<dyn Any + Send>>),
+    Local(Vec<PartitionFetch>, ResponseBudget),
+    CrossShard(OneshotReceiver<Box<dyn Any + Send>>),
 }
 
 /// Reads the records that are available now, without waiting, and returns one result for each of
@@ -56,7 +56,7 @@ pub(super) async fn read(
     max_bytes: usize,
     signal: Signal<'_>,
 ) -> Vec<PartitionFetchResult> {
-    let mut budget = Budget { bytes: max_bytes, is_first: true };
+    let mut budget = ResponseBudget { bytes: max_bytes, is_first: true };
     // A partition without an owner gets its error on this shard.
     let owner = |fetch: &PartitionFetch| shard.view.owner(fetch.partition).unwrap_or(shard.id);
     let first = fetches.first().filter(|_| shard.count() > 1).map_or(shard.id, owner);
@@ -94,7 +94,7 @@ pub(super) async fn read(
         pending.push(begin(shard, group, budget, signal));
         while let Some(group) = groups.next_if(|it| it.max_bytes.min(budget.bytes) <= unreserved) {
             unreserved = unreserved.saturating_sub(group.max_bytes);
-            pending.push(begin(shard, group, Budget { is_first: false, ..budget }, signal));
+            pending.push(begin(shard, group, ResponseBudget { is_first: false, ..budget }, signal));
         }
         for read in pending.drain(..) {
             let results = read.results(shard, signal).await;
@@ -109,7 +109,7 @@ pub(super) async fn read(
         if was_skipped(fetch, result) {
             let is_watched = result.is_watched;
             let group = ShardFetch { owner: owner(fetch), fetches: vec![*fetch], max_bytes: 0 };
-            let read = begin(shard, group, Budget { is_first: true, ..budget }, None);
+            let read = begin(shard, group, ResponseBudget { is_first: true, ..budget }, None);
             *result = read.results(shard, None).await.pop().unwrap_or_else(gone);
             result.is_watched = is_watched;
             if result.bytes > 0 {
@@ -118,7 +118,7 @@ pub(super) async fn read(
         }
     }
     // Only the first batch may exceed a limit, and it displaces the records of later partitions.
-    let mut budget = Budget { bytes: max_bytes, is_first: true };
+    let mut budget = ResponseBudget { bytes: max_bytes, is_first: true };
     for (fetch, result) in fetches.iter().zip(&mut results) {
         if result.bytes > budget.bytes.min(fetch.max_bytes as usize) && !budget.is_first {
             result.remove_records();
@@ -135,13 +135,18 @@ fn was_skipped(fetch: &PartitionFetch, result: &PartitionFetchResult) -> bool {
         && fetch.offset < result.visible_end(fetch.committed)
 }
 
-fn begin(shard: &Rc<Shard>, group: ShardFetch, budget: Budget, signal: Signal<'_>) -> PendingRead {
+fn begin(
+    shard: &Rc<Shard>,
+    group: ShardFetch,
+    budget: ResponseBudget,
+    signal: Signal<'_>,
+) -> PendingRead {
     let ShardFetch { owner, fetches, .. } = group;
     if owner == shard.id {
         return PendingRead::Local(fetches, budget);
     }
     let signal = signal.cloned();
-    PendingRead::Remote(shard.send(owner, move |owner: Rc<Shard>| async move {
+    PendingRead::CrossShard(shard.send(owner, move |owner: Rc<Shard>| async move {
         let results = read_local(&owner, &fetches, budget, signal.as_ref()).await;
         results.into_iter().map(SendableResult::pack).collect::<Vec<_>>()
     }))
@@ -152,7 +157,7 @@ impl PendingRead {
     async fn results(self, shard: &Rc<Shard>, signal: Signal<'_>) -> Vec<PartitionFetchResult> {
         match self {
             Self::Local(fetches, budget) => read_local(shard, &fetches, budget, signal).await,
-            Self::Remote(receiver) => {
+            Self::CrossShard(receiver) => {
                 let sent = receiver.await.ok().and_then(|it| it.downcast().ok());
                 let sent: Vec<SendableResult> = sent.map(|it| *it).unwrap_or_default();
                 sent.into_iter().map(SendableResult::unpack).collect()
@@ -165,7 +170,7 @@ impl PendingRead {
 async fn read_local(
     shard: &Rc<Shard>,
     fetches: &[PartitionFetch],
-    mut budget: Budget,
+    mut budget: ResponseBudget,
     signal: Signal<'_>,
 ) -> Vec<PartitionFetchResult> {
     let mut results = Vec::with_capacity(fetches.len());
@@ -180,7 +185,7 @@ async fn read_local(
 async fn read_partition(
     shard: &Rc<Shard>,
     fetch: &PartitionFetch,
-    budget: Budget,
+    budget: ResponseBudget,
     signal: Signal<'_>,
 ) -> PartitionFetchResult {
     // Called before the offsets are read, so that every later change is reported.

@@ -85,7 +85,7 @@ fn sample(shard: &Shard) -> Vec<(&'static str, &'static str, f64)> {
         (
             "corelog_waiting_cross_shard_fetches",
             "Fetches from other shards waiting for this shard's records.",
-            shard.reads.remote_waits.len() as f64,
+            shard.reads.cross_shard_waits.len() as f64,
         ),
         (
             "corelog_store_fenced",

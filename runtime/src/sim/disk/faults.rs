@@ -38,7 +38,7 @@ impl Latency {
 /// The budgets of a simulated cloud volume, shared by reads and writes. An operation waits until
 /// both budgets cover it, and then takes its usual latency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Budget {
+pub struct DiskBudget {
     /// Operations per second; at least 1.
     pub iops: u32,
     /// Bytes per second; at least 1.
@@ -47,7 +47,7 @@ pub struct Budget {
     pub refill: Refill,
 }
 
-/// How a [`Budget`] is refilled.
+/// How a [`DiskBudget`] is refilled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refill {
     /// Continuously, into a token bucket that holds the budget of this much time.
@@ -93,7 +93,7 @@ pub struct DiskFaults {
     /// unlimited.
     pub bytes_per_second: Option<u32>,
     /// The budgets of a cloud volume. `None` is unlimited.
-    pub budget: Option<Budget>,
+    pub budget: Option<DiskBudget>,
     /// Probability that an operation takes `outlier_time` longer.
     pub outlier: f64,
     /// Extra latency of an outlier operation.

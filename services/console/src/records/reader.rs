@@ -118,7 +118,7 @@ fn split<'a>(record: &Record<'a>, part: RecordPart) -> Option<(SchemaId, [&'a [u
 
 /// When a read stops early.
 #[derive(Clone, Copy)]
-pub(crate) struct Budget {
+pub(crate) struct ScanBudget {
     pub(crate) deadline: Nanos,
     /// A value of [`Reader::scanned_bytes`].
     pub(crate) bytes: u64,
@@ -186,12 +186,12 @@ impl<'a> Reader<'a> {
         if self.shows_all { bounds.end } else { bounds.stable }
     }
 
-    pub(crate) fn budget(&self, time: Duration, bytes: u64) -> Budget {
+    pub(crate) fn budget(&self, time: Duration, bytes: u64) -> ScanBudget {
         let deadline = self.request.console.world.now() + time;
-        Budget { deadline, bytes: self.scanned_bytes.get().saturating_add(bytes) }
+        ScanBudget { deadline, bytes: self.scanned_bytes.get().saturating_add(bytes) }
     }
 
-    pub(crate) fn is_spent(&self, budget: Budget) -> bool {
+    pub(crate) fn is_spent(&self, budget: ScanBudget) -> bool {
         self.scanned_bytes.get() >= budget.bytes
             || self.request.console.world.now() >= budget.deadline
     }
@@ -201,7 +201,7 @@ impl<'a> Reader<'a> {
     pub(crate) async fn read(
         &self,
         range: OffsetRange,
-        budget: Budget,
+        budget: ScanBudget,
         visit: Visitor<'_>,
     ) -> Result<i64> {
         let partition = range.partition;

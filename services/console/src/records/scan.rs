@@ -9,7 +9,7 @@ use utoipa::IntoParams;
 
 use super::cursor::{self, MAX_PARTITIONS, OffsetRange};
 use super::filter::Filter;
-use super::reader::{Budget, Entry, Reader};
+use super::reader::{Entry, Reader, ScanBudget};
 use super::view::RecordRow;
 use crate::error::{Error, Result};
 use crate::request::Request;
@@ -181,7 +181,7 @@ async fn forward(
     reader: &Reader<'_>,
     range: &mut OffsetRange,
     filter: &Filter,
-    (budget, limit): (Budget, usize),
+    (budget, limit): (ScanBudget, usize),
     found: &mut Vec<RecordRow>,
 ) -> Result<()> {
     let mut visit = |entry: &Entry<'_>| {
@@ -200,7 +200,7 @@ async fn backward(
     reader: &Reader<'_>,
     range: &mut OffsetRange,
     filter: &Filter,
-    (budget, limit): (Budget, usize),
+    (budget, limit): (ScanBudget, usize),
     found: &mut Vec<RecordRow>,
 ) -> Result<()> {
     let mut step = limit.min(64) as i64;

@@ -6,12 +6,12 @@ use std::fmt::Display;
 use super::{AvroSchema, Field, Kind, NodeId, is_non_finite};
 use crate::error::{Error, Result, invalid_data, quote};
 use crate::json::{Json, Quoted, java_double};
-use crate::limits::{Budget, MAX_DECODED_BYTES, MAX_PAYLOAD_BYTES, at_most};
+use crate::limits::{MAX_DECODED_BYTES, MAX_PAYLOAD_BYTES, WorkBudget, at_most};
 use crate::{read_zigzag, write_zigzag};
 
 impl AvroSchema {
     pub(crate) fn decode(&self, body: &[u8]) -> Result<String> {
-        let budget = Budget::for_record();
+        let budget = WorkBudget::for_record();
         let mut decoder =
             Decoder { schema: self, input: body, out: String::new(), budget: &budget };
         decoder.value(self.root)?;
@@ -22,7 +22,7 @@ impl AvroSchema {
     }
 
     pub(crate) fn encode(&self, value: &Json, out: &mut Vec<u8>) -> Result<()> {
-        Encoder { schema: self, out, budget: &Budget::for_record() }.value(self.root, value)
+        Encoder { schema: self, out, budget: &WorkBudget::for_record() }.value(self.root, value)
     }
 
     /// Whether a JSON value of this union needs the name of its branch.
@@ -35,7 +35,7 @@ struct Decoder<'a> {
     schema: &'a AvroSchema,
     input: &'a [u8],
     out: String,
-    budget: &'a Budget,
+    budget: &'a WorkBudget,
 }
 
 impl<'a> Decoder<'a> {
@@ -155,7 +155,7 @@ impl<'a> Decoder<'a> {
 struct Encoder<'a> {
     schema: &'a AvroSchema,
     out: &'a mut Vec<u8>,
-    budget: &'a Budget,
+    budget: &'a WorkBudget,
 }
 
 impl Encoder<'_> {

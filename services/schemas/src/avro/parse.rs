@@ -6,7 +6,7 @@ use super::{AvroSchema, Field, Kind, Named, Node, NodeId, PRIMITIVES, split_name
 use crate::Reference;
 use crate::error::{Error, Result, invalid, quote};
 use crate::json::{self, Json, Members, java_double};
-use crate::limits::{Budget, MAX_NAME_BYTES, at_most};
+use crate::limits::{MAX_NAME_BYTES, WorkBudget, at_most};
 
 const TYPE_ATTRIBUTES: [&str; 10] =
     ["type", "name", "namespace", "doc", "aliases", "fields", "symbols", "items", "values", "size"];
@@ -18,7 +18,7 @@ impl AvroSchema {
             nodes: Vec::new(),
             names: BTreeMap::new(),
             first_own: 0,
-            budget: Budget::new(),
+            budget: WorkBudget::new(),
         };
         let referenced =
             references.iter().map(|it| parser.document(it.text)).collect::<Result<_>>()?;
@@ -32,7 +32,7 @@ struct Parser {
     names: BTreeMap<String, NodeId>,
     /// The first node of the current document.
     first_own: NodeId,
-    budget: Budget,
+    budget: WorkBudget,
 }
 
 impl Parser {

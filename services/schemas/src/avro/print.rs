@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use super::{AvroSchema, Field, Kind, Named, Node, NodeId, PRIMITIVES, split_name};
 use crate::error::Result;
 use crate::json::{self, Json, Members, java_double};
-use crate::limits::Budget;
+use crate::limits::WorkBudget;
 
 impl AvroSchema {
     pub(crate) fn print(&self, normalize: bool) -> Result<String> {
         let named = self.referenced.iter().filter_map(|&id| self.nodes[id].named.as_ref());
         let printed = named.map(|named| named.name.as_str()).collect();
-        let budget = Budget::new();
+        let budget = WorkBudget::new();
         let mut printer = Printer { schema: self, printed, normalize, budget: &budget };
         let text = printer.node(self.root, "")?.to_string();
         // A definition is printed at its first use, which can be deeper than in the original.
@@ -25,7 +25,7 @@ struct Printer<'a> {
     /// The full names that need no further definition.
     printed: BTreeSet<&'a str>,
     normalize: bool,
-    budget: &'a Budget,
+    budget: &'a WorkBudget,
 }
 
 fn put(object: &mut Members, key: &str, value: impl Into<Json>) {

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use super::{AvroSchema, Field, Kind, NodeId, is_non_finite};
 use crate::error::{Result, invalid, quote};
 use crate::json::Json;
-use crate::limits::Budget;
+use crate::limits::WorkBudget;
 
 impl AvroSchema {
     pub(crate) fn validate(&self) -> Result<()> {
-        let budget = Budget::new();
+        let budget = WorkBudget::new();
         for node in &self.nodes[self.first_own..] {
             let names = node.named.iter().flat_map(|it| it.aliases.iter().chain([&it.name]));
             names.flat_map(|name| name.split('.')).try_for_each(validate_name)?;
@@ -28,7 +28,7 @@ impl AvroSchema {
         Ok(())
     }
 
-    fn validate_field(&self, record: &str, field: &Field, budget: &Budget) -> Result<()> {
+    fn validate_field(&self, record: &str, field: &Field, budget: &WorkBudget) -> Result<()> {
         validate_name(&field.name)?;
         let (Some(default), node) = (&field.default, &self.nodes[field.node]) else {
             return Ok(());
@@ -44,7 +44,7 @@ impl AvroSchema {
     }
 
     /// As lenient as Java: any string is valid for an enum or a fixed type.
-    fn is_valid_default(&self, id: NodeId, value: &Json, budget: &Budget) -> Result<bool> {
+    fn is_valid_default(&self, id: NodeId, value: &Json, budget: &WorkBudget) -> Result<bool> {
         let _level = budget.descend()?;
         let parts: Vec<(NodeId, &Json)> = match (&self.nodes[id].kind, value) {
             (Kind::Null, Json::Null)

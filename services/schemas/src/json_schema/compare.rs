@@ -13,7 +13,7 @@ use super::{JsonSchema, Node, NodeId, ROOT};
 use crate::compatibility::Report;
 use crate::error::{Result, quote, shorten};
 use crate::json::Json;
-use crate::limits::Budget;
+use crate::limits::WorkBudget;
 
 const MAX_REGEX_BYTES: usize = 256 << 10;
 const REGEX_COMPILE_STEPS: usize = 10_000;
@@ -257,7 +257,7 @@ impl Pair<'_> {
         schema: &JsonSchema,
         object: &Node,
         name: &str,
-        budget: &Budget,
+        budget: &WorkBudget,
     ) -> Result<Extra> {
         let patterns = object.map("patternProperties");
         let mut regexes = self.regexes.borrow_mut();
@@ -488,7 +488,7 @@ fn constraint(
     Ok(())
 }
 
-fn value_set<'a>(array: Option<&'a Json>, budget: &Budget) -> Result<BTreeSet<&'a Json>> {
+fn value_set<'a>(array: Option<&'a Json>, budget: &WorkBudget) -> Result<BTreeSet<&'a Json>> {
     budget.spend(array.map_or(0, Json::weight))?;
     Ok(array.map_or(&[][..], Json::items).iter().collect())
 }
@@ -499,7 +499,7 @@ fn augment(
     edges: &[Vec<usize>],
     partners: &mut [Option<usize>],
     visited: &mut BTreeSet<usize>,
-    budget: &Budget,
+    budget: &WorkBudget,
 ) -> Result<bool> {
     let _level = budget.descend()?;
     budget.spend(edges[left].len())?;

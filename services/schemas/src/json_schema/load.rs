@@ -10,7 +10,7 @@ use super::{JsonSchema, Keyword, Node, NodeId};
 use crate::Reference;
 use crate::error::{Error, Result, invalid, quote};
 use crate::json::{self, Json, java_decimal};
-use crate::limits::{Budget, MAX_NAME_BYTES, at_most};
+use crate::limits::{MAX_NAME_BYTES, WorkBudget, at_most};
 
 /// The form that the value of a keyword must have.
 #[derive(Clone, Copy)]
@@ -77,7 +77,7 @@ impl JsonSchema {
             scopes: BTreeMap::new(),
             ids: BTreeMap::new(),
             queue: Vec::new(),
-            budget: Budget::new(),
+            budget: WorkBudget::new(),
         };
         let base = loader.add_document(&document, "")?;
         for (reference, document) in references.iter().zip(&referenced) {
@@ -110,7 +110,7 @@ struct Loader<'a> {
     ids: BTreeMap<*const Json, NodeId>,
     /// The source of each node.
     queue: Vec<&'a Json>,
-    budget: Budget,
+    budget: WorkBudget,
 }
 
 impl<'a> Loader<'a> {

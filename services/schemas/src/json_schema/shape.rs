@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::{JsonSchema, Node, NodeId};
 use crate::error::Result;
 use crate::json::Json;
-use crate::limits::{Budget, MAX_TRAVERSAL_DEPTH, at_most};
+use crate::limits::{MAX_TRAVERSAL_DEPTH, WorkBudget, at_most};
 
 pub(super) const TYPES: [&str; 7] =
     ["null", "boolean", "integer", "number", "string", "array", "object"];
@@ -153,14 +153,14 @@ impl Node {
         groups
     }
 
-    fn charge_for_groups(&self, budget: &Budget) -> Result<()> {
+    fn charge_for_groups(&self, budget: &WorkBudget) -> Result<()> {
         budget.spend(4 + self.value("type").map_or(0, Json::weight))
     }
 }
 
 impl JsonSchema {
     /// The shape of a whole node, after following `$ref`.
-    pub(super) fn shape(&self, mut id: NodeId, budget: &Budget) -> Result<Shape> {
+    pub(super) fn shape(&self, mut id: NodeId, budget: &WorkBudget) -> Result<Shape> {
         let mut followed = 0;
         loop {
             let node = &self.nodes[id];
@@ -182,7 +182,7 @@ impl JsonSchema {
     }
 
     /// The distinct members of a combination; empty for any other shape.
-    pub(super) fn members(&self, shape: Shape, budget: &Budget) -> Result<Vec<Shape>> {
+    pub(super) fn members(&self, shape: Shape, budget: &WorkBudget) -> Result<Vec<Shape>> {
         let node = &self.nodes[shape.node];
         node.charge_for_groups(budget)?;
         let of_group = |group| match (group, node.schema("$ref")) {

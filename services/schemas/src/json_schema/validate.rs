@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::{JsonSchema, Keyword, Node, NodeId, ROOT};
 use crate::error::{Result, invalid, invalid_data};
 use crate::json::Json;
-use crate::limits::{Budget, MAX_NAME_BYTES, MAX_VALIDATOR_DEPTH, at_most};
+use crate::limits::{MAX_NAME_BYTES, MAX_VALIDATOR_DEPTH, WorkBudget, at_most};
 
 const MAX_REGEX_BYTES: usize = 1 << 20;
 const REGEX_COMPILE_STEPS: usize = 10_000;
@@ -26,7 +26,7 @@ impl JsonSchema {
     pub(crate) fn encode(&self, value: &Json, out: &mut Vec<u8>) -> Result<()> {
         let validator =
             self.validator.get_or_init(|| self.compile()).as_ref().map_err(Clone::clone)?;
-        let budget = Budget::for_record();
+        let budget = WorkBudget::for_record();
         self.charge(ROOT, value, 0, &budget)?;
         let text = value.to_string();
         let instance: Value =
@@ -42,7 +42,7 @@ impl JsonSchema {
     }
 
     fn compile(&self) -> Result<jsonschema::Validator> {
-        let budget = Budget::new();
+        let budget = WorkBudget::new();
         self.height(ROOT, 0, &mut vec![Height::Unknown; self.nodes.len()], &budget)?;
         let mut definitions = Map::new();
         for (id, node) in self.nodes.iter().enumerate() {
@@ -66,7 +66,7 @@ impl JsonSchema {
         id: NodeId,
         depth: usize,
         heights: &mut [Height],
-        budget: &Budget,
+        budget: &WorkBudget,
     ) -> Result<(usize, bool)> {
         budget.spend(1)?;
         let known = match heights[id] {
@@ -93,7 +93,7 @@ impl JsonSchema {
     }
 
     /// Visits every pair of a subschema and a value that validation can visit.
-    fn charge(&self, id: NodeId, value: &Json, depth: usize, budget: &Budget) -> Result<()> {
+    fn charge(&self, id: NodeId, value: &Json, depth: usize, budget: &WorkBudget) -> Result<()> {
         at_most(depth, MAX_VALIDATOR_DEPTH, "levels of subschemas")?;
         let node = &self.nodes[id];
         let (items, members) = (value.items(), value.members());
@@ -152,7 +152,7 @@ impl Node {
     }
 
     /// This node in draft 2020-12, with each subschema replaced by a reference.
-    fn definition(&self, budget: &Budget) -> Result<Value> {
+    fn definition(&self, budget: &WorkBudget) -> Result<Value> {
         if let Some(constant) = self.constant {
             return Ok(constant.into());
         }

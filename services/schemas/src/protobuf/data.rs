@@ -10,7 +10,7 @@ use prost_reflect::{
 use super::ProtobufSchema;
 use super::ast::{File, qualify};
 use crate::error::{Error, Result, invalid, invalid_data, quote};
-use crate::limits::{Budget, MAX_DECODED_BYTES, MAX_PROTOBUF_DEPTH, at_most};
+use crate::limits::{MAX_DECODED_BYTES, MAX_PROTOBUF_DEPTH, WorkBudget, at_most};
 use crate::{read_zigzag, write_zigzag};
 
 impl ProtobufSchema {
@@ -19,7 +19,7 @@ impl ProtobufSchema {
             .ok_or_else(|| invalid_data("", "the message indexes are malformed"))?;
         let message = DynamicMessage::decode(self.message_at(&indexes)?, body)
             .map_err(|error| invalid_data("", error))?;
-        check(&message, 0, &Budget::for_record())?;
+        check(&message, 0, &WorkBudget::for_record())?;
         let options = SerializeOptions::new()
             .stringify_64_bit_integers(false)
             .use_proto_field_name(true)
@@ -47,7 +47,7 @@ impl ProtobufSchema {
         let mut deserializer = serde_json::Deserializer::from_str(json);
         let message = DynamicMessage::deserialize(self.message_at(&indexes)?, &mut deserializer)
             .map_err(|error| invalid_data("", error))?;
-        check(&message, 0, &Budget::for_record())?;
+        check(&message, 0, &WorkBudget::for_record())?;
         // The first message is abbreviated to an empty list.
         let indexes = if indexes == [0] { &[][..] } else { &indexes };
         write_zigzag(indexes.len() as i64, out);
@@ -96,7 +96,7 @@ fn read_indexes(input: &mut &[u8]) -> Option<Vec<usize>> {
 
 /// Checks required fields and bounds the nesting. The contents of `google.protobuf.Any` count too,
 /// because the JSON mapping expands them.
-fn check(message: &DynamicMessage, depth: usize, budget: &Budget) -> Result<()> {
+fn check(message: &DynamicMessage, depth: usize, budget: &WorkBudget) -> Result<()> {
     at_most(depth, MAX_PROTOBUF_DEPTH, "levels of Protobuf nesting")?;
     let descriptor = message.descriptor();
     budget.spend(1 + descriptor.fields().len())?;

@@ -6,7 +6,7 @@ use super::ast::{
     Declarations, Enum, Field, File, Label, MAX_FIELD_NUMBER, Message, Range, qualify, scalar_code,
 };
 use crate::error::{Error, Result, invalid, quote};
-use crate::limits::{Budget, MAX_NAME_BYTES, at_most};
+use crate::limits::{MAX_NAME_BYTES, WorkBudget, at_most};
 
 /// Bounds the range checks of `prost-reflect`, which are linear for every field and extension.
 const MAX_EXTENSION_RANGES: usize = 256;
@@ -15,7 +15,7 @@ pub(super) struct Symbols<'a> {
     pub(super) files: &'a [File],
     /// The schema itself, which is the last of `files`.
     pub(super) main: &'a File,
-    pub(super) budget: &'a Budget,
+    pub(super) budget: &'a WorkBudget,
     /// By full name, without a leading dot.
     table: BTreeMap<String, Symbol<'a>>,
 }
@@ -36,7 +36,7 @@ pub(super) enum Definition<'a> {
 }
 
 impl<'a> Symbols<'a> {
-    pub(super) fn new(files: &'a [File], budget: &'a Budget) -> Result<Self> {
+    pub(super) fn new(files: &'a [File], budget: &'a WorkBudget) -> Result<Self> {
         let main = files.last().ok_or_else(|| invalid("the schema is empty"))?;
         let mut symbols = Self { files, main, budget, table: BTreeMap::new() };
         for file in files {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::TaskClass;
-use runtime::sim::{Budget, Refill};
+use runtime::sim::{DiskBudget, Refill};
 
 use super::*;
 use crate::{Device, DeviceLimits};
@@ -49,7 +49,7 @@ fn on_volume(stated: DeviceLimits, test: impl AsyncFnOnce(Volume)) {
 
 impl Volume {
     fn set_budget(&self, iops: u32, bytes_per_second: u32, refill: Refill) {
-        let budget = Some(Budget { iops, bytes_per_second, refill });
+        let budget = Some(DiskBudget { iops, bytes_per_second, refill });
         self.disk.set_faults(DiskFaults { budget, ..self.disk.faults() });
     }
 

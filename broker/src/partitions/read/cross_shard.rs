@@ -14,14 +14,14 @@ use crate::shard::{LocalFuture, Shard, ShardGone};
 
 /// Waits running on this shard for other shards, keyed by the requesting shard and its wait id.
 #[derive(Default)]
-pub(crate) struct RemoteWaits {
+pub(crate) struct CrossShardWaits {
     /// Dropping a sender cancels its wait.
     active: RefCell<Map<(ShardId, u64), OneshotSender<()>>>,
     /// The id of the next wait that this shard starts on another shard.
     next: Cell<u64>,
 }
 
-impl RemoteWaits {
+impl CrossShardWaits {
     /// The number of waits running on this shard.
     pub(crate) fn len(&self) -> usize {
         self.active.borrow().len()
@@ -30,7 +30,7 @@ impl RemoteWaits {
 
 /// A task on another shard that may wait there. Dropping it before its result arrives cancels the
 /// wait.
-pub(crate) struct RemoteTask<T> {
+pub(crate) struct CrossShardTask<T> {
     shard: Rc<Shard>,
     owner: ShardId,
     wait_id: u64,
@@ -43,23 +43,23 @@ pub(crate) struct RemoteTask<T> {
 /// Completes when the requesting shard cancels the wait.
 pub(crate) type Cancelled = OneshotReceiver<()>;
 
-impl<T: Send + 'static> RemoteTask<T> {
+impl<T: Send + 'static> CrossShardTask<T> {
     /// Starts `work` on the shard `owner`.
     pub(crate) fn begin<F, W>(shard: &Rc<Shard>, owner: ShardId, work: W) -> Self
     where
         F: Future<Output = T> + 'static,
         W: FnOnce(Rc<Shard>, Cancelled) -> F + Send + 'static,
     {
-        let wait_id = shard.reads.remote_waits.next.get();
-        shard.reads.remote_waits.next.set(wait_id + 1);
+        let wait_id = shard.reads.cross_shard_waits.next.get();
+        shard.reads.cross_shard_waits.next.set(wait_id + 1);
         let key = (shard.id, wait_id);
         let receiver = shard.send(owner, move |target_shard: Rc<Shard>| {
             // Register before the future first runs, so that a cancellation always finds the entry.
             let (sender, cancelled) = oneshot();
-            target_shard.reads.remote_waits.active.borrow_mut().insert(key, sender);
+            target_shard.reads.cross_shard_waits.active.borrow_mut().insert(key, sender);
             async move {
                 let output = work(Rc::clone(&target_shard), cancelled).await;
-                target_shard.reads.remote_waits.active.borrow_mut().remove(&key);
+                target_shard.reads.cross_shard_waits.active.borrow_mut().remove(&key);
                 output
             }
         });
@@ -85,7 +85,7 @@ impl<T: Send + 'static> RemoteTask<T> {
     }
 }
 
-impl<T> RemoteTask<T> {
+impl<T> CrossShardTask<T> {
     /// Makes the task stop waiting. It still returns a result.
     pub(crate) fn cancel(&mut self) {
         if std::mem::replace(&mut self.is_settled, true) {
@@ -95,13 +95,13 @@ impl<T> RemoteTask<T> {
         // The cancellation uses the same channel as the request, so it arrives after it. No reply
         // is awaited; if the channel is full, the wait ends at its deadline.
         drop(self.shard.send(self.owner, move |target_shard| {
-            target_shard.reads.remote_waits.active.borrow_mut().remove(&key);
+            target_shard.reads.cross_shard_waits.active.borrow_mut().remove(&key);
             async {}
         }));
     }
 }
 
-impl<T> Drop for RemoteTask<T> {
+impl<T> Drop for CrossShardTask<T> {
     fn drop(&mut self) {
         self.cancel();
     }
@@ -113,14 +113,15 @@ pub(crate) async fn wait<N>(shard: Rc<Shard>, owner: ShardId, deadline: Nanos, w
 where
     N: FnOnce(&Rc<Shard>) -> Vec<LocalFuture<()>> + Send + 'static,
 {
-    let mut task = RemoteTask::begin(&shard, owner, move |target_shard, cancelled| async move {
-        let mut wakeups = wakeups(&target_shard);
-        wakeups.extend(deadline_or_shutdown(&target_shard, deadline));
-        wakeups.push(Box::pin(async move {
-            let _cancelled = cancelled.await;
-        }));
-        first_of(wakeups).await;
-    });
+    let mut task =
+        CrossShardTask::begin(&shard, owner, move |target_shard, cancelled| async move {
+            let mut wakeups = wakeups(&target_shard);
+            wakeups.extend(deadline_or_shutdown(&target_shard, deadline));
+            wakeups.push(Box::pin(async move {
+                let _cancelled = cancelled.await;
+            }));
+            first_of(wakeups).await;
+        });
     if task.result().await.is_err() {
         // A stopped shard produces no wake-ups; the deadline or shutdown ends the wait.
         pending::<()>().await;
