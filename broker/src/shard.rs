@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use protocol::native::Encoder;
 use protocol::{ErrorCode, TopicPartition};
-use runtime::sync::{Notify, OneshotReceiver, OneshotSender, Semaphore, oneshot};
+use runtime::sync::{Notify, OneshotSender, Semaphore, oneshot};
 use runtime::{Listener, Map, Mesh, MeshFull, ShardId, TaskClass, World};
 use state_machines::Now;
 use storage::{RecoveryReport, Store};
@@ -40,6 +40,7 @@ use crate::shard::latency::Latency;
 use crate::shard::latency::trace::WaitReason;
 use crate::shard::metrics::ShardMetrics;
 use crate::shard::peers::Peers;
+use crate::shard::reply::CrossShardReply;
 use crate::shard::tiering::Tiering;
 use crate::shard::view::{NodeInfo, View};
 
@@ -56,6 +57,7 @@ pub(crate) mod membership;
 pub(crate) mod metrics;
 pub(crate) mod peers;
 pub(crate) mod quota;
+pub(crate) mod reply;
 pub(crate) mod schema_ids;
 pub(crate) mod settings;
 pub(crate) mod tiering;
@@ -82,7 +84,7 @@ pub(crate) enum ShardMessage {
     Return { token: u64, value: Box<dyn Any + Send> },
 }
 
-/// The target shard has stopped, or returned a value of an unexpected type.
+/// The target shard has stopped, or the channel to it is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the shard that owns the partition has stopped")]
 pub(crate) struct ShardGone;
@@ -490,17 +492,11 @@ impl Shard {
         if target == self.id {
             return Ok(work(Rc::clone(self)).await);
         }
-        let response = self.send(target, work);
-        let value = response.await.map_err(|_closed| ShardGone)?;
-        value.downcast::<T>().map(|value| *value).map_err(|_other| ShardGone)
+        self.send(target, work).await
     }
 
     /// Sends `work` to shard `target` immediately; the result can be awaited later.
-    pub(crate) fn send<T, F, W>(
-        self: &Rc<Self>,
-        target: ShardId,
-        work: W,
-    ) -> OneshotReceiver<Box<dyn Any + Send>>
+    pub(crate) fn send<T, F, W>(self: &Rc<Self>, target: ShardId, work: W) -> CrossShardReply<T>
     where
         T: Send + 'static,
         F: Future<Output = T> + 'static,
@@ -518,7 +514,7 @@ impl Shard {
             // Dropping the sender makes the receiver fail.
             self.mailbox.calls.borrow_mut().remove(&token);
         }
-        receiver
+        CrossShardReply::new(receiver)
     }
 
     /// Processes cross-shard messages until the shard stops.

@@ -1,13 +1,11 @@
 //! The produce path for both wire protocols, across partitions and shards. Each batch passes two
 //! stages: *ordered* (it has its offset) and *durable*.
 
-use std::any::Any;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::{BrokerId, ErrorCode, TopicPartition};
-use runtime::sync::OneshotReceiver;
 use runtime::{Nanos, ShardId};
 use storage::Ticket;
 
@@ -18,6 +16,7 @@ use crate::partitions::partition::{
 use crate::shard::Shard;
 use crate::shard::latency::trace::{LastFollower, Stage, Trace, WriteTimes};
 use crate::shard::metrics::Count;
+use crate::shard::reply::CrossShardReply;
 
 /// Upper bound on the wait for replication, regardless of the client's timeout.
 const COMMIT_TIMEOUT_MAX: Duration = Duration::from_secs(60);
@@ -101,7 +100,7 @@ pub(crate) async fn until_committed(
 }
 
 /// The pending results from another shard, and the slots they belong to.
-type CrossShardResults = (OneshotReceiver<Box<dyn Any + Send>>, Vec<usize>);
+type CrossShardResults = (CrossShardReply<(Vec<PartitionProduceResult>, WriteTimes)>, Vec<usize>);
 
 /// Initial capacity for the partitions of a request.
 const INITIAL_PARTITION_CAPACITY: usize = 4;
@@ -266,7 +265,7 @@ impl PendingProduce {
     pub(crate) async fn settle_other_shards(&mut self, shard: &Shard) {
         let mut has_waited = false;
         for (mut response, slots) in std::mem::take(&mut self.dispatched) {
-            let value = match response.try_take() {
+            let (outcomes, times) = match response.try_take() {
                 Some(value) => value,
                 None => {
                     has_waited = true;
@@ -275,10 +274,6 @@ impl PendingProduce {
                     value
                 }
             };
-            let Ok(result) = value.downcast::<(Vec<PartitionProduceResult>, WriteTimes)>() else {
-                continue;
-            };
-            let (outcomes, times) = *result;
             if times.finished() >= self.times.finished() {
                 // A result that was ready before this call has waited for earlier responses.
                 let returned = if has_waited { shard.world.now() } else { Nanos::ZERO };

@@ -1,6 +1,5 @@
 //! Scatter-gather: runs per-partition queries on the shards that own the partitions.
 
-use std::any::Any;
 use std::future::Future;
 use std::rc::Rc;
 
@@ -84,15 +83,9 @@ where
         }
     }
     for (sent, slots) in cross_shard {
-        let Ok(value) = sent.await else {
-            for slot in slots {
-                results[slot] = Err(ErrorCode::NotLeaderOrFollower);
-            }
-            continue;
-        };
-        let value: Box<dyn Any + Send> = value;
-        if let Ok(remote_results) = value.downcast::<Vec<Result<A, ErrorCode>>>() {
-            fill(&mut results, slots, *remote_results);
+        match sent.await {
+            Ok(values) => fill(&mut results, slots, values),
+            Err(gone) => slots.into_iter().for_each(|slot| results[slot] = Err(gone.code())),
         }
     }
     results

@@ -108,7 +108,7 @@ async fn collect_evidence(shard: &Rc<Shard>, span: Span) -> Vec<ShardEvidence> {
     let mut evidence = vec![shard.latency_evidence(span)];
     for response in responses {
         // A shard that has stopped has no evidence.
-        evidence.extend(response.await.ok().and_then(|it| it.downcast().ok()).map(|it| *it));
+        evidence.extend(response.await.ok());
     }
     evidence
 }

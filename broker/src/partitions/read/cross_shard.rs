@@ -1,15 +1,14 @@
 //! Cancellable waits for records on another shard.
 
-use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::future::pending;
-use std::marker::PhantomData;
 use std::rc::Rc;
 
 use runtime::sync::{OneshotReceiver, OneshotSender, oneshot};
 use runtime::{Map, Nanos, ShardId};
 
 use super::{deadline_or_shutdown, first_of};
+use crate::shard::reply::CrossShardReply;
 use crate::shard::{LocalFuture, Shard, ShardGone};
 
 /// Waits running on this shard for other shards, keyed by the requesting shard and its wait id.
@@ -34,10 +33,9 @@ pub(crate) struct CrossShardTask<T> {
     shard: Rc<Shard>,
     owner: ShardId,
     wait_id: u64,
-    receiver: OneshotReceiver<Box<dyn Any + Send>>,
+    receiver: CrossShardReply<T>,
     /// Whether the task has finished or been cancelled.
     is_settled: bool,
-    output_type: PhantomData<T>,
 }
 
 /// Completes when the requesting shard cancels the wait.
@@ -63,14 +61,7 @@ impl<T: Send + 'static> CrossShardTask<T> {
                 output
             }
         });
-        Self {
-            shard: Rc::clone(shard),
-            owner,
-            wait_id,
-            receiver,
-            is_settled: false,
-            output_type: PhantomData,
-        }
+        Self { shard: Rc::clone(shard), owner, wait_id, receiver, is_settled: false }
     }
 
     /// Waits for the task's result. The future can be dropped and the method called again.
@@ -80,8 +71,7 @@ impl<T: Send + 'static> CrossShardTask<T> {
     pub(crate) async fn result(&mut self) -> Result<T, ShardGone> {
         let response = (&mut self.receiver).await;
         self.is_settled = true;
-        let response = response.map_err(|_closed| ShardGone)?;
-        response.downcast::<T>().map(|output| *output).map_err(|_other| ShardGone)
+        response
     }
 }
 

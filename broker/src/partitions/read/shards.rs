@@ -1,20 +1,19 @@
 //! Reads the partitions of a fetch on the shards that own them, within the size limit of the
 //! response.
 
-use std::any::Any;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use runtime::ShardId;
-use runtime::sync::OneshotReceiver;
 use storage::{AbortedTransaction, Log, VisibleEnd};
 
 use super::signal::ChangeSignal;
 use super::{Backlog, PartitionFetch, PartitionFetchResult, Tier};
 use crate::partitions::closest_replica::ReadSource;
 use crate::partitions::response::RecordSlice;
+use crate::shard::reply::CrossShardReply;
 use crate::shard::{Shard, ShardGone};
 
 type Signal<'a> = Option<&'a Arc<ChangeSignal>>;
@@ -45,7 +44,7 @@ struct ShardFetch {
 /// A read that has been sent to another shard, or that this shard has yet to do.
 enum PendingRead {
     Local(Vec<PartitionFetch>, ResponseBudget),
-    CrossShard(OneshotReceiver<Box<dyn Any + Send>>),
+    CrossShard(CrossShardReply<Vec<SendableResult>>),
 }
 
 /// Reads the records that are available now, without waiting, and returns one result for each of
@@ -158,8 +157,7 @@ impl PendingRead {
         match self {
             Self::Local(fetches, budget) => read_local(shard, &fetches, budget, signal).await,
             Self::CrossShard(receiver) => {
-                let sent = receiver.await.ok().and_then(|it| it.downcast().ok());
-                let sent: Vec<SendableResult> = sent.map(|it| *it).unwrap_or_default();
+                let sent = receiver.await.unwrap_or_default();
                 sent.into_iter().map(SendableResult::unpack).collect()
             }
         }
