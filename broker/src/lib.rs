@@ -73,6 +73,7 @@ mod controller_client {
 mod partitions {
     pub(crate) mod append;
     pub(crate) mod closest_replica;
+    pub(crate) mod commit_point;
     pub(crate) mod decompression;
     pub(crate) mod list_offsets;
     pub(crate) mod partition;

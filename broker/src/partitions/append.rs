@@ -9,9 +9,11 @@ use protocol::{BrokerId, ErrorCode, TopicPartition};
 use runtime::{Nanos, ShardId};
 use storage::Ticket;
 
+use crate::partitions::commit_point::CommitPoint;
 use crate::partitions::decompression::DecompressionBudget;
 use crate::partitions::partition::{
-    Acks, AppendedBatch, BatchOrigin, LogAppendInfo, Partition, ProduceError, is_bulk,
+    Acks, AppendRequest, AppendedBatch, BatchOrigin, LogAppendInfo, Partition, ProduceError,
+    is_bulk,
 };
 use crate::shard::Shard;
 use crate::shard::latency::trace::{LastFollower, Stage, Trace, WriteTimes};
@@ -91,7 +93,7 @@ pub(crate) async fn until_committed(
     appended: &AppendedBatch,
     timeout: Duration,
 ) -> Result<(), ErrorCode> {
-    if shard.store.durable(appended.ticket).await.is_err() {
+    if CommitPoint::reached(&shard.store, appended.ticket).await.is_err() {
         return Err(ErrorCode::KafkaStorageError);
     }
     let Some(at) = appended.commits_at else { return Ok(()) };
@@ -109,7 +111,7 @@ const INITIAL_PARTITION_CAPACITY: usize = 4;
 /// the request.
 pub(crate) struct PendingProduce {
     acks: Acks,
-    author: BatchOrigin,
+    origin: BatchOrigin,
     outcomes: Vec<PartitionProduceResult>,
     ticket: Option<Ticket>,
     undispatched: Vec<(ShardId, Vec<CrossShardBatch>)>,
@@ -127,10 +129,10 @@ pub(crate) struct PendingProduce {
 
 impl PendingProduce {
     /// Creates an empty produce operation.
-    pub(crate) fn new(acks: Acks, author: BatchOrigin) -> Self {
+    pub(crate) fn new(acks: Acks, origin: BatchOrigin) -> Self {
         Self {
             acks,
-            author,
+            origin,
             outcomes: Vec::with_capacity(INITIAL_PARTITION_CAPACITY),
             ticket: None,
             undispatched: Vec::new(),
@@ -192,13 +194,8 @@ impl PendingProduce {
         let Some(partition) = shard.partition(id) else {
             return Err(shard.view.not_served_error(id).into());
         };
-        let appended = partition.append(
-            shard,
-            (records, memory),
-            self.acks,
-            self.author,
-            &mut self.decompression,
-        )?;
+        let request = AppendRequest { records, memory, acks: self.acks, origin: self.origin };
+        let appended = partition.append(shard, request, &mut self.decompression)?;
         self.ticket = self.ticket.max(Some(appended.ticket));
         self.times.target.batch = Some((id, appended.info.base_offset));
         if let Some(at) = appended.commits_at {
@@ -222,11 +219,11 @@ impl PendingProduce {
         (self.times.target.shard, self.times.appended) = (shard.id, self.ordered_at);
         for (owner, batches) in std::mem::take(&mut self.undispatched) {
             let slots = batches.iter().map(|batch| batch.slot).collect();
-            let (acks, author, timeout) = (self.acks, self.author, self.timeout);
+            let (acks, origin, timeout) = (self.acks, self.origin, self.timeout);
             let response = shard.send(owner, move |shard: Rc<Shard>| {
                 let appended = shard.append_in_order(move |shard| {
                     // Boxed, because the futures below would hold several copies.
-                    let mut produce = Box::new(Self { timeout, ..Self::new(acks, author) });
+                    let mut produce = Box::new(Self { timeout, ..Self::new(acks, origin) });
                     produce.append_from_other_shard(shard, batches);
                     produce
                 });
@@ -289,7 +286,7 @@ impl PendingProduce {
     pub(crate) fn is_settled(&self, shard: &Shard) -> bool {
         self.settled
             || (self.dispatched.is_empty()
-                && self.ticket.is_none_or(|ticket| shard.store.is_durable(ticket))
+                && self.ticket.is_none_or(|ticket| CommitPoint::is_reached(&shard.store, ticket))
                 && self.uncommitted.iter().all(Uncommitted::is_settled))
     }
 
@@ -299,17 +296,13 @@ impl PendingProduce {
             return;
         }
         if let Some(ticket) = self.ticket
-            && !shard.store.is_durable(ticket)
-            && shard.store.durable(ticket).await.is_err()
+            && !CommitPoint::is_reached(&shard.store, ticket)
+            && CommitPoint::reached(&shard.store, ticket).await.is_err()
         {
             self.fence();
         }
-        if let Some(group) = self.ticket.and_then(|it| shard.world.recorder().group(it.sequence()))
-        {
-            let durable =
-                if group.span.end == Nanos::MAX { shard.world.now() } else { group.span.end };
-            self.times.target.group = group.sequence;
-            (self.times.submitted, self.times.durable) = (group.span.start, durable);
+        if let Some(ticket) = self.ticket {
+            self.times.note_journal_group(&shard.world, ticket.sequence());
         }
         if !self.uncommitted.is_empty() {
             self.settle_replication(shard).await;

@@ -141,6 +141,24 @@ pub(crate) struct Partition {
     verifications: transactions::Verifications,
 }
 
+/// A request to append one batch to a partition.
+#[derive(Clone, Copy)]
+pub(crate) struct AppendRequest<'a> {
+    /// The encoded batch, not yet validated.
+    pub(crate) records: &'a [u8],
+    /// The buffer that holds `records`, if the log may keep it instead of copying.
+    pub(crate) memory: Option<&'a Bytes>,
+    pub(crate) acks: Acks,
+    pub(crate) origin: BatchOrigin,
+}
+
+/// A batch in the form in which the log stores it.
+struct ValidBatch<'a> {
+    batch: CheckedBatch<'a>,
+    /// The records' maximum timestamp in Unix milliseconds, if it must replace the header's.
+    max_timestamp: Option<i64>,
+}
+
 /// A batch that has its offset but may not be durable yet.
 pub(crate) struct AppendedBatch {
     pub(crate) info: LogAppendInfo,
@@ -243,78 +261,106 @@ impl Partition {
         check_epoch(client_epoch, self.epoch())
     }
 
-    /// Validates and appends the single batch in `records`. The batch is durable once the returned
-    /// ticket is. `memory` is the buffer that holds the records, if the log may keep it.
+    /// Admits, validates and appends a batch.
     pub(crate) fn append(
         &self,
         shard: &Shard,
-        (records, mut memory): (&[u8], Option<&Bytes>),
-        acks: Acks,
-        author: BatchOrigin,
+        mut request: AppendRequest<'_>,
         budget: &mut DecompressionBudget,
     ) -> Result<AppendedBatch, ProduceError> {
-        if self.is_internal && author != BatchOrigin::Broker {
+        self.admit(shard, &request, budget)?;
+        if mutation::on(Bug::ExtraRecordCopy) {
+            std::hint::black_box(request.records.to_vec());
+        }
+        let mut recompressed = None;
+        let valid = self.validate(shard, &mut request, budget, &mut recompressed)?;
+        self.append_valid(shard, &request, &valid)
+    }
+
+    /// Checks whether the partition accepts the request now, without parsing its records.
+    fn admit(
+        &self,
+        shard: &Shard,
+        request: &AppendRequest<'_>,
+        budget: &DecompressionBudget,
+    ) -> Result<(), ProduceError> {
+        let retriable = |code, message| {
+            Err(ProduceError {
+                message,
+                ..self.reject_retriable(shard.world.now(), code, request.records)
+            })
+        };
+        if self.is_internal && request.origin != BatchOrigin::Broker {
             let text = "only the broker itself appends to an internal topic";
             return Err(ProduceError::new(ErrorCode::InvalidTopicException, text));
         }
         if !self.serves_clients() {
-            return Err(self.reject_retriable(
-                shard.world.now(),
-                ErrorCode::NotLeaderOrFollower,
-                records,
-            ));
+            return retriable(ErrorCode::NotLeaderOrFollower, None);
         }
-        let config = self.config.borrow();
-        if acks == Acks::InSync && !self.has_min_isr() {
-            let error =
-                self.reject_retriable(shard.world.now(), ErrorCode::NotEnoughReplicas, records);
+        if request.acks == Acks::InSync && !self.has_min_isr() {
             let message = disk::too_few_replicas_message(shard, self.id);
-            return Err(ProduceError { message, ..error });
+            return retriable(ErrorCode::NotEnoughReplicas, message);
         }
         if budget.is_exhausted() {
-            let error =
-                self.reject_retriable(shard.world.now(), ErrorCode::RequestTimedOut, records);
             let text = "the request's earlier batches took too long to decompress; retry this one";
-            return Err(ProduceError::new(error.code, text));
+            return retriable(ErrorCode::RequestTimedOut, Some(text.to_owned()));
         }
-        if self.is_replicated() && records.len() > PAYLOAD_BYTES_MAX {
+        if self.is_replicated() && request.records.len() > PAYLOAD_BYTES_MAX {
             // The batch would not fit into a replication frame.
             return Err(ErrorCode::MessageTooLarge.into());
         }
-        if mutation::on(Bug::ExtraRecordCopy) {
-            std::hint::black_box(records.to_vec());
-        }
-        let (batch, mut max_timestamp) =
-            validate_batch(records, RecordChecks::of(&config), budget)?;
+        Ok(())
+    }
+
+    /// Checks the batch and its producer. If the topic requires another codec, the result is in
+    /// `recompressed` and no longer in the request's memory.
+    fn validate<'a: 'b, 'b>(
+        &self,
+        shard: &Shard,
+        request: &mut AppendRequest<'a>,
+        budget: &mut DecompressionBudget,
+        recompressed: &'b mut Option<Vec<u8>>,
+    ) -> Result<ValidBatch<'b>, ProduceError> {
+        let (config, bytes) = (self.config.borrow(), request.records.len());
+        let (mut batch, mut max_timestamp) =
+            validate_batch(request.records, RecordChecks::of(&config), budget)?;
         if batch.is_transactional() {
-            self.check_transaction(shard.world.now(), &batch, author)?;
+            self.check_transaction(shard.world.now(), &batch, request.origin)?;
         }
-        let recompressed;
-        let batch = match settings::codec(&config) {
-            Some((codec, level)) if codec != batch.compression() => {
-                // As in Kafka, the limit applies both before and after the compression.
-                let (bytes, bytes_max) =
-                    (records.len(), settings::log_config(&config).max_message_bytes);
-                if bytes > bytes_max && !self.is_internal {
-                    return Err(append_error(&AppendError::TooLarge { bytes, bytes_max }));
-                }
-                let actual_max;
-                (recompressed, actual_max) = recompress(&batch, codec, level, budget)?;
-                shard.world.simulate_work(records.len());
-                (memory, max_timestamp) = (None, Some(actual_max));
-                RawBatch(&recompressed).check_produced().map_err(|error| batch_error(&error))?
+        if let Some((codec, level)) = settings::codec(&config)
+            && codec != batch.compression()
+        {
+            // As in Kafka, the limit applies both before and after the compression.
+            let bytes_max = settings::log_config(&config).max_message_bytes;
+            if bytes > bytes_max && !self.is_internal {
+                return Err(append_error(&AppendError::TooLarge { bytes, bytes_max }));
             }
-            _ => batch,
-        };
+            let (records, actual_max) = recompress(&batch, codec, level, budget)?;
+            shard.world.simulate_work(bytes);
+            (request.memory, max_timestamp) = (None, Some(actual_max));
+            let records = RawBatch(recompressed.insert(records));
+            batch = records.check_produced().map_err(|error| batch_error(&error))?;
+        }
         self.check_unknown_producer(shard, &batch)?;
+        Ok(ValidBatch { batch, max_timestamp })
+    }
+
+    /// Appends the batch to the log, which assigns its offsets.
+    fn append_valid(
+        &self,
+        shard: &Shard,
+        request: &AppendRequest<'_>,
+        ValidBatch { batch, max_timestamp }: &ValidBatch<'_>,
+    ) -> Result<AppendedBatch, ProduceError> {
+        let AppendRequest { records, memory, acks, .. } = *request;
         let context = AppendContext {
             epoch: self.epoch(),
             now_ms: shard.world.wall_ms(),
             origin: AppendOrigin::Client,
-            max_timestamp,
+            max_timestamp: *max_timestamp,
         };
         let appended =
-            self.log.append_received(&batch, context, memory).map_err(|error| match error {
+            self.log.append_received(batch, context, memory).map_err(|error| match error {
                 AppendError::OutOfOrderSequence { .. } => {
                     self.sequence_gap_error(shard.world.now(), &error)
                 }
@@ -337,7 +383,7 @@ impl Partition {
         let info = LogAppendInfo {
             base_offset: appended.base_offset.get(),
             log_append_time_ms: appended.log_append_time_ms.unwrap_or(-1),
-            log_start_offset: match config.tiering {
+            log_start_offset: match self.config.borrow().tiering {
                 Some(_) => super::tiered::log_start(shard, &self.log),
                 None => self.log.log_start_offset().get(),
             },

@@ -20,6 +20,7 @@ use runtime::sync::Notify;
 use storage::{CompactionBounds, LogObserver};
 
 use super::Partition;
+use crate::partitions::commit_point::CommitPoint;
 use crate::partitions::replicate::compaction::FollowerCompaction;
 use crate::partitions::replicate::feed::Feed;
 use crate::partitions::replicate::leader::{CommittedIsr, IsrRequest, Leader, PeerIdentity};
@@ -166,7 +167,7 @@ impl Partition {
     /// Advances the high watermark as far as the in-sync replicas allow.
     fn advance(&self) {
         let Some(replicas) = self.replicas.get() else { return };
-        let durable = self.log.durable_offset();
+        let durable = CommitPoint::offset(&self.log);
         let mut leader = replicas.leader.borrow_mut();
         if self.resigned.get() || !leader.advance(durable) {
             return;
@@ -388,7 +389,7 @@ impl Partition {
     /// read only those.
     pub(crate) fn high_watermark(&self) -> i64 {
         match self.replicas.get() {
-            None => self.log.durable_offset().get(),
+            None => CommitPoint::offset(&self.log).get(),
             Some(replicas) => replicas.high_watermark.get(),
         }
     }

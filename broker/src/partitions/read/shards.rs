@@ -12,6 +12,7 @@ use storage::{AbortedTransaction, Log, VisibleEnd};
 use super::signal::ChangeSignal;
 use super::{Backlog, PartitionFetch, PartitionFetchResult, Tier};
 use crate::partitions::closest_replica::ReadSource;
+use crate::partitions::commit_point::CommitPoint;
 use crate::partitions::response::RecordSlice;
 use crate::shard::reply::CrossShardReply;
 use crate::shard::{Shard, ShardGone};
@@ -213,8 +214,11 @@ async fn read_partition(
         ReadSource::Preferred(near) => (0, false, Some(near)),
         ReadSource::Leader | ReadSource::Follower => (max_bytes, first, None),
     };
-    let end =
-        if partition.is_replicated() { VisibleEnd::HighWatermark } else { VisibleEnd::Durable };
+    let end = if partition.is_replicated() {
+        VisibleEnd::HighWatermark
+    } else {
+        CommitPoint::VISIBLE_END
+    };
     let is_watched = watch(&partition.log, end);
     let visible = partition.visible(fetch.committed);
     if fetch.last_fetched_epoch >= 0

@@ -3,6 +3,8 @@
 use protocol::mutation::{self, Bug};
 use protocol::{LeaderEpoch, Offset};
 
+use crate::partitions::commit_point::CommitPoint;
+
 /// The properties of a log that replication needs.
 pub(crate) trait LogBounds {
     /// The log start offset.
@@ -26,7 +28,7 @@ impl LogBounds for storage::Log {
         self.log_end_offset()
     }
     fn durable(&self) -> Offset {
-        self.durable_offset()
+        CommitPoint::offset(self)
     }
     fn last_epoch(&self) -> Option<LeaderEpoch> {
         Self::last_epoch(self)

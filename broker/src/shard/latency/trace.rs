@@ -177,6 +177,14 @@ pub(crate) struct WriteTimes {
 }
 
 impl WriteTimes {
+    /// Takes the times of the journal group with this sequence number from the flight recorder.
+    pub(crate) fn note_journal_group(&mut self, world: &runtime::World, sequence: u64) {
+        let Some(group) = world.recorder().group(sequence) else { return };
+        self.target.group = group.sequence;
+        self.submitted = group.span.start;
+        self.durable = if group.span.end == Nanos::MAX { world.now() } else { group.span.end };
+    }
+
     /// When the owning shard had the result.
     pub(crate) fn finished(&self) -> Nanos {
         self.appended.max(self.durable).max(self.committed)
