@@ -24,6 +24,7 @@ use crate::shard::{Shard, settings};
 
 mod adopt;
 mod backup;
+mod error;
 pub(crate) mod metrics;
 mod plan;
 mod sweep;

@@ -114,9 +114,30 @@ pub(crate) enum RequestOutcome {
     Unacknowledged(Box<PendingProduce>),
     /// Like [`RequestOutcome::Respond`], then close the connection.
     RespondAndClose(PendingResponse),
-    /// Close the connection because of this protocol violation. An empty reason means that the
-    /// cause is already logged and counted.
-    Close(&'static str),
+    /// Close the connection without a response.
+    Close(CloseReason),
+}
+
+impl RequestOutcome {
+    /// Closes the connection because of a request that cannot be served.
+    pub(crate) const fn reject(reason: &'static str) -> Self {
+        Self::Close(CloseReason::Request(reason))
+    }
+}
+
+/// Why the broker stops reading from a connection.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CloseReason {
+    #[error("the peer has disconnected, or the broker is stopping")]
+    Ended,
+    #[error("the cause is already logged and counted")]
+    Reported,
+    #[error(transparent)]
+    KafkaFrame(#[from] FrameError),
+    #[error(transparent)]
+    NativeFrame(#[from] protocol::native::FrameError),
+    #[error("{0}")]
+    Request(&'static str),
 }
 
 /// Serves a connection until the peer disconnects or violates the protocol, or the broker stops.
@@ -200,15 +221,16 @@ impl Connection {
                 break reason;
             }
             if !self.sending.get() || self.shard.is_stopping() || self.client.is_cancelled() {
-                break String::new();
+                break CloseReason::Ended;
             }
             let read = receive_buffer.read(&self.shard.world, &mut receiver).await;
             read_at = self.on_read(read);
             if read_at.is_none() {
-                break String::new();
+                break CloseReason::Ended;
             }
         };
-        if !reason.is_empty() {
+        if !matches!(reason, CloseReason::Ended | CloseReason::Reported) {
+            let reason = reason.to_string();
             self.shard.metrics.add(Count::BadFrame, 1);
             self.stats().set_close_reason(&reason);
             tracing::info!(peer = %self.peer, reason, "connection closed");
@@ -241,7 +263,7 @@ impl Connection {
         receive_buffer: &mut ReceiveBuffer,
         receiver: &mut Receiver,
         mut read_at: Option<Nanos>,
-    ) -> Result<(), String> {
+    ) -> Result<(), CloseReason> {
         loop {
             match receive_buffer.take(|bytes| self.frame_bytes(bytes))? {
                 NextFrame::Frame(frame) => {
@@ -277,7 +299,7 @@ impl Connection {
     }
 
     /// Returns the length, including the prefix, of the frame at the start of the buffer.
-    fn frame_bytes(&self, buffer: &[u8]) -> Result<Option<usize>, String> {
+    fn frame_bytes(&self, buffer: &[u8]) -> Result<Option<usize>, CloseReason> {
         let max_bytes = match &self.sasl_session {
             Some(sasl_session) if sasl_session.is_unauthenticated() => UNAUTHENTICATED_BYTES_MAX,
             _ => self.shard.config.limits.request_max_bytes,
@@ -296,9 +318,9 @@ impl Connection {
                         error => Err(error),
                     })
                     .map(|bytes| Some(frame::PREFIX_BYTES + bytes))
-                    .map_err(|error| error.to_string())
+                    .map_err(CloseReason::from)
             }
-            true => native::frame_bytes(self, buffer),
+            true => Ok(native::frame_bytes(self, buffer)?),
         }
     }
 
@@ -309,7 +331,7 @@ impl Connection {
         arrived: Nanos,
         receive_buffer: &mut ReceiveBuffer,
         receiver: &mut Receiver,
-    ) -> Result<(), String> {
+    ) -> Result<(), CloseReason> {
         let shard = &self.shard;
         self.tracer.begin(shard, frame.len(), receive_buffer.has_more(), arrived);
         let mut handling = pin!(self.handle(frame, arrived));
@@ -374,7 +396,7 @@ impl Connection {
         handled
     }
 
-    fn on_handled(self: &Rc<Self>, outcome: RequestOutcome) -> Result<(), String> {
+    fn on_handled(self: &Rc<Self>, outcome: RequestOutcome) -> Result<(), CloseReason> {
         match outcome {
             RequestOutcome::Respond(pending) => self.queue_response(pending),
             RequestOutcome::NoResponse => _ = self.tracer.take_newest(),
@@ -383,9 +405,9 @@ impl Connection {
             }
             RequestOutcome::RespondAndClose(pending) => {
                 self.queue_response(pending);
-                return Err(String::new());
+                return Err(CloseReason::Reported);
             }
-            RequestOutcome::Close(reason) => return Err(reason.to_owned()),
+            RequestOutcome::Close(reason) => return Err(reason),
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ use crate::server::audit;
 use crate::server::authorizer::Authorizer;
 use crate::server::caller::Caller;
 use crate::server::client_quotas::ClientQuotas;
-use crate::server::connection::{Connection, RequestOutcome};
+use crate::server::connection::{CloseReason, Connection, RequestOutcome};
 use crate::server::pending::PendingResponse;
 use crate::server::sasl_session::{self, SaslSession};
 use crate::shard::Shard;
@@ -371,7 +371,7 @@ pub(crate) async fn handle(
             respond(api_versions::unknown_version(head.correlation_id))
         }
         Err(HeaderError::Malformed(_)) => {
-            RequestOutcome::Close("the request header cannot be decoded")
+            RequestOutcome::reject("the request header cannot be decoded")
         }
         Err(error) => reject_unsupported(connection, &frame, &error),
     }
@@ -401,7 +401,7 @@ fn reject_unsupported(
             "unsupported request; the connection is closed and the client may need an upgrade"
         );
     }
-    RequestOutcome::Close("")
+    RequestOutcome::Close(CloseReason::Reported)
 }
 
 /// Returns true for the Kafka APIs that native clients send wrapped in native frames, because
@@ -458,7 +458,7 @@ async fn authenticate(
     let message =
         sasl_session::SaslRequest { connection, api: request.api, version: request.version, body };
     match sasl_session::handle(sasl_session, &message).await {
-        Err(reason) => RequestOutcome::Close(reason),
+        Err(reason) => RequestOutcome::reject(reason),
         Ok(reply) => {
             let mut bytes = request.response_header();
             bytes.extend_from_slice(&reply.body);
@@ -481,7 +481,7 @@ macro_rules! serve {
         async fn serve(request: Request) -> RequestOutcome {
             match request.api {
                 $(Api::$api => serve!(@ request $file $($way)?),)*
-                $(Api::$inner)|* => RequestOutcome::Close("an inter-broker request on a client listener"),
+                $(Api::$inner)|* => RequestOutcome::reject("an inter-broker request on a client listener"),
             }
         }
     };
@@ -583,7 +583,7 @@ fn respond(response: Result<EncodedResponse, RequestError>) -> RequestOutcome {
 
 fn close(error: &RequestError) -> RequestOutcome {
     tracing::info!(%error, "request failed; closing the connection");
-    RequestOutcome::Close(match error {
+    RequestOutcome::reject(match error {
         RequestError::Decode(_) => "the request cannot be decoded",
         RequestError::Encode(_) | RequestError::TooLarge(_) => "the response cannot be encoded",
         RequestError::StaleConnection => "EndTxn on an older connection than its transaction used",

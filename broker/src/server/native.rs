@@ -117,7 +117,10 @@ fn encode_head(
 }
 
 /// Returns the length of the frame at the start of the buffer, if its prefix has arrived.
-pub(crate) fn frame_bytes(connection: &Connection, buffer: &[u8]) -> Result<Option<usize>, String> {
+pub(crate) fn frame_bytes(
+    connection: &Connection,
+    buffer: &[u8],
+) -> Result<Option<usize>, FrameError> {
     let is_unauthenticated = connection
         .sasl_session
         .as_ref()
@@ -127,7 +130,7 @@ pub(crate) fn frame_bytes(connection: &Connection, buffer: &[u8]) -> Result<Opti
     } else {
         UNAUTHENTICATED_BYTES_MAX
     };
-    frame_size(buffer, max_bytes).map_err(|error| error.to_string())
+    frame_size(buffer, max_bytes)
 }
 
 /// The maximum frame size that this broker accepts.
@@ -156,7 +159,7 @@ pub(crate) async fn handle(
         client_id,
     );
     if frame.is_response() {
-        return RequestOutcome::Close("unexpected response frame");
+        return RequestOutcome::reject("unexpected response frame");
     }
     shard.metrics.apis.request(AnyApi::Native(frame.kind()));
     if let Some(sasl_session) =
@@ -167,7 +170,7 @@ pub(crate) async fn handle(
                 return Box::pin(sasl_session::handle(connection, sasl_session, call, frame)).await;
             }
             None if sasl_session.is_valid(arrived) => {}
-            None => return RequestOutcome::Close(sasl_session.close_reason()),
+            None => return RequestOutcome::reject(sasl_session.close_reason()),
         }
     }
     let authorizer = match connection.is_broker.get() {
@@ -194,7 +197,7 @@ pub(crate) async fn handle(
 
 fn close(connection: &Connection, error: &FrameError) -> RequestOutcome {
     tracing::info!(peer = %connection.peer, %error, "invalid frame; closing the connection");
-    RequestOutcome::Close("invalid frame")
+    RequestOutcome::reject("invalid frame")
 }
 
 async fn serve(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {

@@ -291,7 +291,7 @@ pub(crate) async fn handle_raw(
     token_bytes: &[u8],
 ) -> RequestOutcome {
     let Ok((response, _)) = exchange(sasl_session, connection, token_bytes).await else {
-        return RequestOutcome::Close("authentication failed");
+        return RequestOutcome::reject("authentication failed");
     };
     sasl_session.is_raw.set(sasl_session.is_unauthenticated());
     let length = u32::try_from(response.len()).unwrap_or(u32::MAX).to_be_bytes();

@@ -9,12 +9,16 @@ use metadata::remote::backup::choose_segments;
 use metadata::remote::objects::{INDEX_BYTES_MAX, ObjectKey, SegmentIndex, partition_directory};
 use runtime::LIST_PAGE_OBJECTS;
 
+use super::error::TieringError;
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered;
 use crate::shard::Shard;
 
 /// Commits the complete segments in the store that lie between the remote log and the local one.
-pub(super) async fn close_gap(shard: &Rc<Shard>, partition: &Partition) -> Result<(), String> {
+pub(super) async fn close_gap(
+    shard: &Rc<Shard>,
+    partition: &Partition,
+) -> Result<(), TieringError> {
     let remote = tiered::remote_log(shard, partition.id).unwrap_or_default();
     let local_start = partition.log.log_start_offset().get();
     if remote.next() >= local_start {
@@ -28,8 +32,8 @@ pub(super) async fn close_gap(shard: &Rc<Shard>, partition: &Partition) -> Resul
     };
     let (mut sizes, mut after) = (BTreeMap::new(), None);
     loop {
-        let page = shard.tiering.list(&partition_directory(partition.id), after.as_deref()).await;
-        let mut page = page.map_err(|error| error.to_string())?;
+        let mut page =
+            shard.tiering.list(&partition_directory(partition.id), after.as_deref()).await?;
         let keys = page.iter().filter_map(|it| Some((ObjectKey::parse(&it.key)?, it.bytes)));
         sizes.extend(keys.filter(|(key, bytes)| is_in_gap(key) && *bytes > 0));
         if page.len() < LIST_PAGE_OBJECTS {
@@ -40,9 +44,10 @@ pub(super) async fn close_gap(shard: &Rc<Shard>, partition: &Partition) -> Resul
     let mut found = Vec::new();
     for key in sizes.keys().filter(|key| key.part.is_none()) {
         let bytes = shard.tiering.get(&key.to_string(), 0..INDEX_BYTES_MAX).await;
-        let bytes = bytes.map_err(|error| format!("cannot read {key}: {error}"))?;
+        let bytes =
+            bytes.map_err(|error| TieringError::UnreadableIndex { key: key.to_string(), error })?;
         let index = SegmentIndex::decode(key, &bytes)
-            .map_err(|error| format!("cannot use {key}: {error}; repair or delete it"))?;
+            .map_err(|error| TieringError::CorruptIndex { key: key.to_string(), error })?;
         let is_there = |part| {
             sizes.get(&ObjectKey { part: Some(part), ..*key }) == Some(&index.part_bytes(part))
         };
@@ -51,7 +56,7 @@ pub(super) async fn close_gap(shard: &Rc<Shard>, partition: &Partition) -> Resul
         }
     }
     for segment in choose_segments(found, remote.next()) {
-        tiered::commit(shard, partition, 0, Some(segment)).await.map_err(|error| error.message)?;
+        tiered::commit(shard, partition, 0, Some(segment)).await?;
         let (base, end) = (segment.name.base, segment.name.end);
         tracing::warn!(partition = %partition.id, base, end, "added a segment that is in the object store but was not in the metadata");
     }

@@ -8,6 +8,7 @@ use metadata::{Image, topic_name};
 use protocol::TopicPartition;
 use runtime::ShardId;
 
+use super::error::TieringError;
 use super::{CHECK_INTERVAL, task_interval};
 use crate::coordinators::groups;
 use crate::shard::{Shard, settings};
@@ -35,7 +36,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
             shard.tiering.count(|it| it.failures += 1);
             if !is_failing {
                 tracing::warn!(
-                    error,
+                    error = error.to_string(),
                     "failed to back up topics and group offsets to the object store; retrying"
                 );
             }
@@ -44,7 +45,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
     }
 }
 
-async fn write(shard: &Rc<Shard>, image: &Image) -> Result<(), String> {
+async fn write(shard: &Rc<Shard>, image: &Image) -> Result<(), TieringError> {
     let mut backup = Backup {
         taken_ms: shard.world.wall_ms(),
         interval_ms: i64::try_from(task_interval(shard).as_millis()).unwrap_or(i64::MAX),
@@ -53,7 +54,7 @@ async fn write(shard: &Rc<Shard>, image: &Image) -> Result<(), String> {
         brokers: image.brokers().map(|it| it.broker).collect(),
         topics: Vec::new(),
         high_watermarks: Vec::new(),
-        groups: groups::back_up(shard).await.map_err(|code| format!("group offsets: {code}"))?,
+        groups: groups::back_up(shard).await.map_err(TieringError::GroupOffsets)?,
     };
     for topic in image.topics().filter(|it| !topic_name::is_internal(&it.name)) {
         backup.topics.push(describe(shard, image, topic));
@@ -63,12 +64,11 @@ async fn write(shard: &Rc<Shard>, image: &Image) -> Result<(), String> {
         let led = shard.on(id, |owner: Rc<Shard>| async move {
             owner.partitions().iter().map(|it| (it.id, it.high_watermark())).collect::<Vec<_>>()
         });
-        backup.high_watermarks.extend(led.await.map_err(|gone| gone.to_string())?);
+        backup.high_watermarks.extend(led.await?);
     }
-    let bytes = shard.world.blocking(move || backup.encode()).await;
-    let bytes = bytes.map_err(|panic| panic.to_string())?;
+    let bytes = shard.world.blocking(move || backup.encode()).await?;
     let key = backup_key(&shard.node.cluster_id, shard.node.broker_id);
-    shard.tiering.put(&key, vec![bytes.into()]).await.map_err(|error| error.to_string())
+    Ok(shard.tiering.put(&key, vec![bytes.into()]).await?)
 }
 
 fn describe(shard: &Shard, image: &Image, topic: &Topic) -> TopicBackup {

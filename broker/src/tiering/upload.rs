@@ -15,6 +15,7 @@ use runtime::sync::{OneshotReceiver, Semaphore, oneshot};
 use runtime::{ObjectError, TaskClass};
 use storage::ReadLimit;
 
+use super::error::TieringError;
 use super::plan::Tiers;
 use super::{apply_retention, check_not_replaced, progress};
 use crate::partitions::partition::Partition;
@@ -50,7 +51,11 @@ pub(super) async fn run(shard: Rc<Shard>, partition: Rc<Partition>, limits: Rc<U
         if partition.has_resigned() || shard.is_stopping() {
             break;
         }
-        shard.tiering.note(partition.id, Activity::Upload, outcome.clone().err());
+        shard.tiering.note(
+            partition.id,
+            Activity::Upload,
+            outcome.as_ref().err().map(ToString::to_string),
+        );
         match outcome {
             Ok(false) => break,
             Ok(true) => {
@@ -77,13 +82,13 @@ async fn upload_next(
     shard: &Rc<Shard>,
     partition: &Partition,
     limits: &UploadLimits,
-) -> Result<bool, String> {
+) -> Result<bool, TieringError> {
     if partition.config().tiering.is_none() {
         return Ok(false);
     }
     if tiered::remote_log(shard, partition.id).is_none() {
         // The remote log comes before any object, so that deleting the topic deletes the objects.
-        tiered::commit(shard, partition, 0, None).await.map_err(|error| error.message)?;
+        tiered::commit(shard, partition, 0, None).await?;
     }
     let progress = progress(shard, partition);
     if !progress.is_gap_searched.get() {
@@ -94,7 +99,7 @@ async fn upload_next(
         return Ok(false);
     }
     // This small request also finds out whether the store is up, without reading from the disk.
-    check_not_replaced(shard).await.map_err(|error| error.to_string())?;
+    check_not_replaced(shard).await?;
     let Some(tiers) = Tiers::of(shard, partition) else { return Ok(false) };
     let Some((mut offsets, bytes)) = tiers.next_upload() else { return Ok(false) };
     let mut aborted = partition.log.aborted_spans(offsets.clone());
@@ -129,9 +134,8 @@ async fn upload_next(
 
     upload.index.segment.uploaded_ms = shard.world.wall_ms();
     let (key, index) = (upload.key(None), vec![upload.index.encode().into()]);
-    shard.tiering.put(&key, index).await.map_err(|error| error.to_string())?;
-    let committed = tiered::commit(shard, partition, 0, Some(upload.index.segment)).await;
-    committed.map_err(|error| format!("cannot commit the upload: {}", error.message))?;
+    shard.tiering.put(&key, index).await?;
+    tiered::commit(shard, partition, 0, Some(upload.index.segment)).await?;
     tracing::debug!(partition = %partition.id, name.base, name.end, "uploaded a segment");
     Ok(true)
 }
@@ -153,7 +157,11 @@ impl Upload<'_> {
     }
 
     /// Writes the data objects, whose total size is at most `bytes_max`.
-    async fn put_data(&mut self, limits: &UploadLimits, bytes_max: u64) -> Result<(), String> {
+    async fn put_data(
+        &mut self,
+        limits: &UploadLimits,
+        bytes_max: u64,
+    ) -> Result<(), TieringError> {
         let end = self.index.segment.name.end;
         let mut pending = VecDeque::new();
         while self.next < end {
@@ -184,7 +192,7 @@ impl Upload<'_> {
 
     /// Reads the next block, which is at `position` in the current data object. It is empty only if
     /// compaction has removed the remaining records.
-    async fn read_block(&mut self, position: u32, bytes_max: u64) -> Result<Bytes, String> {
+    async fn read_block(&mut self, position: u32, bytes_max: u64) -> Result<Bytes, TieringError> {
         let (log, segment) = (&self.partition.log, &mut self.index.segment);
         let offset = |value| Offset::new(value).unwrap_or_default();
         let end = offset(segment.name.end);
@@ -197,12 +205,12 @@ impl Upload<'_> {
             let read = log.read(offset(at), limit).await;
             // A former leader's log may have been truncated during the read.
             if self.partition.has_resigned() || self.shard.is_stopping() {
-                return Err("this broker no longer leads the partition".to_owned());
+                return Err(TieringError::NotLeader);
             }
-            let read = read.map_err(|error| format!("cannot read offset {at} locally: {error}"))?;
+            let read = read.map_err(|error| TieringError::LocalRead { offset: at, error })?;
             if read.bytes == 0 {
                 if log.cleaned_offset() < end {
-                    return Err(format!("the local log has no records at offset {at}"));
+                    return Err(TieringError::LocalGap { offset: at });
                 }
                 self.next = end.get();
                 break;
@@ -231,13 +239,13 @@ impl Upload<'_> {
 async fn finish_parts(
     pending: &mut VecDeque<OneshotReceiver<Result<(), ObjectError>>>,
     left: usize,
-) -> Result<(), String> {
+) -> Result<(), TieringError> {
     while pending.len() > left
         && let Some(outcome) = pending.pop_front()
     {
         let outcome = outcome.await.unwrap_or(Err(ObjectError::Timeout));
         if !mutation::on(Bug::FailedUploadCommitted) {
-            outcome.map_err(|error| error.to_string())?;
+            outcome?;
         }
     }
     Ok(())

@@ -18,6 +18,8 @@ use runtime::recorder::Span;
 use runtime::sync::{Permit, Semaphore};
 use runtime::{Frame, World};
 use security::stream::Receiver;
+
+use super::CloseReason;
 use storage::limits::ZERO_COPY_MIN_BYTES;
 
 /// The initial buffer capacity, which an idle connection also keeps.
@@ -81,8 +83,8 @@ impl ReceiveBuffer {
     /// Takes the next frame. `measure` returns a frame's total length given its first bytes.
     pub(super) fn take(
         &mut self,
-        measure: impl FnOnce(&[u8]) -> Result<Option<usize>, String>,
-    ) -> Result<NextFrame, String> {
+        measure: impl FnOnce(&[u8]) -> Result<Option<usize>, CloseReason>,
+    ) -> Result<NextFrame, CloseReason> {
         if let Some(large) = self.large.take() {
             let (have, total) = (large.received(), large.bytes());
             if have < total {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use runtime::TaskClass;
 
-use super::Connection;
+use super::{CloseReason, Connection};
 use crate::partitions::append::PendingProduce;
 use crate::shard::latency::trace::Trace;
 use crate::shard::metrics::Count;
@@ -21,12 +21,12 @@ impl Connection {
     /// Closes the connection if `produce` has failed, or when it fails on another shard.
     ///
     /// # Errors
-    /// It has already failed. The reason is empty, because the failure is logged here.
+    /// It has already failed. The failure is logged here.
     pub(super) fn track_unacknowledged(
         self: &Rc<Self>,
         mut produce: Box<PendingProduce>,
         trace: Option<Trace>,
-    ) -> Result<(), String> {
+    ) -> Result<(), CloseReason> {
         if !produce.awaits_other_shards() {
             return self.finish_unacknowledged(&produce, trace);
         }
@@ -49,7 +49,7 @@ impl Connection {
         &self,
         produce: &PendingProduce,
         trace: Option<Trace>,
-    ) -> Result<(), String> {
+    ) -> Result<(), CloseReason> {
         let shard = &self.shard;
         if let Some(mut trace) = trace {
             produce.add_to(&mut trace);
@@ -70,6 +70,6 @@ impl Connection {
                 "produce with acks=0 failed; its records are lost and the connection is closed"
             );
         }
-        Err(String::new())
+        Err(CloseReason::Reported)
     }
 }

@@ -231,7 +231,7 @@ fn append(
     let shard = Rc::clone(&request.shard);
     shard.metrics.add(Count::ProduceRequests, 1);
     let Ok(body) = ProduceWalk::new(&mut request.body(), request.version) else {
-        return RequestOutcome::Close("the produce request cannot be decoded");
+        return RequestOutcome::reject("the produce request cannot be decoded");
     };
     let acks = Acks::from_wire(body.acks);
     let request_error = acks.is_none().then_some(ErrorCode::InvalidRequiredAcks);

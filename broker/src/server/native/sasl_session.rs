@@ -29,12 +29,12 @@ pub(super) async fn handle(
     let api = Api::new(call.api);
     let version = api.and_then(|api| api.version(call.version));
     let Some((api, version)) = api.zip(version) else {
-        return RequestOutcome::Close("unsupported SASL request version");
+        return RequestOutcome::reject("unsupported SASL request version");
     };
     let message = SaslRequest { connection, api, version, body: frame.payload() };
     let reply = match sasl_session::handle(sasl_session, &message).await {
         Ok(reply) => reply,
-        Err(reason) => return RequestOutcome::Close(reason),
+        Err(reason) => return RequestOutcome::reject(reason),
     };
     let (shard, head) = (&connection.shard, Head { version: version.number });
     let head = encode_head(shard, frame.correlation(), |correlation, encoder| {
