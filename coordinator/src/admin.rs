@@ -6,101 +6,35 @@
 //! * `/health/ready` and `/health`: this coordinator is part of a quorum that has a controller, and
 //!   is a voter that has applied what is committed. Peers that are down are warnings.
 
-use std::io;
-use std::net::Shutdown;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use exposition::{Format, Page};
+use exposition::Page;
+use exposition::http::{self, AdminRequest, AdminResponse};
 use metadata::record::BrokerState;
-use runtime::sync::Semaphore;
-use runtime::{Listener, Stream, TaskClass};
-use security::preauth::PreAuthLimiter;
+use runtime::Listener;
 
 use crate::node::Node;
 use crate::serve::Server;
 
-const REQUEST_BYTES_MAX: usize = 8 * 1024;
-const HEADERS_MAX: usize = 64;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-const CONCURRENT_MAX: usize = 64;
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-
-/// A status line, a content type and a body.
-type HttpResponse = (&'static str, &'static str, String);
-
 /// Serves the admin port until the listener is closed.
 pub(crate) async fn serve(server: Rc<Server>, listener: Rc<Listener>) {
-    let (world, limiter) = (&server.world, PreAuthLimiter::new(CONCURRENT_MAX));
-    let tasks = Semaphore::new(2 * CONCURRENT_MAX as u64);
-    loop {
-        let permit = tasks.acquire(1).await;
-        match listener.accept().await {
-            Ok(stream) => {
-                let (server, closer) = (Rc::clone(&server), limiter.register(&stream));
-                world.spawn(TaskClass::Serve, async move {
-                    let served = server.world.timeout(REQUEST_TIMEOUT, handle(&server, stream));
-                    if !matches!(served.await, Ok(Ok(()))) {
-                        closer.shutdown(Shutdown::Both);
-                    }
-                    drop(permit);
-                });
-            }
-            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => return,
-            Err(error) => {
-                tracing::warn!(%error, "failed to accept a connection on the admin port");
-                world.sleep(ACCEPT_BACKOFF).await;
-            }
-        }
-    }
+    let world = server.world.clone();
+    http::serve(&world, &listener, async move |request| respond(&server, request).await).await;
 }
 
-async fn handle(server: &Server, stream: Stream) -> io::Result<()> {
-    let (mut receiver, mut sender) = stream.split();
-    let mut buffer = BytesMut::new();
-    let (status, kind, body) = loop {
-        buffer.reserve(1024);
-        if receiver.read_buf(&mut buffer).await? == 0 {
-            return Ok(());
-        }
-        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-        let mut request = httparse::Request::new(&mut headers);
-        match request.parse(&buffer) {
-            Ok(httparse::Status::Complete(_)) => break respond(server, &request).await,
-            Ok(httparse::Status::Partial) if buffer.len() < REQUEST_BYTES_MAX => {}
-            Ok(_) | Err(_) => break text("400 Bad Request", "not an HTTP request\n"),
-        }
-    };
-    let response = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
-        body.len()
-    );
-    sender.send_all(response.as_bytes()).await
-}
-
-fn text(status: &'static str, body: &str) -> HttpResponse {
-    (status, "text/plain", body.to_owned())
-}
-
-async fn respond(server: &Server, request: &httparse::Request<'_, '_>) -> HttpResponse {
-    let path = request.path.unwrap_or_default();
+async fn respond(server: &Server, request: AdminRequest) -> AdminResponse {
     let node = server.controller.borrow().as_ref().map(|it| Rc::clone(&it.node));
-    match (request.method, path.split_once('?').map_or(path, |(path, _query)| path)) {
-        (Some("GET"), "/metrics") => {
-            let accept = request.headers.iter().find(|it| it.name.eq_ignore_ascii_case("accept"));
-            let format = Format::accepted(accept.map(|it| it.value));
+    match request.path.as_str() {
+        "/metrics" => {
             let page = metrics(server, node.as_deref()).await;
-            ("200 OK", format.content_type(), page.into_chunks(format).collect())
+            AdminResponse::metrics(request.format, page.into_chunks(request.format).collect())
         }
-        (Some("GET"), "/health/live") => {
-            ("200 OK", "application/json", "{\"status\":\"ok\"}\n".to_owned())
-        }
-        (Some("GET"), "/health" | "/health/ready") => {
+        "/health/live" => AdminResponse::json("200 OK", r#"{"status":"ok"}"#),
+        "/health" | "/health/ready" => {
             node.as_deref().map(QuorumStatus::of).unwrap_or_default().health(server.me.id)
         }
-        (Some("GET"), _) => text("404 Not Found", "try /metrics or /health\n"),
-        _ => text("405 Method Not Allowed", "only GET is served\n"),
+        _ => AdminResponse::not_found(),
     }
 }
 
@@ -134,7 +68,7 @@ impl QuorumStatus {
         self.voters.iter().filter(|(_, down)| down.is_none()).count()
     }
 
-    fn health(&self, id: u32) -> HttpResponse {
+    fn health(&self, id: u32) -> AdminResponse {
         let (up, voters) = (self.up(), self.voters.len());
         let problem = if voters == 0 {
             Some("this coordinator has not joined a cluster yet".to_owned())
@@ -160,7 +94,7 @@ impl QuorumStatus {
             "problems": Vec::from_iter(problem),
             "warnings": warnings,
         });
-        (status, "application/json", body.to_string() + "\n")
+        AdminResponse::json(status, &body.to_string())
     }
 }
 
@@ -232,12 +166,14 @@ mod tests {
         let voters = [(1, None), (2, None), (3, Some(Duration::from_secs(20)))];
         let mut status =
             QuorumStatus { controller: Some(2), is_caught_up: true, voters: voters.into() };
-        let (code, _, body) = status.health(1);
+        let AdminResponse { status: code, body, .. } = status.health(1);
+        let body = body.concat();
         assert_eq!(code, "200 OK");
         assert!(body.contains("coordinator 3 has been down for 20 s"), "{body}");
         (status.controller, status.voters[1].1) = (None, Some(Duration::ZERO));
-        let (code, _, body) = status.health(1);
+        let AdminResponse { status: code, body, .. } = status.health(1);
+        let body = body.concat();
         assert!(code.starts_with("503") && body.contains("1 of 3 coordinators are up"), "{body}");
-        assert!(QuorumStatus::default().health(1).0.starts_with("503"));
+        assert!(QuorumStatus::default().health(1).status.starts_with("503"));
     }
 }

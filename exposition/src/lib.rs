@@ -9,6 +9,7 @@ use std::collections::btree_map::Entry;
 use std::fmt::Display;
 
 mod encode;
+pub mod http;
 mod process;
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,7 @@
 //! `corelog health`: queries a broker's health endpoint, for containers that have neither a shell
 //! nor curl.
 
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -11,7 +10,7 @@ use crate::support::error::CliError;
 use crate::support::print::print_line;
 use crate::support::serve::socket_addr;
 
-/// Timeout for connecting and for each read.
+/// Timeout for the whole request.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Upper bound on the size of the HTTP response.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
@@ -48,33 +47,18 @@ pub(crate) fn run(args: &HealthArgs, out: &mut dyn Write) -> Result<(), CliError
         Probe::Live => "/health/live",
         Probe::Ready => "/health/ready",
     };
-    let response = get(socket_addr(&args.admin)?, path);
-    let response = match response {
-        Ok(response) if response.starts_with("HTTP/") => response,
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            return Err(CliError::Unhealthy(format!("{}: {error}", args.admin)));
+    let request = ureq::get(format!("http://{}{path}", socket_addr(&args.admin)?)).config();
+    let request = request.proxy(None).max_redirects(0).http_status_as_error(false);
+    let response = request.timeout_global(Some(TIMEOUT)).build().call().and_then(|mut it| {
+        Ok((it.status(), it.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_string()?))
+    });
+    let problem = match response {
+        Ok((ureq::http::StatusCode::OK, body)) => return print_line(out, body.trim()),
+        Ok((_, body)) => body.trim().to_owned(),
+        Err(ureq::Error::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            error.to_string()
         }
-        other => {
-            let cause = other.err().map_or_else(String::new, |error| format!(" ({error})"));
-            return Err(CliError::Unhealthy(format!(
-                "{}: no HTTP response{cause}; the admin port is 9644 by default",
-                args.admin
-            )));
-        }
+        Err(error) => format!("no HTTP response ({error}); the admin port is 9644 by default"),
     };
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
-    if !head.starts_with("HTTP/1.1 200 ") {
-        return Err(CliError::Unhealthy(format!("{}: {}", args.admin, body.trim())));
-    }
-    print_line(out, body.trim())
-}
-
-/// Sends one HTTP GET request on a new connection and returns the raw response.
-fn get(address: SocketAddr, path: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n")?;
-    let mut response = String::new();
-    stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut response)?;
-    Ok(response)
+    Err(CliError::Unhealthy(format!("{}: {problem}", args.admin)))
 }

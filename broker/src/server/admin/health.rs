@@ -8,13 +8,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use exposition::http::AdminResponse;
 use metadata::Image;
 use metadata::image::Partition;
 use metadata::record::{BrokerState, DiskState};
 use protocol::BrokerId;
 use runtime::ShardId;
 
-use super::response;
 use crate::shard::Shard;
 
 /// A shard that processes no work for this long is considered stuck.
@@ -41,7 +41,7 @@ impl Probe {
 }
 
 /// Runs a probe and returns the complete HTTP response.
-pub(super) async fn respond(shard: &Rc<Shard>, probe: Probe) -> Vec<u8> {
+pub(super) async fn respond(shard: &Rc<Shard>, probe: Probe) -> AdminResponse {
     let (status, problems) = match probe {
         Probe::Live => ("stuck", stuck(shard).await),
         Probe::Ready => {
@@ -68,12 +68,11 @@ pub(super) async fn respond(shard: &Rc<Shard>, probe: Probe) -> Vec<u8> {
         if !warnings.is_empty() {
             body["warnings"] = serde_json::json!(warnings);
         }
-        return response("200 OK", "application/json", &(body.to_string() + "\n"));
+        return AdminResponse::json("200 OK", &body.to_string());
     }
     let status = if problems.is_empty() { "stopping" } else { status };
     let body = serde_json::json!({ "status": status, "problems": problems, "io": io });
-    let body = body.to_string() + "\n";
-    response("503 Service Unavailable", "application/json", &body)
+    AdminResponse::json("503 Service Unavailable", &body.to_string())
 }
 
 /// Whether heartbeats get no response. That fails no probe, because the broker still serves its
