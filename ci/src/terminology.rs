@@ -74,7 +74,7 @@ const EXEMPT_PREFIXES: &[&str] = &[
     "ci/src/terminology.rs",
     "CHANGELOG.md",
     "LICENSE",
-    "protocol/fuzz/seeds/",
+    "tests/fuzz/seeds/",
     "services/console/web/dist/",
 ];
 const EXEMPT_SUFFIXES: &[&str] = &["generated.rs", ".jsonl", ".json", ".lock", ".sum", ".tsv"];

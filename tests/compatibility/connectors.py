@@ -4,19 +4,15 @@ import contextlib
 import json
 import signal
 import subprocess
-import sys
 import urllib.request
 
+from brokers import Kafka
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
-from launcher import ROOT, free_port
+from launcher import free_port
 from rig import (PARTITIONS, TIMEOUT_SECONDS, TOOLS, Failure, InputTopic, OutputTopic, Row,
                  await_commits, client_settings, jar_version, printed)
 from workload import AT_LEAST_ONCE, EXACTLY_ONCE, through_kills
-
-sys.path.append(str(ROOT / "tests/tools"))
-
-from brokers import Kafka
 
 # The settings of a Connect worker for a cluster of one broker.
 STORAGE = {f"{topic}.storage.replication.factor": 1 for topic in ("config", "offset", "status")}

@@ -10,23 +10,17 @@ import struct
 import subprocess
 import threading
 import time
-import urllib.request
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka.record.default_records import DefaultRecordBatchBuilder
+from launcher import Node, free_port, http_get
 
 TOPIC = "victims"
 
 
 class Skipped(Exception):
     """The machine cannot plant this cause."""
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 def text(value):
@@ -79,7 +73,7 @@ class Connection:
         return self.receive()
 
 
-class Broker:
+class Broker(Node):
     """A broker with one shard. The first one of a cluster also runs the coordinator."""
 
     def __init__(self, rig, settings, wrapper, directory):
@@ -91,15 +85,13 @@ class Broker:
         if self.id > 1:
             role = ["broker", "--id", str(self.id), "--coordinators", rig.coordinator]
         ports = {"kafka": self.port, "native": free_port(), "admin": self.admin}
-        self.process = subprocess.Popen(
-            [*wrapper, rig.binary, *role, "--dir", directory or rig.dir / f"data-{self.id}"]
-            + ["--shards", "1", "--io", rig.io, "--config", config]
-            + [f"--{name}=127.0.0.1:{port}" for name, port in ports.items()],
-            stdout=subprocess.PIPE, stderr=open(rig.dir / f"{self.id}.log", "wb"))
-        rig.cleanup.callback(self.process.wait)
-        rig.cleanup.callback(self.process.kill)
-        if not self.process.stdout.readline().startswith(b"ready"):
-            raise RuntimeError((rig.dir / f"{self.id}.log").read_text()[-600:])
+        program, *arguments = [
+            *wrapper, rig.binary, *role, "--dir", directory or rig.dir / f"data-{self.id}", "--shards", "1",
+            "--io", rig.io, "--config", config, *(f"--{name}=127.0.0.1:{port}" for name, port in ports.items())]
+        super().__init__(program, arguments, rig.dir / f"{self.id}.log")
+        rig.cleanup.callback(self.kill)
+        self.start()
+        self.await_ready()
 
     def inspect(self, query, **parameters):
         compact = lambda data: bytes([len(data) + 1]) + data
@@ -110,7 +102,7 @@ class Broker:
         return json.loads(response[start:-1])
 
     def metrics(self):
-        return urllib.request.urlopen(f"http://127.0.0.1:{self.admin}/metrics").read().decode()
+        return http_get(f"127.0.0.1:{self.admin}", "/metrics")
 
     def stop_for(self, seconds):
         self.process.send_signal(signal.SIGSTOP)

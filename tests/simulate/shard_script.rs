@@ -1,5 +1,5 @@
 //! Sends one kind of request from many connections to one broker with any number of shards, so that
-//! `bench/scaling` and `ci/instructions` can count its work per request.
+//! `bench/scripts/scaling` and `ci/instructions` can count its work per request.
 
 use std::time::Duration;
 

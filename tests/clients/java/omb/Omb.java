@@ -8,7 +8,7 @@ import java.util.HashMap;
 import java.util.Map;
 
 /**
- * Runs workloads of the OpenMessaging Benchmark (OMB) with Kafka's Java clients, for bench/omb.
+ * Runs workloads of the OpenMessaging Benchmark (OMB) with Kafka's Java clients, for bench/scripts/omb.
  *
  * <p>One JVM serves all runs, so that its code is compiled once. It reads one JSON command per line
  * and prints one JSON object for each. A failure ends the process with a stack trace.

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- For bench/omb: the client version that the OpenMessaging Benchmark uses. -->
+<!-- For bench/scripts/omb: the client version that the OpenMessaging Benchmark uses. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>corelog</groupId>

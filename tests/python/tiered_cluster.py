@@ -1,4 +1,4 @@
-"""MinIO, a fault proxy in front of it, and a cluster that uses them, for bench/tiering and
+"""MinIO, a fault proxy in front of it, and a cluster that uses them, for bench/scripts/tiering and
 tests/tiering/run. Failures raise SystemExit with a message."""
 
 import hashlib
@@ -13,9 +13,8 @@ import subprocess
 import sys
 import threading
 import time
-import urllib.request
 
-from launcher import ANY_PORT, TARGET, Node, free_port, run_cli
+from launcher import TARGET, Cluster, free_port, http_get, until
 
 MIB = 1 << 20
 RECORD_BYTES = 8192
@@ -28,16 +27,6 @@ def size(text):
     number, unit = re.fullmatch(r"([\d.]+)([KMG]i?B)?", text).groups()
     base = 1024 if unit and "i" in unit else 1000
     return int(float(number) * base ** ("KMG".index(unit[0]) + 1 if unit else 0))
-
-
-def until(what, condition, seconds=180):
-    """Polls until `condition` returns something true, and returns that."""
-    deadline = time.monotonic() + seconds
-    while not (result := condition()):
-        if time.monotonic() > deadline:
-            sys.exit(f"timed out after {seconds} s waiting until {what}")
-        time.sleep(0.2)
-    return result
 
 
 class Proxy(http.server.ThreadingHTTPServer):
@@ -132,7 +121,7 @@ class Store:
         self.server = subprocess.Popen(
             [program, "server", work / "store", "--address", f"127.0.0.1:{port}"],
             env=environment, stdout=(work / "minio.log").open("w"), stderr=subprocess.STDOUT)
-        until("MinIO is ready", lambda: responds(f"http://127.0.0.1:{port}/minio/health/cluster"))
+        until("MinIO is ready", lambda: responds(f"127.0.0.1:{port}", "/minio/health/cluster"))
         self.proxy = Proxy(port)
         os.environ.update(
             CREDENTIALS, AWS_REGION="us-east-1", NO_PROXY="127.0.0.1", no_proxy="127.0.0.1",
@@ -148,56 +137,21 @@ class Store:
             self.server.wait()
 
 
-def fetch(url):
-    return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url).read().decode()
-
-
-def responds(url):
+def responds(address, path):
     try:
-        return fetch(url) is not None
+        return http_get(address, path) is not None
     except OSError:
         return False
 
 
-class Cluster:
+class TieredCluster(Cluster):
     """One coordinator and `count` brokers with new directories in `work`."""
 
     def __init__(self, binary, work, url, count=1, memory="256MiB"):
-        self.binary, self.work = binary, work
-        shutil.rmtree(work, ignore_errors=True)
-        work.mkdir(parents=True)
-        address, config = f"127.0.0.1:{free_port()}", work / "broker.toml"
+        config = work / "broker.toml"
+        flags = ["--shards", 1, "--memory", memory, "--config", config, *(["--object-storage", url] if url else [])]
+        super().__init__(binary, work, [flags] * count)
         config.write_text('journal = "64MiB"\n[defaults]\n"remote.log.manager.task.interval.ms" = 1000\n')
-        self.coordinator = Node(binary, [
-            "coordinator", "--id", "1", "--dir", str(work / "coordinator"),
-            "--listen", address, "--quorum", f"1@{address}"], work / "coordinator.log")
-        self.kafka = {number: f"127.0.0.1:{free_port()}" for number in range(1, count + 1)}
-        self.bootstrap = ",".join(self.kafka.values())
-        self.brokers = {number: Node(binary, [
-            "broker", "--id", str(number), "--dir", str(work / f"broker-{number}"),
-            "--coordinators", address, "--kafka", kafka, "--native", f"127.0.0.1:{free_port()}",
-            "--admin", ANY_PORT, "--shards", "1", "--memory", memory, "--config", str(config),
-            *(["--object-storage", url] if url else [])], work / f"broker-{number}.log")
-            for number, kafka in self.kafka.items()}
-
-    def __enter__(self):
-        nodes = [self.coordinator, *self.brokers.values()]
-        for node in nodes:
-            node.start()
-        try:
-            for node in nodes:
-                node.await_ready()
-        except SystemExit:
-            self.__exit__()
-            raise
-        return self
-
-    def __exit__(self, *_):
-        for node in [*self.brokers.values(), self.coordinator]:
-            node.kill()
-
-    def run(self, *arguments, check=True):
-        return run_cli(self.binary, self.bootstrap, *map(str, arguments), check=check)
 
     def create(self, topic, segment, local=None, replicas=1):
         """Creates a one-partition topic, which is tiered if it has a `local` retention in bytes."""
@@ -220,7 +174,7 @@ class Cluster:
     def metric(self, name, brokers=None):
         """Returns the sum of a metric's series on the given brokers, or on all."""
         nodes = [self.brokers[number] for number in brokers or self.brokers]
-        pages = (fetch(f"http://{node.ready_field('admin')}/metrics") for node in nodes)
+        pages = (http_get(node.admin, "/metrics") for node in nodes)
         return sum(float(value) for page in pages
                    for value in re.findall(rf"^{name}(?:{{.*}})? (\S+)", page, re.M))
 

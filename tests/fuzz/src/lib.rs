@@ -77,11 +77,11 @@ pub fn versions() -> impl Iterator<Item = (Api, Version)> {
     })
 }
 
-/// Interprets the first two input bytes as an API key and a version, so that seeds stay valid when
-/// APIs are added.
+/// Interprets the first three input bytes as a big-endian API key and a version, so that seeds stay
+/// valid when APIs are added.
 pub fn choose(input: &[u8]) -> Option<(Api, Version, &[u8])> {
-    let (&[key, number], body) = input.split_first_chunk()?;
-    let api = *Api::ALL.iter().find(|api| api.key() == i16::from(key))?;
+    let (&[high, low, number], body) = input.split_first_chunk()?;
+    let api = Api::new(i16::from_be_bytes([high, low]))?;
     let number = i16::from(number).clamp(*api.served().start(), *api.served().end());
     Some((api, api.version(number)?, body))
 }

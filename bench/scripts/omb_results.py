@@ -1,4 +1,4 @@
-"""Turns the result file of bench/omb into tables, and publishes them with a sample report."""
+"""Turns the result file of bench/scripts/omb into tables, and publishes them with a sample report."""
 
 import json
 import os

@@ -4,12 +4,8 @@ import re
 import signal
 import socket
 import subprocess
-import sys
 import threading
 import time
-from pathlib import Path
-
-sys.path.append(str(Path(__file__).resolve().parents[2] / "bench"))
 
 from launcher import TARGET, Node, find_binary, free_port
 

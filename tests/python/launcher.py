@@ -1,4 +1,4 @@
-"""Starts Corelog processes for the benchmarks and tests/tools, and reads their resource usage.
+"""Starts Corelog processes for the tests and benchmarks in Python, and reads their resource usage.
 
 Failures raise SystemExit with a message, which ends the calling script.
 """
@@ -10,9 +10,10 @@ import socket
 import subprocess
 import sys
 import time
+import urllib.request
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 ANY_PORT = "127.0.0.1:0"
 STOP_TIMEOUT_SECONDS = 60
@@ -47,6 +48,27 @@ def free_port():
                 continue
         return port
     sys.exit("no free port")
+
+
+def free_address():
+    return f"127.0.0.1:{free_port()}"
+
+
+def until(what, condition, seconds=180):
+    """Polls until `condition` returns something true, and returns that."""
+    deadline = time.monotonic() + seconds
+    while not (result := condition()):
+        if time.monotonic() > deadline:
+            sys.exit(f"timed out after {seconds} s waiting until {what}")
+        time.sleep(0.2)
+    return result
+
+
+def http_get(address, path, accept="*/*"):
+    """Returns the body of a response from `address` (host:port), bypassing any proxy."""
+    request = urllib.request.Request(f"http://{address}{path}", headers={"Accept": accept})
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=30) as response:
+        return response.read().decode()
 
 
 def run_cli(binary, bootstrap, *arguments, check=True):
@@ -154,3 +176,54 @@ class DevBroker(Node):
     def run(self, *arguments, check=True):
         """Runs a CLI command against this broker; see `run_cli`."""
         return run_cli(self.binary, self.kafka, *arguments, check=check)
+
+
+class Cluster:
+    """Coordinators and brokers with new directories in `work`. They run inside a `with` block.
+
+    `brokers` has the additional flags of each broker. The attributes `coordinators` and `brokers`
+    map ids from 1 to nodes. A node has a `directory` and an `admin` address, and a broker also a
+    `kafka` address; they stay the same when it restarts.
+    """
+
+    def __init__(self, binary, work, brokers, coordinators=1):
+        self.binary, self.work = binary, work
+        shutil.rmtree(work, ignore_errors=True)
+        work.mkdir(parents=True)
+        listen = {number: free_address() for number in range(1, coordinators + 1)}
+        self.quorum = ",".join(f"{number}@{address}" for number, address in listen.items())
+        self.coordinators = {number: self._node("coordinator", number, "--listen", address, "--quorum", self.quorum)
+                             for number, address in listen.items()}
+        self.brokers = {}
+        for number, flags in enumerate(brokers, 1):
+            kafka = free_address()
+            self.brokers[number] = self._node("broker", number, "--coordinators", ",".join(listen.values()),
+                                              "--kafka", kafka, "--native", free_address(), *flags)
+            self.brokers[number].kafka = kafka
+        self.nodes = [*self.coordinators.values(), *self.brokers.values()]
+        self.bootstrap = ",".join(it.kafka for it in self.brokers.values())
+
+    def _node(self, role, number, *flags):
+        directory, admin = self.work / f"{role}-{number}", free_address()
+        arguments = [role, "--id", number, "--dir", directory, "--admin", admin, *flags]
+        node = Node(self.binary, [str(it) for it in arguments], directory.with_suffix(".log"))
+        node.directory, node.admin = directory, admin
+        return node
+
+    def __enter__(self):
+        try:
+            for step in Node.start, Node.await_ready:
+                for node in self.nodes:
+                    step(node)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        for node in reversed(self.nodes):
+            node.kill()
+
+    def run(self, *arguments, check=True):
+        """Runs a CLI command against the cluster; see `run_cli`."""
+        return run_cli(self.binary, self.bootstrap, *map(str, arguments), check=check)

@@ -9,7 +9,7 @@ use protocol::batch::HEADER_BYTES;
 use protocol::batch::builder::BatchBuilder;
 use protocol::batch::records::Header;
 
-const GOLDEN: &str = include_str!("../../src/native/tests/golden.txt");
+const GOLDEN: &str = include_str!("../../../protocol/src/native/tests/golden.txt");
 
 fn main() -> std::io::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("seeds");

@@ -1,4 +1,4 @@
-// Preloaded into the broker by bench/replay: a clock that the script advances.
+// Preloaded into the broker by bench/scripts/replay: a clock that the script advances.
 //
 // Under callgrind the broker runs about 50 times slower. With the real clock it would run 50 times
 // as many timers per request, and its flight recorder would analyze every request as a slow one.

@@ -4,7 +4,7 @@
 
 confluent-kafka consumers read the topic `stream`, which receives ten records per second per
 partition. A gap is the longest time between two records of a partition, as seen by its consumer.
-Partitions that are not reassigned should be unaffected by the join. Run by `bench/groups join`.
+Partitions that are not reassigned should be unaffected by the join. Run by `bench/scripts/groups join`.
 """
 
 import sys
