@@ -68,6 +68,8 @@ struct Shared {
     is_closed: Cell<bool>,
     /// Round-robin counter that selects the first partition to consider.
     turn: Cell<usize>,
+    /// When to request the metadata of partitions without a leader again, in nanoseconds.
+    leader_lookup_at: Cell<u64>,
 }
 
 #[derive(Clone)]
@@ -103,6 +105,7 @@ impl Consumer {
             arrived: Notify::new(),
             is_closed: Cell::new(false),
             turn: Cell::new(0),
+            leader_lookup_at: Cell::new(0),
         });
         cluster.world().spawn(TaskClass::Serve, Rc::clone(&shared).run());
         Self { shared }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use client::{Admin, ConfigChange};
-use runtime::World;
 use runtime::sim::{NodeId, Sim};
+use runtime::{TaskClass, World};
 use tests::checker::model::WriteOutcome;
 use tests::history::transactions::Outcome;
 use tests::seeded::SeededRng;
@@ -23,6 +23,8 @@ use crate::{HERE, Totals, operator, tiering, verify};
 const PROGRESS: Duration = Duration::from_secs(40);
 /// Virtual time limit for a schedule.
 const SCHEDULE_TIMEOUT: Duration = Duration::from_secs(1_200);
+/// The most messages per second from one node to another. The load needs far fewer.
+const SENDS_MAX: u64 = 1_000;
 
 /// Runs one schedule and panics on any violation.
 pub(crate) fn run(seed: u64, only: &str) -> Totals {
@@ -46,6 +48,7 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     let store_faults =
         machines.objects.as_ref().map(|it| tiering::StoreFaults::start(&world, it, sim.seed()));
     all_nodes().for_each(|member| machines.start(member));
+    world.spawn(TaskClass::Serve, reject_busy_loops(sim.clone(), world.clone()));
     start_clients(&world, &load).await;
     let witness = Witness::new(&sim.world(NodeId(45)));
 
@@ -88,6 +91,16 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
         virtual_time: Duration::ZERO,
         marks: injector.marks,
         coverage: injector.coverage,
+    }
+}
+
+/// Panics if a client or a node repeats a request without a backoff.
+async fn reject_busy_loops(sim: Sim, world: World) {
+    loop {
+        world.sleep(Duration::from_secs(1)).await;
+        for ((from, to), sends) in sim.net().take_sends() {
+            assert!(sends <= SENDS_MAX, "{from:?} sent {sends} messages to {to:?} in a second");
+        }
     }
 }
 

@@ -51,6 +51,7 @@ impl Shared {
         let now = self.world().now().get();
         let mut requests: BTreeMap<i32, BrokerRequest> = BTreeMap::new();
         let mut retry_at: Option<u64> = None;
+        let is_lookup_due = now >= self.leader_lookup_at.get();
         let count = self.positions.borrow().len();
         let mut views: BTreeMap<Rc<str>, Option<Rc<TopicView>>> = BTreeMap::new();
         // Rotate the first partition, so that full requests do not starve any partition.
@@ -67,9 +68,14 @@ impl Shared {
                 continue;
             };
             let Some(leader) = view.partition(part.partition).and_then(|known| known.leader) else {
-                let pause = (Nanos::ZERO + self.cluster.config().retry_backoff).get();
-                self.cluster.invalidate_topic(&part.topic);
-                retry_at = Some(retry_at.unwrap_or(u64::MAX).min(now + pause));
+                // Every response wakes this task, so the backoff needs a time of its own.
+                if is_lookup_due {
+                    let pause = (Nanos::ZERO + self.cluster.config().retry_backoff).get();
+                    self.leader_lookup_at.set(now + pause);
+                    self.cluster.invalidate_topic(&part.topic);
+                    self.refresh(&part.topic);
+                }
+                retry_at = Some(retry_at.unwrap_or(u64::MAX).min(self.leader_lookup_at.get()));
                 continue;
             };
             let is_full = requests.get(&leader).is_some_and(BrokerRequest::is_full);

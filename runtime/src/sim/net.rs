@@ -40,6 +40,7 @@ struct State {
     changed: Notify,
     next_port: Cell<u16>,
     rng: RefCell<Rng>,
+    sends: RefCell<BTreeMap<(NodeId, NodeId), u64>>,
 }
 
 /// Latency and faults of the link from one node to another.
@@ -83,7 +84,13 @@ impl SimNet {
             changed: Notify::new(),
             next_port: Cell::new(FIRST_EPHEMERAL_PORT),
             rng: RefCell::new(Rng::new(seed, salt::NET)),
+            sends: RefCell::default(),
         }))
+    }
+
+    /// The number of socket writes by sender and receiver since the last call.
+    pub fn take_sends(&self) -> BTreeMap<(NodeId, NodeId), u64> {
+        self.0.sends.take()
     }
 
     /// Sets the faults of all links that have no individual setting.
@@ -412,6 +419,7 @@ impl Connection {
                 self.reset();
                 continue;
             }
+            *self.world.net().0.sends.borrow_mut().entry((from, to)).or_default() += 1;
             let packet = gather(&mut rest, capacity);
             let delay = self.world.net().delay(from, to);
             let at = (self.world.now() + delay).max(pipe.last_arrival.get());

@@ -96,7 +96,12 @@ impl Inode {
     /// Records a submitted write. It is not guaranteed to be durable until it has completed and
     /// been synced.
     pub(super) fn submit(&mut self, number: u64, first: u64, bytes: &[u8]) {
+        let mut zeros = None;
         let blocks = bytes.chunks(BLOCK_BYTES).map(|part| {
+            // Journal files are filled with zeros before their first use.
+            if part == ZEROS {
+                return Some(Rc::clone(zeros.get_or_insert_with(|| Rc::new(ZEROS))));
+            }
             let mut block = ZEROS;
             block[..part.len()].copy_from_slice(part);
             Some(Rc::new(block))
