@@ -56,6 +56,8 @@ pub(crate) struct FaultInjector {
     is_disturbed: bool,
     /// Whether a disk was damaged or replaced since the last full recovery.
     pub(crate) has_lost_copy: bool,
+    /// Whether a partition may have only one replica.
+    pub(crate) has_sole_replicas: bool,
     /// Only faults whose name contains this text are injected.
     pub(crate) only: String,
     down: Vec<ClusterNode>,
@@ -75,6 +77,7 @@ impl FaultInjector {
             coverage: Coverage::default(),
             is_disturbed: false,
             has_lost_copy: false,
+            has_sole_replicas: false,
             only: String::new(),
             down: Vec::new(),
             expected_failures: BTreeMap::new(),
@@ -352,6 +355,13 @@ impl FaultInjector {
     /// Clears all faults and restarts all stopped nodes.
     pub(crate) fn restore(&mut self) {
         self.heal();
+        if self.has_sole_replicas {
+            // A broker with a failed disk keeps serving such a partition until it is restarted.
+            self.check_exited_nodes();
+            let failed =
+                self.expected_failures.extract_if(.., |_, it| *it != ExpectedFailure::Damaged);
+            failed.collect::<Vec<_>>().into_iter().for_each(|(broker, _)| self.kill(broker));
+        }
         self.down.extend(self.held_down.take());
         let down = std::mem::take(&mut self.down);
         self.start(down);
@@ -395,6 +405,7 @@ impl FaultInjector {
         while operator::add_missing_replicas(&self.world).await {
             self.recover_fully().await;
         }
+        self.has_sole_replicas = false;
     }
 
     /// Prepares for damage to one disk. Data that exists only there would be lost with it.

@@ -140,7 +140,7 @@ pub(crate) const ACTIONS: &[(Action, &str, &str)] = &[
     (Action::UncleanElection, "", "an unclean election is requested"),
     (Action::QuorumRecovery, "F36", "a lost quorum is recovered"),
     (Action::LongOutage, "F2", "a broker is away for longer than delete.retention.ms"),
-    (Action::Idle, "", "the cluster is idle until it writes checkpoints"),
+    (Action::Idle, "", "the cluster is idle"),
     (Action::CleanRestart, "F9", "all brokers are shut down and started again"),
     (Action::ClosePort, "F31", "a replication port is closed, and availability is checked"),
     (Action::CutOneWay, "F30", "links are cut one way, and availability is checked"),

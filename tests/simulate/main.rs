@@ -37,8 +37,8 @@ use std::io::{self, Write};
 use std::ops::RangeInclusive;
 use std::panic;
 use std::process::ExitCode;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -61,6 +61,8 @@ const KNOWN: &str = include_str!("seeds.txt");
 /// Runs with at least this many schedules must have injected every fault, and reached every
 /// possible pair of a feature and an action.
 const FAULTS_FROM: u64 = 300;
+/// The real time after which a schedule counts as hung. Most take less than a second.
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Parser)]
 #[command(
@@ -160,7 +162,7 @@ fn main() -> ExitCode {
                     if old.is_none() && seed > last {
                         return;
                     }
-                    let result = schedule::run(seed, &options.only);
+                    let result = unless_hung(seed, || schedule::run(seed, &options.only));
                     let mut totals = totals.lock().expect("a panic exits the process");
                     totals.add(result);
                     if totals.schedules.is_multiple_of(500) {
@@ -203,12 +205,27 @@ fn name_failing_seeds() {
     let before = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         before(info);
-        let seed = HERE.with_borrow(|sim| sim.as_ref().map_or(0, Sim::seed));
-        print_line(&format!(
-            "simulate: seed {seed} FAILED; again: target/release/simulate --seed {seed}"
-        ));
-        std::process::exit(1);
+        exit_failed(HERE.with_borrow(|sim| sim.as_ref().map_or(0, Sim::seed)));
     }));
+}
+
+fn exit_failed(seed: u64) -> ! {
+    print_line(&format!(
+        "simulate: seed {seed} FAILED; again: target/release/simulate --seed {seed}"
+    ));
+    std::process::exit(1);
+}
+
+/// Runs a schedule, and exits if it hangs. Virtual time cannot detect a task that never yields.
+fn unless_hung(seed: u64, schedule: impl FnOnce() -> Totals) -> Totals {
+    let (_running, ended) = mpsc::channel::<()>();
+    thread::spawn(move || {
+        if ended.recv_timeout(HANG_TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
+            print_line(&format!("the schedule has not ended after {HANG_TIMEOUT:?} of real time"));
+            exit_failed(seed);
+        }
+    });
+    schedule()
 }
 
 impl Totals {

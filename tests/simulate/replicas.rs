@@ -66,7 +66,16 @@ async fn recover(machines: &Machines, disk: SimDisk, mut visit: impl AsyncFnMut(
             tuning: tiny(),
             ..StoreConfig::new("/data", context.shard)
         };
-        let (store, _) = Store::open(context.world, config).await.expect("an intact disk");
+        let open = async || {
+            Store::open(context.world.clone(), config.clone()).await.expect("an intact disk").0
+        };
+        let mut store = open().await;
+        // A checkpoint can come at any time. The next start replays entries that it reflects.
+        if context.world.random().is_multiple_of(2) {
+            store.flush().await.expect("an intact disk");
+            store.close().await.expect("an intact disk");
+            store = open().await;
+        }
         for log in store.logs() {
             visit(log).await;
         }

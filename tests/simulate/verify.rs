@@ -17,9 +17,6 @@ use crate::tiering;
 /// Time for a share group member to find a new leader and to acknowledge what that delivers.
 const SHARE_FETCHED: Duration = Duration::from_millis(1_500);
 
-/// Time after which an idle broker has written a checkpoint.
-pub(crate) const IDLE_CHECKPOINT: Duration = Duration::from_secs(23);
-
 /// Heals all faults, stops the clients, and panics on any violation.
 pub(crate) async fn everything(injector: &mut FaultInjector) {
     let (world, load) = (injector.world.clone(), injector.load.clone());
@@ -58,11 +55,7 @@ pub(crate) async fn everything(injector: &mut FaultInjector) {
     let report = load.model().check();
     assert!(report.classes().is_empty(), "{report}");
     let assigned = replicas::assigned(&world).await;
-    // An idle broker writes a checkpoint, so that recovery replays entries that it already
-    // reflects. A shutdown changes the recovery as well.
-    if injector.seeded.chance(35) {
-        world.sleep(IDLE_CHECKPOINT).await;
-    }
+    // A shutdown changes the recovery.
     if injector.seeded.chance(70) {
         injector.stop_brokers().await;
     }
@@ -75,6 +68,15 @@ fn agreement(load: &Load, name: &str) -> Agreement {
         None if name.starts_with("__") => Agreement::EndOffset,
         Some(it) if model.compacted.contains(&it.label()) => Agreement::EndOffset,
         Some(it) if it.has(Feature::Tiered) || model.expired.contains_key(&it.label()) => {
+            Agreement::FromCommonStart
+        }
+        // A DeleteRecords request that was not acknowledged may have reached only some replicas.
+        Some(it)
+            if model
+                .deletions
+                .iter()
+                .any(|(id, to)| id.0 == it.label() && to.requested > to.acknowledged) =>
+        {
             Agreement::FromCommonStart
         }
         _ => Agreement::Exact,

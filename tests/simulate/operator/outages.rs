@@ -1,12 +1,11 @@
 //! Restarts, long outages, idle periods, and the two recoveries that an operator must request.
 
-use std::path::PathBuf;
-
 use client::{NamedPartition, TopicView};
 use coordinator::RecoveryOptions;
 
 use super::Operator;
 use crate::coverage::Feature;
+use crate::fault::Action;
 use crate::health::{admin_at, describe_all, eventually};
 use crate::load::Role;
 use crate::machines::{BROKERS, ClusterNode, brokers, coordinator_config, coordinators};
@@ -42,24 +41,22 @@ impl Operator<'_> {
             _ => self.injector.machines.sim.isolate(broker.machine(), true),
         }
         self.sleep(8_000..16_000).await;
+        // Retention can pass the point at which the broker left.
+        if self.injector.seeded.chance(50) {
+            Box::pin(super::act(self.injector, Action::DeleteRecords)).await;
+        }
         let views = self.views().await;
         self.reach_where(&views, |it| it.replicas.contains(&id) && !it.in_sync.contains(&id));
     }
 
-    /// Stops all clients for as long as an idle broker needs to write a checkpoint.
+    /// Stops all clients until every segment has rolled and every tombstone may be removed.
     pub(super) async fn idle(&mut self) {
         self.injector.recover_fully().await;
-        let (load, sim) = (self.injector.load.clone(), self.injector.machines.sim.clone());
+        let load = self.injector.load.clone();
         load.stop(Role::ALL).await;
-        let checkpoints = |id: i32| -> Vec<PathBuf> {
-            let files = sim.disk(ClusterNode::broker(id).machine()).files().into_iter();
-            files.filter(|it| it.to_string_lossy().contains("/checkpoint-")).collect()
-        };
-        let before: Vec<_> = (1..=BROKERS.into()).map(checkpoints).collect();
-        self.world.sleep(crate::verify::IDLE_CHECKPOINT).await;
+        self.sleep(10_000..23_000).await;
         let views = self.views().await;
-        let has_written = |id: &i32| checkpoints(*id) != before[*id as usize - 1];
-        self.reach_where(&views, |it| it.replicas.iter().any(has_written));
+        self.reach_where(&views, |it| it.leader.is_some());
         load.start(Role::ALL);
     }
 

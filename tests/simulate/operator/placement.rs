@@ -137,6 +137,7 @@ impl Operator<'_> {
             self.injector.recover_fully().await;
         }
         let count = pick(&mut self.injector.seeded, &[1, 1, 2, 2, 3, 4]);
+        self.injector.has_sole_replicas |= count == 1;
         let mut assignment = self.assignment().await;
         assignment.retain(|(_, replicas)| replicas.len() != count);
         assignment.iter_mut().for_each(|(_, it)| resize(it, count, &mut self.injector.seeded));

@@ -26,7 +26,9 @@ impl Operator<'_> {
             for index in 0..topic.partitions.get() {
                 let partition = topic.partition(index);
                 let end = load.model().acknowledged_end(&partition);
-                let before = end.min(1 + self.injector.seeded.below(end.unsigned_abs()) as i64);
+                // A fifth of the requests delete everything.
+                let before =
+                    end.min(1 + self.injector.seeded.below(end.unsigned_abs() * 5 / 4) as i64);
                 let earlier = *load.model().deletions.entry(partition.clone()).or_default();
                 let note = |change: &dyn Fn(&mut tests::checker::model::Deletions)| {
                     load.model().deletions.entry(partition.clone()).and_modify(change);
@@ -37,7 +39,9 @@ impl Operator<'_> {
                 };
                 let start = self.attempt(delete).await;
                 tracing::info!(?partition, before, start, "DeleteRecords ended");
-                if start.is_some() && before > earlier.acknowledged {
+                // Below format level 5, the response does not wait for the followers.
+                let is_replicated = !self.injector.machines.is_before_disk_states;
+                if start.is_some() && is_replicated && before > earlier.acknowledged {
                     note(&|it| it.acknowledged = before);
                     self.reach(&topic.name);
                 }
