@@ -148,6 +148,8 @@ fn reconcile(
     if record.leader.is_none() && policy.unclean {
         elect_unclean(record, is_active);
     }
+    // The election of a replica from outside the ISR may have met the conditions (KAFKA-4214).
+    complete_reassignment(record, configured_min);
 
     let min = in_sync_min(record.replicas.len(), record.adding.len(), configured_min);
     let mut eligible = std::mem::take(&mut record.eligible);

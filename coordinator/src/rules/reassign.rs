@@ -6,6 +6,7 @@
 
 use metadata::control::Reassignment;
 use metadata::image::Partition;
+use metadata::recovery::awaits_log_ends;
 use protocol::{BrokerId, ErrorCode};
 
 use super::{CommandError, Draft};
@@ -63,14 +64,18 @@ impl Draft<'_> {
     }
 }
 
-/// Rejects cancelling or replacing a reassignment if that would remove all in-sync replicas.
+/// Rejects cancelling or replacing a reassignment if that could remove the last replicas that have
+/// all committed records.
 fn check_remaining(partition: &Partition, replicas: &[BrokerId]) -> Result<(), CommandError> {
-    if partition.in_sync.is_empty() || partition.in_sync.iter().any(|it| replicas.contains(it)) {
-        Ok(())
+    let stays = |broker| replicas.contains(broker);
+    let complete =
+        if partition.in_sync.is_empty() { &partition.eligible[..] } else { &partition.in_sync[..] };
+    let message = if awaits_log_ends(partition) && !partition.replicas.iter().all(stays) {
+        "The quorum was recovered, and any replica may be the only complete one; wait for a leader."
+    } else if !complete.is_empty() && !complete.iter().any(stays) {
+        "Only replicas added by the ongoing reassignment are in sync; let it finish first."
     } else {
-        Err(CommandError::new(
-            ErrorCode::InvalidReplicaAssignment,
-            "Only replicas added by the ongoing reassignment are in sync; let it finish first.",
-        ))
-    }
+        return Ok(());
+    };
+    Err(CommandError::new(ErrorCode::InvalidReplicaAssignment, message))
 }

@@ -633,3 +633,28 @@ fn failover_of_ten_thousand_partitions_is_one_decision() {
     let bytes: usize = decision.records.iter().map(|record| record.to_bytes().len()).sum();
     assert!(bytes < 1 << 20, "{bytes} bytes in one batch");
 }
+
+#[test]
+fn cancelling_a_reassignment_keeps_the_last_eligible_replica() {
+    let mut cluster = Cluster::with(4, &[1, 2], "2");
+    cluster.reassign(Some(&[3, 4])).unwrap();
+    cluster.alter_isr(cluster.request(&[1, 2, 3])).unwrap();
+    for id in [2, 3, 1] {
+        cluster.set(id, BrokerState::Fenced);
+    }
+    cluster.register(registration(1), Lost::Everything).unwrap();
+    assert_eq!(cluster.summary(), "-@1 [] (3)");
+    for target in [None, Some(&[1, 4][..])] {
+        assert_eq!(expect_error(cluster.reassign(target)).0, ErrorCode::InvalidReplicaAssignment);
+    }
+}
+
+#[test]
+fn election_of_an_eligible_replica_completes_a_reassignment() {
+    let mut cluster = Cluster::with(2, &[1, 2], "2");
+    cluster.alter_isr(cluster.request(&[1])).unwrap();
+    cluster.reassign(Some(&[2])).unwrap();
+    assert_eq!(cluster.summary(), "1@0 [1] (2)");
+    cluster.set(1, BrokerState::Fenced);
+    assert_eq!(*cluster.first().1.replicas, [broker(2)]);
+}
