@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_lite::future::or;
 use runtime::sync::{Notify, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
-use runtime::{Stream, TaskClass, World};
+use runtime::{Nanos, Stream, TaskClass, World};
 use security::stream::{Receiver, Sender};
 use security::tls;
 
@@ -56,6 +56,8 @@ struct Shared {
     wake: Notify,
     ended: Notify,
     reads_in_batches: Cell<bool>,
+    /// While a native frame is incomplete: when its latest bytes arrived.
+    receiving_at: Cell<Option<Nanos>>,
     /// Wakes the receive task of a channel that reads in batches when a response is awaited.
     awaited: Rc<Notify>,
 }
@@ -149,6 +151,7 @@ impl Channel {
             wake: Notify::new(),
             ended: Notify::new(),
             reads_in_batches: Cell::new(false),
+            receiving_at: Cell::new(None),
             awaited: Rc::new(Notify::new()),
         });
         world.spawn(TaskClass::Serve, send_all(Rc::clone(&shared), sender));
@@ -217,7 +220,16 @@ impl Channel {
         if shared.reads_in_batches.get() {
             awaited.notify_all();
         }
-        match world.timeout(timeout, pending.reply).await {
+        let mut reply = pending.reply;
+        let outcome = loop {
+            let outcome = world.timeout(timeout, &mut reply).await;
+            // On a slow link, a node would otherwise request the same large response for ever.
+            let is_recent = |at| world.now().since(at) < timeout / 2;
+            if outcome.is_ok() || !shared.receiving_at.get().is_some_and(is_recent) {
+                break outcome;
+            }
+        };
+        match outcome {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(_dropped)) => Err(shared.lost_now()),
             Err(_elapsed) => {
@@ -394,6 +406,9 @@ async fn receive_all(shared: Rc<Shared>, world: World, mut receiver: Receiver) {
             },
             Err(reason) => break reason,
         }
+        let is_receiving =
+            !matches!(shared.framing, Framing::Kafka { .. }) && !receive_buffer.is_empty();
+        shared.receiving_at.set(is_receiving.then(|| world.now()));
         let is_batched = shared.reads_in_batches.get() && matches!(receiver, Receiver::Plain(_));
         if is_batched {
             let is_awaited = Rc::strong_count(&shared.awaited) > 1;

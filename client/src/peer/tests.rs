@@ -19,6 +19,8 @@ const ADDRESS: &str = "10.0.0.1:9500";
 
 /// Id of the broker whose heartbeat is sent without expecting a response.
 const ONE_WAY_BROKER: i32 = 7;
+/// Id of the broker whose response is sent byte by byte.
+const SLOW_BROKER: i32 = 8;
 
 fn config(cluster_id: Option<&str>) -> PeerConfig {
     PeerConfig {
@@ -82,7 +84,10 @@ async fn serve(world: World, count: usize, seen: Rc<RefCell<Vec<i32>>>) {
             0 => rejection.encode(correlation, &mut encoder),
             _ => response.encode(correlation, &mut encoder),
         };
-        sender.send_all(bytes.unwrap()).await.unwrap();
+        for piece in bytes.unwrap().chunks(if broker == SLOW_BROKER { 1 } else { usize::MAX }) {
+            sender.send_all(piece).await.unwrap();
+            world.sleep(Duration::from_millis(100)).await;
+        }
     }
     // Ignore further requests until the client closes the connection.
     while next_frame(&mut receiver, &mut buffer).await.is_some() {}
@@ -141,6 +146,21 @@ fn request_timeout_closes_connection() {
         peer.ended().await;
         assert!(!peer.is_alive());
         assert!(matches!(call(20).await, Err(ClientError::Channel(ChannelError::Lost { .. }))));
+    });
+    outcome.unwrap();
+}
+
+#[test]
+fn response_that_keeps_arriving_does_not_time_out() {
+    let outcome = Sim::new(1).run(|world| async move {
+        world.spawn(TaskClass::Serve, serve(world.clone(), 1, Rc::default()));
+        world.sleep(Duration::from_millis(1)).await;
+        let peer = Peer::connect(&world, ADDRESS, config(Some("here"))).await.unwrap();
+        let (timeout, began) = (Duration::from_secs(1), world.now());
+        peer.call(timeout, Vec::new(), |id, to| heartbeat(SLOW_BROKER).encode(id, to))
+            .await
+            .unwrap();
+        assert!(world.now().since(began) > 3 * timeout);
     });
     outcome.unwrap();
 }

@@ -199,7 +199,10 @@ impl Session {
         let ready_shards = std::mem::take(&mut *self.ready_shards.borrow_mut());
         let (key, mut left) = ((self.number, shard.id), bytes_max);
         let mut updates: Vec<PartitionUpdate> = Vec::new();
-        for owner in ready_shards {
+        // Start at a random shard, so that the backlog of one does not starve the others.
+        let count = ready_shards.len();
+        let skipped = if count > 1 { shard.world.random() as usize % count } else { 0 };
+        for &owner in ready_shards.iter().cycle().skip(skipped).take(count) {
             if left == 0 {
                 self.ready_shards.borrow_mut().insert(owner);
                 continue;
