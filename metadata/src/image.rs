@@ -45,8 +45,8 @@ pub struct Image {
     /// The brokers whose disk is not healthy.
     disk_states: Rc<BTreeMap<BrokerId, DiskState>>,
     markers: SortedMap<markers::MarkerKey, crate::record::DeferredMarker>,
-    /// The former names of restored topics, each with the time of the deletion.
-    renamed: Rc<BTreeMap<(TopicId, String), i64>>,
+    /// The former names of restored topics.
+    renamed: Rc<BTreeMap<(TopicId, String), markers::FormerName>>,
     removals: Rc<removed::Removals>,
     /// The configs of all resources except topics, which store their own.
     configs: Rc<BTreeMap<Resource, ConfigMap>>,

@@ -95,6 +95,8 @@ pub enum Record {
         name: String,
         /// The time of the deletion, in Unix milliseconds.
         deleted_ms: i64,
+        /// Each partition's last leader epoch under that name; empty after a later renaming.
+        leader_epochs: Vec<LeaderEpoch>,
     },
     /// The state of a broker's disk changed.
     DiskStateChanged {

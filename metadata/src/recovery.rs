@@ -18,8 +18,9 @@ const PRODUCER_ID_BITS: u32 = 28;
 const GENERATION_ZERO_MS: i64 = 1_577_836_800_000;
 /// How long after a recovery a deleted topic stays restorable, at least.
 const RESTORABLE_MS: i64 = 7 * 24 * 3_600_000;
-/// A recovery raises each leader epoch to a multiple of this.
-const LEADER_EPOCH_STEP: i32 = 1_000_000;
+/// A recovery raises each leader epoch to a multiple of this, and the first election after it
+/// skips at least as many epochs.
+pub const LEADER_EPOCH_STEP: i32 = 1_000_000;
 
 /// The recovery generation of a metadata version or broker epoch: 0 until the first recovery, and
 /// higher after each one.
@@ -41,6 +42,14 @@ pub fn awaits_log_ends(partition: &Partition) -> bool {
         && partition.in_sync.is_empty()
         && epoch > 0
         && epoch % LEADER_EPOCH_STEP == 0
+}
+
+/// An upper bound on the leader epochs from before the last recovery, for a partition that is now
+/// in `epoch`. `None` if there are none. The bound also covers earlier runs of a sole broker, whose
+/// epochs follow the clock.
+pub fn epoch_before_recovery(image: &Image, epoch: LeaderEpoch) -> Option<LeaderEpoch> {
+    let is_recovered = generation(image.version().get()) > 0;
+    LeaderEpoch::new(epoch.get() - LEADER_EPOCH_STEP).filter(|_| is_recovered)
 }
 
 /// Returns the version and the records with which `generation` starts, given the surviving `image`.

@@ -81,6 +81,8 @@ bugs! {
     UnreachableLeaderKept,
     /// A follower that sends no fetches rejoins the ISR on its last reported offset (KAFKA-19996).
     SilentFollowerJoinsIsr,
+    /// A leader accepts a returning follower whose log it cannot compare after DeleteRecords.
+    TrimmedEpochsTrusted,
     /// Every produced batch is copied once more. Only `ci/instructions` detects this.
     ExtraRecordCopy,
 }

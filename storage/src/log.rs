@@ -93,6 +93,10 @@ struct Shared {
     emptied_markers: Cell<Option<EmptiedMarkers>>,
     /// The high watermark, if the partition is replicated.
     committed: Cell<Option<i64>>,
+    /// The high watermark in the last journal entry that this process wrote for it.
+    saved_high_watermark: Cell<i64>,
+    /// See [`Log::ignore_sequences_below`].
+    sequences_from: Cell<i64>,
     on_durable: Notify,
     on_append: Notify,
     is_watched: Cell<bool>,
@@ -142,6 +146,8 @@ impl Log {
             is_being_copied: Cell::new(false),
             emptied_markers: Cell::new(None),
             committed: Cell::new(None),
+            saved_high_watermark: Cell::new(0),
+            sequences_from: Cell::new(i64::MIN),
             on_durable: Notify::new(),
             on_append: Notify::new(),
             is_watched: Cell::new(false),

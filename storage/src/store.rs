@@ -402,6 +402,7 @@ impl Store {
         let outcome = if inner.health.fence.borrow().is_some() {
             Err(Fenced)
         } else {
+            inner.logs.borrow().values().for_each(|log| log.save_high_watermark(inner));
             let sequence = {
                 let mut gathers = inner.journal.pending_groups.borrow_mut();
                 gathers.close_group();

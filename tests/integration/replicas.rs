@@ -21,6 +21,8 @@ use tests::seeded::SeededRng;
 use crate::fixture::is_apache_kafka;
 use crate::wire::Client;
 
+mod outages;
+
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Starts one coordinator and `brokers` brokers.
@@ -30,9 +32,13 @@ fn start(name: &str, brokers: usize) -> Option<Cluster> {
     }
     let name_hash = name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) ^ u64::from(byte));
     let mut seeded = SeededRng::new(u64::from(std::process::id()) << 32 ^ name_hash);
-    let arguments = ["--shards", "1", "--memory", "64MiB"].map(str::to_owned).to_vec();
+    let dir = paths::scratch(name).unwrap();
+    let config = dir.join("broker.toml");
+    fs::write(&config, "[defaults]\n\"log.retention.check.interval.ms\" = 1000\n").unwrap();
+    let arguments = ["--shards", "1", "--memory", "64MiB", "--config", &config.to_string_lossy()];
+    let arguments = arguments.map(str::to_owned).to_vec();
     let spec = ClusterSpec { coordinators: 1, arguments, ..ClusterSpec::default() };
-    let mut cluster = Cluster::start(&paths::scratch(name).unwrap(), spec, &mut seeded).unwrap();
+    let mut cluster = Cluster::start(&dir, spec, &mut seeded).unwrap();
     for _ in 0..brokers {
         cluster.add_broker(&mut seeded).unwrap().launch().unwrap();
     }
@@ -62,6 +68,17 @@ fn produce(cluster: &Cluster, topic: &str, lines: &str) {
 
 fn records(cluster: &Cluster) -> String {
     run(cluster, "consume t --exit -k :")
+}
+
+/// Sends DeleteRecords for `t` to the broker `id`, and returns the new log start offset.
+fn delete_records(cluster: &Cluster, id: usize, offset: i64) -> Result<i64, ErrorCode> {
+    let mut leader = Client::connect(cluster.brokers[id - 1].plan.kafka);
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
+    let topics = vec![DeleteRecordsTopic { name: "t", partitions }];
+    let response =
+        leader.call(Api::DeleteRecords, 1, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
+    let result = &response.read::<DeleteRecordsResponse<'_>>().topics[0].partitions[0];
+    if result.error_code.is_error() { Err(result.error_code) } else { Ok(result.low_watermark) }
 }
 
 fn until(what: &str, mut is_done: impl FnMut() -> bool) {
@@ -162,14 +179,8 @@ fn deleted_records_stay_deleted_after_a_failover() {
     run(&cluster, "topic create t -p1 -r2 -smin.insync.replicas=1");
     cluster.prefer(TIMEOUT, |_| vec![1, 2]).unwrap();
     produce(&cluster, "t", "a:1\nb:2\nc:3\n");
-    let mut leader = Client::connect(cluster.brokers[0].plan.kafka);
-    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 2 }];
-    let topics = vec![DeleteRecordsTopic { name: "t", partitions }];
-    let response =
-        leader.call(Api::DeleteRecords, 1, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
+    assert_eq!(delete_records(&cluster, 1, 2), Ok(2));
     cluster.brokers[0].kill().unwrap();
-    let result = &response.read::<DeleteRecordsResponse<'_>>().topics[0].partitions[0];
-    assert_eq!((result.error_code, result.low_watermark), (ErrorCode::None, 2));
     cluster.await_layout(TIMEOUT, |it| it.leader == 2).unwrap();
     assert_eq!(records(&cluster), "c:3\n");
     finish(cluster);

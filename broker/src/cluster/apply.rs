@@ -293,7 +293,7 @@ impl Shard {
                 let partition = Partition::new(id, log, epoch, Rc::clone(&config), is_internal);
                 partition.configure(config);
                 partition.update_assignment(self, assignment);
-                partition.write_deferred_markers(self);
+                partition.resume_producers(self);
                 self.insert_partition(Rc::clone(&partition));
                 if let Some(handler) = internal_topics::find(self, &topic.name) {
                     handler.lead(self, partition);

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use protocol::{ErrorCode, Offset};
 use runtime::Nanos;
+use storage::Ticket;
 
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered;
@@ -132,7 +133,8 @@ pub(crate) async fn look_up(
 const ALL: i64 = -1;
 
 /// Advances the log start offset to `offset` (-1 for the high watermark) and returns the new log
-/// start offset; for use with [`crate::partitions::scatter::each`].
+/// start offset; for use with [`crate::partitions::scatter::each`]. The change is durable with the
+/// returned ticket.
 ///
 /// # Errors
 /// Fails if the topic is internal or compact-only, `offset` is beyond the high watermark, the store
@@ -141,7 +143,7 @@ pub(crate) async fn trim(
     shard: Rc<Shard>,
     partition: Rc<Partition>,
     offset: i64,
-) -> Result<i64, ErrorCode> {
+) -> Result<(i64, Option<Ticket>), ErrorCode> {
     if partition.is_internal {
         return Err(ErrorCode::InvalidTopicException);
     }
@@ -149,6 +151,10 @@ pub(crate) async fn trim(
         return Err(ErrorCode::PolicyViolation);
     }
     let high_watermark = partition.high_watermark();
+    if (offset == ALL || offset > high_watermark) && !partition.is_current() {
+        // The previous leader may have committed more (KIP-207).
+        return Err(ErrorCode::LeaderNotAvailable);
+    }
     let to = if offset == ALL { high_watermark } else { offset };
     let to = Offset::new(to).filter(|to| to.get() <= high_watermark);
     let to = to.ok_or(ErrorCode::OffsetOutOfRange)?;
@@ -160,18 +166,16 @@ pub(crate) async fn trim(
             _ => ErrorCode::NotLeaderOrFollower,
         })?;
         if partition.has_resigned() {
-            return Ok(to.get());
+            return Ok((to.get(), None));
         }
     }
-    if to > partition.log.log_start_offset() {
-        let ticket = partition.log.trim(to).map_err(|_fenced| ErrorCode::KafkaStorageError)?;
-        shard.store.durable(ticket).await.map_err(|_fenced| ErrorCode::KafkaStorageError)?;
-        partition.was_trimmed();
-    }
-    Ok(tiered::log_start(&shard, &partition.log))
+    let ticket = partition.log.trim(to).map_err(|_fenced| ErrorCode::KafkaStorageError)?;
+    // Also if retention was first, because retention does not notify the followers.
+    partition.was_trimmed();
+    Ok((tiered::log_start(&shard, &partition.log), Some(ticket)))
 }
 
-/// Waits until the followers have adopted the log start offset `start`, at most until `deadline`.
+/// Waits until the result of [`trim`] is durable here and, at most until `deadline`, on followers.
 /// The metadata holds the start offset of a tiered partition, so its followers are not awaited.
 ///
 /// # Errors
@@ -179,8 +183,13 @@ pub(crate) async fn trim(
 pub(crate) async fn await_trim(
     shard: Rc<Shard>,
     partition: Rc<Partition>,
-    (start, deadline): (i64, Nanos),
+    ((start, ticket), deadline): ((i64, Option<Ticket>), Nanos),
 ) -> Result<i64, ErrorCode> {
+    if let Some(ticket) = ticket {
+        // The partition may have moved, and the ticket may then be another store's.
+        let durable = shard.store.durable(ticket.min(shard.store.newest_ticket())).await;
+        durable.map_err(|_fenced| ErrorCode::KafkaStorageError)?;
+    }
     if partition.config().tiering.is_none() {
         partition.until_trimmed(&shard, Offset::new(start).unwrap_or_default(), deadline).await?;
     }

@@ -194,8 +194,15 @@ pub(crate) async fn read(
         let wakeups = wakeups(shard, fetches.iter().zip(&results), poll.deadline);
         drop(results);
         poll.wait(first_of(wakeups)).await;
+        // A wake-up that is ready at once must not keep other tasks from running.
+        shard.world.yield_if_needed().await;
     }
 }
+
+/// A fetch below `min_bytes` reads all its records again after each append. With records in this
+/// many partitions, it first pauses for [`REREAD_PAUSE`] per partition, which bounds its CPU share.
+const REREAD_PAUSE_FROM: u32 = 100;
+const REREAD_PAUSE: Duration = Duration::from_micros(20);
 
 /// The outcome of [`LongPoll::read`], with one result for each partition.
 pub(crate) enum Attempt {
@@ -214,6 +221,8 @@ pub(crate) struct LongPoll<'a> {
     now: Nanos,
     deadline: Nanos,
     has_waited: bool,
+    /// The number of partitions whose records were too few in the last read.
+    reread: u32,
 }
 
 impl<'a> LongPoll<'a> {
@@ -225,7 +234,15 @@ impl<'a> LongPoll<'a> {
     ) -> Self {
         let now = shard.world.now();
         shard.latency.note(Note::Ended(Stage::Handle, now));
-        Self { shard, bounds, client, now, deadline: now + bounds.max_wait, has_waited: false }
+        Self {
+            shard,
+            bounds,
+            client,
+            now,
+            deadline: now + bounds.max_wait,
+            has_waited: false,
+            reread: 0,
+        }
     }
 
     /// The time at which the last read or wait ended.
@@ -271,6 +288,7 @@ impl<'a> LongPoll<'a> {
             || self.client.is_cancelled()
             || shard.reads.waiting_fetches.get() >= shard.config.limits.waiting_fetches_max;
         if !is_complete {
+            self.reread = results.iter().filter(|it| it.bytes > 0).count() as u32;
             return Attempt::Insufficient(results);
         }
         if let Some(permit) = &mut permit {
@@ -291,6 +309,10 @@ impl<'a> LongPoll<'a> {
         }
         let waiting = &shard.reads.waiting_fetches;
         waiting.set(waiting.get() + 1);
+        if self.reread >= REREAD_PAUSE_FROM {
+            let pause = REREAD_PAUSE * self.reread;
+            shard.world.sleep_until(self.deadline.min(self.now + pause)).await;
+        }
         let ended = or(self.client.until_cancelled(), shard.until_stopping());
         or(changed, or(shard.world.sleep_until(self.deadline), ended)).await;
         debug_assert!(waiting.get() > 0, "a waiting fetch was not counted");
@@ -389,7 +411,7 @@ fn on_new_records(shard: &Rc<Shard>, awaited: Awaited) -> LocalFuture<()> {
         } else if let Some(partition) = partition {
             partition.on_high_watermark(seen).await;
         } else if let Some(copy) = copy {
-            copy.on_high_watermark(seen).await;
+            copy.on_visible(seen, committed).await;
         }
     })
 }

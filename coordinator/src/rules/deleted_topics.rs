@@ -95,7 +95,8 @@ impl Draft<'_> {
         let policies: Vec<_> = deleted.topic.indexed().map(policy_of).collect();
         if *deleted.topic.name != name && self.image.formats() >= formats::DEFERRED_MARKERS {
             let (name, deleted_ms) = (deleted.topic.name.to_string(), deleted.deleted_ms);
-            self.add_record(Record::FormerTopicName { topic: id, name, deleted_ms });
+            let leader_epochs = deleted.topic.partitions.iter().map(|it| it.leader_epoch).collect();
+            self.add_record(Record::FormerTopicName { topic: id, name, deleted_ms, leader_epochs });
         }
         self.add_record(Record::TopicRestored { topic: id, name });
         for policy in policies {

@@ -5,15 +5,11 @@ use std::collections::BTreeMap;
 
 use metadata::control::LogEnd;
 use metadata::record::{PartitionRecord, Record};
-use metadata::recovery::awaits_log_ends;
+use metadata::recovery::{LEADER_EPOCH_STEP, awaits_log_ends};
 use protocol::{LeaderEpoch, TopicPartition};
 
 use super::Draft;
 use super::brokers::clock_epoch;
-
-/// Clients cache leader epochs, and an epoch without a leader is in no log. The new epoch skips
-/// this many beyond the newest in any log.
-const EPOCH_MARGIN: i32 = 1_000;
 
 impl Draft<'_> {
     /// Elects a leader for each waiting partition whose registered replicas are all in `reports`.
@@ -23,22 +19,25 @@ impl Draft<'_> {
             by_partition.entry(report.partition).or_default().push(report);
         }
         for (id, reports) in by_partition {
-            if let Some(mut record) = self.elect_most_complete(id, &reports) {
-                if self.image.brokers().count() == 1 {
-                    record.leader_epoch = record.leader_epoch.max(clock_epoch(now_ms));
-                }
+            if let Some(record) = self.elect_most_complete(id, &reports, clock_epoch(now_ms)) {
                 self.add_record(Record::Partition(record));
+                if let Some(topic) = self.image.topic(id.topic) {
+                    // The new leader may be all that a reassignment was waiting for.
+                    self.update_partition(self.policy_for(id, topic), |_| {});
+                }
             }
         }
     }
 
     /// A leader had every record that was committed before its epoch, and logs with the same newest
     /// epoch are prefixes of one another. The longest log of the newest epoch therefore has every
-    /// committed record that any of the logs has.
+    /// committed record that any of the logs has. Among equal logs, one may have missed a
+    /// DeleteRecords request.
     fn elect_most_complete(
         &self,
         id: TopicPartition,
         reports: &[&LogEnd],
+        clock: LeaderEpoch,
     ) -> Option<PartitionRecord> {
         let partition =
             self.image.partition(id.topic, id.index).filter(|it| awaits_log_ends(it))?;
@@ -50,16 +49,18 @@ impl Draft<'_> {
         let current: Vec<_> = current.collect::<Option<_>>()?;
         // `max_by_key` returns the last maximum; reversed, a tie goes to the preferred replica.
         let best = current.into_iter().rev();
-        let best = best.max_by_key(|it| (it.leader_epoch, it.end, it.is_intact))?;
+        let best = best.max_by_key(|it| (it.leader_epoch, it.end, it.is_intact, it.start))?;
         if !self.is_active(best.broker) {
             return None;
         }
-        let epoch =
-            best.leader_epoch.max(partition.leader_epoch).get().checked_add(EPOCH_MARGIN)?;
+        // Clients cache leader epochs, and an epoch without a leader is in no log. The clock keeps
+        // two recoveries from the same backups from using the same epoch.
+        let margin = LEADER_EPOCH_STEP + 1 + clock.get() % (LEADER_EPOCH_STEP / 2);
+        let epoch = best.leader_epoch.max(partition.leader_epoch).get().checked_add(margin)?;
         Some(PartitionRecord {
             leader: Some(best.broker),
             in_sync: vec![best.broker],
-            leader_epoch: LeaderEpoch::new(epoch)?,
+            leader_epoch: LeaderEpoch::new(epoch)?.max(clock),
             partition_epoch: partition.partition_epoch.checked_add(1)?,
             ..partition.to_record(id.topic, id.index)
         })

@@ -236,6 +236,8 @@ pub struct LogEnd {
     pub broker_epoch: i64,
     /// The newest leader epoch that has begun in the log, even if it has no records.
     pub leader_epoch: LeaderEpoch,
+    /// The log start offset; 0 below format level 5.
+    pub start: i64,
     /// The log end offset.
     pub end: i64,
     /// Whether the log has lost no records.

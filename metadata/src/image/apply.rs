@@ -118,8 +118,8 @@ impl Image {
                 self.remove_written_markers(*partition, *leader_epoch);
                 Ok(())
             }
-            Record::FormerTopicName { topic, name, deleted_ms } => {
-                self.add_former_name(*topic, name, *deleted_ms)
+            Record::FormerTopicName { topic, name, deleted_ms, leader_epochs } => {
+                self.add_former_name(*topic, name, *deleted_ms, leader_epochs)
             }
             Record::TopicSoftDeleted { topic, deleted_ms, expires_ms } => {
                 self.soft_delete_topic(*topic, *deleted_ms, *expires_ms)

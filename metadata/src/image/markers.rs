@@ -18,11 +18,26 @@ const FORMER_NAMES_MAX: usize = 1_000;
 /// The partition, producer id, leader epoch and transaction coordinator epoch of a marker.
 pub(super) type MarkerKey = (TopicPartition, i64, LeaderEpoch, i32);
 
+/// The fields of [`Record::FormerTopicName`] that are not in its key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct FormerName {
+    deleted_ms: i64,
+    leader_epochs: Vec<LeaderEpoch>,
+}
+
 fn key_of(marker: &DeferredMarker) -> MarkerKey {
     (marker.partition, marker.producer_id, marker.leader_epoch, marker.coordinator_epoch)
 }
 
 impl Image {
+    /// The last leader epoch in which a partition's topic had another name, if it ever had.
+    pub fn renamed_after(&self, id: TopicPartition) -> Option<LeaderEpoch> {
+        let index = usize::try_from(id.index.get()).ok()?;
+        let names = self.renamed.range((id.topic, String::new())..);
+        let mut names = names.take_while(|((topic, _), _)| *topic == id.topic);
+        names.find_map(|(_, it)| it.leader_epochs.get(index).copied())
+    }
+
     /// The markers that were deferred for a partition, in order for each producer.
     pub fn deferred_markers(&self, id: TopicPartition) -> impl Iterator<Item = &DeferredMarker> {
         self.markers_from(id, i64::MIN).take_while(move |it| it.partition == id)
@@ -59,7 +74,8 @@ impl Image {
     /// in Unix milliseconds. The topic is restorable, or was restored under another name.
     pub fn former_names(&self) -> impl Iterator<Item = (TopicId, &str, i64)> {
         let deleted = self.deleted_topics().map(|it| (it.topic.id, &*it.topic.name, it.deleted_ms));
-        deleted.chain(self.renamed.iter().map(|((id, name), ms)| (*id, name.as_str(), *ms)))
+        deleted
+            .chain(self.renamed.iter().map(|((id, name), it)| (*id, name.as_str(), it.deleted_ms)))
     }
 
     pub(super) fn defer_marker(&mut self, marker: &DeferredMarker) -> Result<(), ApplyReason> {
@@ -75,13 +91,19 @@ impl Image {
         id: TopicId,
         name: &str,
         deleted_ms: i64,
+        leader_epochs: &[LeaderEpoch],
     ) -> Result<(), ApplyReason> {
         if !self.keeps_logs_of(id) {
             return Err(ApplyReason::UnknownTopic(id));
         }
         let renamed = Rc::make_mut(&mut self.renamed);
-        renamed.insert((id, name.to_owned()), deleted_ms);
-        let oldest = renamed.iter().min_by_key(|(_, ms)| **ms).map(|(key, _)| key.clone());
+        if !leader_epochs.is_empty() {
+            let earlier = renamed.iter_mut().filter(|((topic, _), _)| *topic == id);
+            earlier.for_each(|(_, it)| it.leader_epochs = Vec::new());
+        }
+        let leader_epochs = leader_epochs.to_vec();
+        renamed.insert((id, name.to_owned()), FormerName { deleted_ms, leader_epochs });
+        let oldest = renamed.iter().min_by_key(|(_, it)| it.deleted_ms).map(|(key, _)| key.clone());
         if let Some(oldest) = oldest.filter(|_| renamed.len() > FORMER_NAMES_MAX) {
             renamed.remove(&oldest);
         }
@@ -111,8 +133,9 @@ impl Image {
 
     /// The records that restore the markers and former names from a snapshot.
     pub(super) fn marker_records(&self) -> impl Iterator<Item = Record> {
-        let names = self.renamed.iter().map(|((topic, name), deleted_ms)| {
-            Record::FormerTopicName { topic: *topic, name: name.clone(), deleted_ms: *deleted_ms }
+        let names = self.renamed.iter().map(|((topic, name), former)| {
+            let FormerName { deleted_ms, leader_epochs } = former.clone();
+            Record::FormerTopicName { topic: *topic, name: name.clone(), deleted_ms, leader_epochs }
         });
         names.chain(self.markers.iter().map(|(_, marker)| Record::MarkerDeferred(*marker)))
     }

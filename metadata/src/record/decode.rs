@@ -11,7 +11,7 @@ use super::encode::{
 };
 use super::encode::{
     FORMER_TOPIC_NAME, MARKER_DEFERRED, MARKERS_WRITTEN, REMOTE_LOG_ADVANCED, REMOTE_LOGS_REMOVED,
-    REMOTE_SEGMENT_ADDED, REPLICA_REMOVED,
+    REMOTE_SEGMENT_ADDED, REPLICA_REMOVED, WITH_LEADER_EPOCHS,
 };
 use super::{
     BrokerRecord, BrokerState, DecodeError, MemberKey, PartitionRecord, RECORD_BYTES_MAX, Record,
@@ -34,6 +34,7 @@ impl Record {
         let known = match kind {
             BROKER_REGISTERED => WITH_SERVED_EPOCH,
             PARTITION => CLUSTERED,
+            FORMER_TOPIC_NAME => WITH_LEADER_EPOCHS,
             TOPIC_CREATED..=MARKERS_WRITTEN => FIRST,
             unknown => return Err(DecodeError::UnknownKind(unknown)),
         };
@@ -68,6 +69,11 @@ impl Record {
                 topic: topic(&mut fields)?,
                 name: fields.take("topic name")?,
                 deleted_ms: fields.take("deletion time")?,
+                leader_epochs: if version == FIRST {
+                    Vec::new()
+                } else {
+                    fields.take("leader epochs")?
+                },
             },
             DISK_STATE_CHANGED => Self::DiskStateChanged {
                 broker: fields.take("broker id")?,

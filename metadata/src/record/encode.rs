@@ -43,6 +43,8 @@ pub(super) const RESOURCE_CLIENT_METRICS: u8 = 5;
 pub(super) const FIRST: u8 = 0;
 /// Adds eligible replicas and reassignments to partitions, and epochs and states to brokers.
 pub(super) const CLUSTERED: u8 = 1;
+/// Adds the leader epochs to the former name of a topic.
+pub(super) const WITH_LEADER_EPOCHS: u8 = 1;
 /// Adds the last unfenced epoch (`served`) to brokers.
 pub(super) const WITH_SERVED_EPOCH: u8 = 2;
 /// The encoded value for "no leader".
@@ -88,11 +90,12 @@ impl Record {
                 partition.put(out);
                 leader_epoch.put(out);
             }
-            Self::FormerTopicName { topic, name, deleted_ms } => {
-                out.extend([FORMER_TOPIC_NAME, FIRST]);
+            Self::FormerTopicName { topic, name, deleted_ms, leader_epochs } => {
+                out.extend([FORMER_TOPIC_NAME, WITH_LEADER_EPOCHS]);
                 topic.put(out);
                 name.put(out);
                 deleted_ms.put(out);
+                leader_epochs.put(out);
             }
             Self::DiskStateChanged { broker, state } => {
                 out.extend([DISK_STATE_CHANGED, FIRST]);

@@ -38,7 +38,7 @@ pub(crate) fn any_record() -> BoxedStrategy<Record> {
             Record::MarkersWritten { partition: it.partition, leader_epoch: it.leader_epoch }
         }),
         1 => (topic(), name, any::<i64>()).prop_map(|(topic, name, deleted_ms)| {
-            Record::FormerTopicName { topic, name, deleted_ms }
+            Record::FormerTopicName { topic, name, deleted_ms, leader_epochs: vec![LeaderEpoch::ZERO; 2] }
         }),
         1 => (broker(), disk_state())
             .prop_map(|(broker, state)| Record::DiskStateChanged { broker, state }),

@@ -235,7 +235,7 @@ impl Log {
             };
         };
         let stamp = ProducerStamp { id, epoch, first_sequence, last_sequence };
-        match state.producers.check_sequence(&stamp) {
+        match state.producers.check_sequence(&stamp, self.0.sequences_from.get()) {
             Ok(SequenceCheck::Append) => match state.transactions.open(id) {
                 Some(open) if open.epoch != epoch || !batch.is_transactional() => {
                     Err(AppendError::InTransaction)

@@ -6,12 +6,17 @@ use protocol::offset::Offset;
 use crate::error::StoreError;
 use crate::journal::entry::Entry;
 use crate::log::{Log, offset};
-use crate::store::Ticket;
+use crate::store::{StoreInner, Ticket};
 
 impl Log {
     /// The latest leader epoch recorded in this log, if any.
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         LeaderEpoch::new(self.0.state.borrow().epoch)
+    }
+
+    /// The oldest leader epoch at or after the log start offset, if any has begun.
+    pub fn first_epoch(&self) -> Option<LeaderEpoch> {
+        LeaderEpoch::new(self.0.state.borrow().epochs.pairs().first()?.0)
     }
 
     /// The leader epoch of the last record; `None` if there is no record.
@@ -28,12 +33,24 @@ impl Log {
 
     /// Records the high watermark of a replicated log. Call this method before any other operation
     /// on such a log. Records above the high watermark may still be truncated, so compaction and
-    /// retention leave them alone. The high watermark is persisted in checkpoints.
+    /// retention leave them alone. [`crate::Store::tick`] and a shutdown persist the value.
     pub fn update_high_watermark(&self, to: Offset) {
         let mut state = self.0.state.borrow_mut();
         state.high_watermark = state.high_watermark.max(to.get()).min(state.end);
         self.0.committed.set(Some(state.high_watermark));
         self.notify_watchers();
+    }
+
+    /// Queues a journal entry if the high watermark has changed since the last one. Below the
+    /// minimum ISR, a restarted leader cannot advance it again, and serves only what is below it.
+    pub(crate) fn save_high_watermark(&self, store: &StoreInner) {
+        let to = self.high_watermark().min(self.durable_offset()).get();
+        if self.is_replicated()
+            && store.has_capacity()
+            && self.0.saved_high_watermark.replace(to) != to
+        {
+            store.queue_entry(self, &Entry::HighWatermark { log: self.0.id, to });
+        }
     }
 
     /// Declares that the log has no other replica, so that every durable record is committed. This

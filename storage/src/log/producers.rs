@@ -72,6 +72,10 @@ impl Producer {
         &self.batches[..self.count as usize]
     }
 
+    fn ends_below(&self, offset: i64) -> bool {
+        self.batches().last().is_some_and(|it| it.base < offset)
+    }
+
     pub(crate) fn push(&mut self, batch: ProducedBatch) {
         if self.count as usize == PRODUCER_BATCHES {
             self.batches.copy_within(1.., 0);
@@ -145,9 +149,11 @@ impl Producers {
     /// Validates a batch's epoch and sequence before it is appended. As in Apache Kafka, an unknown
     /// producer may use any sequence: its earlier batches may have been deleted or expired, and
     /// rejecting it would block it permanently.
+    /// Batches below the offset `from` do not count.
     pub(crate) fn check_sequence(
         &self,
         stamp: &ProducerStamp,
+        from: i64,
     ) -> Result<SequenceCheck, SequenceError> {
         let Some(producer) = self.0.get(&stamp.id) else { return Ok(SequenceCheck::Append) };
         if stamp.epoch < producer.epoch {
@@ -155,12 +161,13 @@ impl Producers {
         }
         let expected = if stamp.epoch > producer.epoch {
             0
-        } else if producer.accepts_any_sequence {
+        } else if producer.accepts_any_sequence || producer.ends_below(from) {
             return Ok(SequenceCheck::Append);
         } else {
             let same = |batch: &&ProducedBatch| {
                 batch.first_sequence == stamp.first_sequence
                     && batch.last_sequence == stamp.last_sequence
+                    && batch.base >= from
             };
             if let Some(batch) = producer.batches().iter().find(same) {
                 return Ok(SequenceCheck::Duplicate(*batch));
@@ -295,7 +302,19 @@ impl Log {
 
     /// Whether the log has state for the producer.
     pub fn has_producer(&self, id: ProducerId) -> bool {
-        self.with_state(|state| state.producers.contains(id.get()))
+        self.with_state(|state| {
+            state
+                .producers
+                .0
+                .get(&id.get())
+                .is_some_and(|it| !it.ends_below(self.0.sequences_from.get()))
+        })
+    }
+
+    /// Makes appends ignore the sequence numbers of the batches below `offset`. Producer epochs and
+    /// open transactions still count. The setting is not persisted.
+    pub fn ignore_sequences_below(&self, offset: Offset) {
+        self.0.sequences_from.set(offset.get());
     }
 
     /// Encodes the producer state below `start` for a replica that starts at that offset, to be

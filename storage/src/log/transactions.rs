@@ -362,9 +362,9 @@ impl Log {
             let outcome = self.read(from, limit).await?;
             let range = from.get()..outcome.next.get();
             let aborted = self.with_state(|state| state.transactions.aborted(range));
-            // Retry if compaction ran meanwhile: it may have dropped an aborted transaction whose
-            // records were already read.
-            if self.cleaned_offset() == cleaned {
+            // Retry if the log was compacted or trimmed meanwhile: either may have dropped an
+            // aborted transaction whose records were already read.
+            if self.cleaned_offset() == cleaned && from >= self.log_start_offset() {
                 return Ok((outcome, aborted));
             }
         }

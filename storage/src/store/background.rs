@@ -59,6 +59,7 @@ impl StoreInner {
             }
             if !log.is_being_deleted() && !log.is_offline() {
                 log.age_readers();
+                log.save_high_watermark(self);
                 self.trim_cache(&log);
                 self.expire_producers(&log, now_ms);
                 self.enforce_retention(&log, now_ms, scope).await?;

@@ -102,3 +102,26 @@ fn transaction_ends_in_a_topic_whose_name_has_passed_to_another() {
         assert_eq!(seen.ends.0, seen.ends.1);
     }
 }
+
+#[test]
+fn sequence_numbers_start_again_under_a_new_name() {
+    if is_apache_kafka() {
+        return;
+    }
+    let mut server = server();
+    let mut producer = Producer::begin(&server, "a", TXN_VERSIONS[0], 60_000);
+    assert_eq!(producer.produce_as(None, false, "old"), ErrorCode::None);
+    for line in ["delete t", "restore t --as other", "delete other", "restore other --as t"] {
+        topic(&server, line);
+    }
+    // The second attempt is a retry, which the next leader must still detect.
+    for _ in 0..2 {
+        (producer.client, producer.sequence) = (server.connect(), 0);
+        assert_eq!(
+            super::with_retries(|| producer.produce_as(None, false, "new")),
+            ErrorCode::None
+        );
+        server.kill_and_restart();
+    }
+    assert_eq!(corelog(&server, "consume t --exit"), "old\nnew\n");
+}

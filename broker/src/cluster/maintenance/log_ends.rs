@@ -61,6 +61,7 @@ pub(super) async fn report(shard: Rc<Shard>) {
 fn log_ends(shard: &Shard) -> Vec<LogEnd> {
     let (image, broker) = (shard.view.image(), shard.node.broker_id);
     let Some(registration) = image.broker(broker) else { return Vec::new() };
+    let reports_start = image.formats() >= protocol::formats::REPLICATED_LOG_START;
     let is_waiting = |log: &Log| {
         let id = log.partition();
         image.partition(id.topic, id.index).is_some_and(awaits_log_ends)
@@ -73,6 +74,7 @@ fn log_ends(shard: &Shard) -> Vec<LogEnd> {
             broker,
             broker_epoch: registration.epoch,
             leader_epoch: newest_epoch(&log).filter(|_| is_usable).unwrap_or(LeaderEpoch::ZERO),
+            start: if reports_start { log.log_start_offset().get() } else { 0 },
             end: if is_usable { log.log_end_offset().get() } else { 0 },
             is_intact: is_usable
                 && log.lost_ranges().is_empty()

@@ -93,6 +93,7 @@ impl Partition {
         let agreed = CommittedIsr {
             replicas: assignment.replicas.to_vec(),
             in_sync: assignment.in_sync.to_vec(),
+            eligible: assignment.eligible.to_vec(),
             partition_epoch: assignment.partition_epoch,
             in_sync_min: assignment.in_sync_min(self.config().min_insync_replicas),
         };
@@ -315,6 +316,8 @@ impl Partition {
         if removal > bounds.removal
             && self.log.set_compaction_bounds(CompactionBounds { removal, ..bounds }).is_ok()
         {
+            // A follower that was left behind will start again, so its copy is not in progress.
+            replicas.extents.borrow_mut().retain(|id, it| it.end >= removal || is_awaited(id));
             self.each_feed(|feed| feed.notify_offsets(self.id));
         }
     }
@@ -420,7 +423,14 @@ impl Partition {
             let resigning = self.resigning.notified();
             if !self.resigned.get() {
                 let durable = self.log.on_durable(Offset::new(offset).unwrap_or(Offset::ZERO));
-                futures_lite::future::or(durable, resigning).await;
+                let advanced = async {
+                    durable.await;
+                    // After a disk failure, that wait ends at once, and callers would loop.
+                    if self.high_watermark() <= offset {
+                        std::future::pending::<()>().await;
+                    }
+                };
+                futures_lite::future::or(advanced, resigning).await;
             }
             return;
         };

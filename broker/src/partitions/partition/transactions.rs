@@ -16,8 +16,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use metadata::control::Command;
+use metadata::recovery::epoch_before_recovery;
 use protocol::batch::{CheckedBatch, ProducerStamp};
-use protocol::{ErrorCode, Offset, ProducerEpoch, ProducerId};
+use protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use runtime::{Nanos, TaskClass};
 use storage::{AppendContext, AppendError, AppendOrigin, TransactionEnd};
 
@@ -38,6 +39,8 @@ pub(super) struct Verifications {
     next_guard: Cell<u64>,
     /// Whether [`Partition::write_deferred_markers`] has yet to succeed.
     has_deferred_markers: Cell<bool>,
+    /// Leader epochs up to this one may precede a quorum recovery.
+    before_recovery: Cell<Option<LeaderEpoch>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -136,16 +139,16 @@ impl Partition {
         &self,
         now: Nanos,
         batch: &CheckedBatch<'_>,
-        author: BatchOrigin,
+        origin: BatchOrigin,
     ) -> Result<(), ProduceError> {
-        if author == BatchOrigin::Client {
+        if origin == BatchOrigin::Client {
             let text = "a transactional batch in a request without a transactional id";
             return Err(ProduceError::new(ErrorCode::TransactionalIdAuthorizationFailed, text));
         }
         let Some(ProducerStamp { id, epoch, base_sequence, .. }) = batch.producer() else {
             return Err(ErrorCode::InvalidRecord.into());
         };
-        if base_sequence.is_none() && author != BatchOrigin::Broker {
+        if base_sequence.is_none() && origin != BatchOrigin::Broker {
             let text = "a batch of an idempotent producer without a sequence number";
             return Err(ProduceError::new(ErrorCode::InvalidRecord, text));
         }
@@ -155,6 +158,10 @@ impl Partition {
             return Err(ProduceError::new(ErrorCode::NotEnoughReplicas, text));
         }
         if self.log.open_transaction(id) == Some(epoch) {
+            if origin != BatchOrigin::Broker && self.is_open_since_recovery(id) {
+                let text = "the transaction began before a quorum recovery and must be aborted";
+                return Err(ProduceError::new(ErrorCode::InvalidTxnState, text));
+            }
             return Ok(());
         }
         let producers = self.verifications.producers.borrow();
@@ -172,6 +179,16 @@ impl Partition {
                 Err(ProduceError::new(ErrorCode::NotEnoughReplicas, text))
             }
         }
+    }
+
+    /// Whether the producer has records of an open transaction from before a quorum recovery. The
+    /// lost metadata may have held its abort marker, and before KIP-890 the producer's next
+    /// transaction would then commit those records.
+    fn is_open_since_recovery(&self, producer: ProducerId) -> bool {
+        self.verifications.before_recovery.get().is_some_and(|epoch| {
+            self.log.first_epoch().is_some_and(|first| first <= epoch)
+                && self.log.has_transaction_from(producer, epoch)
+        })
     }
 
     /// Appends a transaction's commit or abort marker.
@@ -216,10 +233,21 @@ impl Partition {
         }
     }
 
+    /// Prepares a new leader for producers that kept running through a restore or a recovery.
+    pub(crate) fn resume_producers(self: &Rc<Self>, shard: &Rc<Shard>) {
+        let image = shard.view.image();
+        // Clients count sequence numbers per topic name, so new batches would pass for retries.
+        if let Some((_, end)) = image.renamed_after(self.id).and_then(|it| self.log.epoch_end(it)) {
+            self.log.ignore_sequences_below(end);
+        }
+        self.verifications.before_recovery.set(epoch_before_recovery(&image, self.epoch()));
+        self.write_deferred_markers(shard);
+    }
+
     /// Ends the transactions that were decided while the topic was deleted. Until the controller
     /// has removed their markers, the partition accepts no other marker and no transactional batch,
     /// so that no later leader can apply them to a new transaction.
-    pub(crate) fn write_deferred_markers(self: &Rc<Self>, shard: &Rc<Shard>) {
+    fn write_deferred_markers(self: &Rc<Self>, shard: &Rc<Shard>) {
         if !self.has_stored_markers(shard) {
             return;
         }

@@ -48,6 +48,8 @@ pub(crate) struct FollowerLog {
     leader_start: Cell<Offset>,
     /// While a change of the log start offset is not durable: the offset before the change.
     start_before_trim: Cell<Option<Offset>>,
+    /// The log start offset that was last sent to the leader, or is about to be.
+    reported_start: Cell<Offset>,
     /// Whether replication of this partition has stopped.
     has_ended: Cell<bool>,
     /// Notified when the high watermark advances or replication stops.
@@ -100,6 +102,7 @@ impl FollowerLog {
             expected: Cell::new(Offset::ZERO),
             leader_start: Cell::new(Offset::ZERO),
             start_before_trim: Cell::new(None),
+            reported_start: Cell::new(Offset::ZERO),
             has_ended: Cell::new(false),
             changed: Notify::new(),
             fetcher: Rc::downgrade(fetcher),
@@ -141,13 +144,15 @@ impl FollowerLog {
     /// The follower's current position, as sent in a fetch.
     pub(super) fn entry(&self) -> ReplicaFetchEntry {
         let position = self.follower.borrow().position(&self.log);
+        let log_start = self.start_before_trim.get().unwrap_or_else(|| self.log.log_start_offset());
+        self.reported_start.set(log_start);
         ReplicaFetchEntry {
             partition: self.id,
             leader_epoch: position.leader_epoch,
             end: position.end,
             last_epoch: position.last_epoch,
             durable: position.durable,
-            log_start: self.start_before_trim.get().unwrap_or_else(|| self.log.log_start_offset()),
+            log_start,
             cleaned: self.log.cleaned_offset(),
             delay: 0,
         }
@@ -294,8 +299,9 @@ impl FollowerLog {
 
     /// Moves the log start offset towards the leader's, and reports it once it is durable.
     pub(super) fn adopt_log_start(self: &Rc<Self>, shard: &Rc<Shard>) {
-        let before = self.log.log_start_offset();
         let start = self.leader_start.get().min(self.log.durable_offset());
+        // This log's own retention may have moved the offset, without a report.
+        let before = self.log.log_start_offset().min(self.reported_start.get());
         if start <= before || self.start_before_trim.get().is_some() || self.has_ended() {
             return;
         }
@@ -311,6 +317,7 @@ impl FollowerLog {
             // A failure fences the store, and has been logged.
             if task_shard.store.durable(ticket).await.is_ok() {
                 this.start_before_trim.set(None);
+                this.reported_start.set(start);
                 this.fetcher.upgrade().inspect(|it| it.on_durable(this.id));
             }
         });
@@ -357,12 +364,14 @@ impl FollowerLog {
         result
     }
 
-    /// Waits until the follower's high watermark passes `offset` or replication stops.
-    pub(crate) async fn on_high_watermark(&self, offset: i64) {
+    /// Waits until the follower's high watermark passes `offset` or replication stops. With
+    /// `committed`, the last stable offset must pass it.
+    pub(crate) async fn on_visible(&self, offset: i64, committed: bool) {
         loop {
             let changed = self.changed.notified();
-            let known = self.follower.borrow().high_watermark().get();
-            if self.has_ended.get() || known > offset {
+            let known = self.follower.borrow().high_watermark();
+            let undecided = self.log.first_undecided(known).filter(|_| committed);
+            if self.has_ended.get() || undecided.map_or(known, |it| it.min(known)).get() > offset {
                 return;
             }
             changed.await;

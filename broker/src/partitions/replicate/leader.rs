@@ -31,6 +31,8 @@ const ALL_SILENT_MAX: Duration = Duration::from_secs(7);
 pub(crate) struct CommittedIsr {
     pub(crate) replicas: Vec<BrokerId>,
     pub(crate) in_sync: Vec<BrokerId>,
+    /// The eligible leader replicas (KIP-966).
+    pub(crate) eligible: Vec<BrokerId>,
     /// Incremented on every change.
     pub(crate) partition_epoch: i32,
     /// The minimum ISR size for committing records.
@@ -194,7 +196,15 @@ impl Leader {
         }
         progress.peer = peer;
         progress.last_fetch = now;
-        let log_match = LogMatch::of(position, log);
+        // Only committed records are deleted, and a replica that can be elected has all of those.
+        let CommittedIsr { in_sync, eligible, .. } = &self.committed_isr;
+        let mut electable = in_sync.iter().chain(eligible).chain(self.pending_isr.iter().flatten());
+        let can_continue = progress.durable.is_some()
+            || electable.any(|it| *it == peer.broker)
+            || position.is_comparable(log)
+            || mutation::on(Bug::TrimmedEpochsTrusted);
+        let log_match =
+            if can_continue { LogMatch::of(position, log) } else { LogMatch::OutOfRange };
         if log_match == LogMatch::Matches {
             progress.reached(now, position.durable.min(position.end), log.end());
         } else {

@@ -13,6 +13,8 @@ pub(crate) trait LogBounds {
     fn end(&self) -> Offset;
     /// The offset below which every record is on this broker's disk.
     fn durable(&self) -> Offset;
+    /// The oldest leader epoch that has not been trimmed away.
+    fn first_epoch(&self) -> Option<LeaderEpoch>;
     /// The leader epoch of the last record, or `None` if the log is empty.
     fn last_epoch(&self) -> Option<LeaderEpoch>;
     /// Returns the largest leader epoch in the log that is at most `epoch`, and its end offset
@@ -29,6 +31,9 @@ impl LogBounds for storage::Log {
     }
     fn durable(&self) -> Offset {
         CommitPoint::offset(self)
+    }
+    fn first_epoch(&self) -> Option<LeaderEpoch> {
+        Self::first_epoch(self)
     }
     fn last_epoch(&self) -> Option<LeaderEpoch> {
         Self::last_epoch(self)
@@ -49,6 +54,19 @@ pub(crate) struct FollowerPosition {
     pub(crate) last_epoch: Option<LeaderEpoch>,
     /// The offset below which the follower's log is durable.
     pub(crate) durable: Offset,
+}
+
+impl FollowerPosition {
+    /// Whether leader epochs can show where this log diverges from the leader's `log`. They cannot
+    /// if either side has deleted the records in question.
+    pub(crate) fn is_comparable(&self, log: &impl LogBounds) -> bool {
+        match self.last_epoch {
+            // After an unclean election, the leader may have new records at the deleted offsets.
+            None => self.end <= log.start(),
+            // The follower may have other records where the leader had a transaction marker.
+            Some(last) => log.start() == Offset::ZERO || Some(last) >= log.first_epoch(),
+        }
+    }
 }
 
 /// The result of comparing a follower's log with the leader's.

@@ -17,7 +17,7 @@ use runtime::sync::Permit;
 use storage::AbortedTransaction;
 
 use super::{Request, RequestError, with_length};
-use crate::partitions::closest_replica;
+use crate::partitions::closest_replica::{self, ReadSource};
 use crate::partitions::read::session::{PartitionResponse, TopicKey};
 use crate::partitions::read::{self, FetchLimits, PartitionFetch, PartitionFetchResult, WAIT_MAX};
 use crate::partitions::response::EncodedResponse;
@@ -71,6 +71,15 @@ impl Fetch<'_> {
 
     fn is_replica(&self) -> bool {
         self.body.replica_id >= 0 || self.body.replica_state.replica_id >= 0
+    }
+
+    /// Where the client reads a partition. `kafka-replica-verification.sh` reads every replica.
+    fn source(&self, image: &Image, id: TopicPartition) -> ReadSource {
+        const DEBUGGING_CONSUMER: i32 = -2;
+        if self.body.replica_id.min(self.body.replica_state.replica_id) == DEBUGGING_CONSUMER {
+            return ReadSource::Follower;
+        }
+        closest_replica::source(image, self.request.shard.node.broker_id, self.body.rack_id, id)
     }
 
     /// Selects the name or the id, whichever this version of the request has.
@@ -168,12 +177,7 @@ impl Fetch<'_> {
                         max_bytes: u32::try_from(partition.partition_max_bytes).unwrap_or(0),
                         current_epoch: partition.current_leader_epoch,
                         last_fetched_epoch: partition.last_fetched_epoch,
-                        source: closest_replica::source(
-                            &image,
-                            shard.node.broker_id,
-                            body.rack_id,
-                            id,
-                        ),
+                        source: self.source(&image, id),
                         committed: self.is_committed(),
                         watch: None,
                     }),

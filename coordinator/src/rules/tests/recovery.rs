@@ -37,6 +37,8 @@ fn report(
         leader_epoch: LeaderEpoch::new(epoch).unwrap(),
         end,
         is_intact: true,
+        // Broker 3 has deleted its first record.
+        start: i64::from(number == 3),
     });
     cluster.run(Command::ReportLogEnds { broker: broker(1), logs: logs.collect() });
     let partition = cluster.image.partition(id.topic, id.index).unwrap();
@@ -49,7 +51,7 @@ fn the_longest_log_of_the_newest_epoch_leads_once_all_replicas_have_reported() {
     assert_eq!(report(&mut cluster, id, &[(1, 0, 900), (2, 4, 70)]), None);
     assert_eq!(report(&mut cluster, id, &[(1, 0, 900), (2, 4, 70), (-3, 4, 80)]), None);
     let elected = report(&mut cluster, id, &[(1, 0, 900), (2, 4, 70), (3, 4, 80)]);
-    assert_eq!(elected, Some((3, 2_001_000)));
+    assert_eq!(elected, Some((3, 3_000_001)));
     // A late report changes nothing.
     assert_eq!(report(&mut cluster, id, &[(1, 9, 1), (2, 4, 70), (3, 4, 80)]), elected);
 }
@@ -58,7 +60,7 @@ fn the_longest_log_of_the_newest_epoch_leads_once_all_replicas_have_reported() {
 fn a_lost_broker_is_not_awaited_and_the_epoch_exceeds_that_of_every_log() {
     let (mut cluster, id) = recovered(&[broker(1)]);
     let elected = report(&mut cluster, id, &[(2, 6_000_000, 5), (3, 6_000_000, 5)]);
-    assert_eq!(elected, Some((2, 6_001_000)));
+    assert_eq!(elected, Some((3, 7_000_001)), "deleted records must not return");
 }
 
 #[test]

@@ -110,9 +110,43 @@ structs! {
     FeatureUpdate { name, level, kind }
     AlterScram { deletions, upsertions, decoy_key }
     AlterQuotas { entity, changes }
-    LogEnd { partition, broker, broker_epoch, leader_epoch, end, is_intact }
     DeferredMarker {
         partition, leader_epoch, producer_id, producer_epoch, coordinator_epoch, committed, bumps_epoch
+    }
+}
+
+/// The last byte of older releases is `is_intact`. Its second bit announces the log start offset.
+impl Field for LogEnd {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.partition.put(out);
+        self.broker.put(out);
+        self.broker_epoch.put(out);
+        self.leader_epoch.put(out);
+        self.end.put(out);
+        out.push(u8::from(self.is_intact) | u8::from(self.start != 0) << 1);
+        if self.start != 0 {
+            self.start.put(out);
+        }
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        let (partition, broker) = (fields.take("partition")?, fields.take("broker")?);
+        let (broker_epoch, leader_epoch) =
+            (fields.take("broker epoch")?, fields.take("leader epoch")?);
+        let (end, [flags]) = (fields.take("end")?, fields.array("flags")?);
+        let start = if flags > 1 { fields.take("start")? } else { 0 };
+        if flags >> 1 != u8::from(start != 0) {
+            return Err(DecodeError::Invalid(name));
+        }
+        Ok(Self {
+            partition,
+            broker,
+            broker_epoch,
+            leader_epoch,
+            start,
+            end,
+            is_intact: flags & 1 == 1,
+        })
     }
 }
 

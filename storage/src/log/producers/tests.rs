@@ -12,7 +12,7 @@ fn sent(stamp: &ProducerStamp) -> ProducedBatch {
 }
 
 fn append(producers: &mut Producers, stamp: &ProducerStamp, base: i64) {
-    assert_eq!(producers.check_sequence(stamp), Ok(SequenceCheck::Append), "{stamp:?}");
+    assert_eq!(producers.check_sequence(stamp, i64::MIN), Ok(SequenceCheck::Append), "{stamp:?}");
     let last = base + i64::from(stamp.last_sequence - stamp.first_sequence);
     producers.record_batch(stamp, ProducedBatch { base, last, ..sent(stamp) }, 100);
 }
@@ -24,21 +24,21 @@ fn last_five_batches_are_detected_as_duplicates() {
         append(&mut producers, &stamp(0, n * 2, n * 2 + 1), i64::from(n) * 10);
     }
     for n in 2..7 {
-        let admission = producers.check_sequence(&stamp(0, n * 2, n * 2 + 1));
+        let admission = producers.check_sequence(&stamp(0, n * 2, n * 2 + 1), i64::MIN);
         let Ok(SequenceCheck::Duplicate(batch)) = admission else { panic!("{n}: {admission:?}") };
         assert_eq!(batch.base, i64::from(n) * 10);
     }
     assert_eq!(
-        producers.check_sequence(&stamp(0, 2, 3)),
+        producers.check_sequence(&stamp(0, 2, 3), i64::MIN),
         Err(SequenceError::OutOfOrder { expected: 14 })
     );
     // A batch with the same first sequence but another length is not a duplicate.
     assert_eq!(
-        producers.check_sequence(&stamp(0, 12, 12)),
+        producers.check_sequence(&stamp(0, 12, 12), i64::MIN),
         Err(SequenceError::OutOfOrder { expected: 14 })
     );
     assert_eq!(
-        producers.check_sequence(&stamp(0, 15, 15)),
+        producers.check_sequence(&stamp(0, 15, 15), i64::MIN),
         Err(SequenceError::OutOfOrder { expected: 14 })
     );
 }
@@ -48,16 +48,16 @@ fn new_epoch_restarts_sequence_and_fences_old_epoch() {
     let mut producers = Producers::default();
     append(&mut producers, &stamp(3, 0, 4), 0);
     assert_eq!(
-        producers.check_sequence(&stamp(2, 5, 5)),
+        producers.check_sequence(&stamp(2, 5, 5), i64::MIN),
         Err(SequenceError::Fenced { current: 3 })
     );
     assert_eq!(
-        producers.check_sequence(&stamp(4, 5, 5)),
+        producers.check_sequence(&stamp(4, 5, 5), i64::MIN),
         Err(SequenceError::OutOfOrder { expected: 0 })
     );
     append(&mut producers, &stamp(4, 0, 0), 5);
     assert_eq!(
-        producers.check_sequence(&stamp(3, 0, 4)),
+        producers.check_sequence(&stamp(3, 0, 4), i64::MIN),
         Err(SequenceError::Fenced { current: 4 })
     );
     append(&mut producers, &stamp(4, 1, 1), 6);
@@ -72,14 +72,14 @@ fn unknown_producer_may_start_at_any_sequence() {
     assert_eq!(producers.expire(101, |_| false), 1);
     // After expiry, even an older epoch is accepted.
     append(&mut producers, &stamp(2, 70, 71), 5);
-    let again = producers.check_sequence(&stamp(2, 70, 71));
+    let again = producers.check_sequence(&stamp(2, 70, 71), i64::MIN);
     assert!(matches!(again, Ok(SequenceCheck::Duplicate(batch)) if batch.base == 5), "{again:?}");
     assert_eq!(
-        producers.check_sequence(&stamp(2, 73, 73)),
+        producers.check_sequence(&stamp(2, 73, 73), i64::MIN),
         Err(SequenceError::OutOfOrder { expected: 72 })
     );
     assert_eq!(
-        producers.check_sequence(&stamp(1, 0, 0)),
+        producers.check_sequence(&stamp(1, 0, 0), i64::MIN),
         Err(SequenceError::Fenced { current: 2 })
     );
     append(&mut producers, &stamp(2, 72, 72), 7);
@@ -90,7 +90,7 @@ fn sequence_wraps_after_i32_max() {
     let mut producers = Producers::default();
     append(&mut producers, &stamp(0, i32::MAX - 1, i32::MAX), 0);
     assert_eq!(
-        producers.check_sequence(&stamp(0, 1, 1)),
+        producers.check_sequence(&stamp(0, 1, 1), i64::MIN),
         Err(SequenceError::OutOfOrder { expected: 0 })
     );
     append(&mut producers, &stamp(0, 0, 0), 2);
@@ -135,7 +135,7 @@ fn truncated_batches_can_be_resent() {
         append(&mut producers, &stamp(0, n * 2, n * 2 + 1), i64::from(n) * 10);
     }
     producers.truncate(40);
-    let again = producers.check_sequence(&stamp(0, 6, 7));
+    let again = producers.check_sequence(&stamp(0, 6, 7), i64::MIN);
     assert!(matches!(again, Ok(SequenceCheck::Duplicate(batch)) if batch.base == 30), "{again:?}");
     append(&mut producers, &stamp(0, 8, 9), 40);
     // Even after all retained batches are truncated, the next sequence is still known.
@@ -143,7 +143,7 @@ fn truncated_batches_can_be_resent() {
     let (_, producer) = producers.iter().next().expect("one is known");
     assert_eq!(producer.batches().last().map(|it| it.last_sequence), Some(3));
     assert_eq!(
-        producers.check_sequence(&stamp(0, 5, 5)),
+        producers.check_sequence(&stamp(0, 5, 5), i64::MIN),
         Err(SequenceError::OutOfOrder { expected: 4 })
     );
     append(&mut producers, &stamp(0, 4, 5), 20);
@@ -152,7 +152,7 @@ fn truncated_batches_can_be_resent() {
     append(&mut producers, &stamp(2, 0, 0), 5);
     producers.truncate(5);
     assert_eq!(
-        producers.check_sequence(&stamp(1, 0, 0)),
+        producers.check_sequence(&stamp(1, 0, 0), i64::MIN),
         Err(SequenceError::Fenced { current: 2 })
     );
     append(&mut producers, &stamp(2, 0, 0), 5);

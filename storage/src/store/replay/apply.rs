@@ -112,7 +112,9 @@ impl Replay {
                 }
             }),
             Entry::HighWatermark { log, to } => {
-                self.update_state(log, at, |state| state.high_watermark = to);
+                self.update_state(log, at, |state| {
+                    state.high_watermark = state.high_watermark.max(to);
+                });
             }
             Entry::Quarantine { log, first, next } => {
                 self.update_state(log, at, |state| state.quarantine(first..next));

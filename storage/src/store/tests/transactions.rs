@@ -443,3 +443,24 @@ fn copy_of_a_compacted_log_does_not_renew_an_old_producer() {
     });
     ran.unwrap();
 }
+
+#[test]
+fn trim_during_a_disk_read_does_not_expose_aborted_records() {
+    crash_scenario(
+        async |world| {
+            let (store, _) = open(&world).await;
+            write_transactions(&store, &create(&store, 0).await).await;
+            store.flush().await.unwrap();
+        },
+        |disk| disk.set_faults(DiskFaults::default()),
+        async |world| {
+            let (store, _) = open(&world).await;
+            let log = store.log(partition(0)).unwrap();
+            let end = log.first_undecided(log.durable_offset()).unwrap();
+            let limit = ReadLimit { max_bytes: 1 << 20, end, at_least_one: true };
+            let read = log.read_committed(Offset::ZERO, limit);
+            let (read, _) = futures_lite::future::zip(read, async { log.trim(end).unwrap() }).await;
+            assert!(matches!(read, Err(ReadError::OutOfRange { .. })));
+        },
+    );
+}

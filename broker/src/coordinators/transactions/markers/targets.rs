@@ -11,6 +11,10 @@ use crate::partitions::scatter;
 
 /// How far the clocks of the controller and a transaction coordinator may differ, in milliseconds.
 const CLOCK_SKEW_MAX_MS: i64 = 60_000;
+/// With more stored markers than this, only [`CLOCK_SKEW_USUAL_MS`] is allowed for. The controller
+/// purges a topic at ten times as many, and markers that it never needed must not cause that.
+const SKEW_MARKERS_MAX: usize = 10_000;
+const CLOCK_SKEW_USUAL_MS: i64 = 1_000;
 /// Marks a topic id in the name field of WriteTxnMarkers. No topic name contains a colon.
 pub(super) const ID_PREFIX: &str = "id:";
 
@@ -33,7 +37,13 @@ pub(super) fn of_transaction(
     };
     let is_any_missing = targets.len() < partitions.len();
     // Where markers cannot be deferred, an extra one would block the transaction.
-    let skew_ms = if image.formats() < formats::DEFERRED_MARKERS { 0 } else { CLOCK_SKEW_MAX_MS };
+    let skew_ms = if image.formats() < formats::DEFERRED_MARKERS {
+        0
+    } else if image.deferred_marker_count() + partitions.len() > SKEW_MARKERS_MAX {
+        CLOCK_SKEW_USUAL_MS
+    } else {
+        CLOCK_SKEW_MAX_MS
+    };
     let mut holders = Vec::new();
     // For each name, the last topic that was deleted before the transaction started. With clock
     // skew, the transaction may still have written to it.

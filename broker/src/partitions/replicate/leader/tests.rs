@@ -17,6 +17,9 @@ impl LogBounds for Log {
     fn durable(&self) -> Offset {
         self.end()
     }
+    fn first_epoch(&self) -> Option<LeaderEpoch> {
+        self.last_epoch()
+    }
     fn last_epoch(&self) -> Option<LeaderEpoch> {
         Some(LeaderEpoch::ZERO)
     }
@@ -35,7 +38,13 @@ fn at(seconds: u64) -> Nanos {
 
 fn isr(in_sync: &[i32], partition_epoch: i32, in_sync_min: usize) -> CommittedIsr {
     let in_sync = in_sync.iter().copied().map(broker).collect();
-    CommittedIsr { replicas: [1, 2, 3].map(broker).into(), in_sync, partition_epoch, in_sync_min }
+    CommittedIsr {
+        replicas: [1, 2, 3].map(broker).into(),
+        in_sync,
+        eligible: Vec::new(),
+        partition_epoch,
+        in_sync_min,
+    }
 }
 
 /// Follower `id` reports offset `end` to a leader whose log ends there.

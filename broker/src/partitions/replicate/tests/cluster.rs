@@ -299,6 +299,7 @@ impl Cluster {
         let committed_isr = CommittedIsr {
             replicas: record.replicas.clone(),
             in_sync: record.in_sync.clone(),
+            eligible: record.eligible.clone(),
             partition_epoch: record.partition_epoch,
             in_sync_min: Partition::from(record).in_sync_min(configured),
         };

@@ -97,6 +97,9 @@ impl LogBounds for Disk {
     fn durable(&self) -> Offset {
         offset(self.synced)
     }
+    fn first_epoch(&self) -> Option<LeaderEpoch> {
+        LeaderEpoch::new(self.epochs.first()?.0)
+    }
     fn last_epoch(&self) -> Option<LeaderEpoch> {
         LeaderEpoch::new(self.items.last()?.epoch)
     }

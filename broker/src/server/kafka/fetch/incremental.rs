@@ -8,7 +8,6 @@ use protocol::ErrorCode;
 use protocol::kafka::fetch::head::FetchHead;
 
 use super::Fetch;
-use crate::partitions::closest_replica;
 use crate::partitions::read::session::{FetchSession, ReadContext};
 use crate::partitions::read::{Attempt, LongPoll, first_of};
 use crate::partitions::response::EncodedResponse;
@@ -124,10 +123,7 @@ pub(super) async fn fetch(
     let (mut results, permit) = loop {
         let fetches = {
             let image = shard.view.image();
-            session.plan(
-                |topic| fetch.resolve(&image, topic),
-                |id| closest_replica::source(&image, shard.node.broker_id, rack, id),
-            )
+            session.plan(|topic| fetch.resolve(&image, topic), |id| fetch.source(&image, id))
         };
         if session.has_rejected() {
             poll.end_wait();

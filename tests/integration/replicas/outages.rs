@@ -1,0 +1,212 @@
+//! Outages combined with DeleteRecords, retention, open transactions and quorum recovery.
+
+use protocol::kafka::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+
+use super::*;
+use crate::transactions::{Producer, TxnVersion};
+
+/// Starts two brokers with the topic `t`, which broker 1 leads.
+fn pair(name: &str, settings: &str) -> Option<Cluster> {
+    let cluster = start(name, 2)?;
+    run(&cluster, "cluster config --set min.insync.replicas=1");
+    run(&cluster, &format!("topic create t -p1 -r2 {settings}"));
+    lead(&cluster, 1);
+    Some(cluster)
+}
+
+/// Makes a broker the leader of every partition, with the other one in sync.
+fn lead(cluster: &Cluster, id: i64) {
+    cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
+    cluster.prefer(TIMEOUT, |_| vec![id, 3 - id]).unwrap();
+}
+
+fn connect(cluster: &Cluster, id: usize) -> Client {
+    Client::connect(cluster.brokers[id - 1].plan.kafka)
+}
+
+/// A producer whose transaction coordinator is the broker `id`, and needs no follower.
+fn transactional(cluster: &Cluster, id: usize) -> Producer {
+    crate::transactions::find_coordinator(&mut connect(cluster, id), "a");
+    run(cluster, "topic alter __transaction_state -smin.insync.replicas=1");
+    lead(cluster, id as i64);
+    Producer::over(connect(cluster, id), "a", TxnVersion::V1, 600_000)
+}
+
+/// A `read_committed` fetch of `t` without a session, which a follower serves too.
+fn fetch_request(max_wait_ms: i32) -> FetchRequest<'static> {
+    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: "t", partitions, ..Default::default() }];
+    FetchRequest {
+        replica_id: -2,
+        min_bytes: 1,
+        isolation_level: 1,
+        max_wait_ms,
+        topics,
+        ..Default::default()
+    }
+}
+
+/// Returns the high watermark and the size of the records, or `None` after an error.
+fn fetch(cluster: &Cluster, id: usize) -> Option<(i64, usize)> {
+    let response = connect(cluster, id).call(Api::Fetch, 11, &fetch_request(0));
+    let it = &response.read::<FetchResponse<'_>>().responses[0].partitions[0];
+    (!it.error_code.is_error()).then(|| (it.high_watermark, it.records.map_or(0, <[u8]>::len)))
+}
+
+/// Stops broker 1, and lets broker 2 lead although it is behind.
+fn elect_unclean(cluster: &mut Cluster) {
+    run(cluster, "cluster config --set unclean.leader.election.enable=true");
+    cluster.brokers[0].kill().unwrap();
+    cluster.brokers[1].start().unwrap();
+    cluster.await_layout(TIMEOUT, |it| it.topic != "t" || it.leader == 2).unwrap();
+}
+
+#[test]
+fn emptied_replica_does_not_delete_records_from_after_an_unclean_election() {
+    let Some(mut cluster) = pair("emptied-replica", "") else { return };
+    cluster.brokers[1].stop().unwrap();
+    produce(&cluster, "t", "a:1\nb:2\n");
+    assert_eq!(delete_records(&cluster, 1, 2), Ok(2));
+    elect_unclean(&mut cluster);
+    produce(&cluster, "t", "x:1\ny:2\nz:3\n");
+    cluster.brokers[0].start().unwrap();
+    lead(&cluster, 1);
+    assert_eq!(records(&cluster), "x:1\ny:2\nz:3\n");
+    finish(cluster);
+}
+
+#[test]
+fn replica_that_diverged_below_the_log_start_keeps_no_open_transaction() {
+    let Some(mut cluster) = pair("diverged-below-start", "") else { return };
+    let mut producer = transactional(&cluster, 1);
+    cluster.brokers[1].stop().unwrap();
+    assert_eq!(producer.send("lost"), ErrorCode::None);
+    elect_unclean(&mut cluster);
+    produce(&cluster, "t", "x:1\n");
+    produce(&cluster, "t", "y:2\n");
+    assert_eq!(delete_records(&cluster, 2, 1), Ok(1));
+    cluster.brokers[0].start().unwrap();
+    lead(&cluster, 1);
+    assert_eq!(run(&cluster, "consume t --exit --isolation-level read_committed"), "2\n");
+    finish(cluster);
+}
+
+#[test]
+fn committed_records_stay_readable_after_a_restart_below_the_minimum_isr() {
+    let Some(mut cluster) = pair("saved-watermark", "-smin.insync.replicas=2") else { return };
+    produce(&cluster, "t", "a:1\nb:2\n");
+    cluster.brokers[1].stop().unwrap();
+    cluster.brokers[0].stop().unwrap();
+    cluster.brokers[0].start().unwrap();
+    until("broker 1 leads", || fetch(&cluster, 1).is_some());
+    assert_eq!(fetch(&cluster, 1).unwrap().0, 2);
+    finish(cluster);
+}
+
+#[test]
+fn delete_records_completes_on_an_idle_partition_after_retention() {
+    let Some(cluster) = pair("trim-after-retention", "-sretention.ms=2000 -ssegment.ms=100") else {
+        return;
+    };
+    produce(&cluster, "t", "a:1\n");
+    until("the record expires", || fetch(&cluster, 1).or(fetch(&cluster, 2)).is_none());
+    assert_eq!(delete_records(&cluster, 1, 1), Ok(1));
+    finish(cluster);
+}
+
+#[test]
+fn follower_keeps_replicating_while_a_fetch_waits_for_a_transaction() {
+    let Some(cluster) = pair("follower-waits", "") else { return };
+    let mut producer = transactional(&cluster, 1);
+    assert_eq!(producer.send("open"), ErrorCode::None);
+    until("the follower has the record", || fetch(&cluster, 2) == Some((1, 0)));
+    let mut consumer = connect(&cluster, 2);
+    let pending = consumer.send(Api::Fetch, 11, &fetch_request(120_000));
+    until("the fetch waits", || {
+        cluster.brokers[1].plan.metric("corelog_fetch_waits_total").unwrap() > 0.0
+    });
+    assert_eq!(producer.end(true), ErrorCode::None);
+    let response = consumer.receive(pending);
+    assert_eq!(
+        response.read::<FetchResponse<'_>>().responses[0].partitions[0].last_stable_offset,
+        2
+    );
+    finish(cluster);
+}
+
+#[test]
+fn markers_are_removed_while_a_follower_is_down() {
+    const TRANSACTIONS: usize = 30;
+    /// The size of a batch with one marker.
+    const MARKER_BYTES: usize = 78;
+    let Some(mut cluster) = pair("dead-follower", "-ssegment.ms=100") else { return };
+    let mut producer = transactional(&cluster, 1);
+    cluster.brokers[1].stop().unwrap();
+    for _ in 0..TRANSACTIONS {
+        assert_eq!(
+            (producer.send("aborted"), producer.end(false)),
+            (ErrorCode::None, ErrorCode::None)
+        );
+    }
+    run(
+        &cluster,
+        "topic alter t -scleanup.policy=compact -sdelete.retention.ms=200 -smin.cleanable.dirty.ratio=0",
+    );
+    let mut wire = tests::wire::Wire::connect(cluster.brokers[0].plan.kafka).unwrap();
+    until("the markers are removed", || {
+        // An idempotent producer would leave a batch of its own each time.
+        let filler =
+            tests::batch::batch(&[tests::batch::record(0, b"k", b"v")], crate::fixture::now_ms());
+        assert_eq!(wire.produce("t", 0, &filler).unwrap().0, 0);
+        fetch(&cluster, 1).unwrap().1 < TRANSACTIONS * MARKER_BYTES / 2
+    });
+    finish(cluster);
+}
+
+#[test]
+fn next_transaction_does_not_commit_records_whose_marker_a_recovery_lost() {
+    let Some(mut cluster) = start("lost-marker", 1) else { return };
+    run(&cluster, "topic create t -p1");
+    let mut producer = Producer::over(connect(&cluster, 1), "a", TxnVersion::V1, 600_000);
+    assert_eq!(producer.send("aborted"), ErrorCode::None);
+    let backup = cluster.dir.join("backup");
+    run(&cluster, &format!("cluster backup {}", backup.display()));
+    run(&cluster, "topic delete t --yes");
+    assert_eq!(producer.end(false), ErrorCode::None);
+    until("the marker is stored", || run(&cluster, "transaction list").contains("CompleteAbort"));
+    cluster.brokers[0].stop().unwrap();
+    let coordinator = &mut cluster.coordinators[0];
+    coordinator.kill().unwrap();
+    fs::remove_dir_all(&coordinator.plan.dir).unwrap();
+    let mut recover = Command::new(paths::corelog().unwrap());
+    recover.args([
+        "cluster",
+        "recover",
+        "--yes",
+        "--id=1",
+        "--quorum",
+        &format!("1@{}", coordinator.plan.host.at(coordinator.plan.native)),
+    ]);
+    let output = recover
+        .arg("--dir")
+        .arg(&coordinator.plan.dir)
+        .arg("--backup")
+        .arg(backup)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    coordinator.start().unwrap();
+    cluster.brokers[0].start().unwrap();
+    cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
+    producer.client = connect(&cluster, 1);
+    assert_eq!(producer.send("committed"), ErrorCode::InvalidTxnState);
+    assert_eq!(producer.end(false), ErrorCode::None);
+    assert_eq!(
+        (producer.send("committed"), producer.end(true)),
+        (ErrorCode::None, ErrorCode::None)
+    );
+    let read = || run(&cluster, "consume t --exit --isolation-level read_committed");
+    until("the transaction is visible", || !read().is_empty());
+    assert_eq!(read(), "committed\n");
+    finish(cluster);
+}
