@@ -6,7 +6,7 @@ use protocol::batch::RawBatch;
 use protocol::kafka::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use protocol::native::{FRAME_BYTES_MAX, Kind, fetch, offsets, produce, producer};
+use protocol::native::{FRAME_BYTES_MAX, fetch, offsets, produce, producer};
 use protocol::{ErrorCode, ProducerId, TopicId, TopicPartition};
 
 use super::peer::{Peer, batch, frame, part, stamped};

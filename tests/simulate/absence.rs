@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use client::{
-    Admin, Cluster, ConfigChange, NewTopic, PartitionView, Peer, PeerConfig, Producer,
-    ProducerConfig, Record,
+    Admin, Cluster, ConfigChange, Consumer, ConsumerConfig, Isolation, NewTopic, PartitionView,
+    Peer, PeerConfig, Producer, ProducerConfig, Record, Seek,
 };
 use protocol::native::cluster::{FollowRequest, FollowResponse};
 use protocol::native::{Frame, offsets};
@@ -304,5 +304,22 @@ fn new_replica_copies_a_log_that_starts_inside_a_batch() {
         fixture.reassign(0, &[1, 2, 3]).await;
         let assigned = replicas::assigned(&fixture.world).await;
         replicas::compare(&fixture.machines, assigned, |_| replicas::Agreement::Exact).await;
+    });
+}
+
+#[test]
+fn waiting_fetch_does_not_block_a_broker_whose_disk_has_failed() {
+    run_scenario(1, async |fixture| {
+        fixture.reassign(0, &[3]).await;
+        let config =
+            ConsumerConfig { isolation: Isolation::Committed, ..ConsumerConfig::default() };
+        let consumer = Consumer::new(&connect(&fixture.world, true).await, config);
+        consumer.assign(TOPIC, 0, Seek::Offset(0)).await.expect("the topic exists");
+        let faults = DiskFaults { sync_error: 1.0, ..DiskFaults::default() };
+        fixture.sim.disk(ABSENT_BROKER.machine()).set_faults(faults);
+        let wait = Duration::from_secs(3);
+        assert!(fixture.world.timeout(wait, fixture.write(0, 1)).await.is_err());
+        assert!(matches!(consumer.poll(wait).await, Ok(None)));
+        assert!(fixture.peer(ABSENT_BROKER, NATIVE).await.is_some(), "the broker still responds");
     });
 }

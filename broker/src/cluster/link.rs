@@ -24,7 +24,7 @@ use protocol::native::cluster::{
 };
 use protocol::native::{Frame, FrameError};
 use protocol::{ErrorCode, Offset};
-use runtime::sync::{Notify, Semaphore};
+use runtime::sync::Notify;
 use runtime::{Nanos, ShardId, TaskClass};
 
 use crate::cluster::{change_log, inventory};
@@ -34,12 +34,14 @@ use crate::shard::limits::{self, Limit};
 use crate::shard::quota::{self, Quota};
 use crate::shard::view::MetadataChange;
 use crate::shard::{Shard, ShardGone};
+use command_limits::CommandLimits;
 use connection::ControllerConnection;
 use lease::{FENCED_AFTER, LeadershipLease};
 use new_replicas::NewReplicas;
 use persisted_state::PersistedState;
 use tail::{MetadataTail, MetadataUpdate};
 
+mod command_limits;
 mod connection;
 pub(crate) mod disk;
 mod join;
@@ -63,11 +65,6 @@ const METADATA_MAX_BYTES: u32 = 4 << 20;
 const LOG_CREATION_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a command is retried while no controller is available.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
-/// The maximum number of commands in flight. At 64 requests, the controller stops reading from the
-/// connection, which also carries the heartbeats.
-const COMMANDS_MAX: u64 = 48;
-/// How many of them may concern the markers of deleted topics, which arrive by the thousand.
-const MARKER_COMMANDS_MAX: u64 = 4;
 /// Backoff before retrying a failed write of the cluster state to the manifest.
 const WRITE_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// Delay between two attempts.
@@ -90,8 +87,7 @@ pub(crate) struct ControllerLink {
     requests: ControllerConnection,
     /// The connection for long-polling metadata fetches.
     metadata: ControllerConnection,
-    commands: Semaphore,
-    marker_commands: Semaphore,
+    limits: CommandLimits,
     record: BrokerRecord,
     /// The broker epoch of the latest registration.
     epoch: Cell<i64>,
@@ -126,8 +122,7 @@ impl ControllerLink {
         let link = Rc::new(Self {
             requests: connection("requests"),
             metadata: connection("metadata"),
-            commands: Semaphore::new(COMMANDS_MAX),
-            marker_commands: Semaphore::new(MARKER_COMMANDS_MAX),
+            limits: CommandLimits::new(),
             record: decide::record_of(&shard.node, directory),
             epoch: Cell::new(-1),
             persisted: PersistedState::read(shard).await?,
@@ -367,15 +362,10 @@ impl ControllerLink {
         command: &Command,
     ) -> Result<Reply, ChangeError> {
         let world = &shard.world;
-        let _turn = match command {
-            Command::DeferMarkers(_) | Command::RemoveMarkers(..) => {
-                Some(self.marker_commands.acquire(1).await)
-            }
-            _ => None,
-        };
+        let _turn = self.limits.admit(command).await;
         let deadline = world.now() + COMMAND_TIMEOUT;
         loop {
-            let Ok(permit) = world.timeout(COMMAND_TIMEOUT, self.commands.acquire(1)).await else {
+            let Ok(permit) = world.timeout(COMMAND_TIMEOUT, self.limits.send_permit()).await else {
                 return Err(ChangeError::NoController("too many requests are waiting".into()));
             };
             let sent = self.send_command(command).await;

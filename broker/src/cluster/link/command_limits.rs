@@ -1,0 +1,36 @@
+//! Limits the commands that a broker sends to the controller at a time.
+
+use metadata::control::Command;
+use runtime::sync::{Permit, Semaphore};
+
+/// The maximum number of commands in flight. At 64 requests, the controller stops reading from the
+/// connection, which also carries the heartbeats.
+const COMMANDS_MAX: u64 = 48;
+/// How many of them may concern the markers of deleted topics, which arrive by the thousand.
+const MARKER_COMMANDS_MAX: u64 = 4;
+
+pub(super) struct CommandLimits {
+    all: Semaphore,
+    markers: Semaphore,
+}
+
+impl CommandLimits {
+    pub(super) fn new() -> Self {
+        Self { all: Semaphore::new(COMMANDS_MAX), markers: Semaphore::new(MARKER_COMMANDS_MAX) }
+    }
+
+    /// Waits until `command` may start. The caller keeps the result through all its attempts.
+    pub(super) async fn admit(&self, command: &Command) -> Option<Permit> {
+        match command {
+            Command::DeferMarkers(_) | Command::RemoveMarkers(..) => {
+                Some(self.markers.acquire(1).await)
+            }
+            _ => None,
+        }
+    }
+
+    /// Waits until one more attempt may be in flight.
+    pub(super) async fn send_permit(&self) -> Permit {
+        self.all.acquire(1).await
+    }
+}
