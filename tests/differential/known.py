@@ -156,11 +156,29 @@ def timestamps_of_a_batch(exchange, kafka, corelog):
     return exchange.parents[1]["ErrorCode"] == 32 and corelog is ABSENT
 
 
+@rewrites
+def page_with_a_missing_topic(exchange):
+    """In DescribeTopicPartitions, a missing topic counts as one partition towards the limit, which
+    bounds the response. The page can therefore end earlier, and the cursor points to the rest."""
+    if exchange.api != "DescribeTopicPartitions":
+        return False
+    topics, cursor = exchange.corelog["Topics"], exchange.corelog["NextCursor"]
+    missing = sum(it["ErrorCode"] != 0 for it in topics)
+    used = missing + sum(len(it["Partitions"]) for it in topics)
+    if not (cursor and missing and used == exchange.request["ResponsePartitionLimit"]):
+        return False
+    end = cursor["TopicName"], cursor["PartitionIndex"]
+    for topic in exchange.kafka["Topics"]:
+        topic["Partitions"] = [it for it in topic["Partitions"] if (topic["Name"], it["PartitionIndex"]) < end]
+    exchange.kafka.update(Topics=[it for it in exchange.kafka["Topics"] if (it["Name"], 0) < end], NextCursor=cursor)
+    return True
+
+
 @accepts(r"Produce\..*LogAppendTimeMs")
-def append_time_of_a_duplicate(_, kafka, corelog):
-    """For a duplicate batch, Kafka returns the producer's own timestamp as the log append time,
-    although the topic uses `CreateTime`. Corelog returns -1, as for the first attempt."""
-    return 0 < kafka < STARTED_MS and corelog == -1
+def append_time_of_a_duplicate(exchange, kafka, corelog):
+    """For a duplicate batch, Kafka returns the stored batch's timestamp as the log append time,
+    although the topic uses `CreateTime`. Corelog returns -1, as for any batch of such a topic."""
+    return (0 < kafka < STARTED_MS or kafka in exchange.sequence.append_times) and corelog == -1
 
 
 @accepts(r"Produce\..*ErrorCode", ends_sequence=True)

@@ -251,6 +251,8 @@ class Pair:
         if unknown:
             lines = [it[1] for it in unknown[:12]] + [f"Kafka:   {brief(kafka)[:3000]}", f"Corelog: {brief(corelog)[:3000]}"]
             raise Mismatch(unknown[0][0], "\n".join(lines))
+        if api == "Produce":
+            convert(kafka, lambda name, value: name == "LogAppendTimeMs" and self.sequence.append_times.add(value))
         return kafka
 
     def learn_ids(self, kafka, corelog):

@@ -52,6 +52,8 @@ class Sequence:
     unstable_offsets: dict = field(default_factory=dict)
     # The partitions for which a fetch has returned a diverging epoch, by the same keys.
     diverged: set = field(default_factory=set)
+    # The log append times in Kafka's earlier Produce responses.
+    append_times: set = field(default_factory=set)
 
     def __post_init__(self):
         self.random = random.Random(self.seed)
