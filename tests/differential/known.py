@@ -149,6 +149,14 @@ def two_faults_in_a_batch(exchange, kafka, corelog):
     return len(codes - {0}) == 2 and bool(codes & INVALID_BATCH)
 
 
+@accepts(r"Produce\..*ErrorCode")
+def several_producers_and_an_unknown_topic(_, kafka, corelog):
+    """A transactional request with batches of several producer ids or epochs is rejected. If it also
+    names an unknown partition, Corelog reports that partition as unknown, and Kafka repeats
+    `INVALID_PRODUCER_ID_MAPPING` for it."""
+    return kafka == 49 and corelog in (3, 100)
+
+
 @accepts(r"Produce\..*RecordErrors")
 def timestamps_of_a_batch(exchange, kafka, corelog):
     """Corelog checks the limits for timestamps against a batch's first and largest timestamp, so that

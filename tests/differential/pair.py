@@ -189,7 +189,8 @@ class Pair:
         kafka_is_late = self.kafka.elapsed_ms > wait_ms * 0.8
         exchange = Exchange("Fetch", version, body, kafka, kafka, self.sequence)
         for key, it in known.fetched(exchange)[0].items():
-            self.sequence.unstable_offsets[key] = range(it["LastStableOffset"] + 1, it["HighWatermark"] + 1)
+            if it["HighWatermark"] >= 0:
+                self.sequence.unstable_offsets[key] = range(it["LastStableOffset"] + 1, it["HighWatermark"] + 1)
             if it.get("DivergingEpoch", {}).get("Epoch", -1) >= 0:
                 self.sequence.diverged.add(key)
         if wait_ms == 0 or (rule := known.explain(exchange, "Kafka did not wait", None, None)):
