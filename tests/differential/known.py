@@ -370,6 +370,21 @@ def fetch_of_an_unknown_partition(exchange, kafka, corelog):
     return any(it["ErrorCode"] in (3, 100) for it in fetched(exchange)[0].values())
 
 
+@accepts("only Kafka waited")
+def minimum_with_an_oversized_batch(exchange, kafka, corelog):
+    """A first batch above the partition's limit counts in full toward `fetch.min.bytes`. When Kafka
+    adds up the backlog, it counts that batch only up to the limit, so it may wait longer."""
+    partitions, parameters = fetched(exchange)[0], requested(exchange)
+    return batch_bytes(partitions) < exchange.request["MinBytes"] and len(parameters) > 1 and any(
+        batch_bytes({key: it}) > parameters[key]["PartitionMaxBytes"] for key, it in partitions.items())
+
+
+@accepts("PartitionSize")
+def size_with_padding(_, kafka, corelog):
+    """A partition's size in DescribeLogDirs includes the padding to 4 KiB blocks that direct I/O needs."""
+    return corelog >= 4096 and 0 < corelog - kafka < 4096
+
+
 @accepts("Records.Size|PartitionSize")
 def size_after_compression(exchange, kafka, corelog):
     """A batch that the broker compresses for `compression.type` has another size, because the

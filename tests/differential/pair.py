@@ -210,6 +210,9 @@ class Pair:
             return response, False
         if kafka_is_late == corelog_is_late:
             self.totals.waits["waited" if kafka_is_late else "did not wait"] += 1
+        elif kafka_is_late and (rule := known.explain(exchange, "only Kafka waited", None, None)):
+            self.totals.known[rule.name] += 1
+            return response, False
         elif corelog_ms == long_ms:
             raise Mismatch("Fetch waited", f"only {'Kafka' if kafka_is_late else 'Corelog'} waited: {brief(kafka)}")
         return response, kafka_is_late != corelog_is_late
