@@ -1,6 +1,7 @@
 //! Clients of the group coordinator: one commits and deletes offsets, and one is the member of a
 //! share group.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::{AcknowledgeType, Admin, GroupOffset, ShareConfig, ShareConsumer};
@@ -67,9 +68,16 @@ pub(super) async fn consume_shared(mut client: Client) {
             world.sleep(PAUSE).await;
             continue;
         };
-        while !gate.is_closing()
-            && let Ok(polled) = member.poll(FETCH_WAIT).await
-        {
+        // The records accepted since the member's buffer was last empty. If a lock expires while
+        // its record is buffered, the buffer can receive the record again. Both acknowledgements
+        // then succeed, because the broker ignores those below the start offset.
+        let mut accepted = BTreeSet::new();
+        while !gate.is_closing() {
+            let polled_at = world.now();
+            let Ok(polled) = member.poll(FETCH_WAIT).await else { break };
+            if world.now() > polled_at {
+                accepted.clear();
+            }
             let Some(acquired) = polled else { continue };
             let (topic, index) = (acquired.topic(), acquired.partition());
             load.note_read(&reader, (topic, index), acquired.records().map(|(record, _)| record));
@@ -79,7 +87,11 @@ pub(super) async fn consume_shared(mut client: Client) {
                 drop(member.acknowledge(&acquired, AcknowledgeType::Release).await);
             } else if member.acknowledge(&acquired, AcknowledgeType::Accept).await.is_ok() {
                 let partition = load.mix().topic(topic).partition(index);
-                acquired.records().for_each(|(it, _)| load.model().confirm(&partition, it.offset));
+                for (record, _) in acquired.records() {
+                    if accepted.insert((partition.clone(), record.offset)) {
+                        load.model().confirm(&partition, record.offset);
+                    }
+                }
             }
         }
         // After a failure, the session expires instead.
