@@ -25,7 +25,11 @@ pub(crate) fn upgrade_rollback_and_finalize(
 ) -> io::Result<()> {
     injector.load.await_everywhere(WITHIN)?;
     // The cluster starts at the highest format level that the older release supports.
-    let level = if describe(injector)?.contains("formats: level 1") { 1 } else { 2 };
+    let described = describe(injector)?;
+    let level = (described.split_once("formats: level "))
+        .and_then(|(_, rest)| rest.split(|it: char| !it.is_ascii_digit()).next())
+        .and_then(|digits| digits.parse::<u16>().ok())
+        .ok_or_else(|| io::Error::other(format!("the format level is missing in:\n{described}")))?;
     let is_behind = format!("broker 3 supports only level {level}");
     change_brokers(injector, None)?;
     // A controller of level 1 does not support format levels at all.
@@ -45,11 +49,14 @@ pub(crate) fn upgrade_rollback_and_finalize(
     change_brokers(injector, None)?;
 
     expect(&describe(injector)?, "possible after 'corelog cluster finalize'")?;
-    // An older broker would not enforce schema validation.
-    let validated =
-        ["topic", "create", "checked", "--set", "confluent.value.schema.validation=true"];
-    let outcome = injector.cluster.corelog(&validated).unwrap_or_else(|error| error.to_string());
-    expect(&outcome, "requires format level 3")?;
+    if level < 3 {
+        // An older broker would not enforce schema validation.
+        let validated =
+            ["topic", "create", "checked", "--set", "confluent.value.schema.validation=true"];
+        let outcome =
+            injector.cluster.corelog(&validated).unwrap_or_else(|error| error.to_string());
+        expect(&outcome, "requires format level 3")?;
+    }
     expect(&injector.cluster.command(&["finalize", "--dry-run"])?, "nothing was changed")?;
     let output = injector.cluster.command(&["finalize"])?;
     expect(&output, "from now on")?;
