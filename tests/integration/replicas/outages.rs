@@ -134,32 +134,62 @@ fn follower_keeps_replicating_while_a_fetch_waits_for_a_transaction() {
     finish(cluster);
 }
 
+/// Counts the control batches of `t` on broker 1. One fetch may return only part of the log.
+fn count_markers(cluster: &Cluster) -> usize {
+    let (mut client, mut request, mut count) = (connect(cluster, 1), fetch_request(0), 0);
+    loop {
+        let response = client.call(Api::Fetch, 11, &request);
+        let it = &response.read::<FetchResponse<'_>>().responses[0].partitions[0];
+        assert_eq!(it.error_code, ErrorCode::None);
+        let mut rest = it.records.unwrap_or_default();
+        if rest.is_empty() {
+            return count;
+        }
+        while let Some(base_offset) = rest.first_chunk().copied().map(i64::from_be_bytes) {
+            let int32 = |at: usize| u32::from_be_bytes(*rest[at..].first_chunk().unwrap());
+            let (length, last_delta, is_control) = (int32(8), int32(23), rest[22] & 0x20 != 0);
+            count += usize::from(is_control);
+            request.topics[0].partitions[0].fetch_offset = base_offset + i64::from(last_delta) + 1;
+            rest = &rest[12 + length as usize..];
+        }
+    }
+}
+
 #[test]
 fn markers_are_removed_while_a_follower_is_down() {
     const TRANSACTIONS: usize = 30;
-    /// The size of a batch with one marker.
-    const MARKER_BYTES: usize = 78;
     let Some(mut cluster) = pair("dead-follower", "-ssegment.ms=100") else { return };
     let mut producer = transactional(&cluster, 1);
-    cluster.brokers[1].stop().unwrap();
-    for _ in 0..TRANSACTIONS {
-        assert_eq!(
-            (producer.send("aborted"), producer.end(false)),
-            (ErrorCode::None, ErrorCode::None)
+    // The leader remembers how far this follower had come.
+    assert_eq!(producer.send("aborted"), ErrorCode::None);
+    cluster.brokers[1].kill().unwrap();
+    cluster.await_layout(TIMEOUT, |it| it.in_sync == [1]).unwrap();
+    // In the second round, the follower's log ends below the removal offset, like a copy in progress.
+    for _ in 0..2 {
+        // The producer's records have no keys.
+        run(&cluster, "topic alter t -scleanup.policy=delete");
+        for _ in 0..TRANSACTIONS {
+            assert_eq!(
+                (producer.send("aborted"), producer.end(false)),
+                (ErrorCode::None, ErrorCode::None)
+            );
+        }
+        until("the markers are written", || count_markers(&cluster) >= TRANSACTIONS);
+        run(
+            &cluster,
+            "topic alter t -scleanup.policy=compact -sdelete.retention.ms=200 -smin.cleanable.dirty.ratio=0",
         );
+        let mut wire = tests::wire::Wire::connect(cluster.brokers[0].plan.kafka).unwrap();
+        until("the markers are removed", || {
+            // An idempotent producer would leave a batch of its own each time.
+            let filler = tests::batch::batch(
+                &[tests::batch::record(0, b"k", b"v")],
+                crate::fixture::now_ms(),
+            );
+            assert_eq!(wire.produce("t", 0, &filler).unwrap().0, 0);
+            count_markers(&cluster) < TRANSACTIONS / 2
+        });
     }
-    run(
-        &cluster,
-        "topic alter t -scleanup.policy=compact -sdelete.retention.ms=200 -smin.cleanable.dirty.ratio=0",
-    );
-    let mut wire = tests::wire::Wire::connect(cluster.brokers[0].plan.kafka).unwrap();
-    until("the markers are removed", || {
-        // An idempotent producer would leave a batch of its own each time.
-        let filler =
-            tests::batch::batch(&[tests::batch::record(0, b"k", b"v")], crate::fixture::now_ms());
-        assert_eq!(wire.produce("t", 0, &filler).unwrap().0, 0);
-        fetch(&cluster, 1).unwrap().1 < TRANSACTIONS * MARKER_BYTES / 2
-    });
     finish(cluster);
 }
 
