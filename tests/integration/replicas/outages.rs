@@ -164,7 +164,7 @@ fn markers_are_removed_while_a_follower_is_down() {
     assert_eq!(producer.send("aborted"), ErrorCode::None);
     cluster.brokers[1].kill().unwrap();
     cluster.await_layout(TIMEOUT, |it| it.in_sync == [1]).unwrap();
-    // In the second round, the follower's log ends below the removal offset, like a copy in progress.
+    // In the second round, the follower ends below the removal offset, like a copy in progress.
     for _ in 0..2 {
         // The producer's records have no keys.
         run(&cluster, "topic alter t -scleanup.policy=delete");
