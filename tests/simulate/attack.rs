@@ -356,7 +356,7 @@ impl FaultInjector {
     pub(crate) fn restore(&mut self) {
         self.heal();
         if self.has_sole_replicas {
-            // A broker with a failed disk keeps serving such a partition until it is restarted.
+            // A broker with a failed disk leads its single-replica partitions until it restarts.
             self.check_exited_nodes();
             let failed =
                 self.expected_failures.extract_if(.., |_, it| *it != ExpectedFailure::Damaged);

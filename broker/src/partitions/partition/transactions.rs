@@ -39,7 +39,7 @@ pub(super) struct Verifications {
     next_guard: Cell<u64>,
     /// Whether [`Partition::write_deferred_markers`] has yet to succeed.
     has_deferred_markers: Cell<bool>,
-    /// Leader epochs up to this one may precede a quorum recovery.
+    /// The highest leader epoch that may have been in use before the last quorum recovery.
     before_recovery: Cell<Option<LeaderEpoch>>,
 }
 
