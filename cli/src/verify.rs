@@ -168,6 +168,8 @@ pub(crate) fn check(dir: &Path) -> Result<Report, VerifyError> {
     expected_files.file("manifest.tmp");
     expected_files.file("lock");
     expected_files.file("reserve");
+    expected_files.file("deferred-markers");
+    expected_files.file("deferred-markers.tmp");
     skip_inactive_journal_sets(&directory, &manifest, &mut expected_files, &mut report)?;
     let mut partitions = Vec::new();
     for shard in 0..manifest.shards {

@@ -169,7 +169,13 @@ impl Controller {
         // Nodes that support only the current level could not read these records and would stop
         // permanently.
         let needed = records.iter().map(Record::formats).max();
-        if needed.is_some_and(|level| level > image.formats()) {
+        let level = match records.first() {
+            Some(Record::FeatureLevel { name, level }) if name == protocol::formats::FORMATS => {
+                *level
+            }
+            _ => image.formats(),
+        };
+        if needed.is_some_and(|needed| needed > level) {
             return Err(ControllerError::NeedsFormats(needed.unwrap_or_default()));
         }
         for records in entries(&records) {

@@ -154,6 +154,10 @@ impl Controller {
                 draft.defer_markers(markers);
                 Reply::Noted
             }
+            Command::RecoverMarkers(markers) => {
+                draft.recover_markers(markers);
+                Reply::Noted
+            }
             Command::RemoveMarkers(partition, leader_epoch) => {
                 if image.deferred_markers(partition).any(|it| it.leader_epoch < leader_epoch) {
                     draft.add_record(Record::MarkersWritten { partition, leader_epoch });

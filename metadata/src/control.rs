@@ -125,6 +125,8 @@ pub enum Command {
     /// Store transaction markers for the partitions of deleted topics. A marker is ignored unless
     /// its topic is restorable and its leader epoch is the partition's.
     DeferMarkers(Vec<super::record::DeferredMarker>),
+    /// Store the deferred markers that a broker had before a quorum recovery.
+    RecoverMarkers(Vec<super::record::DeferredMarker>),
     /// Remove the deferred markers that the partition's leader in this epoch has committed.
     RemoveMarkers(TopicPartition, LeaderEpoch),
     /// Return the settings from the controller's configuration file that only the controller reads.

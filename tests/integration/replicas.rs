@@ -27,6 +27,14 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Starts one coordinator and `brokers` brokers.
 fn start(name: &str, brokers: usize) -> Option<Cluster> {
+    start_on(None, name, brokers)
+}
+
+fn start_on(
+    network: Option<tests::network::Network>,
+    name: &str,
+    brokers: usize,
+) -> Option<Cluster> {
     if is_apache_kafka() {
         return None;
     }
@@ -37,7 +45,7 @@ fn start(name: &str, brokers: usize) -> Option<Cluster> {
     fs::write(&config, "[defaults]\n\"log.retention.check.interval.ms\" = 1000\n").unwrap();
     let arguments = ["--shards", "1", "--memory", "64MiB", "--config", &config.to_string_lossy()];
     let arguments = arguments.map(str::to_owned).to_vec();
-    let spec = ClusterSpec { coordinators: 1, arguments, ..ClusterSpec::default() };
+    let spec = ClusterSpec { coordinators: 1, arguments, network, ..ClusterSpec::default() };
     let mut cluster = Cluster::start(&dir, spec, &mut seeded).unwrap();
     for _ in 0..brokers {
         cluster.add_broker(&mut seeded).unwrap().launch().unwrap();

@@ -155,7 +155,7 @@ impl Producer {
         with_retries(|| self.produce(value))
     }
 
-    fn add(&mut self) -> ErrorCode {
+    pub(crate) fn add(&mut self) -> ErrorCode {
         let topics = vec![AddPartitionsToTxnTopic { name: "t", partitions: vec![self.partition] }];
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: &self.id,
@@ -170,7 +170,7 @@ impl Producer {
     }
 
     /// Sends a record without adding its partition to the transaction.
-    fn produce(&mut self, value: &str) -> ErrorCode {
+    pub(crate) fn produce(&mut self, value: &str) -> ErrorCode {
         let id = self.id.clone();
         self.produce_as(Some(&id), true, value)
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::ClientError;
 use futures_lite::future::or;
-use metadata::control::{Command, Lost, Registration, Reply};
+use metadata::control::{Command, Reply};
 use metadata::image::Partition;
 use metadata::record::{BrokerRecord, BrokerState};
 use protocol::native::cluster::{
@@ -36,7 +36,8 @@ use crate::shard::view::MetadataChange;
 use crate::shard::{Shard, ShardGone};
 use command_limits::CommandLimits;
 use connection::ControllerConnection;
-use lease::{FENCED_AFTER, LeadershipLease};
+use lease::{FENCED_AFTER, LeadershipLease, METADATA_VALID_FOR};
+use marker_file::MarkerFile;
 use new_replicas::NewReplicas;
 use persisted_state::PersistedState;
 use tail::{MetadataTail, MetadataUpdate};
@@ -46,12 +47,14 @@ mod connection;
 pub(crate) mod disk;
 mod join;
 mod lease;
+pub(crate) mod marker_file;
 mod new_replicas;
 mod persisted_state;
 mod tail;
 mod voters;
 
 pub(crate) use connection::find_cluster;
+pub(crate) use lease::METADATA_LAG_MAX;
 
 /// Interval between heartbeats. The controller fences a broker that misses four in a row.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
@@ -92,6 +95,7 @@ pub(crate) struct ControllerLink {
     /// The broker epoch of the latest registration.
     epoch: Cell<i64>,
     persisted: PersistedState,
+    marker_file: MarkerFile,
     /// Every shard has applied the metadata records below this offset.
     applied: Cell<Offset>,
     applied_advanced: Notify,
@@ -126,6 +130,7 @@ impl ControllerLink {
             record: decide::record_of(&shard.node, directory),
             epoch: Cell::new(-1),
             persisted: PersistedState::read(shard).await?,
+            marker_file: MarkerFile::new(),
             applied: Cell::new(Offset::ZERO),
             applied_advanced: Notify::new(),
             lease: RefCell::new(LeadershipLease::NEW),
@@ -278,44 +283,6 @@ impl ControllerLink {
         }
     }
 
-    async fn register(&self, shard: &Shard, lost: Lost) -> Result<i64, ChangeError> {
-        let broker = BrokerRecord { epoch: self.persisted.registration(), ..self.record.clone() };
-        let registration = Registration { broker, lost };
-        loop {
-            let (_, reply) =
-                match self.send_command(&Command::RegisterBroker(registration.clone())).await {
-                    Ok(response) => response,
-                    Err(error) => {
-                        self.requests.back_off(&shard.world, &error).await;
-                        if shard.world.is_stopping() {
-                            return Err(ChangeError::Stopping);
-                        }
-                        continue;
-                    }
-                };
-            match reply {
-                Reply::Registered(Ok(epoch)) => {
-                    tracing::info!(epoch, "registered with the controller");
-                    self.epoch.set(epoch);
-                    return Ok(epoch);
-                }
-                // The previous process with this broker id may have just died and not be fenced
-                // yet.
-                Reply::Registered(Err(api_error))
-                    if api_error.code == ErrorCode::DuplicateBrokerRegistration =>
-                {
-                    tracing::warn!(%api_error, "broker id is still registered by another process; retrying registration");
-                    shard.world.sleep(10 * RETRY_BACKOFF).await;
-                    if shard.world.is_stopping() {
-                        return Err(ChangeError::Stopping);
-                    }
-                }
-                Reply::Registered(Err(api_error)) => return Err(ChangeError::Rejected(api_error)),
-                _ => return Err(ChangeError::Rejected(decide::unexpected())),
-            }
-        }
-    }
-
     /// Sends a command to the controller once, without retries.
     async fn send_command(&self, command: &Command) -> Result<(Offset, Reply), ClientError> {
         let mut payload = Vec::new();
@@ -440,6 +407,9 @@ impl ControllerLink {
                     self.detect_pause(shard, sent);
                     if self.lease.borrow().is_valid() {
                         shard.replication.followers.extend_lease(sent + FENCED_AFTER);
+                    }
+                    if self.applied.get() >= tail::version(response.version) {
+                        shard.replication.followers.confirm_metadata(sent + METADATA_VALID_FOR);
                     }
                 }
                 Err(ClientError::Rejected { code: ErrorCode::StaleBrokerEpoch, .. }) => {

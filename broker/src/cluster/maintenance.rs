@@ -11,6 +11,7 @@ use metadata::config::CONTROLLER_SETTINGS;
 use metadata::control::{Command, Reply};
 use runtime::{ShardId, TaskClass};
 
+use crate::cluster::link::marker_file;
 use crate::shard::Shard;
 use crate::shard::listener::NATIVE_LISTENER;
 
@@ -31,6 +32,7 @@ pub(crate) async fn start(shard: &Rc<Shard>, is_new: bool) {
             refresh_controller_settings(&here).await;
         }
     });
+    world.spawn(TaskClass::Serve, marker_file::maintain(Rc::clone(shard)));
     world.spawn(TaskClass::Serve, log_ends::report(Rc::clone(shard)));
     world.spawn(TaskClass::Serve, internal_replicas::maintain(Rc::clone(shard), is_new));
     world.spawn(TaskClass::Background, check_advertised_address(Rc::clone(shard)));

@@ -43,7 +43,9 @@ pub(crate) use transaction::{
     AddPartitionsParams, EndTxnParams, InitProducerParams, ProducerIdAndEpoch, STALE_CONNECTION,
     TRANSACTION_V2, TxnState,
 };
-pub(crate) use verification::{TransactionalBatch, verification_result, verify_or_add_partitions};
+pub(crate) use verification::{
+    TransactionalBatch, check_leader, topic_name_of, verification_result, verify_or_add_partitions,
+};
 
 /// The internal topic that stores transaction metadata.
 pub(crate) const TOPIC: &str = "__transaction_state";

@@ -76,6 +76,8 @@ pub(crate) struct Followers {
     last_fetch: AtomicU64,
     /// See [`Self::extend_lease`].
     lease_expiry: AtomicU64,
+    /// See [`Self::confirm_metadata`].
+    metadata_expiry: AtomicU64,
 }
 
 impl Followers {
@@ -93,6 +95,17 @@ impl Followers {
     /// expired even before it receives any message.
     pub(crate) fn extend_lease(&self, until: Nanos) {
         self.lease_expiry.fetch_max(until.get(), Ordering::Relaxed);
+    }
+
+    /// Lets the broker's metadata count as current until `until`. Unlike the lease, this needs a
+    /// response from the controller.
+    pub(crate) fn confirm_metadata(&self, until: Nanos) {
+        self.metadata_expiry.fetch_max(until.get(), Ordering::Relaxed);
+    }
+
+    /// Whether the controller has not recently confirmed the broker's metadata.
+    pub(crate) fn may_have_stale_metadata(&self, now: Nanos) -> bool {
+        now.get() > self.metadata_expiry.load(Ordering::Relaxed)
     }
 
     /// Returns true if the lease has expired, so other brokers may have taken over this broker's

@@ -118,6 +118,8 @@ counters! {
         "Transactions that their producers aborted.";
     TransactionsThrottled "corelog_transactions_throttled_total"
         "Times a transaction could not begin because too many were open.";
+    MarkerFileErrors "corelog_deferred_marker_file_errors_total"
+        "Failures to read or write the broker's copy of the transaction markers of deleted topics.";
     StaleEndTxn "corelog_transactions_stale_end_total"
         "Connections closed because EndTxn arrived on an older connection than its transaction used.";
     TransactionsTimedOut "corelog_transactions_timed_out_total"

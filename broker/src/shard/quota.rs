@@ -160,6 +160,7 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::ReportLogEnds { .. }
         | Command::ReportUnreachable { .. }
         | Command::DeferMarkers(_)
+        | Command::RecoverMarkers(_)
         | Command::RemoveMarkers(..)
         | Command::DescribeSettings
         | Command::ReportLoss { .. } => None,

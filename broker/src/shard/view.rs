@@ -59,6 +59,7 @@ pub(crate) struct View {
     owners: RefCell<Map<TopicPartition, ShardId>>,
     is_isolated: Cell<bool>,
     has_quotas: Cell<bool>,
+    last_topic_deletion: Cell<Nanos>,
     /// This broker's replicas whose logs could not be created yet. Tracked only on shard 0.
     missing_logs: RefCell<BTreeSet<TopicPartition>>,
     /// Brokers that were last fenced for missing heartbeats, and when this broker applied that
@@ -98,6 +99,9 @@ impl View {
         let changes = match next {
             MetadataChange::Records(records) => {
                 let before = image.version();
+                if records.iter().any(|it| matches!(it, Record::TopicSoftDeleted { .. })) {
+                    self.last_topic_deletion.set(now);
+                }
                 let changes = Rc::make_mut(&mut image).advance(records)?;
                 debug_assert!(
                     records.is_empty() || image.version() > before,
@@ -109,6 +113,7 @@ impl View {
                 let next = Image::restore(*version, &**records)?;
                 let changes = Changes::between(&image, &next);
                 *image = Rc::new(next);
+                self.last_topic_deletion.set(now);
                 changes
             }
         };
@@ -123,6 +128,11 @@ impl View {
         }
         self.advanced.notify_all();
         Ok(changes)
+    }
+
+    /// A time by which every restorable topic in the image had been deleted.
+    pub(crate) fn last_topic_deletion(&self) -> Nanos {
+        self.last_topic_deletion.get()
     }
 
     /// Waits for the next metadata update.

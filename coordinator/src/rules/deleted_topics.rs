@@ -3,6 +3,8 @@
 //! Only the controller decides to purge, and a broker removes a log only after that decision. A
 //! restorable topic therefore has all its committed records on the replicas in its ISR.
 
+use std::collections::BTreeSet;
+
 use metadata::image::{DeletedTopic, Image, Topic};
 use metadata::record::{BrokerState, DeferredMarker, DiskState, PartitionRecord, Record};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, TopicId, TopicPartition, formats};
@@ -126,6 +128,32 @@ impl Draft<'_> {
             let counts = self.image.deleted_topics().map(|it| (markers_of(&it.topic), it.topic.id));
             let Some((_, topic)) = counts.filter(|(count, _)| *count > 0).max() else { break };
             self.add_record(Record::TopicDeleted { topic });
+        }
+    }
+
+    /// Stores the markers that a quorum recovery lost. In the recovered metadata, their topic may
+    /// not be deleted.
+    pub(super) fn recover_markers(&mut self, markers: Vec<DeferredMarker>) {
+        // The markers show that the lost metadata had this level, so every node supports it.
+        self.set_feature(formats::FORMATS, self.image.formats().max(formats::DEFERRED_MARKERS));
+        let mut changed = BTreeSet::new();
+        for marker in markers {
+            let TopicPartition { topic, index } = marker.partition;
+            let deleted = || self.image.deleted_topic(topic)?.topic.partition(index);
+            let is_earlier =
+                self.image.partition(topic, index).or_else(deleted).is_some_and(|it| {
+                    marker.leader_epoch < it.leader_epoch || metadata::recovery::awaits_log_ends(it)
+                });
+            if is_earlier && !self.image.contains_marker(&marker) {
+                self.add_record(Record::MarkerDeferred(marker));
+                changed.insert(marker.partition);
+            }
+        }
+        // A leader writes the stored markers at the start of its epoch.
+        for id in changed {
+            if let Some(topic) = self.image.topic(id.topic) {
+                self.update_partition(self.policy_for(id, topic), next_leader_epoch);
+            }
         }
     }
 

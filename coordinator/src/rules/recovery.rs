@@ -56,7 +56,9 @@ impl Draft<'_> {
         // Clients cache leader epochs, and an epoch without a leader is in no log. The clock keeps
         // two recoveries from the same backups from using the same epoch.
         let margin = LEADER_EPOCH_STEP + 1 + clock.get() % (LEADER_EPOCH_STEP / 2);
-        let epoch = best.leader_epoch.max(partition.leader_epoch).get().checked_add(margin)?;
+        let used = self.image.deferred_markers(id).map(|it| it.leader_epoch);
+        let used = used.fold(best.leader_epoch.max(partition.leader_epoch), LeaderEpoch::max);
+        let epoch = used.get().checked_add(margin)?;
         Some(PartitionRecord {
             leader: Some(best.broker),
             in_sync: vec![best.broker],

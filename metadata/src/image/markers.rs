@@ -43,6 +43,16 @@ impl Image {
         self.markers_from(id, i64::MIN).take_while(move |it| it.partition == id)
     }
 
+    /// The deferred markers of all partitions.
+    pub fn all_deferred_markers(&self) -> impl Iterator<Item = &DeferredMarker> {
+        self.markers.iter().map(|(_, marker)| marker)
+    }
+
+    /// Whether this very marker is stored.
+    pub fn contains_marker(&self, marker: &DeferredMarker) -> bool {
+        self.markers.get(&key_of(marker)).is_some()
+    }
+
     /// The number of deferred markers of all partitions.
     pub fn deferred_marker_count(&self) -> usize {
         self.markers.len()
@@ -137,6 +147,6 @@ impl Image {
             let FormerName { deleted_ms, leader_epochs } = former.clone();
             Record::FormerTopicName { topic: *topic, name: name.clone(), deleted_ms, leader_epochs }
         });
-        names.chain(self.markers.iter().map(|(_, marker)| Record::MarkerDeferred(*marker)))
+        names.chain(self.all_deferred_markers().copied().map(Record::MarkerDeferred))
     }
 }

@@ -21,7 +21,8 @@ fn lead(cluster: &Cluster, id: i64) {
 }
 
 fn connect(cluster: &Cluster, id: usize) -> Client {
-    Client::connect(cluster.brokers[id - 1].plan.kafka)
+    let plan = &cluster.brokers[id - 1].plan;
+    Client::connect_to(plan.host.at(plan.kafka))
 }
 
 /// A producer whose transaction coordinator is the broker `id`, and needs no follower.
@@ -194,17 +195,20 @@ fn markers_are_removed_while_a_follower_is_down() {
 }
 
 #[test]
-fn next_transaction_does_not_commit_records_whose_marker_a_recovery_lost() {
+fn recovery_from_an_older_backup_keeps_the_markers_of_a_deleted_topic() {
     let Some(mut cluster) = start("lost-marker", 1) else { return };
     run(&cluster, "topic create t -p1");
     let mut producer = Producer::over(connect(&cluster, 1), "a", TxnVersion::V1, 600_000);
     assert_eq!(producer.send("aborted"), ErrorCode::None);
+    let mut other = Producer::over(connect(&cluster, 1), "b", TxnVersion::V1, 600_000);
+    assert_eq!(other.send("earlier"), ErrorCode::None);
     let backup = cluster.dir.join("backup");
     run(&cluster, &format!("cluster backup {}", backup.display()));
     run(&cluster, "topic delete t --yes");
-    assert_eq!(producer.end(false), ErrorCode::None);
-    until("the marker is stored", || run(&cluster, "transaction list").contains("CompleteAbort"));
-    cluster.brokers[0].stop().unwrap();
+    assert_eq!((producer.end(false), other.end(true)), (ErrorCode::None, ErrorCode::None));
+    let completed = || run(&cluster, "transaction list").matches("Complete").count();
+    until("the markers are stored", || completed() == 2);
+    cluster.brokers[0].kill().unwrap();
     let coordinator = &mut cluster.coordinators[0];
     coordinator.kill().unwrap();
     fs::remove_dir_all(&coordinator.plan.dir).unwrap();
@@ -229,14 +233,54 @@ fn next_transaction_does_not_commit_records_whose_marker_a_recovery_lost() {
     cluster.brokers[0].start().unwrap();
     cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
     producer.client = connect(&cluster, 1);
-    assert_eq!(producer.send("committed"), ErrorCode::InvalidTxnState);
-    assert_eq!(producer.end(false), ErrorCode::None);
     assert_eq!(
         (producer.send("committed"), producer.end(true)),
         (ErrorCode::None, ErrorCode::None)
     );
     let read = || run(&cluster, "consume t --exit --isolation-level read_committed");
-    until("the transaction is visible", || !read().is_empty());
-    assert_eq!(read(), "committed\n");
+    until("the transaction is visible", || read().contains("committed"));
+    assert_eq!(read(), "earlier\ncommitted\n");
     finish(cluster);
+}
+
+#[test]
+fn leader_that_missed_a_deletion_rejects_the_next_transaction() {
+    for version in [TxnVersion::V1, TxnVersion::V2] {
+        let network = match tests::network::Network::new() {
+            Ok(network) => network,
+            Err(error) => return assert!(std::env::var("CI").is_err(), "{error}"),
+        };
+        let Some(mut cluster) = start_on(Some(network), "missed-deletion", 2) else { return };
+        run(&cluster, "cluster config --set min.insync.replicas=1");
+        drop(transactional(&cluster, 1));
+        run(&cluster, "topic create t -p1 -r1");
+        cluster.prefer(TIMEOUT, |it| if it.topic == "t" { vec![2] } else { vec![1, 2] }).unwrap();
+        let mut producer = Producer::over(connect(&cluster, 1), "a", version, 600_000);
+        let send = |producer: &mut Producer, cluster: &Cluster, value| {
+            if version == TxnVersion::V1 {
+                until("the partition is added", || producer.add() == ErrorCode::None);
+            }
+            let coordinator = std::mem::replace(&mut producer.client, connect(cluster, 2));
+            let code = producer.produce(value);
+            producer.client = coordinator;
+            code
+        };
+        until("the batch is accepted", || !send(&mut producer, &cluster, "committed").is_error());
+        let links =
+            [(cluster.coordinators[0].plan.host.clone(), cluster.brokers[1].plan.host.clone())];
+        cluster.cut(&links, &[2]).unwrap();
+        cluster.await_layout(TIMEOUT, |it| it.topic != "t" || it.leader != 2).unwrap();
+        run(&cluster, "topic delete t --yes");
+        run(&cluster, "topic create t -p1 -r1");
+        assert_eq!(producer.end(true), ErrorCode::None);
+        until("it is complete", || run(&cluster, "transaction list").contains("CompleteCommit"));
+        assert_eq!(send(&mut producer, &cluster, "aborted"), ErrorCode::NotLeaderOrFollower);
+        assert_eq!(producer.end(false), ErrorCode::None);
+        cluster.heal(&links).unwrap();
+        run(&cluster, "topic restore t --as old");
+        let read = || run(&cluster, "consume old --exit --isolation-level read_committed");
+        until("the transaction is visible", || !read().is_empty());
+        assert_eq!(read(), "committed\n");
+        finish(cluster);
+    }
 }

@@ -123,6 +123,12 @@ impl Operator<'_> {
     /// brokers keep their disks, so nothing may be lost.
     pub(super) async fn recover_quorum(&mut self) {
         self.injector.recover_fully().await;
+        self.replace_quorum().await;
+        let views = self.views().await;
+        self.reach_where(&views, |it| it.leader.is_some());
+    }
+
+    pub(super) async fn replace_quorum(&mut self) {
         let (admin, sim) = (self.admin().await, self.injector.machines.sim.clone());
         let id = eventually(&self.world, "there is a controller", async || {
             let quorum = admin.describe_quorum().await.unwrap_or_default();
@@ -153,7 +159,5 @@ impl Operator<'_> {
         recovered.unwrap_or_else(|error| panic!("the quorum cannot be recovered: {error}"));
         self.injector.kill(survivor);
         self.injector.recover_fully().await;
-        let views = self.views().await;
-        self.reach_where(&views, |it| it.leader.is_some());
     }
 }

@@ -134,14 +134,15 @@ impl Operator<'_> {
     }
 
     /// Deletes and restores topics while the producers keep running. In between, a broker is
-    /// paused, loses power or loses its disk. The topics must keep all their records.
+    /// paused, loses power or loses its disk, or the quorum is recovered. The topics must keep all
+    /// their records.
     pub(super) async fn delete_and_restore(&mut self) {
         if self.injector.machines.is_before_disk_states {
             return;
         }
         let (load, broker) = (self.injector.load.clone(), ClusterNode::broker(self.broker));
         let (sim, disturbance) =
-            (self.injector.machines.sim.clone(), self.injector.seeded.below(4));
+            (self.injector.machines.sim.clone(), self.injector.seeded.below(6));
         match disturbance {
             0 => self.injector.prepare_damage().await,
             _ => self.injector.recover_fully().await,
@@ -156,8 +157,10 @@ impl Operator<'_> {
         } else if disturbance == 2 {
             self.injector.cut_power(broker);
             self.injector.restart(broker);
+        } else if disturbance >= 4 {
+            self.replace_quorum().await;
         }
-        self.sleep(0..4_000).await;
+        self.sleep(0..7_000).await;
         for topic in self.topics.clone() {
             let restore =
                 async || match self.admin().await.restore_topic(&topic.name, None, None).await {

@@ -1,14 +1,15 @@
-//! The first registration of a starting broker.
+//! Registers the broker with the controller.
 
 use std::rc::Rc;
 
-use metadata::control::Lost;
-use protocol::Offset;
+use metadata::control::{Command, Lost, Registration, Reply};
+use metadata::record::BrokerRecord;
+use protocol::{ErrorCode, Offset};
 
-use super::ControllerLink;
 use super::tail::MetadataTail;
+use super::{ControllerLink, RETRY_BACKOFF};
 use crate::cluster::inventory;
-use crate::controller_client::decide::ChangeError;
+use crate::controller_client::decide::{self, ChangeError};
 use crate::shard::Shard;
 
 impl ControllerLink {
@@ -38,5 +39,43 @@ impl ControllerLink {
         self.catch_up(shard, tail, Offset::new(epoch)).await?;
         self.persisted.update(shard, tail.image(), Some(self.record.broker)).await?;
         Ok(logs_on_disk)
+    }
+
+    pub(super) async fn register(&self, shard: &Shard, lost: Lost) -> Result<i64, ChangeError> {
+        let broker = BrokerRecord { epoch: self.persisted.registration(), ..self.record.clone() };
+        let registration = Registration { broker, lost };
+        loop {
+            let (_, reply) =
+                match self.send_command(&Command::RegisterBroker(registration.clone())).await {
+                    Ok(response) => response,
+                    Err(error) => {
+                        self.requests.back_off(&shard.world, &error).await;
+                        if shard.world.is_stopping() {
+                            return Err(ChangeError::Stopping);
+                        }
+                        continue;
+                    }
+                };
+            match reply {
+                Reply::Registered(Ok(epoch)) => {
+                    tracing::info!(epoch, "registered with the controller");
+                    self.epoch.set(epoch);
+                    return Ok(epoch);
+                }
+                // The previous process with this broker id may have just died and not be fenced
+                // yet.
+                Reply::Registered(Err(api_error))
+                    if api_error.code == ErrorCode::DuplicateBrokerRegistration =>
+                {
+                    tracing::warn!(%api_error, "broker id is still registered by another process; retrying registration");
+                    shard.world.sleep(10 * RETRY_BACKOFF).await;
+                    if shard.world.is_stopping() {
+                        return Err(ChangeError::Stopping);
+                    }
+                }
+                Reply::Registered(Err(api_error)) => return Err(ChangeError::Rejected(api_error)),
+                _ => return Err(ChangeError::Rejected(decide::unexpected())),
+            }
+        }
     }
 }

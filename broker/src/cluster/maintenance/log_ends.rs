@@ -10,6 +10,7 @@ use protocol::LeaderEpoch;
 use runtime::ShardId;
 use storage::Log;
 
+use crate::cluster::link::marker_file;
 use crate::shard::Shard;
 
 /// Reports are repeated, because a new controller has none of them.
@@ -22,6 +23,10 @@ const WARNING_PERIOD: u32 = 30;
 /// Runs until no partition waits any more. A later recovery restarts the broker.
 pub(super) async fn report(shard: Rc<Shard>) {
     let broker = shard.node.broker_id;
+    // No transaction coordinator may be elected while markers that it deferred are missing.
+    while !shard.is_stopping() && !marker_file::recover(&shard).await {
+        shard.world.sleep(REPORT_INTERVAL).await;
+    }
     for round in 1_u32.. {
         let image = shard.view.image();
         if shard.is_stopping() || generation(image.version().get()) == 0 {

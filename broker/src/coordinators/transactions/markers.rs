@@ -20,6 +20,7 @@ use storage::TransactionEnd;
 
 use super::state::TransactionPartition;
 use super::transaction::{TRANSACTION_V2, TxnMarkers};
+use crate::cluster::link::{METADATA_LAG_MAX, marker_file};
 use crate::coordinators::groups;
 use crate::partitions::append::until_committed;
 use crate::shard::{LocalFuture, Shard};
@@ -109,6 +110,8 @@ async fn write_once(
     let mut by_leader: BTreeMap<BrokerId, Vec<(usize, TopicPartition)>> = BTreeMap::new();
     for (slot, id) in targets {
         match image.partition(id.topic, id.index).map(|assignment| assignment.leader) {
+            // A leader that missed the deletion would write this marker before the deferred ones.
+            Some(_) if image.deferred_markers(id).next().is_some() => drop(failed.insert(slot)),
             Some(Some(leader)) => by_leader.entry(leader).or_default().push((slot, id)),
             Some(None) => drop(failed.insert(slot)),
             None => deleted.push((slot, id)),
@@ -171,6 +174,15 @@ async fn defer_markers(
     let markers: Vec<Option<DeferredMarker>> = ids.iter().map(marker_for).collect();
     let missing: Vec<_> =
         markers.iter().flatten().filter(|it| !image.has_deferred(it)).copied().collect();
+    let is_elsewhere = |marker: &DeferredMarker| {
+        let TopicPartition { topic, index } = marker.partition;
+        let partition = image.deleted_topic(topic).and_then(|it| it.topic.partition(index));
+        partition.is_some_and(|it| it.replicas.iter().any(|it| *it != shard.node.broker_id))
+    };
+    if !end.bumps_epoch && missing.iter().any(is_elsewhere) {
+        // Until then, the last leader may add the producer's next transaction to this one.
+        shard.world.sleep_until(shard.view.last_topic_deletion() + METADATA_LAG_MAX).await;
+    }
     if !missing.is_empty()
         && let Err(error) = shard.decide(Command::DeferMarkers(missing)).await
     {
@@ -178,6 +190,9 @@ async fn defer_markers(
     }
     // The topic may have been restored meanwhile. The retry then writes to its leaders.
     let image = shard.view.image();
+    if !marker_file::save(shard).await {
+        return vec![Err(ErrorCode::KafkaStorageError); ids.len()];
+    }
     let outcome = |marker: Option<DeferredMarker>| match marker {
         Some(it) if !image.has_deferred(&it) && image.keeps_logs_of(it.partition.topic) => {
             Err(ErrorCode::LeaderNotAvailable)

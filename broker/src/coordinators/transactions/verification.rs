@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::Image;
 use protocol::kafka::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
-use protocol::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
+use protocol::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition, formats};
 use runtime::Nanos;
 
 use super::{AddPartitionsParams, ProducerIdAndEpoch, TRANSACTION_V2, add, partition_of, verify};
@@ -21,6 +22,8 @@ use crate::shard::{Shard, settings};
 /// The initial backoff after `ConcurrentTransactions`, about the time that markers take to write.
 /// It doubles with each retry.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(1);
+/// Separates a topic's name from its id in a request between brokers. No topic name contains it.
+const ID_SEPARATOR: char = ':';
 
 /// A batch that a producer is about to append to one partition.
 #[derive(Debug, Clone)]
@@ -127,7 +130,7 @@ async fn begin(
     partition: Rc<Partition>,
     joiner: TransactionalProducer,
 ) -> Result<Option<u64>, ErrorCode> {
-    Ok(partition.begin_verification(shard.world.now(), joiner))
+    Ok(partition.begin_verification(&shard, joiner))
 }
 
 async fn finish(
@@ -180,6 +183,26 @@ fn coordinator_of(shard: &Shard, id: &str) -> Option<protocol::BrokerId> {
     shard.view.image().partition(partition.topic, partition.index)?.leader
 }
 
+/// The topic name in `address`, which a partition leader may have followed with the topic id.
+pub(crate) fn topic_name_of(address: &str) -> &str {
+    address.split_once(ID_SEPARATOR).map_or(address, |(name, _)| name)
+}
+
+/// Checks that the transaction's marker will reach the log of the leader that sent `address`, as
+/// its next marker for the producer.
+///
+/// # Errors
+/// `NotLeaderOrFollower` if the name now belongs to another topic or to none, and
+/// `NotEnoughReplicas` while the partition has deferred markers. The producer retries after both.
+pub(crate) fn check_leader(image: &Image, address: &str, index: i32) -> Result<(), ErrorCode> {
+    let Some((name, id)) = address.split_once(ID_SEPARATOR) else { return Ok(()) };
+    let current = scatter::find(image, name, index).filter(|it| id.parse().ok() == Some(it.topic));
+    match image.deferred_markers(current.ok_or(ErrorCode::NotLeaderOrFollower)?).next() {
+        Some(_) => Err(ErrorCode::NotEnoughReplicas),
+        None => Ok(()),
+    }
+}
+
 /// Converts the result of a partition's verification to its error code.
 pub(crate) fn verification_result(is_in_transaction: bool) -> Result<(), ErrorCode> {
     if is_in_transaction { Ok(()) } else { Err(ErrorCode::TransactionAbortable) }
@@ -193,11 +216,16 @@ async fn call_remote_coordinator(
     version: i16,
     batches: &[&TransactionalBatch],
 ) -> Vec<Result<(), ErrorCode>> {
-    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    let has_ids = shard.view.image().formats() >= formats::DEFERRED_MARKERS;
+    let address = |batch: &TransactionalBatch| match has_ids {
+        true => format!("{}{ID_SEPARATOR}{}", batch.topic, batch.partition.topic),
+        false => batch.topic.to_string(),
+    };
+    let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for batch in batches {
-        topics.entry(&batch.topic).or_default().push(batch.partition.index.get());
+        topics.entry(address(batch)).or_default().push(batch.partition.index.get());
     }
-    let topics = topics.into_iter();
+    let topics = topics.iter_mut().map(|(name, indexes)| (name, std::mem::take(indexes)));
     let transaction = AddPartitionsToTxnTransaction {
         transactional_id: id,
         producer_id: producer.id,
@@ -226,7 +254,7 @@ async fn call_remote_coordinator(
         Err(code) => return vec![Err(code); batches.len()],
     };
     let one = |batch: &&TransactionalBatch| {
-        let key = (batch.topic.as_ref().to_owned(), batch.partition.index.get());
+        let key = (address(batch), batch.partition.index.get());
         match results.get(&key) {
             Some(ErrorCode::None) => Ok(()),
             Some(code) => Err(*code),

@@ -16,9 +16,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use metadata::control::Command;
-use metadata::recovery::epoch_before_recovery;
 use protocol::batch::{CheckedBatch, ProducerStamp};
-use protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use protocol::{ErrorCode, Offset, ProducerEpoch, ProducerId};
 use runtime::{Nanos, TaskClass};
 use storage::{AppendContext, AppendError, AppendOrigin, TransactionEnd};
 
@@ -39,8 +38,6 @@ pub(super) struct Verifications {
     next_guard: Cell<u64>,
     /// Whether [`Partition::write_deferred_markers`] has yet to succeed.
     has_deferred_markers: Cell<bool>,
-    /// The highest leader epoch that may have been in use before the last quorum recovery.
-    before_recovery: Cell<Option<LeaderEpoch>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -72,10 +69,15 @@ impl Partition {
     /// verified.
     pub(crate) fn begin_verification(
         &self,
-        now: Nanos,
+        shard: &Shard,
         producer: TransactionalProducer,
     ) -> Option<u64> {
-        if self.log.open_transaction(producer.id) == Some(producer.epoch) {
+        let now = shard.world.now();
+        // The topic may be deleted, and the marker deferred. Without an epoch bump, the producer's
+        // next transaction would then look like the verified one.
+        let may_have_ended =
+            !producer.bumps_epoch && shard.replication.followers.may_have_stale_metadata(now);
+        if !may_have_ended && self.log.open_transaction(producer.id) == Some(producer.epoch) {
             return None;
         }
         let TransactionalProducer { id, epoch, bumps_epoch, .. } = producer;
@@ -83,7 +85,7 @@ impl Partition {
         if let Some(entry) = producers.get(&id.get()).filter(|entry| entry.epoch == epoch) {
             // Concurrent requests share the guard, so one response from the transaction coordinator
             // verifies all of them.
-            return (!entry.is_verified).then_some(entry.guard);
+            return (!entry.is_verified || may_have_ended).then_some(entry.guard);
         }
         if producers.len() >= VERIFICATIONS_MAX {
             producers.retain(|_, entry| now.since(entry.at) < VERIFICATION_RETENTION);
@@ -158,10 +160,6 @@ impl Partition {
             return Err(ProduceError::new(ErrorCode::NotEnoughReplicas, text));
         }
         if self.log.open_transaction(id) == Some(epoch) {
-            if origin != BatchOrigin::Broker && self.is_open_since_recovery(id) {
-                let text = "the transaction began before a quorum recovery and must be aborted";
-                return Err(ProduceError::new(ErrorCode::InvalidTxnState, text));
-            }
             return Ok(());
         }
         let producers = self.verifications.producers.borrow();
@@ -179,16 +177,6 @@ impl Partition {
                 Err(ProduceError::new(ErrorCode::NotEnoughReplicas, text))
             }
         }
-    }
-
-    /// Whether the producer has records of an open transaction from before a quorum recovery. The
-    /// lost metadata may have held its abort marker, and before KIP-890 the producer's next
-    /// transaction would then commit those records.
-    fn is_open_since_recovery(&self, producer: ProducerId) -> bool {
-        self.verifications.before_recovery.get().is_some_and(|epoch| {
-            self.log.first_epoch().is_some_and(|first| first <= epoch)
-                && self.log.has_transaction_from(producer, epoch)
-        })
     }
 
     /// Appends a transaction's commit or abort marker.
@@ -233,14 +221,13 @@ impl Partition {
         }
     }
 
-    /// Prepares a new leader for producers that kept running through a restore or a recovery.
+    /// Prepares a new leader for producers that kept running through a restore.
     pub(crate) fn resume_producers(self: &Rc<Self>, shard: &Rc<Shard>) {
         let image = shard.view.image();
         // Clients count sequence numbers per topic name, so new batches would pass for retries.
         if let Some((_, end)) = image.renamed_after(self.id).and_then(|it| self.log.epoch_end(it)) {
             self.log.ignore_sequences_below(end);
         }
-        self.verifications.before_recovery.set(epoch_before_recovery(&image, self.epoch()));
         self.write_deferred_markers(shard);
     }
 

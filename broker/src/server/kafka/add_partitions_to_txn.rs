@@ -121,7 +121,11 @@ async fn handle_from_broker<'a>(
     shard: &Rc<Shard>,
     transaction: &AddPartitionsToTxnTransaction<'a>,
 ) -> Vec<AddPartitionsToTxnTopicResult<'a>> {
-    let topics = &transaction.topics;
+    let by_name = |topic: &AddPartitionsToTxnTopic<'a>| AddPartitionsToTxnTopic {
+        name: transactions::topic_name_of(topic.name),
+        partitions: topic.partitions.clone(),
+    };
+    let topics = &transaction.topics.iter().map(by_name).collect::<Vec<_>>();
     let producer =
         ProducerIdAndEpoch { id: transaction.producer_id, epoch: transaction.producer_epoch };
     let (id, count) = (transaction.transactional_id, partition_count(topics));
@@ -141,7 +145,13 @@ async fn handle_from_broker<'a>(
         let added = transactions::add(shard, id, joining, named(topics), false).await;
         vec![code(added.map(drop)); count]
     };
-    results(topics, codes)
+    // Checked last, because the previous transaction's marker may have been deferred meanwhile.
+    let image = shard.view.image();
+    let leaders = transaction.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|index| transactions::check_leader(&image, topic.name, *index))
+    });
+    let codes = codes.into_iter().zip(leaders).map(|(code, leader)| leader.err().unwrap_or(code));
+    results(&transaction.topics, codes.collect())
 }
 
 fn partition_count(topics: &[AddPartitionsToTxnTopic<'_>]) -> usize {

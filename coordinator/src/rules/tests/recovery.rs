@@ -104,3 +104,26 @@ fn events_group_partitions_and_hide_secrets() {
     let events = administrative_events(&cluster.image, &cluster.image, &secret);
     assert_eq!(events[0].change, "all brokers: ssl.key.password (unset) -> (hidden)");
 }
+
+#[test]
+fn recovered_markers_precede_a_new_leader_epoch() {
+    let (mut cluster, id) = recovered(&[]);
+    let marker = metadata::record::DeferredMarker {
+        partition: id,
+        leader_epoch: LeaderEpoch::new(1_000_000_000).unwrap(),
+        producer_id: 0,
+        producer_epoch: 0,
+        coordinator_epoch: 1,
+        committed: true,
+        bumps_epoch: false,
+    };
+    cluster.run(Command::RecoverMarkers(vec![marker]));
+    let (leader, epoch) = report(&mut cluster, id, &[(1, 0, 1), (2, 0, 1), (3, 0, 1)]).unwrap();
+    assert!(epoch > marker.leader_epoch.get());
+    let late = metadata::record::DeferredMarker { producer_id: 1, ..marker };
+    for _broker in 0..2 {
+        cluster.run(Command::RecoverMarkers(vec![marker, late]));
+        assert_eq!(report(&mut cluster, id, &[]), Some((leader, epoch + 1)));
+    }
+    assert_eq!(cluster.image.deferred_marker_count(), 2);
+}

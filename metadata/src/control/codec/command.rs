@@ -58,6 +58,7 @@ variants! { Command:
     42 ReportUnreachable { broker, peer };
     43 DeferMarkers(markers);
     44 RemoveMarkers(partition, leader_epoch);
+    45 RecoverMarkers(markers);
 }
 
 variants! { Mode:

@@ -155,6 +155,7 @@ fn any_command() -> BoxedStrategy<Command> {
         (topic(), text()).prop_map(|(topic, name)| Command::RestoreTopic(topic, name)),
         some(topic()).prop_map(Command::PurgeTopics),
         some(crate::record::tests::any_marker()).prop_map(Command::DeferMarkers),
+        some(crate::record::tests::any_marker()).prop_map(Command::RecoverMarkers),
         (broker(), any::<i64>(), some(partition()))
             .prop_map(|(broker, epoch, logs)| Command::ReportLoss { broker, epoch, logs }),
         (some(updated), mode()).prop_map(|(all, mode)| Command::UpdateFeatures(all, mode)),

@@ -1,0 +1,145 @@
+//! Keeps a copy of the deferred transaction markers in the broker's data directory (decision 0037).
+//!
+//! A quorum recovery can return to metadata from before a marker was stored, and the transaction
+//! coordinator has forgotten the transaction by then. Brokers therefore send their copies to the
+//! new quorum.
+
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use metadata::backup::Backup;
+use metadata::control::Command;
+use metadata::record::{DeferredMarker, Record};
+use metadata::recovery::generation;
+use protocol::Offset;
+use runtime::ShardId;
+use runtime::sync::Semaphore;
+
+use super::lease::METADATA_LAG_MAX;
+use crate::controller_client::decide::ChangeError;
+use crate::shard::metrics::Count;
+use crate::shard::{Shard, ShardGone};
+
+const FILE_NAME: &str = "deferred-markers";
+/// Ten times the size of the most markers that the controller stores.
+const FILE_BYTES_MAX: usize = 64 << 20;
+/// Keeps a command far below `COMMAND_BYTES_MAX`.
+const MARKERS_PER_COMMAND: usize = 10_000;
+/// The minimum time between two updates that no transaction waits for.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct MarkerFile {
+    lock: Semaphore,
+    /// The file's markers, and the last metadata version that had just these. `None` until the file
+    /// has been read.
+    saved: RefCell<Option<(Offset, Vec<DeferredMarker>)>>,
+}
+
+impl MarkerFile {
+    pub(super) fn new() -> Self {
+        Self { lock: Semaphore::new(1), saved: RefCell::new(None) }
+    }
+
+    async fn update(&self, shard: &Rc<Shard>) -> Result<(), ChangeError> {
+        let wanted = shard.view.image().version();
+        let _lock = self.lock.acquire(1).await;
+        if self.saved.borrow().is_none() {
+            self.saved.replace(Some(load(shard).await?));
+        }
+        if self.saved.borrow().as_ref().is_some_and(|(version, _)| *version >= wanted) {
+            return Ok(());
+        }
+        let image = shard.view.image();
+        let (version, markers) = (image.version(), image.all_deferred_markers().copied());
+        let markers: Vec<_> = markers.collect();
+        let is_unchanged = self.saved.borrow().as_ref().is_some_and(|(before, saved)| {
+            *saved == markers
+                && (saved.is_empty() || generation(before.get()) == generation(version.get()))
+        });
+        if !is_unchanged {
+            let file = Backup {
+                cluster_id: shard.node.cluster_id.clone(),
+                created_ms: shard.world.wall_ms(),
+                version,
+                records: markers.iter().copied().map(Record::MarkerDeferred).collect(),
+            };
+            let path = shard.config.dir.join(FILE_NAME);
+            let written = shard.world.disk().replace(path, file.encode()).await;
+            written.map_err(|error| ChangeError::Directory(error.to_string()))?;
+        }
+        self.saved.replace(Some((version, markers)));
+        Ok(())
+    }
+}
+
+/// Reads the file. If the quorum was recovered since it was written, has the controller store its
+/// markers again.
+async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<DeferredMarker>), ChangeError> {
+    let path = shard.config.dir.join(FILE_NAME);
+    let file = match shard.world.disk().read_to_end(&path, FILE_BYTES_MAX).await {
+        Ok(bytes) => Backup::decode(&bytes).ok(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Ok((Offset::ZERO, Vec::new()));
+        }
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
+        Err(error) => return Err(ChangeError::Directory(error.to_string())),
+    };
+    let Some(Backup { version, records, .. }) = file else {
+        shard.metrics.add(Count::MarkerFileErrors, 1);
+        tracing::error!(path = %path.display(), "the copy of the deferred transaction markers is damaged; replacing it from the metadata");
+        let removed = shard.world.disk().remove_file(path).await;
+        removed.map_err(|error| ChangeError::Directory(error.to_string()))?;
+        return Ok((Offset::ZERO, Vec::new()));
+    };
+    let markers = records.into_iter().filter_map(|record| match record {
+        Record::MarkerDeferred(marker) => Some(marker),
+        _ => None,
+    });
+    let markers: Vec<_> = markers.collect();
+    let current = shard.view.image().version();
+    if !markers.is_empty() && generation(version.get()) < generation(current.get()) {
+        for chunk in markers.chunks(MARKERS_PER_COMMAND) {
+            shard.decide(Command::RecoverMarkers(chunk.to_vec())).await?;
+        }
+        tracing::info!(
+            count = markers.len(),
+            "sent deferred transaction markers to the new quorum"
+        );
+        // A partition may have a leader already.
+        shard.world.sleep(METADATA_LAG_MAX).await;
+    }
+    Ok((version, markers))
+}
+
+/// Makes the markers in this broker's metadata durable in its directory, and returns whether that
+/// succeeded. The first call after a quorum recovery also returns the lost markers to the metadata.
+pub(crate) async fn save(shard: &Rc<Shard>) -> bool {
+    let updated = shard.on(ShardId(0), |first: Rc<Shard>| async move {
+        first.link().ok_or(ShardGone)?.marker_file.update(&first).await
+    });
+    let Err(error) = updated.await.unwrap_or_else(|gone| Err(gone.into())) else { return true };
+    shard.metrics.add(Count::MarkerFileErrors, 1);
+    tracing::warn!(%error, "failed to save the deferred transaction markers; retrying");
+    false
+}
+
+/// Returns whether the metadata has the file's markers again, if a recovery lost them. Succeeds on
+/// a full disk too. Runs on shard 0.
+pub(crate) async fn recover(shard: &Rc<Shard>) -> bool {
+    save(shard).await || shard.link().is_some_and(|it| it.marker_file.saved.borrow().is_some())
+}
+
+/// Keeps the file up to date until the broker stops, for a recovery without the broker that
+/// deferred a marker.
+pub(crate) async fn maintain(shard: Rc<Shard>) {
+    while !shard.is_stopping() {
+        let version = shard.view.image().version();
+        let is_saved = save(&shard).await;
+        shard.world.sleep(UPDATE_INTERVAL).await;
+        if is_saved && shard.view.image().version() == version {
+            shard.view.until_advanced().await;
+        }
+    }
+}
