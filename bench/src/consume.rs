@@ -1,12 +1,10 @@
 //! Consumer tasks. Each reads its assigned partitions with one fetch in flight.
 
 use std::cell::Cell;
-use std::io::IoSlice;
-use std::net::SocketAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use client::WireProtocol;
+use client::{BatchConnection, FetchLimits, Isolation};
 use protocol::batch::compress::{Compression, DECOMPRESSED_BYTES_MAX, decompress};
 use protocol::batch::records::Records;
 use protocol::batch::{Attributes, BatchHeader, HEADER_BYTES};
@@ -16,7 +14,6 @@ use runtime::{Nanos, TaskClass, World};
 use crate::recorder::Shared as Stream;
 use crate::round::RunState;
 use crate::template::due_of;
-use crate::wire::{self, Connection};
 use crate::{BenchError, ConsumePlan};
 
 /// Offset of the end of the length field in a batch header.
@@ -34,7 +31,6 @@ pub(crate) struct Position {
 /// State shared by all consumers.
 pub(crate) struct Consumers {
     pub(crate) plan: Rc<ConsumePlan>,
-    pub(crate) wire_protocol: WireProtocol,
     pub(crate) round: Rc<RunState>,
     pub(crate) stream: Stream,
     pub(crate) world: World,
@@ -51,17 +47,14 @@ pub(crate) struct Consumers {
 /// Spawns a task that consumes `positions` over one connection.
 pub(crate) fn start(
     consumers: &Rc<Consumers>,
-    (addr, connection): (SocketAddr, Connection),
+    connection: BatchConnection,
     positions: Vec<Position>,
 ) {
     consumers.round.consuming.begin();
     let shared = Rc::clone(consumers);
     consumers.world.spawn(TaskClass::Serve, async move {
         if let Err(error) = read_all(&shared, connection, positions).await {
-            shared.round.fail(match error {
-                BenchError::Machine(error) => BenchError::Connection { addr, error },
-                other => other,
-            });
+            shared.round.fail(error);
         }
         shared.progress.notify_all();
         shared.round.consuming.finish();
@@ -70,22 +63,28 @@ pub(crate) fn start(
 
 async fn read_all(
     shared: &Consumers,
-    mut connection: Connection,
+    connection: BatchConnection,
     mut positions: Vec<Position>,
 ) -> Result<(), BenchError> {
-    let follows = shared.run.is_some();
+    let (follows, plan) = (shared.run.is_some(), &shared.plan);
+    let signed = |bytes: u32| i32::try_from(bytes).unwrap_or(i32::MAX);
+    let limits = FetchLimits {
+        isolation: Isolation::Uncommitted,
+        wait_ms: i32::try_from(plan.fetch_wait.as_millis()).unwrap_or(i32::MAX),
+        bytes_min: signed(plan.fetch_bytes_min),
+        bytes_max: signed(plan.fetch_bytes),
+        partition_bytes_max: signed(plan.partition_bytes),
+    };
     while !shared.is_over.get() && !shared.round.is_stopped() {
         positions.retain(|position| position.next < position.end);
         let is_late = !follows && shared.world.now() >= shared.round.window.end;
         if positions.is_empty() || is_late {
             break;
         }
-        let wanted: Vec<(u32, i64)> = positions.iter().map(|it| (it.partition, it.next)).collect();
-        let request = connection.writer.fetch(&shared.plan, &wanted)?;
+        let wanted = positions.iter().map(|it| (it.partition.cast_signed(), it.next));
         let sent_at = shared.world.now();
-        connection.sender.send(&mut [IoSlice::new(&request)]).await?;
-        let response = connection.frames.next().await?;
-        handle_response(shared, &response.bytes, sent_at, &mut positions)?;
+        let response = connection.fetch(limits, wanted).await?;
+        handle_response(shared, &response, sent_at, &mut positions)?;
         // Rotate the partitions so that each gets a fair share of size-limited responses.
         positions.rotate_left(1);
     }
@@ -94,26 +93,18 @@ async fn read_all(
 
 fn handle_response(
     shared: &Consumers,
-    response: &Bytes,
+    response: &[Bytes],
     sent_at: Nanos,
     positions: &mut [Position],
 ) -> Result<(), BenchError> {
     let now = shared.world.now();
     let mut stream = shared.stream.borrow_mut();
     let (mut records, mut bytes, mut seen) = (0, 0, 0);
-    let mut cursor = 0;
-    wire::read_fetched(shared.wire_protocol, response, |partition, mut data| {
-        // Responses usually list partitions in request order.
-        let mine = (cursor..positions.len()).chain(0..cursor);
-        let Some(found) = mine.into_iter().find(|at| positions[*at].partition == partition) else {
-            return Ok(());
-        };
-        cursor = found + 1;
+    for (position, mut data) in positions.iter_mut().zip(response.iter().map(|it| &it[..])) {
         bytes += data.len() as u64;
         while let Some((batch, rest)) = split_batch(data) {
             data = rest;
             let header = BatchHeader::peek(batch).expect("a batch has a header");
-            let position = &mut positions[found];
             position.next = header.base_offset() + i64::from(header.last_offset_delta()) + 1;
             records += u64::try_from(header.record_count()).unwrap_or(0);
             if let Some(run) = shared.run {
@@ -123,8 +114,7 @@ fn handle_response(
                 }
             }
         }
-        Ok(())
-    })?;
+    }
     if shared.run.is_none() && records > 0 {
         stream.record_latency(sent_at, now, 1);
     }

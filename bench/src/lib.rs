@@ -7,7 +7,6 @@
 //! ```text
 //! packer        schedules records and assigns them to batches (pure)
 //! template      prebuilt batches, patched where records carry timestamps or keys
-//! wire          the Kafka and native protocols, without copying record bytes
 //! produce, consume   the producer and consumer tasks
 //! stage, run    a run, from the first connection to the last response
 //! transactions  transactional producers, built on the client library
@@ -33,7 +32,6 @@ mod stage;
 mod svg;
 mod template;
 mod transactions;
-mod wire;
 pub mod workload;
 
 pub use client::{WireProtocol, block_on};
@@ -47,12 +45,6 @@ pub use run::{Progress, Watch, run};
 /// An error that prevents a measurement.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// A connection to a broker failed.
-    #[error("connection to {addr}: {error}")]
-    Connection { addr: std::net::SocketAddr, error: std::io::Error },
-    /// SASL authentication failed, or the session would expire during the run.
-    #[error("SASL authentication failed: {0}")]
-    Authentication(String),
     /// The broker's response is malformed or does not match the request.
     #[error("invalid response from the broker: {0}")]
     InvalidResponse(String),

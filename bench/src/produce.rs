@@ -2,25 +2,22 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::WireProtocol;
+use client::{Acks, BatchConnection};
+use futures_lite::future::or;
+use futures_util::FutureExt;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use runtime::sync::Notify;
 use runtime::{Nanos, TaskClass, World};
-use security::stream::Sender;
 
 use crate::packer::Packer;
 use crate::payload::KEY_BYTES;
 use crate::recorder::Shared as Stream;
 use crate::round::RunState;
 use crate::template::{Batch, BatchFactory, DueRecords, HeaderFields};
-use crate::wire::{self, Connection, Frames, Outgoing, Writer};
 use crate::{BenchError, ProducePlan};
-
-/// Maximum number of requests per vectored send.
-const GATHER_MAX: usize = 16;
 
 /// How long after the end of the run overdue records may still be sent.
 const GRACE: Duration = Duration::from_secs(1);
@@ -28,7 +25,6 @@ const GRACE: Duration = Duration::from_secs(1);
 /// A producer: batches records as they become due and passes the batches to its lanes.
 pub(crate) struct Producer {
     pub(crate) plan: Rc<ProducePlan>,
-    pub(crate) wire_protocol: WireProtocol,
     pub(crate) round: Rc<RunState>,
     pub(crate) stream: Stream,
     pub(crate) packer: Packer,
@@ -39,19 +35,18 @@ pub(crate) struct Producer {
     pub(crate) lane_of: Vec<usize>,
 }
 
-/// A producer's connection to one broker, with its queues of ready and in-flight batches.
+/// A producer's connection to one broker, with the batches that are ready for it.
+#[derive(Default)]
 struct Lane {
-    addr: SocketAddr,
     ready: RefCell<VecDeque<Batch>>,
-    in_flight: RefCell<VecDeque<InFlightRequest>>,
-    /// Notified when a batch is ready, a response arrives or the lane is closed.
+    in_flight: Cell<usize>,
+    /// Notified when a batch is ready or the lane is closed.
     wake: Notify,
     is_closed: Cell<bool>,
 }
 
 /// A request that is waiting for its response.
 struct InFlightRequest {
-    correlation: u64,
     waits: Vec<DueRecords>,
     records: u64,
 }
@@ -59,7 +54,6 @@ struct InFlightRequest {
 /// State shared by a producer and its lanes.
 struct Shared {
     plan: Rc<ProducePlan>,
-    wire_protocol: WireProtocol,
     round: Rc<RunState>,
     stream: Stream,
     world: World,
@@ -69,33 +63,20 @@ struct Shared {
 
 impl Producer {
     /// Spawns the producer's tasks. The run ends when all of them have finished.
-    pub(crate) fn start(self, world: &World, connections: Vec<(SocketAddr, Connection)>) {
+    pub(crate) fn start(self, world: &World, connections: Vec<BatchConnection>) {
         let shared = Rc::new(Shared {
             plan: Rc::clone(&self.plan),
-            wire_protocol: self.wire_protocol,
             round: Rc::clone(&self.round),
             stream: Rc::clone(&self.stream),
             world: world.clone(),
             capacity: Notify::new(),
         });
         let mut lanes = Vec::with_capacity(connections.len());
-        for (addr, connection) in connections {
-            let lane = Rc::new(Lane {
-                addr,
-                ready: RefCell::default(),
-                in_flight: RefCell::default(),
-                wake: Notify::new(),
-                is_closed: Cell::new(false),
-            });
-            let Connection { sender, frames, writer } = connection;
+        for connection in connections {
+            let lane = Rc::new(Lane::default());
             shared.round.producing.begin();
-            let send = send_all(Rc::clone(&shared), Rc::clone(&lane), (sender, writer));
+            let send = send_all(Rc::clone(&shared), Rc::clone(&lane), connection);
             world.spawn(TaskClass::Serve, send);
-            if shared.plan.acks != 0 {
-                shared.round.producing.begin();
-                let receive = receive_all(Rc::clone(&shared), Rc::clone(&lane), frames);
-                world.spawn(TaskClass::Serve, receive);
-            }
             lanes.push(lane);
         }
         shared.round.producing.begin();
@@ -160,7 +141,7 @@ impl Producer {
     fn capacity(&self, lane: &Lane) -> usize {
         let requests = match self.plan.rate {
             0 => 2,
-            _ => (self.plan.in_flight as usize).saturating_sub(lane.in_flight.borrow().len()),
+            _ => (self.plan.in_flight as usize).saturating_sub(lane.in_flight.get()),
         };
         let batches = requests * self.plan.request_batches as usize;
         batches.saturating_sub(lane.ready.borrow().len())
@@ -172,96 +153,57 @@ impl Producer {
     }
 }
 
-async fn send_all(shared: Rc<Shared>, lane: Rc<Lane>, (mut sender, mut writer): (Sender, Writer)) {
-    let mut out = Outgoing::default();
-    let mut without_acks = Vec::new();
-    while !shared.round.is_stopped() {
-        let capacity =
-            (shared.plan.in_flight as usize).saturating_sub(lane.in_flight.borrow().len());
-        for _ in 0..capacity.min(GATHER_MAX) {
-            let batches = lane.next_request(shared.plan.request_batches as usize);
+async fn send_all(shared: Rc<Shared>, lane: Rc<Lane>, connection: BatchConnection) {
+    let (plan, round) = (&shared.plan, &shared.round);
+    let acks = [Acks::None, Acks::Leader].into_iter().find(|it| it.wire() == plan.acks);
+    let mut in_flight = FuturesUnordered::new();
+    loop {
+        while in_flight.len() < plan.in_flight as usize && !round.is_stopped() {
+            let batches = lane.next_request(plan.request_batches as usize);
             if batches.is_empty() {
                 break;
             }
-            match writer.produce(shared.plan.acks, &batches, &mut out) {
-                Ok(correlation) => {
-                    let records = batches.iter().map(|batch| u64::from(batch.records)).sum();
-                    let waits = if shared.plan.rate == 0 {
-                        // At full speed, a batch becomes due only when it can be sent.
-                        let due = shared.world.now();
-                        let of_batch = |batch: &Batch| DueRecords { due, records: batch.records };
-                        batches.iter().map(of_batch).collect()
-                    } else {
-                        batches.into_iter().flat_map(|batch| batch.due_times).collect()
-                    };
-                    let sent = InFlightRequest { correlation, waits, records };
-                    if shared.plan.acks == 0 {
-                        without_acks.push(sent);
-                    } else {
-                        lane.in_flight.borrow_mut().push_back(sent);
-                    }
-                }
-                Err(error) => shared.round.fail(error),
+            let sent = shared.request_of(&batches);
+            let batches = batches.into_iter().map(|it| (it.partition.cast_signed(), it.bytes));
+            match connection.produce(acks.unwrap_or(Acks::All), batches) {
+                Ok(response) => in_flight.push(response.map(|outcome| (sent, outcome))),
+                Err(error) => round.fail(error.into()),
             }
         }
-        let mut slices = out.slices();
-        if slices.is_empty() {
-            if lane.is_done() {
-                break;
-            }
-            lane.wake.notified().await;
-            continue;
-        }
+        lane.in_flight.set(in_flight.len());
         shared.capacity.notify_one();
-        if let Err(error) = sender.send(&mut slices).await {
-            shared.round.fail(BenchError::Connection { addr: lane.addr, error });
-        }
-        out.clear();
-        for sent in without_acks.drain(..) {
-            shared.record_ack(&sent, shared.world.now());
-        }
-    }
-    sender.end().await;
-    shared.round.producing.finish();
-}
-
-async fn receive_all(shared: Rc<Shared>, lane: Rc<Lane>, mut frames: Frames) {
-    loop {
-        let response = match frames.next().await {
-            Ok(response) => response,
-            Err(error) => {
-                // The send task shuts the connection down when it has finished.
-                if !lane.is_done() {
-                    shared.round.fail(BenchError::Connection { addr: lane.addr, error });
-                }
-                break;
+        let woken = lane.wake.notified().map(|()| None);
+        let completed = match in_flight.is_empty() {
+            true if lane.is_closed.get() || round.is_stopped() => break,
+            true => woken.await,
+            false => or(in_flight.next(), woken).await,
+        };
+        match completed {
+            Some((sent, Ok(()))) => shared.record_ack(&sent, shared.world.now()),
+            // A request without a response is recorded with its latency so far.
+            Some((sent, Err(error))) => {
+                round.fail(error.into());
+                round.unacknowledged.add(sent.records);
+                shared.record_latencies(&sent, shared.world.now());
             }
-        };
-        let now = shared.world.now();
-        let Some(sent) = lane.take_in_flight(response.correlation) else {
-            shared.round.fail(BenchError::InvalidResponse("unknown correlation ID".to_owned()));
-            break;
-        };
-        if let Err(error) = wire::check_produced(shared.wire_protocol, &response.bytes) {
-            shared.round.fail(error);
-            break;
+            None => {}
         }
-        shared.record_ack(&sent, now);
-        lane.wake.notify_one();
-        shared.capacity.notify_one();
     }
-    lane.wake.notify_one();
-    shared.capacity.notify_one();
-    // Requests without a response are recorded with their latency so far.
-    let now = shared.world.now();
-    for sent in lane.in_flight.borrow_mut().drain(..) {
-        shared.round.unacknowledged.add(sent.records);
-        shared.record_latencies(&sent, now);
-    }
-    shared.round.producing.finish();
+    round.producing.finish();
 }
 
 impl Shared {
+    fn request_of(&self, batches: &[Batch]) -> InFlightRequest {
+        let waits = if self.plan.rate == 0 {
+            // At full speed, a batch becomes due only when it can be sent.
+            let due = self.world.now();
+            batches.iter().map(|it| DueRecords { due, records: it.records }).collect()
+        } else {
+            batches.iter().flat_map(|it| &it.due_times).copied().collect()
+        };
+        InFlightRequest { waits, records: batches.iter().map(|it| u64::from(it.records)).sum() }
+    }
+
     fn record_ack(&self, sent: &InFlightRequest, now: Nanos) {
         let key_bytes = if self.plan.keys > 0 { KEY_BYTES } else { 0 };
         let record_bytes = u64::from(self.plan.record_bytes) + key_bytes as u64;
@@ -292,15 +234,5 @@ impl Lane {
             batches.extend(ready.pop_front());
         }
         batches
-    }
-
-    fn take_in_flight(&self, correlation: u64) -> Option<InFlightRequest> {
-        let mut in_flight = self.in_flight.borrow_mut();
-        let index = in_flight.iter().position(|sent| sent.correlation == correlation)?;
-        in_flight.remove(index)
-    }
-
-    fn is_done(&self) -> bool {
-        self.is_closed.get() && self.ready.borrow().is_empty() && self.in_flight.borrow().is_empty()
     }
 }

@@ -2,9 +2,8 @@
 //! record counts.
 
 use std::cell::{Cell, RefCell};
-use std::net::Shutdown;
 
-use runtime::Closer;
+use client::BatchConnection;
 use runtime::sync::Notify;
 
 use crate::BenchError;
@@ -23,7 +22,7 @@ pub(crate) struct RunState {
     pub(crate) unacknowledged: Count,
     failure: RefCell<Option<BenchError>>,
     is_stopped: Cell<bool>,
-    closers: RefCell<Vec<Closer>>,
+    connections: RefCell<Vec<BatchConnection>>,
 }
 
 /// Tracks a set of running tasks.
@@ -84,13 +83,13 @@ impl RunState {
             unacknowledged: Count::default(),
             failure: RefCell::default(),
             is_stopped: Cell::new(false),
-            closers: RefCell::default(),
+            connections: RefCell::default(),
         }
     }
 
     /// Registers connections to close when the run ends.
-    pub(crate) fn close_at_end(&self, closers: Vec<Closer>) {
-        self.closers.borrow_mut().extend(closers);
+    pub(crate) fn close_at_end(&self, connections: Vec<BatchConnection>) {
+        self.connections.borrow_mut().extend(connections);
     }
 
     /// Stops the run with `error`, unless it is already stopping.
@@ -104,8 +103,8 @@ impl RunState {
     /// Closes all connections, which ends the tasks.
     pub(crate) fn stop(&self) {
         self.is_stopped.set(true);
-        for closer in self.closers.borrow_mut().drain(..) {
-            closer.shutdown(Shutdown::Both);
+        for connection in self.connections.borrow_mut().drain(..) {
+            connection.close();
         }
     }
 

@@ -152,11 +152,10 @@ impl<'a> Runner<'a> {
 
     /// Starts the producers, the consumers and the heartbeat task.
     fn begin(&mut self, stage: Stage, factory: Option<BatchFactory>, run: Option<u64>) {
-        self.round.close_at_end(stage.closers);
+        self.round.close_at_end(stage.connections);
         self.consumers = self.plan.consume.as_ref().map(|consume| {
             Rc::new(Consumers {
                 plan: Rc::new(consume.clone()),
-                wire_protocol: self.plan.protocol,
                 round: Rc::clone(&self.round),
                 stream: Rc::clone(&self.consumed),
                 world: self.world.clone(),
@@ -182,7 +181,7 @@ impl<'a> Runner<'a> {
     fn start_readers(&mut self) {
         let Some(consumers) = &self.consumers else { return };
         for reader in self.readers.drain(..) {
-            consume::start(consumers, (reader.addr, reader.connection), reader.positions);
+            consume::start(consumers, reader.connection, reader.positions);
         }
     }
 
@@ -231,7 +230,6 @@ impl<'a> Runner<'a> {
             };
             let producer = Producer {
                 plan: Rc::clone(&plan),
-                wire_protocol: self.plan.protocol,
                 round: Rc::clone(&self.round),
                 stream: Rc::clone(&self.produced),
                 packer: Packer::new(share, keys.clone()),

@@ -1,19 +1,18 @@
 //! Sets up a run: creates the topic, finds the leaders and opens all connections before the first
 //! record is due.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::rc::Rc;
 use std::time::Duration;
 
 use client::{
-    Admin, ClientError, Cluster, ClusterConfig, NewTopic, OffsetQuery, Producer, TopicView,
+    Admin, BatchConnection, ClientError, Cluster, ClusterConfig, NewTopic, OffsetQuery, Producer, TopicView,
 };
 use protocol::ErrorCode;
-use runtime::{Closer, World};
+use runtime::World;
 
 use crate::consume::Position;
-use crate::wire::{self, BrokerAddress, Connection, Topic};
 use crate::{BenchError, Plan, transactions};
 
 /// Timeout for a new topic's partitions to get leaders, and for a broker to be able to allocate
@@ -25,22 +24,18 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// A producer's connection to each broker, and its producer ID and epoch.
 pub(crate) struct ProducerSetup {
-    pub(crate) connections: Vec<(SocketAddr, Connection)>,
+    pub(crate) connections: Vec<BatchConnection>,
     pub(crate) identity: (i64, i16),
 }
 
 /// A consumer's connection to one broker, and its fetch positions.
 pub(crate) struct Reader {
-    pub(crate) addr: SocketAddr,
-    pub(crate) connection: Connection,
+    pub(crate) connection: BatchConnection,
     pub(crate) positions: Vec<Position>,
 }
 
 /// The topic and the connections of a run.
 pub(crate) struct Stage {
-    world: World,
-    /// Keeps the topic metadata and the metadata connection alive.
-    _cluster: Cluster,
     pub(crate) bootstrap: SocketAddr,
     pub(crate) producers: Vec<ProducerSetup>,
     /// Transactional producers, used instead of `producers`.
@@ -48,7 +43,7 @@ pub(crate) struct Stage {
     pub(crate) readers: Vec<Reader>,
     /// For each partition, the index of the producer connection to its leader.
     pub(crate) lane_of: Vec<usize>,
-    pub(crate) closers: Vec<Closer>,
+    pub(crate) connections: Vec<BatchConnection>,
 }
 
 impl Stage {
@@ -62,22 +57,27 @@ impl Stage {
             credentials: plan.credentials.clone(),
             ..ClusterConfig::default()
         };
-        let cluster = Cluster::connect(world, config.clone()).await?;
+        // A stall of the broker must show in the latencies, not end the run.
+        let request_timeout = plan.warm_up + plan.duration + SETUP_TIMEOUT;
+        let in_flight_max = config.in_flight_max + plan.produce.as_ref().map_or(0, |it| it.in_flight as usize);
+        let for_load = ClusterConfig { request_timeout, in_flight_max, ..config.clone() };
+        let cluster = Cluster::connect(world, for_load).await?;
         let view = topic(world, &cluster, plan).await?;
-        let topic = Topic { name: view.name().to_owned(), id: view.id() };
         let first = plan.bootstrap.first().map(String::as_str).unwrap_or_default();
-        let (lane_of, addrs) = leaders(world, &cluster, &view, plan).await?;
+        let (lane_of, leaders) = leaders(&view, plan);
         let mut stage = Self {
-            world: world.clone(),
             bootstrap: resolve(world, first, plan.protocol.default_port()).await?,
-            _cluster: cluster.clone(),
             producers: Vec::new(),
             writers: Vec::new(),
             readers: Vec::new(),
             lane_of,
-            closers: Vec::new(),
+            connections: Vec::new(),
         };
-        let target = (plan, &topic);
+        let mut connect = async |broker| {
+            let connection = BatchConnection::open(&cluster, broker, &view).await?;
+            stage.connections.push(connection.clone());
+            Ok::<_, ClientError>(connection)
+        };
         if let Some(produce) = &plan.produce {
             for _ in 0..produce.producers {
                 if produce.transaction_records > 0 {
@@ -86,11 +86,12 @@ impl Stage {
                         .push(transactions::connect(world, config.clone(), produce).await?);
                     continue;
                 }
-                let mut connections = stage.connect(&addrs, target).await?;
-                let identity = match connections.first_mut() {
-                    Some((_, connection)) if produce.idempotent => {
-                        identity(world, connection).await?
-                    }
+                let mut connections = Vec::new();
+                for leader in &leaders {
+                    connections.push(connect(*leader).await?);
+                }
+                let identity = match connections.first() {
+                    Some(connection) if produce.idempotent => identity(world, connection).await?,
                     Some(_) | None => (-1, -1),
                 };
                 stage.producers.push(ProducerSetup { connections, identity });
@@ -106,31 +107,12 @@ impl Stage {
                     shares.entry(stage.lane_of[partition as usize]).or_default().push(position);
                 }
                 for (lane, positions) in shares {
-                    let connections = stage.connect(&addrs[lane..=lane], target).await?;
-                    let with = |(addr, connection)| Reader {
-                        addr,
-                        connection,
-                        positions: positions.clone(),
-                    };
-                    stage.readers.extend(connections.into_iter().map(with));
+                    let connection = connect(leaders[lane]).await?;
+                    stage.readers.push(Reader { connection, positions });
                 }
             }
         }
         Ok(stage)
-    }
-
-    async fn connect(
-        &mut self,
-        addrs: &[BrokerAddress],
-        target: (&Plan, &Topic),
-    ) -> Result<Vec<(SocketAddr, Connection)>, BenchError> {
-        let mut connections = Vec::with_capacity(addrs.len());
-        for broker in addrs {
-            let (connection, closer) = wire::connect(&self.world, broker, target).await?;
-            self.closers.push(closer);
-            connections.push((broker.addr, connection));
-        }
-        Ok(connections)
     }
 }
 
@@ -171,38 +153,20 @@ async fn topic(world: &World, cluster: &Cluster, plan: &Plan) -> Result<Rc<Topic
     }
 }
 
-/// Returns the index of each partition's leader and the leaders' addresses.
-async fn leaders(
-    world: &World,
-    cluster: &Cluster,
-    view: &TopicView,
-    plan: &Plan,
-) -> Result<(Vec<usize>, Vec<BrokerAddress>), BenchError> {
-    let mut lanes: BTreeMap<i32, usize> = BTreeMap::new();
-    let mut lane_of = Vec::with_capacity(plan.partitions as usize);
-    for partition in view.partitions.iter().take(plan.partitions as usize) {
-        let next = lanes.len();
-        lane_of.push(*lanes.entry(partition.leader.unwrap_or(-1)).or_insert(next));
-    }
-    let brokers = cluster.view().brokers;
-    let mut addrs = BTreeMap::new();
-    for (leader, lane) in lanes {
-        let broker = brokers.iter().find(|broker| broker.id == leader);
-        let missing =
-            || BenchError::Plan(format!("leader {leader} is missing from the broker list"));
-        let broker = broker.ok_or_else(missing)?;
-        let addr = resolve(world, &broker.address(), plan.protocol.default_port()).await?;
-        addrs.insert(lane, BrokerAddress { addr, host: broker.host.clone() });
-    }
-    Ok((lane_of, addrs.into_values().collect()))
+/// Returns the lane of each partition, and the broker id of each lane.
+fn leaders(view: &TopicView, plan: &Plan) -> (Vec<usize>, Vec<i32>) {
+    let partitions = view.partitions.iter().take(plan.partitions as usize);
+    let leader_of = partitions.map(|it| it.leader.unwrap_or(-1));
+    let leaders = Vec::from_iter(leader_of.clone().collect::<BTreeSet<_>>());
+    (leader_of.map(|leader| leaders.partition_point(|it| *it < leader)).collect(), leaders)
 }
 
 /// Obtains a producer ID and epoch, retrying because a newly started broker may not be ready.
-async fn identity(world: &World, connection: &mut Connection) -> Result<(i64, i16), BenchError> {
+async fn identity(world: &World, connection: &BatchConnection) -> Result<(i64, i16), ClientError> {
     let deadline = world.now() + SETUP_TIMEOUT;
     loop {
         match connection.init_producer().await {
-            Err(BenchError::Rejected { code, .. })
+            Err(ClientError::Rejected { code, .. })
                 if code.retriable() && world.now() < deadline =>
             {
                 world.sleep(RETRY_BACKOFF).await;

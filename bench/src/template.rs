@@ -1,13 +1,14 @@
 //! Builds batches from a few templates, with minimal work per batch.
 //!
 //! Records of one size differ only in the patched fields, and a smaller batch is a prefix of a
-//! larger one. Each template is therefore encoded once, and a batch is a slice of it. If records
-//! carry timestamps or keys, the slice is copied and the copy is patched.
+//! larger one. Each template is therefore encoded once, and a batch is a patched copy of a
+//! slice of it. Without timestamps or keys, a full batch is sent again with only a new header.
 
+use std::collections::VecDeque;
 use std::iter;
 use std::rc::Rc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use protocol::batch::builder::{BatchBuilder, BuildError};
 use protocol::batch::compress::compress;
 use protocol::batch::{Compression, HEADER_BYTES};
@@ -47,8 +48,7 @@ pub(crate) struct Draft {
 /// An encoded batch.
 pub(crate) struct Batch {
     pub(crate) partition: u32,
-    pub(crate) head: [u8; HEADER_BYTES],
-    pub(crate) body: Bytes,
+    pub(crate) bytes: Bytes,
     pub(crate) records: u32,
     pub(crate) due_times: Vec<DueRecords>,
 }
@@ -66,6 +66,8 @@ pub(crate) struct HeaderFields {
 pub(crate) struct BatchFactory {
     templates: Rc<[Template]>,
     next: usize,
+    /// For each template, the full batches that were sent, oldest first.
+    sent: [VecDeque<Bytes>; TEMPLATES_MAX],
     codec: Compression,
     value_bytes: usize,
     /// The ID that marks this run's records, if they carry their due time.
@@ -119,7 +121,8 @@ impl BatchFactory {
         let templates: Rc<[Template]> =
             (0..count).map(|_| Template::new(plan, &mut values)).collect::<Result<_, _>>()?;
         let value_bytes = plan.record_bytes as usize;
-        Ok(Self { templates, next: 0, codec: plan.compression, value_bytes, run })
+        let sent = Default::default();
+        Ok(Self { templates, next: 0, sent, codec: plan.compression, value_bytes, run })
     }
 
     /// Number of records in a full batch.
@@ -139,23 +142,31 @@ impl BatchFactory {
         let is_patched = self.run.is_some() || !draft.keys.is_empty();
         let records = draft.records as usize;
         let mut head = head(draft.records, self.codec, label);
-        let body = if !is_patched && records == template.ends.len() {
+        let bytes = if !is_patched && records == template.ends.len() {
             finish_head(&mut head, template.full.body.len(), |crc| template.full.crc.after(crc));
-            template.full.body.clone()
+            let sent = &mut self.sent[self.next];
+            let unused = sent.iter().position(Bytes::is_unique).and_then(|at| sent.remove(at));
+            let new = || [&head[..], &template.full.body].concat().into();
+            let mut batch = BytesMut::from(unused.unwrap_or_else(new));
+            batch[..HEADER_BYTES].copy_from_slice(&head);
+            let batch = batch.freeze();
+            sent.push_back(batch.clone());
+            batch
         } else {
-            let front = template.records.slice(..template.ends[records - 1]);
-            let front = if is_patched {
-                let mut copy = front.to_vec();
-                self.patch(&mut copy, &template.ends, &draft);
-                copy.into()
-            } else {
-                front
-            };
-            let body = pack(self.codec, front)?;
-            finish_head(&mut head, body.len(), |crc| crc32c_append(crc, &body));
-            body
+            let mut batch = [&head[..], &template.records[..template.ends[records - 1]]].concat();
+            if is_patched {
+                self.patch(&mut batch[HEADER_BYTES..], &template.ends, &draft);
+            }
+            if self.codec != Compression::None {
+                let body = pack(self.codec, Bytes::from(batch).slice(HEADER_BYTES..))?;
+                batch = [&head[..], &body].concat();
+            }
+            let body = &batch[HEADER_BYTES..];
+            finish_head(&mut head, body.len(), |crc| crc32c_append(crc, body));
+            batch[..HEADER_BYTES].copy_from_slice(&head);
+            batch.into()
         };
-        Ok(Batch { partition, head, body, records: draft.records, due_times: draft.due_times })
+        Ok(Batch { partition, bytes, records: draft.records, due_times: draft.due_times })
     }
 
     /// Writes due times and keys into the records.
@@ -259,8 +270,7 @@ mod tests {
 
     /// Validates the batch as a broker would and returns its keys and values.
     fn check(batch: &Batch) -> Vec<(Option<Vec<u8>>, Vec<u8>)> {
-        let bytes = [&batch.head[..], &batch.body].concat();
-        let checked = RawBatch(&bytes).check_produced().unwrap();
+        let checked = RawBatch(&batch.bytes).check_produced().unwrap();
         let producer = checked.producer().unwrap();
         assert_eq!(
             (producer.id.get(), producer.epoch.get(), producer.base_sequence),
@@ -269,8 +279,8 @@ mod tests {
         assert_eq!(checked.max_timestamp(), LABEL.now_ms);
         assert_eq!(checked.record_count(), batch.records);
         let unpacked = match checked.compression() {
-            Compression::None => batch.body.to_vec(),
-            codec => decompress(codec, &batch.body, 64 << 20).unwrap(),
+            Compression::None => batch.bytes[HEADER_BYTES..].to_vec(),
+            codec => decompress(codec, &batch.bytes[HEADER_BYTES..], 64 << 20).unwrap(),
         };
         let own = |bytes: &[u8]| bytes.to_vec();
         Records::new(checked.header(), &unpacked)
@@ -309,7 +319,7 @@ mod tests {
             let plan = ProducePlan { record_bytes, ..ProducePlan::default() };
             let mut factory = BatchFactory::new(&plan, 1, None).unwrap();
             let batch = factory.batch(0, draft(factory.batch_records(), &[]), LABEL).unwrap();
-            let bytes = HEADER_BYTES + batch.body.len();
+            let bytes = batch.bytes.len();
             assert!(bytes <= 16_384 && bytes + record_bytes as usize + 40 > 16_384, "{bytes}");
         }
     }

@@ -189,7 +189,7 @@ fn closed_connection_fails_the_run_with_the_broker_address() {
     let fake = Fake::new(MS, SECOND..SECOND);
     fake.closes.set(Some(3 * SECOND));
     let error = try_simulate(&fake, plan(one_record_each(100, 5)), None).unwrap_err();
-    assert!(matches!(error, BenchError::Connection { .. }), "{error}");
+    assert!(matches!(error, BenchError::Cluster(client::ClientError::Channel(_))), "{error}");
     assert!(error.to_string().contains("127.0.0.1:"), "{error}");
 }
 

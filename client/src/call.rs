@@ -36,12 +36,17 @@ pub(crate) struct ProduceResult {
 
 /// The size limits, wait time and isolation level of a fetch.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FetchLimits {
-    pub(crate) isolation: Isolation,
-    pub(crate) wait_ms: i32,
-    pub(crate) bytes_min: i32,
-    pub(crate) bytes_max: i32,
-    pub(crate) partition_bytes_max: i32,
+pub struct FetchLimits {
+    /// `isolation.level`.
+    pub isolation: Isolation,
+    /// `fetch.max.wait.ms`.
+    pub wait_ms: i32,
+    /// `fetch.min.bytes`.
+    pub bytes_min: i32,
+    /// `fetch.max.bytes`.
+    pub bytes_max: i32,
+    /// `max.partition.fetch.bytes`.
+    pub partition_bytes_max: i32,
 }
 
 /// One partition to fetch.

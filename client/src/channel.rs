@@ -240,6 +240,11 @@ impl Channel {
         }
     }
 
+    /// Closes the connection and fails all pending requests.
+    pub(crate) fn close(&self) {
+        self.0.shared.end("closed by this client");
+    }
+
     /// Closes the connection because the peer sent invalid data, and returns the matching error.
     pub(crate) fn malformed(&self, what: impl Into<String>) -> ChannelError {
         let what = what.into();

@@ -86,4 +86,5 @@ pub use security::tls::Trust;
 pub use share::{AcknowledgeType, AcquiredRecords, ShareConfig, ShareConsumer};
 pub use transaction::GroupMetadata;
 pub use view::{Broker, ClusterView, PartitionView, TopicView};
-pub use wire::{PendingResponse, RawConnection, RawResponse};
+pub use call::FetchLimits;
+pub use wire::{BatchConnection, PendingResponse, RawConnection, RawResponse};

@@ -61,7 +61,7 @@ const TRANSACTION_V2: i16 = 2;
 
 /// A Kafka protocol connection to a broker.
 #[derive(Clone)]
-pub(super) struct KafkaConnection {
+pub(crate) struct KafkaConnection {
     shared: Rc<Shared>,
 }
 

@@ -12,6 +12,7 @@ use super::{KafkaConnection, Reply, check_error_code};
 const ANY: i8 = 1;
 
 impl KafkaConnection {
+    /// Lists the ACLs that match `filter`.
     pub(crate) async fn list_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         let request = DescribeAclsRequest {
             resource_type_filter: filter.resource.map_or(ANY, ResourceType::code),
@@ -36,6 +37,7 @@ impl KafkaConnection {
         Ok(acls)
     }
 
+    /// Creates ACLs.
     pub(crate) async fn create_acls(&self, acls: &[Acl]) -> Result<(), ClientError> {
         let creations = acls.iter().map(creation).collect();
         let reply = self.shared.call(&CreateAclsRequest { creations }).await?;
@@ -44,6 +46,7 @@ impl KafkaConnection {
         results.try_for_each(|result| check_error_code(result.error_code, result.error_message))
     }
 
+    /// Deletes the ACLs that match any of `filters`.
     pub(crate) async fn delete_acls(&self, filters: &[AclFilter]) -> Result<Vec<Acl>, ClientError> {
         let mut wire_filters = Vec::with_capacity(filters.len());
         for filter in filters {

@@ -10,6 +10,7 @@ use super::{KafkaConnection, Reply, check_error_code};
 use crate::admin::formats::FormatLevels;
 
 impl KafkaConnection {
+    /// Returns the cluster's format level.
     pub(crate) async fn formats(&self) -> Result<Option<FormatLevels>, ClientError> {
         let request = ApiVersionsRequest {
             client_software_name: "corelog",
@@ -27,6 +28,7 @@ impl KafkaConnection {
         }))
     }
 
+    /// Raises the format level or, with `dry_run`, only validates the change.
     pub(crate) async fn raise_formats(&self, level: i16, dry_run: bool) -> Result<(), ClientError> {
         let update =
             FeatureUpdateKey { feature: FORMATS, max_version_level: level, ..Default::default() };

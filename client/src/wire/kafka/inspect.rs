@@ -6,6 +6,7 @@ use super::super::ClientError;
 use super::{KafkaConnection, Reply, check_error_code};
 
 impl KafkaConnection {
+    /// Runs the Inspect query named `query`. The parameters and the result are JSON.
     pub(crate) async fn inspect(
         &self,
         query: &str,

@@ -48,6 +48,7 @@ impl KafkaConnection {
             .collect())
     }
 
+    /// Adds a coordinator to the metadata quorum.
     pub(crate) async fn add_coordinator(
         &self,
         id: i32,
@@ -93,6 +94,7 @@ impl KafkaConnection {
             .collect())
     }
 
+    /// Lists the reassignments in progress.
     pub(crate) async fn list_reassignments(
         &self,
     ) -> Result<Vec<PartitionReassignment>, ClientError> {
@@ -112,6 +114,7 @@ impl KafkaConnection {
             .collect())
     }
 
+    /// Starts or cancels partition reassignments.
     pub(crate) async fn reassign(
         &self,
         moves: &[(NamedPartition, Option<Vec<i32>>)],

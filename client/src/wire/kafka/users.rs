@@ -17,6 +17,7 @@ use crate::admin::users::NewCredential;
 use crate::error::ClientError;
 
 impl KafkaConnection {
+    /// Lists the users and their SCRAM mechanisms.
     pub(crate) async fn list_users(
         &self,
     ) -> Result<BTreeMap<String, Vec<&'static str>>, ClientError> {
@@ -41,6 +42,7 @@ impl KafkaConnection {
         Ok(found)
     }
 
+    /// Creates or replaces a user's SCRAM credentials.
     pub(crate) async fn set_credentials(
         &self,
         user: &str,
@@ -59,6 +61,7 @@ impl KafkaConnection {
         Ok(())
     }
 
+    /// Deletes a user's SCRAM credentials.
     pub(crate) async fn remove_user(&self, user: &str) -> Result<(), ClientError> {
         let found = self.describe_users(Some(user)).await?;
         let names = found.get(user).map(Vec::as_slice).unwrap_or_default();
