@@ -51,9 +51,6 @@ pub enum BenchError {
     /// The benchmark parameters are invalid.
     #[error("{0}")]
     Plan(String),
-    /// The broker returned an error code.
-    #[error("the broker returned {code} for {what}")]
-    Rejected { what: &'static str, code: protocol::ErrorCode },
     /// The cluster is unreachable or rejected a request.
     #[error(transparent)]
     Cluster(#[from] client::ClientError),

@@ -7,7 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use client::{
-    Admin, BatchConnection, ClientError, Cluster, ClusterConfig, NewTopic, OffsetQuery, Producer, TopicView,
+    Admin, BatchConnection, ClientError, Cluster, ClusterConfig, NewTopic, OffsetQuery, Producer,
+    TopicView,
 };
 use protocol::ErrorCode;
 use runtime::World;
@@ -59,7 +60,8 @@ impl Stage {
         };
         // A stall of the broker must show in the latencies, not end the run.
         let request_timeout = plan.warm_up + plan.duration + SETUP_TIMEOUT;
-        let in_flight_max = config.in_flight_max + plan.produce.as_ref().map_or(0, |it| it.in_flight as usize);
+        let in_flight_max =
+            config.in_flight_max + plan.produce.as_ref().map_or(0, |it| it.in_flight as usize);
         let for_load = ClusterConfig { request_timeout, in_flight_max, ..config.clone() };
         let cluster = Cluster::connect(world, for_load).await?;
         let view = topic(world, &cluster, plan).await?;

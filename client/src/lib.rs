@@ -66,6 +66,7 @@ pub use admin::{
     TransactionListing, TransactionView,
 };
 pub use admin::{AuthorizedResource, BatchFetch, FetchedBatches};
+pub use call::FetchLimits;
 pub use cluster::Cluster;
 pub use config::{
     Acks, ClusterConfig, Compression, ConsumerConfig, Credentials, Isolation, ProducerConfig,
@@ -86,5 +87,4 @@ pub use security::tls::Trust;
 pub use share::{AcknowledgeType, AcquiredRecords, ShareConfig, ShareConsumer};
 pub use transaction::GroupMetadata;
 pub use view::{Broker, ClusterView, PartitionView, TopicView};
-pub use call::FetchLimits;
 pub use wire::{BatchConnection, PendingResponse, RawConnection, RawResponse};

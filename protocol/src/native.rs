@@ -13,6 +13,7 @@
 //! this module.
 
 mod encoder;
+mod flat;
 mod frame;
 #[expect(
     clippy::all,

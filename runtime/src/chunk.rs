@@ -245,11 +245,6 @@ impl Chunk {
     pub fn is_shared(&self) -> bool {
         Rc::strong_count(&self.0) > 1
     }
-    /// Whether both chunks refer to the same memory.
-    pub fn same_as(&self, other: &Self) -> bool {
-        Rc::ptr_eq(&self.0, &other.0)
-    }
-
     /// Base pointer for kernel I/O. The kernel may read published bytes, or write above them while
     /// the chunk is not shared.
     pub(crate) fn base(&self) -> *mut u8 {

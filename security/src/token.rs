@@ -11,9 +11,6 @@ use crate::secret::Secret;
 const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 /// The maximum number of keys read from one key set.
 const KEYS_MAX: usize = 1024;
-/// The client's acknowledgement of the error challenge, after which authentication fails (RFC
-/// 7628).
-pub const ERROR_ACK: &[u8] = &[1];
 /// The error challenge that the server sends for an invalid token.
 pub const INVALID_TOKEN_CHALLENGE: &[u8] = br#"{"status":"invalid_token"}"#;
 

@@ -23,7 +23,11 @@ impl BatchConnection {
     ///
     /// # Errors
     /// Fails if the broker is not in the cached metadata, or connecting or authenticating fails.
-    pub async fn open(cluster: &Cluster, broker: i32, topic: &TopicView) -> Result<Self, ClientError> {
+    pub async fn open(
+        cluster: &Cluster,
+        broker: i32,
+        topic: &TopicView,
+    ) -> Result<Self, ClientError> {
         let address = cluster.reachable_address_of(broker)?;
         let peer = Peer::connect(cluster.world(), &address, cluster.config()).await?;
         Ok(Self { peer, topic: Rc::clone(&topic.topic) })
@@ -48,7 +52,8 @@ impl BatchConnection {
         acks: Acks,
         batches: I,
     ) -> Result<impl Future<Output = Result<(), ClientError>> + use<'_, I>, ClientError> {
-        let part = |(partition, batch)| ProducePart { topic: Rc::clone(&self.topic), partition, batch };
+        let part =
+            |(partition, batch)| ProducePart { topic: Rc::clone(&self.topic), partition, batch };
         let (peer, parts) = (&self.peer, batches.map(part).collect::<Vec<_>>());
         let channel = each!(peer, it => it.channel());
         let admission = channel.try_admit().ok_or_else(|| channel.lost())?;
@@ -73,7 +78,8 @@ impl BatchConnection {
         positions: impl Iterator<Item = (i32, i64)>,
     ) -> Result<Vec<Bytes>, ClientError> {
         let topic = || Rc::clone(&self.topic);
-        let part = |(partition, offset)| FetchPart { topic: topic(), partition, offset, leader_epoch: -1 };
+        let part =
+            |(partition, offset)| FetchPart { topic: topic(), partition, offset, leader_epoch: -1 };
         let results = self.peer.fetch(limits, &positions.map(part).collect::<Vec<_>>()).await?;
         let records = |it: FetchedPart| check(it.error, None).map(|()| it.records);
         results.into_iter().map(|it| it.map_or(Ok(Bytes::new()), records)).collect()

@@ -1,7 +1,8 @@
 //! Broker-to-controller messages: heartbeat (kind 97), follow (98) and decide (99). See
 //! `docs/internals/replication.md`.
 
-use super::encoder::Encoder;
+use super::encoder::{Builder, Encoder};
+use super::flat::{Field, codec};
 use super::frame::{Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
 use super::parts::no_payload;
@@ -86,75 +87,35 @@ pub struct DecideResponse {
     pub version: i64,
 }
 
-impl Heartbeat {
-    /// Encodes the request frame, which has no payload.
-    ///
-    /// # Errors
-    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
-    pub fn encode<'e>(
-        &self,
-        correlation: u64,
-        encoder: &'e mut Encoder,
-    ) -> Result<&'e [u8], FrameError> {
-        encoder.request(Kind::Heartbeat, correlation, 0, |builder| {
-            let Self { broker, epoch, version, leaving } = *self;
-            let fields = generated::HeartbeatRequestArgs { broker, epoch, version, leaving };
-            generated::HeartbeatRequest::create(builder, &fields)
-        })
-    }
-
-    /// Decodes the request.
-    ///
-    /// # Errors
-    /// Fails if the frame has another kind or direction, or is malformed.
-    pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::HeartbeatRequest<'_>>(Kind::Heartbeat, false)?;
-        no_payload(frame)?;
-        Ok(Self {
-            broker: table.broker(),
-            epoch: table.epoch(),
-            version: table.version(),
-            leaving: table.leaving(),
-        })
-    }
+impl<'a> Heartbeat {
+    codec!(encode, read: request Heartbeat,
+        HeartbeatRequest(HeartbeatRequestArgs { broker, epoch, version, leaving }));
 }
 
-impl HeartbeatResponse {
-    /// Encodes the response frame, which has no payload.
-    ///
-    /// # Errors
-    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
-    pub fn encode<'e>(
-        &self,
-        correlation: u64,
-        encoder: &'e mut Encoder,
-    ) -> Result<&'e [u8], FrameError> {
-        encoder.response(Kind::Heartbeat, correlation, 0, |builder| {
-            let state = match self.state {
-                BrokerState::Fenced => generated::BrokerState::Fenced,
-                BrokerState::Serving => generated::BrokerState::Serving,
-                BrokerState::Leaving => generated::BrokerState::Leaving,
-            };
-            let Self { controller_epoch, version, .. } = *self;
-            let fields = generated::HeartbeatResponseArgs { state, controller_epoch, version };
-            generated::HeartbeatResponse::create(builder, &fields)
-        })
+impl<'a> HeartbeatResponse {
+    codec!(encode, read: response Heartbeat,
+        HeartbeatResponse(HeartbeatResponseArgs { state, controller_epoch, version }));
+}
+
+impl Field for BrokerState {
+    type Written = generated::BrokerState;
+    type Read = generated::BrokerState;
+
+    fn write(self, _builder: &mut Builder) -> Self::Written {
+        match self {
+            Self::Fenced => generated::BrokerState::Fenced,
+            Self::Serving => generated::BrokerState::Serving,
+            Self::Leaving => generated::BrokerState::Leaving,
+        }
     }
 
-    /// Decodes the response.
-    ///
-    /// # Errors
-    /// Fails if the frame has another kind or direction, or is malformed.
-    pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::HeartbeatResponse<'_>>(Kind::Heartbeat, true)?;
-        no_payload(frame)?;
-        let state = match table.state() {
-            generated::BrokerState::Serving => BrokerState::Serving,
-            generated::BrokerState::Leaving => BrokerState::Leaving,
+    fn read(value: Self::Read) -> Self {
+        match value {
+            generated::BrokerState::Serving => Self::Serving,
+            generated::BrokerState::Leaving => Self::Leaving,
             // Treat states from a newer controller as fenced.
-            _ => BrokerState::Fenced,
-        };
-        Ok(Self { state, controller_epoch: table.controller_epoch(), version: table.version() })
+            _ => Self::Fenced,
+        }
     }
 }
 
@@ -247,56 +208,12 @@ impl FollowResponse {
     }
 }
 
-impl DecideRequest {
-    /// Encodes the request head. The caller sends the command's bytes after it.
-    ///
-    /// # Errors
-    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
-    pub fn encode<'e>(
-        &self,
-        payload_bytes: usize,
-        correlation: u64,
-        encoder: &'e mut Encoder,
-    ) -> Result<&'e [u8], FrameError> {
-        encoder.request(Kind::Decide, correlation, payload_bytes, |builder| {
-            let fields = generated::DecideRequestArgs { timeout_ms: self.timeout_ms };
-            generated::DecideRequest::create(builder, &fields)
-        })
-    }
-
-    /// Decodes the request; the command's bytes are the frame's payload.
-    ///
-    /// # Errors
-    /// Fails if the frame has another kind or direction, or is malformed.
-    pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::DecideRequest<'_>>(Kind::Decide, false)?;
-        Ok(Self { timeout_ms: table.timeout_ms() })
-    }
+impl<'a> DecideRequest {
+    codec!(encode(payload_bytes), read: request Decide,
+        DecideRequest(DecideRequestArgs { timeout_ms }));
 }
 
-impl DecideResponse {
-    /// Encodes the response head. The caller sends the reply's bytes after it.
-    ///
-    /// # Errors
-    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
-    pub fn encode<'e>(
-        &self,
-        payload_bytes: usize,
-        correlation: u64,
-        encoder: &'e mut Encoder,
-    ) -> Result<&'e [u8], FrameError> {
-        encoder.response(Kind::Decide, correlation, payload_bytes, |builder| {
-            let fields = generated::DecideResponseArgs { version: self.version };
-            generated::DecideResponse::create(builder, &fields)
-        })
-    }
-
-    /// Decodes the response; the reply's bytes are the frame's payload.
-    ///
-    /// # Errors
-    /// Fails if the frame has another kind or direction, or is malformed.
-    pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::DecideResponse<'_>>(Kind::Decide, true)?;
-        Ok(Self { version: table.version() })
-    }
+impl<'a> DecideResponse {
+    codec!(encode(payload_bytes), read: response Decide,
+        DecideResponse(DecideResponseArgs { version }));
 }

@@ -1,9 +1,9 @@
 //! The handshake (kind 1, `Hello`): the first frame of a connection in each direction.
 
 use super::encoder::Encoder;
+use super::flat::{Field, codec};
 use super::frame::{FRAME_BYTES_MAX, Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
-use super::parts::no_payload;
 
 /// The handshake request: the client's identity and supported protocol versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -51,48 +51,15 @@ pub struct HandshakeResponse<'a> {
 }
 
 impl<'a> HandshakeRequest<'a> {
-    /// Encodes the request frame, which has no payload.
-    ///
-    /// # Errors
-    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
-    pub fn encode<'e>(
-        &self,
-        correlation: u64,
-        encoder: &'e mut Encoder,
-    ) -> Result<&'e [u8], FrameError> {
-        encoder.request(Kind::Hello, correlation, 0, |builder| {
-            let fields = generated::HelloRequestArgs {
-                version_min: self.version_min,
-                version_max: self.version_max,
-                client_id: Some(builder.create_string(self.client_id)),
-                software_name: Some(builder.create_string(self.software_name)),
-                software_version: Some(builder.create_string(self.software_version)),
-                cluster_id: self.cluster_id.map(|id| builder.create_string(id)),
-                formats_known: self.formats_known,
-            };
-            generated::HelloRequest::create(builder, &fields)
-        })
-    }
+    codec!(encode, read: request Hello,
+        HelloRequest(HelloRequestArgs { version_min, version_max, client_id, software_name,
+            software_version, cluster_id, formats_known }), then Self::validate);
 
-    /// Decodes the request.
-    ///
-    /// # Errors
-    /// Fails if the frame has another kind or direction, or is malformed.
-    pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::HelloRequest<'a>>(Kind::Hello, false)?;
-        no_payload(frame)?;
-        if table.version_min() > table.version_max() {
+    fn validate(self, frame: &Frame<'_>) -> Result<Self, FrameError> {
+        if self.version_min > self.version_max {
             return Err(frame.invalid_field("a minimum version above the maximum"));
         }
-        Ok(Self {
-            version_min: table.version_min(),
-            version_max: table.version_max(),
-            client_id: table.client_id().unwrap_or_default(),
-            software_name: table.software_name().unwrap_or_default(),
-            software_version: table.software_version().unwrap_or_default(),
-            cluster_id: table.cluster_id(),
-            formats_known: table.formats_known(),
-        })
+        Ok(self)
     }
 
     /// Returns the highest version supported by both this request and the range `min..=max`.
@@ -103,52 +70,13 @@ impl<'a> HandshakeRequest<'a> {
 }
 
 impl<'a> HandshakeResponse<'a> {
-    /// Encodes the response frame, which has no payload.
-    ///
-    /// # Errors
-    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
-    pub fn encode<'e>(
-        &self,
-        correlation: u64,
-        encoder: &'e mut Encoder,
-    ) -> Result<&'e [u8], FrameError> {
-        encoder.response(Kind::Hello, correlation, 0, |builder| {
-            let fields = generated::HelloResponseArgs {
-                version: self.version,
-                cluster_id: Some(builder.create_string(self.cluster_id)),
-                broker_id: self.broker_id,
-                lane: self.lane,
-                lanes: self.lanes,
-                frame_bytes_max: self.frame_bytes_max,
-                software_name: Some(builder.create_string(self.software_name)),
-                software_version: Some(builder.create_string(self.software_version)),
-                formats_known: self.formats_known,
-                formats: self.formats,
-            };
-            generated::HelloResponse::create(builder, &fields)
-        })
-    }
+    codec!(encode, read: response Hello,
+        HelloResponse(HelloResponseArgs { version, cluster_id, broker_id, lane, lanes,
+            frame_bytes_max, software_name, software_version, formats_known, formats }), then
+            Self::with_default_limit);
 
-    /// Decodes the response.
-    ///
-    /// # Errors
-    /// Fails if the frame has another kind or direction, or is malformed.
-    pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::HelloResponse<'a>>(Kind::Hello, true)?;
-        no_payload(frame)?;
-        let limit = table.frame_bytes_max();
-        Ok(Self {
-            version: table.version(),
-            cluster_id: table.cluster_id().unwrap_or_default(),
-            broker_id: table.broker_id(),
-            lane: table.lane(),
-            lanes: table.lanes(),
-            // If the field is absent, use the protocol's maximum.
-            frame_bytes_max: if limit == 0 { FRAME_BYTES_MAX as u32 } else { limit },
-            software_name: table.software_name().unwrap_or_default(),
-            software_version: table.software_version().unwrap_or_default(),
-            formats_known: table.formats_known(),
-            formats: table.formats(),
-        })
+    fn with_default_limit(self, _frame: &Frame<'_>) -> Result<Self, FrameError> {
+        let limit = Some(self.frame_bytes_max).filter(|it| *it > 0);
+        Ok(Self { frame_bytes_max: limit.unwrap_or(FRAME_BYTES_MAX as u32), ..self })
     }
 }

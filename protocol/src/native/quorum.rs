@@ -2,6 +2,7 @@
 //! (131).
 
 use super::encoder::Encoder;
+use super::flat::{Field, codec};
 use super::frame::{Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
 use super::parts::no_payload;
@@ -87,142 +88,21 @@ pub struct QuorumResponseView<'a> {
     table: generated::QuorumResponse<'a>,
 }
 
-impl SnapshotPiece {
-    /// Encodes the request frame, which has no payload.
-    ///
-    /// # Errors
-    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
-    pub fn encode<'e>(
-        &self,
-        correlation: u64,
-        encoder: &'e mut Encoder,
-    ) -> Result<&'e [u8], FrameError> {
-        encoder.request(Kind::SnapshotPiece, correlation, 0, |builder| {
-            let Self { index, position, bytes_max } = *self;
-            let fields = generated::SnapshotPieceRequestArgs { index, position, bytes_max };
-            generated::SnapshotPieceRequest::create(builder, &fields)
-        })
-    }
-
-    /// Decodes the request.
-    ///
-    /// # Errors
-    /// Fails if the frame has another kind or direction, or is malformed.
-    pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
-        let table =
-            frame.table::<generated::SnapshotPieceRequest<'_>>(Kind::SnapshotPiece, false)?;
-        no_payload(frame)?;
-        let (index, position) = (table.index(), table.position());
-        Ok(Self { index, position, bytes_max: table.bytes_max() })
-    }
+impl<'a> SnapshotPiece {
+    codec!(encode, read: request SnapshotPiece,
+        SnapshotPieceRequest(SnapshotPieceRequestArgs { index, position, bytes_max }));
 }
 
-impl SnapshotPieceResponse {
-    /// Encodes the response head. The caller sends the piece after it.
-    ///
-    /// # Errors
-    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
-    pub fn encode<'e>(
-        &self,
-        piece_bytes: usize,
-        correlation: u64,
-        encoder: &'e mut Encoder,
-    ) -> Result<&'e [u8], FrameError> {
-        encoder.response(Kind::SnapshotPiece, correlation, piece_bytes, |builder| {
-            let fields = generated::SnapshotPieceResponseArgs { file_bytes: self.file_bytes };
-            generated::SnapshotPieceResponse::create(builder, &fields)
-        })
-    }
-
-    /// Decodes the response; the piece is the frame's payload.
-    ///
-    /// # Errors
-    /// Fails if the frame has another kind or direction, or is malformed.
-    pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
-        let table =
-            frame.table::<generated::SnapshotPieceResponse<'_>>(Kind::SnapshotPiece, true)?;
-        Ok(Self { file_bytes: table.file_bytes() })
-    }
+impl<'a> SnapshotPieceResponse {
+    codec!(encode(payload_bytes), read: response SnapshotPiece,
+        SnapshotPieceResponse(SnapshotPieceResponseArgs { file_bytes }));
 }
 
 impl<'a> CoordinatorIdentity<'a> {
-    /// Encodes the request frame, which has no payload.
-    ///
-    /// # Errors
-    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
-    pub fn encode<'e>(
-        &self,
-        correlation: u64,
-        encoder: &'e mut Encoder,
-    ) -> Result<&'e [u8], FrameError> {
-        encoder.request(Kind::Identify, correlation, 0, |builder| {
-            let fields = generated::GreetRequestArgs {
-                id: self.id,
-                disk: self.disk,
-                address: Some(builder.create_string(self.address)),
-                cluster_id: self.cluster_id.map(|id| builder.create_string(id)),
-                quorum: Some(builder.create_string(self.quorum)),
-                generation: self.generation,
-            };
-            generated::GreetRequest::create(builder, &fields)
-        })
-    }
-
-    /// Encodes the response frame, which has no payload.
-    ///
-    /// # Errors
-    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
-    pub fn encode_response<'e>(
-        &self,
-        correlation: u64,
-        encoder: &'e mut Encoder,
-    ) -> Result<&'e [u8], FrameError> {
-        encoder.response(Kind::Identify, correlation, 0, |builder| {
-            let fields = generated::GreetResponseArgs {
-                id: self.id,
-                disk: self.disk,
-                address: Some(builder.create_string(self.address)),
-                cluster_id: self.cluster_id.map(|id| builder.create_string(id)),
-                quorum: Some(builder.create_string(self.quorum)),
-                generation: self.generation,
-            };
-            generated::GreetResponse::create(builder, &fields)
-        })
-    }
-
-    /// Decodes the request.
-    ///
-    /// # Errors
-    /// Fails if the frame has another kind or direction, or is malformed.
-    pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::GreetRequest<'a>>(Kind::Identify, false)?;
-        no_payload(frame)?;
-        Ok(Self {
-            id: table.id(),
-            disk: table.disk(),
-            address: table.address().unwrap_or_default(),
-            cluster_id: table.cluster_id(),
-            quorum: table.quorum().unwrap_or_default(),
-            generation: table.generation(),
-        })
-    }
-
-    /// Decodes the response.
-    ///
-    /// # Errors
-    /// Fails if the frame has another kind or direction, or is malformed.
-    pub fn read_response(frame: &Frame<'a>) -> Result<Self, FrameError> {
-        let table = frame.table::<generated::GreetResponse<'a>>(Kind::Identify, true)?;
-        no_payload(frame)?;
-        Ok(Self {
-            id: table.id(),
-            disk: table.disk(),
-            address: table.address().unwrap_or_default(),
-            cluster_id: table.cluster_id(),
-            quorum: table.quorum().unwrap_or_default(),
-            generation: table.generation(),
-        })
-    }
+    codec!(encode, read: request Identify,
+        Identity(IdentityArgs { id, disk, address, cluster_id, quorum, generation }));
+    codec!(encode_response, read_response: response Identify,
+        Identity(IdentityArgs { id, disk, address, cluster_id, quorum, generation }));
 }
 
 impl<'a> QuorumRequest<'a> {

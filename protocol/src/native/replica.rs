@@ -169,7 +169,7 @@ impl ReplicaFetchRequest<'_> {
             });
             let entries = Some(builder.create_vector_from_iter(entries));
             let forgotten = self.forgotten.iter().map(|TopicPartition { topic, index }| {
-                generated::ReplicaPlace::new(&uuid(*topic), index.get())
+                generated::ReplicaPartition::new(&uuid(*topic), index.get())
             });
             let forgotten = Some(builder.create_vector_from_iter(forgotten));
             let cleaned = offsets(builder, self.entries.iter().map(|it| it.cleaned));

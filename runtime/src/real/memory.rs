@@ -37,7 +37,7 @@ pub(crate) fn populate(base: NonNull<u8>, bytes: usize) {
     // contents.
     let populated = unsafe { libc::madvise(base.as_ptr().cast(), bytes, POPULATE_WRITE) };
     // Kernels before 5.14 do not support this; pages are then faulted in on first access.
-    let _by_and_by = populated;
+    let _best_effort = populated;
 }
 
 /// Returns the whole pages within `bytes` to the OS. They read as zeros afterwards.
