@@ -206,6 +206,15 @@ impl<'a> Draft<'a> {
 
     /// Adds a record to the decision and applies it to the draft image.
     fn add_record(&mut self, record: Record) {
+        if cfg!(debug_assertions)
+            && let Record::Partition(after) = &record
+            && let Some(before) = self.image.partition(after.topic, after.index)
+        {
+            assert!(after.partition_epoch > before.partition_epoch, "{before:?} to {after:?}");
+            assert!(after.leader_epoch >= before.leader_epoch, "{before:?} to {after:?}");
+            let is_new_epoch = after.leader_epoch > before.leader_epoch;
+            assert!(is_new_epoch || after.leader == before.leader, "{before:?} to {after:?}");
+        }
         self.image.apply(&record).expect("every command is validated against the draft image");
         self.records.push(record);
     }

@@ -275,6 +275,7 @@ impl Log {
         debug_assert!(durable <= end, "{partition}: durable below {durable}, ends at {end}");
         debug_assert!(state.high_watermark <= end, "{partition}: committed beyond its end");
         debug_assert!(state.cleaned <= end, "{partition}: compacted beyond its end");
+        debug_assert!(state.epochs.is_consistent(end), "{partition}: leader epochs out of order");
     }
 
     fn store(&self) -> Result<Rc<StoreInner>, StoreError> {

@@ -241,7 +241,8 @@ impl Store {
         state.epochs.assign(epoch.get(), 0);
         let log = Log::new(inner, state, config);
         inner.logs.borrow_mut().insert(partition, log.clone());
-        inner.by_id.borrow_mut().insert(id, log.clone());
+        let replaced = inner.by_id.borrow_mut().insert(id, log.clone());
+        assert!(replaced.is_none(), "{partition}: the journal would mix two logs with the id {id}");
         let entry = Entry::Create {
             log: id,
             topic: partition.topic.get(),
@@ -290,8 +291,10 @@ impl Store {
         }
         let log = inner.logs.borrow_mut().remove(&partition).ok_or(StoreError::NotFound)?;
         let lifecycle = if stray { Lifecycle::MovingToStray } else { Lifecycle::Deleting };
+        debug_assert!(!log.is_being_deleted(), "{partition}: a deleted log was still listed");
         log.set_lifecycle(lifecycle);
-        inner.deleting.borrow_mut().insert(partition);
+        let is_first = inner.deleting.borrow_mut().insert(partition);
+        debug_assert!(is_first, "{partition}: two logs shared a directory");
         let ticket = inner.queue_entry(&log, &Entry::Delete { log: log.id(), stray });
         let store = inner.clone();
         inner.world.spawn(runtime::TaskClass::Background, async move {

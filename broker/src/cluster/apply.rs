@@ -178,6 +178,7 @@ impl Shard {
 
     /// Removes the log from the store immediately and deletes its files in the background.
     pub(crate) fn delete_log(&self, id: TopicPartition) {
+        debug_assert!(self.partition(id).is_none(), "{id}: deleting the log of a leader");
         if let Err(error) = self.store.begin_delete(id) {
             tracing::error!(partition = %id, %error, "failed to delete a log; its files remain on disk");
         }

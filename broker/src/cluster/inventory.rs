@@ -108,6 +108,10 @@ pub(crate) async fn adopt(
             }
         }
     }
+    debug_assert!(
+        damaged || owners.iter().map(|it| it.0).collect::<BTreeSet<_>>().len() == owners.len(),
+        "two shards have a log of the same partition"
+    );
     Ok(owners)
 }
 

@@ -358,6 +358,11 @@ impl LogState {
             lost.start < lost.end
         });
         self.roll(end, now_ms);
+        debug_assert!(self.epochs.is_consistent(end), "epochs out of order after a truncation");
+        debug_assert!(
+            self.segments.iter().is_sorted_by(|a, b| a.base < b.base),
+            "segments overlap after a truncation"
+        );
         removed
     }
 

@@ -236,6 +236,7 @@ impl Replay {
             }
             return;
         };
+        debug_assert_eq!(log.partition(), state.partition, "a log id changed its partition");
         let world = self.inner.world.clone();
         log.with_tails(|tails| {
             tails.retain(|tail| state.segment(tail.base).is_some());
