@@ -2,6 +2,8 @@
 //! decodable API versions.
 
 use std::alloc::{GlobalAlloc, Layout, System};
+use std::collections::BTreeSet;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use protocol::Compression;
@@ -91,5 +93,15 @@ pub fn choose(input: &[u8]) -> Option<(Api, Version, &[u8])> {
 pub fn assert_same<T: PartialEq + std::fmt::Debug>(one: &T, other: &T) {
     if one != other {
         assert_eq!(format!("{one:?}"), format!("{other:?}"));
+    }
+}
+
+/// Notes that a message of this API version was decoded. Once that is true for all versions of all
+/// APIs, prints the line that `ci/fuzz` requires.
+pub fn decoded(api: Api, version: Version) {
+    static DECODED: Mutex<BTreeSet<(i16, i16)>> = Mutex::new(BTreeSet::new());
+    let mut decoded = DECODED.lock().expect("a panic aborts");
+    if decoded.insert((api.key(), version.number)) && decoded.len() == versions().count() {
+        eprintln!("decoded all {} versions of {} APIs", decoded.len(), Api::ALL.len());
     }
 }
