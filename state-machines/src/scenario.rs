@@ -4,6 +4,8 @@
 //! lines and lines that start with `#` are comments. A failing test prints the actual transcript,
 //! which can replace the file if the new behaviour is intended.
 
+use std::time::Duration;
+
 /// Passes the words of each command in `scenario` to `run`, which returns the command's output.
 ///
 /// # Panics
@@ -50,4 +52,30 @@ pub(crate) fn lives(few: u64, odds: u64) -> u64 {
 #[should_panic(expected = "echo.txt differs at line 5")]
 fn unexpected_output_fails_the_scenario() {
     check("echo", "# Comment.\n> a\na\n> b\nc\n", |words| format!("{}\n", words[0]));
+}
+
+/// Parses a duration such as `1.5s`.
+pub(crate) fn seconds(text: &str) -> Duration {
+    let number = text.strip_suffix('s').unwrap_or(text);
+    Duration::from_secs_f64(number.parse().expect("a number of seconds"))
+}
+
+/// A small xorshift generator, so that each run is reproducible from its seed.
+pub(crate) struct Rng(u64);
+
+impl Rng {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
+    }
+
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
+        self.0 ^= self.0 << 13;
+        self.0 ^= self.0 >> 7;
+        self.0 ^= self.0 << 17;
+        (self.0 % bound as u64) as usize
+    }
+
+    pub(crate) fn one_in(&mut self, odds: usize) -> bool {
+        self.below(odds) == 0
+    }
 }

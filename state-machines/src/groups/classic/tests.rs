@@ -15,7 +15,7 @@ use protocol::kafka::group_log::{GroupMetadataValue, GroupValue};
 use runtime::Nanos;
 
 use super::*;
-use crate::scenario::scenarios;
+use crate::scenario::{scenarios, seconds};
 
 mod random;
 
@@ -257,11 +257,6 @@ impl ScenarioRunner {
     fn emit(&mut self, line: &str) {
         writeln!(self.out, "{line}").expect("writing to a String cannot fail");
     }
-}
-
-fn seconds(text: &str) -> Duration {
-    let number = text.strip_suffix('s').unwrap_or(text);
-    Duration::from_secs_f64(number.parse().expect("a number of seconds"))
 }
 
 scenarios! {

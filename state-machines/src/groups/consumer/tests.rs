@@ -21,7 +21,7 @@ use runtime::Nanos;
 use super::super::classic::{JoinParams, MemberIdentity, SyncParams};
 use super::member::MemberState;
 use super::*;
-use crate::scenario::scenarios;
+use crate::scenario::{scenarios, seconds};
 
 mod random;
 
@@ -435,11 +435,6 @@ impl ScenarioRunner {
     fn emit(&mut self, line: &str) {
         writeln!(self.out, "{line}").expect("writing to a String cannot fail");
     }
-}
-
-fn seconds(text: &str) -> Duration {
-    let number = text.strip_suffix('s').unwrap_or(text);
-    Duration::from_secs_f64(number.parse().expect("a number of seconds"))
 }
 
 scenarios! {

@@ -4,26 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::*;
-use crate::scenario::lives;
+use crate::scenario::{Rng, lives};
 
 const STEPS: usize = 60;
 const CLIENTS: usize = 4;
-
-/// A small xorshift generator, so that each run is reproducible from its seed.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 % bound as u64) as usize
-    }
-
-    fn one_in(&mut self, odds: usize) -> bool {
-        self.below(odds) == 0
-    }
-}
 
 /// A client's view of the group, which may be stale.
 #[derive(Clone, Default)]
@@ -61,7 +45,7 @@ struct Simulation {
 
 impl Simulation {
     fn new(seed: u64) -> Self {
-        let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+        let mut rng = Rng::new(seed);
         let delay = Duration::from_secs([0, 3][rng.below(2)]);
         let config =
             Rc::new(ClassicGroupConfig { initial_delay: delay, size_max: 3 + rng.below(3) });

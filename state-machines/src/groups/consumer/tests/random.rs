@@ -5,27 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::*;
-use crate::scenario::lives;
+use crate::scenario::{Rng, lives};
 
 const STEPS: usize = 80;
 const CLIENTS: usize = 5;
 const TOPICS: [&str; 3] = ["a", "b", "c"];
-
-/// A small xorshift generator, so that each run is reproducible from its seed.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 % bound as u64) as usize
-    }
-
-    fn one_in(&mut self, odds: usize) -> bool {
-        self.below(odds) == 0
-    }
-}
 
 /// A model of a real client. It has one request in flight at a time, and consumes a partition from
 /// its assignment until it reports the revocation.
@@ -90,7 +74,7 @@ struct Simulation {
 
 impl Simulation {
     fn new(seed: u64) -> Self {
-        let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+        let mut rng = Rng::new(seed);
         let config =
             Rc::new(ConsumerGroupConfig { size_max: CLIENTS + rng.below(3) * CLIENTS, ..config() });
         let mut topics = TestTopics::default();

@@ -3,27 +3,11 @@
 //! Once the faults stop, every task must be active.
 
 use super::*;
-use crate::scenario::lives;
+use crate::scenario::{Rng, lives};
 
 const STEPS: usize = 100;
 const PROCESSES: usize = 3;
 const THREADS: usize = 5;
-
-/// A small xorshift generator, so that each run is reproducible from its seed.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 % bound as u64) as usize
-    }
-
-    fn one_in(&mut self, odds: usize) -> bool {
-        self.below(odds) == 0
-    }
-}
 
 /// A model of a Kafka Streams thread. It closes tasks before it reports their revocation, and
 /// starts new tasks after that.
@@ -52,7 +36,7 @@ struct Simulation {
 
 impl Simulation {
     fn new(seed: u64) -> Self {
-        let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+        let mut rng = Rng::new(seed);
         let mut world = TestTopics::default();
         world.set("words", 1 + rng.below(6) as u32);
         let initial_delay = Duration::from_secs(rng.below(3) as u64);
