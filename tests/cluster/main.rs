@@ -19,7 +19,7 @@ mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -33,6 +33,7 @@ use tests::load::{Load, LoadSpec};
 use tests::network::Network;
 use tests::paths;
 use tests::seeded::SeededRng;
+use tests::suite::{exit_code, print_line, remove_unless};
 
 use attack::FaultInjector;
 use fault::{FAULTS, Fault};
@@ -98,19 +99,7 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            print_line(&format!("cluster: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    // Keep testing even if standard output is closed.
-    let _written = writeln!(io::stdout(), "{line}");
+    exit_code("cluster", run(&Options::parse()))
 }
 
 fn run(options: &Options) -> io::Result<bool> {
@@ -176,11 +165,7 @@ fn run(options: &Options) -> io::Result<bool> {
         }
     }
     let passed = verify(injector, options)?;
-    if options.keep || !passed {
-        print_line(&format!("kept {}", dir.display()));
-    } else {
-        fs::remove_dir_all(&dir)?;
-    }
+    remove_unless(options.keep || !passed, &dir)?;
     for ((_, number, name), count) in marks {
         print_line(&format!("{count:>8} {number:<6} {name}"));
     }

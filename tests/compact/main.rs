@@ -2,7 +2,7 @@
 //! compares the topic with its in-memory model.
 
 use std::fs;
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
@@ -12,6 +12,7 @@ use clap::Parser;
 use tests::broker::{Broker, BrokerKind, LaunchPlan};
 use tests::paths;
 use tests::seeded::SeededRng;
+use tests::suite::{exit_code, is_ci, print_line};
 
 /// Average number of records per key.
 const UPDATES: u64 = 4;
@@ -36,19 +37,7 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            print_line(&format!("compact: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    // Keep testing even if stdout is closed.
-    let _written = writeln!(io::stdout(), "{line}");
+    exit_code("compact", run(&Options::parse()))
 }
 
 /// A line of the client's output.
@@ -67,7 +56,7 @@ fn run(options: &Options) -> io::Result<bool> {
     let python = paths::tools().join("venv/bin/python");
     if !python.is_file() {
         print_line("compact: not run: no Python environment; see ci/tools");
-        return Ok(!std::env::var("CI").is_ok_and(|ci| ci == "true"));
+        return Ok(!is_ci());
     }
     let seed = options.seed.unwrap_or_else(|| u64::from(std::process::id()));
     let records = options.keys * UPDATES;

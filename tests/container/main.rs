@@ -7,7 +7,7 @@
 //! reports that and passes.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self};
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
@@ -17,6 +17,7 @@ use tests::checker::{self, Rules};
 use tests::load::{Load, LoadSpec};
 use tests::paths;
 use tests::seeded::SeededRng;
+use tests::suite::{exit_code, print_line};
 
 /// Number of sends that must be acknowledged before each kill.
 const MIN_PROGRESS: u64 = 200;
@@ -41,18 +42,7 @@ struct ContainerSpec {
 }
 
 fn main() -> ExitCode {
-    match run() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            print_line(&format!("container: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    // Keep testing even if stdout is closed.
-    let _written = writeln!(io::stdout(), "{line}");
+    exit_code("container", run().map(|()| true))
 }
 
 /// The image and volume of one run. Dropping this removes both, and the container.

@@ -6,8 +6,7 @@
 
 mod proof;
 
-use std::fs;
-use std::io::{self, Write};
+use std::io::{self};
 use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::thread;
@@ -20,6 +19,7 @@ use tests::device::Device;
 use tests::load::{Load, LoadSpec};
 use tests::paths;
 use tests::seeded::SeededRng;
+use tests::suite::{exit_code, is_ci, print_line, remove_unless};
 
 /// Number of sends that must be acknowledged before each power cut.
 const MIN_PROGRESS: u64 = 200;
@@ -58,19 +58,7 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            print_line(&format!("cuts: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    // Keep testing even if stdout is closed.
-    let _written = writeln!(io::stdout(), "{line}");
+    exit_code("cuts", run(&Options::parse()))
 }
 
 fn run(options: &Options) -> io::Result<bool> {
@@ -78,7 +66,7 @@ fn run(options: &Options) -> io::Result<bool> {
         .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
     if let Some(reason) = Device::missing() {
         print_line(&format!("cuts: not run: {reason}"));
-        return Ok(std::env::var("CI").map_or(true, |value| value != "true"));
+        return Ok(!is_ci());
     }
     let seed = options.seed.unwrap_or_else(|| u64::from(std::process::id()));
     print_line(&format!("cuts: {} rounds, seed {seed}", options.rounds));
@@ -104,11 +92,7 @@ fn run(options: &Options) -> io::Result<bool> {
         }
         Err(error) => return Err(error),
     };
-    if options.keep || !passed {
-        print_line(&format!("kept {}", dir.display()));
-    } else {
-        fs::remove_dir_all(&dir)?;
-    }
+    remove_unless(options.keep || !passed, &dir)?;
     print_line(&format!("cuts: seed {seed} {}", if passed { "passed" } else { "FAILED" }));
     Ok(passed)
 }

@@ -6,7 +6,7 @@
 //! committed offsets must survive another broker kill.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,6 +18,7 @@ use tests::paths;
 use tests::programs::Program;
 use tests::seeded::SeededRng;
 use tests::stream::Stream;
+use tests::suite::{exit_code, is_ci, print_line, remove_unless};
 
 mod group_run;
 mod member;
@@ -57,19 +58,7 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
-        Ok(0) => ExitCode::SUCCESS,
-        Ok(_) => ExitCode::FAILURE,
-        Err(error) => {
-            print_line(&format!("groups: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    // Keep testing even if stdout is closed.
-    let _written = writeln!(io::stdout(), "{line}");
+    exit_code("groups", run(&Options::parse()).map(|failed| failed == 0))
 }
 
 /// A test case; each runs against its own broker.
@@ -127,11 +116,7 @@ fn run(options: &Options) -> io::Result<usize> {
         }
     });
     let (passed, failed) = (passed.into_inner(), failed.into_inner());
-    if failed == 0 {
-        fs::remove_dir_all(&dir)?;
-    } else {
-        print_line(&format!("kept {}", dir.display()));
-    }
+    remove_unless(failed > 0, &dir)?;
     print_line(&format!("groups: {passed} passed, {failed} failed"));
     Ok(failed)
 }
@@ -178,7 +163,7 @@ fn run_case(
         }
         TestCase::Group(client) => {
             if let Some(missing) = client.missing {
-                if std::env::var("CI").is_ok_and(|ci| ci == "true") {
+                if is_ci() {
                     report(client.name, Err(format!("not run: {missing}")));
                 } else {
                     print_line(&format!("{:16} not run: {missing}", client.name));

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use tests::broker::LaunchPlan;
 use tests::paths;
+use tests::suite::is_ci;
 
 /// The name of this case in `--only` and in the output.
 pub(crate) const NAME: &str = "offsets-topic";
@@ -19,8 +20,7 @@ pub(crate) fn run(plan: &LaunchPlan) -> io::Result<Result<String, String>> {
         (paths::tools().join("venv/bin/python"), paths::tools().join("java/kafka"));
     if !python.is_file() || !kafka.is_dir() {
         let message = "not run: no Python environment, or no Kafka's jars; see ci/tools".to_owned();
-        let is_ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
-        return Ok(if is_ci { Err(message) } else { Ok(message) });
+        return Ok(if is_ci() { Err(message) } else { Ok(message) });
     }
     let done = Command::new(python)
         .arg(paths::clients().join("python/offsets_topic.py"))

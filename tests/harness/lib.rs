@@ -22,6 +22,7 @@ pub mod reference;
 pub mod replicas;
 pub mod seeded;
 pub mod stream;
+pub mod suite;
 pub mod tls;
 pub mod web;
 pub mod wire;

@@ -96,7 +96,7 @@ impl Drop for Stream {
 
 /// The current time in milliseconds since 1970. Retention would delete records older than a week
 /// while they are being read.
-fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

@@ -4,8 +4,7 @@
 //! every kill while consumers read concurrently. Finally a fresh consumer reads everything. No
 //! acknowledged record may be lost, duplicated (with idempotence) or reordered.
 
-use std::fs;
-use std::io::{self, Write};
+use std::io::{self};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::thread;
@@ -18,6 +17,7 @@ use tests::history::{Entry, Outcome};
 use tests::load::{Load, LoadSpec};
 use tests::paths;
 use tests::seeded::SeededRng;
+use tests::suite::{exit_code, print_line, remove_unless};
 
 /// Number of sends that must be acknowledged before each kill.
 const MIN_PROGRESS: u64 = 200;
@@ -61,19 +61,7 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            print_line(&format!("kills: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    // Keep testing even if stdout is closed.
-    let _written = writeln!(io::stdout(), "{line}");
+    exit_code("kills", run(&Options::parse()))
 }
 
 fn run(options: &Options) -> io::Result<bool> {
@@ -128,11 +116,7 @@ fn run(options: &Options) -> io::Result<bool> {
     }
     let sound = report.passed() && problems.is_empty();
     let passed = sound == options.mutation.is_none();
-    if options.keep || !passed {
-        print_line(&format!("kept {}", dir.display()));
-    } else {
-        fs::remove_dir_all(&dir)?;
-    }
+    remove_unless(options.keep || !passed, &dir)?;
     print_line(&format!("kills: seed {seed} {}", if passed { "passed" } else { "FAILED" }));
     Ok(passed)
 }

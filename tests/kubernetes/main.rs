@@ -17,6 +17,7 @@ use tests::checker::{self, Rules};
 use tests::history::{Entry, Outcome};
 use tests::load::{Load, LoadSpec};
 use tests::paths;
+use tests::suite::{exit_code, print_line};
 
 /// Number of sends that must be acknowledged after each disruption.
 const PROGRESS: u64 = 500;
@@ -26,18 +27,7 @@ const ONE: &str = "deploy/kubernetes/broker.yaml";
 const CLUSTER: &str = "deploy/kubernetes/cluster";
 
 fn main() -> ExitCode {
-    match run() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            print_line(&format!("kubernetes: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    // Keep testing even if standard output is closed.
-    let _written = writeln!(io::stdout(), "{line}");
+    exit_code("kubernetes", run().map(|()| true))
 }
 
 fn run() -> io::Result<()> {

@@ -11,18 +11,19 @@ mod job;
 mod served;
 mod table;
 
-use std::fs;
 use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use clap::Parser;
 use tests::broker::BrokerKind;
 use tests::paths;
 use tests::records;
 use tests::seeded::SeededRng;
+use tests::stream::now_ms;
+use tests::suite::{exit_code, print_line, remove_unless};
 
 use client::Client;
 use job::{Job, Role, TopicJob};
@@ -75,20 +76,7 @@ struct Run {
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    match run(options) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            print_line(&format!("matrix: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    use std::io::Write;
-    // Keep testing even if stdout is closed.
-    let _written = writeln!(io::stdout(), "{line}");
+    exit_code("matrix", run(options))
 }
 
 fn run(options: Options) -> io::Result<bool> {
@@ -118,17 +106,8 @@ fn run(options: Options) -> io::Result<bool> {
         run.table.note(passed, text);
     }
     run.table.print(print_line);
-    if run.options.keep {
-        print_line(&format!("kept {}", run.dir.display()));
-    } else {
-        fs::remove_dir_all(&run.dir)?;
-    }
+    remove_unless(run.options.keep, &run.dir)?;
     Ok(run.table.passed())
-}
-
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(0)
 }
 
 impl Run {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use tests::suite::is_ci;
+
 use crate::client::{CODECS, Client};
 
 /// Maximum number of failures printed in detail.
@@ -67,12 +69,11 @@ impl Table {
     }
 
     fn failed(&self) -> usize {
-        let under_ci = std::env::var("CI").is_ok_and(|value| value == "true");
         let missing = self.clients.iter().filter(|client| !client.runs()).count();
         self.wrote.values().filter(|result| result.is_err()).count()
             + self.read.values().filter(|result| result.is_err()).count()
             + self.notes.iter().filter(|(passed, _)| !passed).count()
-            + if under_ci { missing } else { 0 }
+            + if is_ci() { missing } else { 0 }
     }
 
     pub(crate) fn print(&self, print_line: fn(&str)) {

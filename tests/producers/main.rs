@@ -7,8 +7,7 @@
 mod sender;
 mod served;
 
-use std::fs;
-use std::io::{self, Write};
+use std::io::{self};
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -17,6 +16,7 @@ use tests::broker::BrokerKind;
 use tests::paths;
 use tests::programs::Program;
 use tests::seeded::SeededRng;
+use tests::suite::{exit_code, is_ci, print_line, remove_unless};
 
 use sender::Sender;
 use served::Deployment;
@@ -75,19 +75,7 @@ impl StateLoss {
 }
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
-        Ok(0) => ExitCode::SUCCESS,
-        Ok(_) => ExitCode::FAILURE,
-        Err(error) => {
-            print_line(&format!("producers: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    // Keep testing even if stdout is closed.
-    let _written = writeln!(io::stdout(), "{line}");
+    exit_code("producers", run(&Options::parse()).map(|failed| failed == 0))
 }
 
 fn clients(only: &[String]) -> Vec<Program> {
@@ -116,7 +104,7 @@ fn run(options: &Options) -> io::Result<usize> {
     for client in clients(&options.only) {
         if let Some(missing) = client.missing {
             print_line(&format!("{:16} not run: {missing}", client.name));
-            failed += usize::from(std::env::var("CI").is_ok_and(|ci| ci == "true"));
+            failed += usize::from(is_ci());
             continue;
         }
         for loss in STATE_LOSSES {
@@ -175,11 +163,7 @@ fn run(options: &Options) -> io::Result<usize> {
     }
     drop(senders);
     served.stop()?;
-    if failed == 0 {
-        fs::remove_dir_all(&dir)?;
-    } else {
-        print_line(&format!("kept {}", dir.display()));
-    }
+    remove_unless(failed > 0, &dir)?;
     print_line(&format!(
         "producers: {passed} passed, {failed} failed in {:?}",
         started_at.elapsed()

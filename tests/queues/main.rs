@@ -6,7 +6,7 @@
 //! cause, and the delivery counts must match.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -16,6 +16,7 @@ use tests::paths;
 use tests::programs::Program;
 use tests::seeded::SeededRng;
 use tests::stream::Stream;
+use tests::suite::{exit_code, is_ci, print_line, remove_unless};
 
 mod group;
 mod guide;
@@ -57,19 +58,7 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
-        Ok(0) => ExitCode::SUCCESS,
-        Ok(_) => ExitCode::FAILURE,
-        Err(error) => {
-            print_line(&format!("queues: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    // Keep testing even if stdout is closed.
-    let _written = writeln!(io::stdout(), "{line}");
+    exit_code("queues", run(&Options::parse()).map(|failed| failed == 0))
 }
 
 fn clients(only: &[String]) -> Vec<Program> {
@@ -90,8 +79,7 @@ fn run(options: &Options) -> io::Result<usize> {
     let (mut passed, mut failed) = (0, 0);
     for client in clients(&options.only) {
         if let Some(missing) = client.missing {
-            let is_ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
-            failed += usize::from(is_ci);
+            failed += usize::from(is_ci());
             print_line(&format!("{:16} not run: {missing}", client.name));
             continue;
         }
@@ -113,11 +101,7 @@ fn run(options: &Options) -> io::Result<usize> {
         print_line(&format!("{:16} {outcome}", "docs/user/queues.md"));
         *(if wrong.is_some() { &mut failed } else { &mut passed }) += 1;
     }
-    if failed == 0 {
-        fs::remove_dir_all(&dir)?;
-    } else {
-        print_line(&format!("kept {}", dir.display()));
-    }
+    remove_unless(failed > 0, &dir)?;
     print_line(&format!("queues: {passed} passed, {failed} failed"));
     Ok(failed)
 }

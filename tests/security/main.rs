@@ -21,6 +21,7 @@ use tests::certificates::CertificateAuthority;
 use tests::paths;
 use tests::programs::Program;
 use tests::seeded::SeededRng;
+use tests::suite::{exit_code, is_ci, print_line, remove_unless};
 use tests::web::WebServer;
 
 /// Maximum time for the broker to load new token keys.
@@ -47,19 +48,7 @@ struct AuthCase {
 }
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
-        Ok(0) => ExitCode::SUCCESS,
-        Ok(_) => ExitCode::FAILURE,
-        Err(error) => {
-            print_line(&format!("security: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    // Keep testing even if stdout is closed.
-    let _written = writeln!(io::stdout(), "{line}");
+    exit_code("security", run(&Options::parse()).map(|failed| failed == 0))
 }
 
 fn clients(only: &[String]) -> Vec<Program> {
@@ -95,9 +84,8 @@ fn run(options: &Options) -> io::Result<usize> {
     for client in &missing {
         print_line(&format!("{:16} not run: {}", client.name, client.missing.unwrap_or_default()));
     }
-    let is_ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
     let (mut expected, mut failed) = attempt(&clients, &cases, &dir)?;
-    failed += if is_ci { missing.len() } else { 0 };
+    failed += if is_ci() { missing.len() } else { 0 };
     let later = rotation.rotate(&plan.log)?;
     let (more_expected, more_failed) = attempt(&clients, &later, &dir)?;
     (expected, failed) = (expected + more_expected, failed + more_failed);
@@ -125,11 +113,7 @@ fn run(options: &Options) -> io::Result<usize> {
             failed += 1;
         }
     }
-    if options.keep {
-        print_line(&format!("kept {}", dir.display()));
-    } else {
-        fs::remove_dir_all(&dir)?;
-    }
+    remove_unless(options.keep, &dir)?;
     print_line(&format!("{expected} passed, {failed} failed, in {:?}", started_at.elapsed()));
     Ok(failed)
 }

@@ -19,8 +19,7 @@ mod numbers;
 mod word_count;
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::{self, Write};
+use std::io::{self};
 use std::iter;
 use std::path::Path;
 use std::process::ExitCode;
@@ -35,6 +34,7 @@ use tests::device::Device;
 use tests::paths;
 use tests::programs::Program;
 use tests::seeded::SeededRng;
+use tests::suite::{exit_code, is_ci, print_line, remove_unless};
 use tests::wire::{Bytes, CREATE_TOPICS, Wire};
 
 use copier::Copier;
@@ -86,19 +86,8 @@ fn main() -> ExitCode {
     let options = Options::parse();
     let copies = || connectors(&options).and_then(|failed| Ok(failed + run(&options)?));
     let is_campaign = options.cluster_kills + options.cuts > 0;
-    match if is_campaign { run_fault_campaigns(&options) } else { copies() } {
-        Ok(0) => ExitCode::SUCCESS,
-        Ok(_) => ExitCode::FAILURE,
-        Err(error) => {
-            print_line(&format!("transactions: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    // Keep testing even if stdout is closed.
-    let _written = writeln!(io::stdout(), "{line}");
+    let failed = if is_campaign { run_fault_campaigns(&options) } else { copies() };
+    exit_code("transactions", failed.map(|failed| failed == 0))
 }
 
 /// The name of the Kafka Streams test in `--only` and in the output.
@@ -203,11 +192,7 @@ fn run(options: &Options) -> io::Result<usize> {
     }
     drop((copiers, counting));
     cluster.brokers.iter_mut().chain(&mut cluster.coordinators).try_for_each(ClusterNode::stop)?;
-    if failed == 0 {
-        fs::remove_dir_all(&dir)?;
-    } else {
-        print_line(&format!("kept {}", dir.display()));
-    }
+    remove_unless(failed > 0, &dir)?;
     print_line(&format!(
         "transactions: {passed} passed, {failed} failed, {killed} killed, in {:?}",
         started_at.elapsed()
@@ -240,21 +225,13 @@ fn run_fault_campaigns(options: &Options) -> io::Result<usize> {
             Ok(report) => print_line(report.to_string().trim_end()),
             Err(error) => print_line(&format!("{name}: {error}")),
         }
-        if options.keep || !is_sound {
-            print_line(&format!("kept {}", dir.display()));
-        } else {
-            fs::remove_dir_all(&dir)?;
-        }
+        remove_unless(options.keep || !is_sound, &dir)?;
         (passed, failed) = (passed + usize::from(is_sound), failed + usize::from(!is_sound));
         let status = if is_sound { "passed" } else { "FAILED" };
         print_line(&format!("{name}: seed {seed} {status} in {:?}", started_at.elapsed()));
     }
     print_line(&format!("transactions: {passed} passed, {failed} failed"));
     Ok(failed)
-}
-
-fn is_ci() -> bool {
-    std::env::var("CI").is_ok_and(|ci| ci == "true")
 }
 
 /// Starts one Kafka Streams application per group protocol, if Kafka Streams is installed.
