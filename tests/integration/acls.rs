@@ -314,7 +314,7 @@ fn s24_each_cluster_operation_authorizes_only_its_apis() {
         );
         let is_authorized = |api: &Api| code(&mut connect(&server, from), *api) != 31;
         // Kafka applies an ACL shortly after it responds.
-        crate::retention::until("the ACL takes effect", || is_authorized(&expected[0]));
+        crate::wait::until("the ACL takes effect", || is_authorized(&expected[0]));
         let found: Vec<Api> = of_cluster.iter().copied().filter(is_authorized).collect();
         assert_eq!(found, expected, "operation {operation}");
     }

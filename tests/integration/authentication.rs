@@ -14,6 +14,7 @@ use tests::paths;
 use tests::seeded::SeededRng;
 use tests::wire::{API_VERSIONS, Bytes, METADATA, PRODUCE, Wire, request};
 
+use crate::cli;
 use crate::fixture::{Fixture, is_apache_kafka};
 
 const SASL_HANDSHAKE: i16 = 17;
@@ -228,12 +229,7 @@ fn s27_connections_of_removed_user_are_closed() {
     let password = Secret::new(PASSWORD.to_owned());
     let (client, first) = Client::begin(ScramMechanism::Sha256, "alice", &password);
     let (proof, _) = client.prove(&sasl_authenticate(&mut halfway, first.as_bytes()).1).unwrap();
-    let bootstrap = fixture.plan.bootstrap();
-    let removed = std::process::Command::new(paths::corelog().unwrap())
-        .args(["user", "remove", "alice", "--bootstrap", &bootstrap])
-        .output()
-        .unwrap();
-    assert!(removed.status.success(), "{removed:?}");
+    cli::run(&fixture.plan, &["user", "remove", "alice"]);
     assert_eq!(
         sasl_authenticate(&mut halfway, proof.as_bytes()).0,
         58,

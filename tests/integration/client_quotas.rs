@@ -25,11 +25,10 @@ use protocol::kafka::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
     OffsetDeleteResponse,
 };
-use protocol::kafka::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use protocol::kafka::produce::{ProduceRequest, ProduceResponse};
 
 use crate::fixture::is_apache_kafka;
+use crate::requests::produce_request;
 use crate::share_groups::find_group_coordinator;
 use crate::wire::{Client, Server};
 
@@ -62,15 +61,7 @@ pub(crate) fn alter_for(
 
 /// Sends one produce request and returns the throttle time in milliseconds.
 fn produce(client: &mut Client, partition: i32, records: &[u8]) -> i32 {
-    let data = PartitionProduceData { index: partition, records: Some(records) };
-    let topic =
-        TopicProduceData { name: TOPIC, partition_data: vec![data], ..TopicProduceData::default() };
-    let request = ProduceRequest {
-        acks: 1,
-        timeout_ms: 5_000,
-        topic_data: vec![topic],
-        ..ProduceRequest::default()
-    };
+    let request = ProduceRequest { acks: 1, ..produce_request(TOPIC, partition, records) };
     let response = client.call(Api::Produce, 12, &request);
     let body = response.read::<ProduceResponse<'_>>();
     assert_eq!(body.responses[0].partition_responses[0].error_code, ErrorCode::None);

@@ -42,8 +42,8 @@ use tests::wire::{Bytes, Wire};
 use crate::authentication::{self, PASSWORD};
 use crate::fixture::{is_apache_kafka, now_ms};
 use crate::groups::member::{fetch, find, look_up};
-use crate::retention::until;
 use crate::transactions::{find_coordinator, with_retries};
+use crate::wait::until;
 use crate::wire::{Client, ResponseBody, Server};
 
 /// The recorded versions of each client. For other APIs the test uses the oldest version.

@@ -8,26 +8,18 @@ use protocol::kafka::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use protocol::kafka::get_telemetry_subscriptions::{
     GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
 };
-use protocol::kafka::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use protocol::kafka::produce::ProduceResponse;
 use protocol::kafka::push_telemetry::{PushTelemetryRequest, PushTelemetryResponse};
 use serde_json::{Value, json};
 
+use crate::cli;
 use crate::fixture::is_apache_kafka;
-use crate::retention::until;
+use crate::requests::produce_request;
+use crate::wait::until;
 use crate::wire::{Client, Server, batch};
 
-/// Runs `corelog` against the server and returns its standard output.
-pub(crate) fn corelog(server: &Server, arguments: &[&str]) -> String {
-    let mut command = Command::new(tests::paths::corelog().unwrap());
-    let output = command.args(arguments).args(["-b", &server.plan.bootstrap()]).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
-}
-
 fn listed(server: &Server, arguments: &[&str]) -> Vec<Value> {
-    let output = corelog(server, &[&["clients", "--json"], arguments].concat());
+    let output = cli::run(&server.plan, &[&["clients", "--json"], arguments].concat());
     output.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
@@ -45,9 +37,7 @@ fn introduce(client: &mut Client, name: &str, version: &str) -> bool {
 }
 
 pub(crate) fn produce(client: &mut Client, name: &str, records: &[u8]) -> ErrorCode {
-    let partition_data = vec![PartitionProduceData { index: 0, records: Some(records) }];
-    let topic_data = vec![TopicProduceData { name, partition_data, ..Default::default() }];
-    let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
+    let request = produce_request(name, 0, records);
     let response = client.call(Api::Produce, 9, &request);
     response.read::<ProduceResponse<'_>>().responses[0].partition_responses[0].error_code
 }
@@ -85,7 +75,7 @@ fn a_connection_is_listed_with_its_software_counters_and_last_topics() {
     let topics = connection["topics"].as_array().unwrap().iter().map(|it| &it["name"]);
     assert_eq!(Vec::from_iter(topics), ["t8", "t1", "t7", "t6", "t5", "t4", "t3", "t2"]);
     assert!(listed(&server, &["--topic", "t0"]).is_empty());
-    let table = corelog(&server, &["clients"]);
+    let table = cli::run(&server.plan, &["clients"]);
     assert!(table.contains("billing\\u{1b}[2J") && !table.contains('\x1b'), "{table}");
 
     // The same for a consumer, over the native protocol.
@@ -184,7 +174,7 @@ fn pushed_metrics_are_listed_and_invalid_pushes_are_rejected() {
     });
     let summary = &listed(&server, &["--client-id", "billing"])[0];
     assert_eq!(summary["client_metrics"], json!({"producer.record.queue.time.max": 520.0}));
-    assert!(corelog(&server, &["clients"]).contains("- / 520 ms"));
+    assert!(cli::run(&server.plan, &["clients"]).contains("- / 520 ms"));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 use tests::wire::Wire;
 
 use crate::fixture::{end_cluster, now_ms, start_cluster};
-use crate::retention::until;
+use crate::wait::until;
 use crate::wire::{Client, idempotent};
 
 #[test]

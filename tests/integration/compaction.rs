@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use protocol::ErrorCode;
 use protocol::batch::builder::BatchBuilder;
@@ -11,17 +11,14 @@ use protocol::batch::compress::decompress;
 use protocol::batch::records::Records;
 use protocol::batch::{Compression, RawBatch};
 use protocol::kafka::Api;
-use protocol::kafka::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use protocol::kafka::produce::ProduceResponse;
 use tests::seeded::SeededRng;
 use tests::wire::Wire;
 
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
+use crate::requests::produce_request;
+use crate::wait::eventually;
 use crate::wire::{Client, Server};
-
-/// Generous enough for a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The result for one partition in a Produce response.
 #[derive(Debug, PartialEq, Eq)]
@@ -33,17 +30,7 @@ struct Produced {
 }
 
 fn produce(client: &mut Client, version: i16, topic: &str, records: &[u8]) -> Produced {
-    let partition = PartitionProduceData { index: 0, records: Some(records) };
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: 30_000,
-        topic_data: vec![TopicProduceData {
-            name: topic,
-            partition_data: vec![partition],
-            ..TopicProduceData::default()
-        }],
-        ..ProduceRequest::default()
-    };
+    let request = produce_request(topic, 0, records);
     let response = client.call(Api::Produce, version, &request);
     let body = response.read::<ProduceResponse<'_>>();
     let partition_response = &body.responses[0].partition_responses[0];
@@ -110,14 +97,6 @@ fn keyless_records_are_rejected_with_per_record_errors() {
 
 fn metric(fixture: &Fixture, name: &str) -> f64 {
     fixture.plan.metric(name).expect("the broker exports the metric")
-}
-
-fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < TIMEOUT, "{what}: not within {TIMEOUT:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }
 
 /// The expected contents of a topic: the newest offset and value of each key. `None` is a
@@ -220,7 +199,7 @@ fn newest_record_of_each_key_survives_kills_during_compaction() {
         if round < 3 {
             // Try to kill the broker in the middle of a compaction pass.
             let written = metric(&fixture, "corelog_compaction_written_bytes_total");
-            wait_until("a pass writes", || {
+            eventually("a pass writes", || {
                 metric(&fixture, "corelog_compaction_written_bytes_total") > written
                     || metric(&fixture, "corelog_compaction_waiting_bytes") == 0.0
             });
@@ -232,7 +211,7 @@ fn newest_record_of_each_key_survives_kills_during_compaction() {
         compare(&read_all(&mut wire), &newest);
     }
     let passes = metric(&fixture, "corelog_compactions_total");
-    wait_until("everything is compacted", || {
+    eventually("everything is compacted", || {
         metric(&fixture, "corelog_compactions_total") > 0.0
             && metric(&fixture, "corelog_compaction_waiting_bytes") == 0.0
     });

@@ -10,6 +10,7 @@ use tests::batch::{batch, record};
 use tests::paths;
 use tests::wire::Wire;
 
+use crate::cli;
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -109,15 +110,9 @@ pub(crate) fn interrupt(child: &mut Child) {
     assert!(status.success(), "{status}");
 }
 
-fn corelog(fixture: &Fixture, arguments: &[&str]) -> Command {
-    let mut command = Command::new(paths::corelog().expect("it can be built"));
-    command.args(arguments).args(["--bootstrap", &fixture.plan.bootstrap()]);
-    command
-}
-
 fn consume(fixture: &Fixture, more: &[&str]) -> Command {
     let shape = ["consume", "events", "--group", "readers", "--quiet", "--format", "%p %o %v\\n"];
-    corelog(fixture, &[&shape[..], more].concat())
+    cli::command(&fixture.plan, &[&shape[..], more].concat())
 }
 
 /// Runs `corelog consume` until it exits and returns the positions it printed.
@@ -139,7 +134,8 @@ fn produce(wire: &mut Wire, partitions: i32, records: i32, value: &[u8]) {
 
 /// Returns the group's member count and lag.
 fn described(fixture: &Fixture) -> (usize, i64) {
-    let output = corelog(fixture, &["group", "describe", "readers", "--json"]).output().unwrap();
+    let output =
+        cli::command(&fixture.plan, &["group", "describe", "readers", "--json"]).output().unwrap();
     if !output.status.success() {
         // The group does not exist until its first member joins.
         return (0, 0);
@@ -203,7 +199,7 @@ fn consume_resumes_from_committed_offsets() {
     assert_eq!(consumed(&fixture, &["--exit"]), []);
     // A group without committed offsets starts at `--offset`.
     let late = ["consume", "events", "--group", "late", "--offset", "latest", "--exit"];
-    assert!(corelog(&fixture, &late).output().unwrap().stdout.is_empty());
+    assert!(cli::command(&fixture.plan, &late).output().unwrap().stdout.is_empty());
     let rejected = consume(&fixture, &["--offset", "5"]).output().unwrap();
     let errors = String::from_utf8_lossy(&rejected.stderr);
     assert!(errors.contains("earliest or latest") && errors.lines().count() == 1, "{errors}");

@@ -12,19 +12,17 @@ use protocol::kafka::consumer_group_heartbeat::{
 };
 use protocol::kafka::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
 use protocol::kafka::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
-use protocol::kafka::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 use protocol::kafka::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
 use protocol::kafka::list_groups::{ListGroupsRequest, ListGroupsResponse};
-use protocol::kafka::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
-use protocol::kafka::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-};
+use protocol::kafka::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use protocol::kafka::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
 };
 use protocol::{ErrorCode, TopicId};
 
+use crate::cli;
+use crate::groups::member::{self, look_up};
+use crate::requests::commit_request;
 use crate::wire::{Client, Server};
 
 mod migration;
@@ -33,12 +31,7 @@ mod settings;
 /// Finds the group coordinator. The first call creates the offsets topic.
 pub(crate) fn find(client: &mut Client, group: &str) {
     loop {
-        let request = FindCoordinatorRequest {
-            coordinator_keys: vec![group],
-            ..FindCoordinatorRequest::default()
-        };
-        let response = client.call(Api::FindCoordinator, 4, &request);
-        match response.read::<FindCoordinatorResponse<'_>>().coordinators[0].error_code {
+        match member::find(client, 4, group).0 {
             ErrorCode::None => return,
             ErrorCode::CoordinatorNotAvailable => std::thread::yield_now(),
             code => assert_eq!(code, ErrorCode::None),
@@ -47,10 +40,7 @@ pub(crate) fn find(client: &mut Client, group: &str) {
 }
 
 fn topic_id(client: &mut Client, name: &str) -> TopicId {
-    let topic = MetadataRequestTopic { name: Some(name), ..MetadataRequestTopic::default() };
-    let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
-    let response = client.call(Api::Metadata, 12, &request);
-    response.read::<MetadataResponse<'_>>().topics[0].topic_id
+    look_up(client, name).0
 }
 
 /// A heartbeat response. `assignment` holds the partitions of one topic, if the response includes
@@ -158,21 +148,10 @@ impl Member {
     }
 
     fn commit(&mut self, member_id: &str, epoch: i32, offset: i64) -> ErrorCode {
-        let partition = OffsetCommitRequestPartition {
-            committed_offset: offset,
-            ..OffsetCommitRequestPartition::default()
-        };
-        let topic = OffsetCommitRequestTopic {
-            name: "t",
-            partitions: vec![partition],
-            ..OffsetCommitRequestTopic::default()
-        };
         let request = OffsetCommitRequest {
-            group_id: self.group,
             generation_id_or_member_epoch: epoch,
             member_id,
-            topics: vec![topic],
-            ..OffsetCommitRequest::default()
+            ..commit_request(self.group, "t", offset)
         };
         let response = self.client.call(Api::OffsetCommit, 9, &request);
         response.read::<OffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
@@ -243,12 +222,8 @@ fn list(client: &mut Client, group: &str) -> Option<(String, String, String)> {
 
 /// Checks that `corelog group describe` reports the KIP-848 group correctly.
 fn assert_cli_description(server: &Server, one: &Member, two: &Member) {
-    let program = tests::paths::corelog().expect("it is built");
-    let bootstrap = server.plan.bootstrap();
-    let arguments = ["group", "describe", "g", "--json", "--bootstrap", &bootstrap];
-    let done = std::process::Command::new(program).args(arguments).output().expect("it runs");
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-    let reply: serde_json::Value = serde_json::from_slice(&done.stdout).expect("JSON");
+    let printed = cli::run(&server.plan, &["group", "describe", "g", "--json"]);
+    let reply: serde_json::Value = serde_json::from_str(&printed).expect("JSON");
     assert_eq!(
         (&reply["state"], &reply["protocol"]),
         (&"Stable".into(), &"uniform".into()),

@@ -1,36 +1,21 @@
 //! Restores and purges deleted topics with the CLI.
 
-use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use std::process::Output;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use tests::paths;
 
+use crate::cli;
 use crate::fixture::{Fixture, is_apache_kafka};
 
 /// Runs `corelog` against the fixture's broker with `input` on standard input.
 pub(crate) fn corelog(fixture: &Fixture, arguments: &[&str], input: &str) -> Output {
-    let mut command = Command::new(paths::corelog().unwrap());
-    command.args(arguments).args(["--bootstrap", &fixture.plan.bootstrap()]);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().unwrap();
-    child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-    child.wait_with_output().unwrap()
-}
-
-/// Runs a command that must succeed, and returns its standard output.
-pub(crate) fn stdout_of(fixture: &Fixture, arguments: &[&str]) -> String {
-    let output = corelog(fixture, arguments, "");
-    assert!(output.status.success(), "{arguments:?}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    cli::output(&mut cli::command(&fixture.plan, arguments), input)
 }
 
 fn error_of(fixture: &Fixture, arguments: &[&str]) -> String {
-    let output = corelog(fixture, arguments, "");
-    assert!(!output.status.success(), "{arguments:?}: {output:?}");
-    String::from_utf8(output.stderr).unwrap()
+    cli::result(&mut cli::command(&fixture.plan, arguments), "").unwrap_err()
 }
 
 fn produce(fixture: &Fixture, topic: &str, lines: &str) {
@@ -38,11 +23,11 @@ fn produce(fixture: &Fixture, topic: &str, lines: &str) {
 }
 
 fn values(fixture: &Fixture, topic: &str) -> String {
-    stdout_of(fixture, &["consume", topic, "--exit", "--quiet"])
+    cli::run(&fixture.plan, &["consume", topic, "--exit", "--quiet"])
 }
 
 fn deleted(fixture: &Fixture) -> Vec<Value> {
-    let lines = stdout_of(fixture, &["topic", "list", "--deleted", "--json"]);
+    let lines = cli::run(&fixture.plan, &["topic", "list", "--deleted", "--json"]);
     lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
@@ -69,7 +54,7 @@ fn deleted_topic_is_restored_after_a_kill_and_beside_its_successor() {
     let mut fixture = Fixture::start("restore");
     fixture.topic("t", &[("retention.bytes", "123456789")]);
     produce(&fixture, "t", "old\n");
-    let printed = stdout_of(&fixture, &["topic", "delete", "t"]);
+    let printed = cli::run(&fixture.plan, &["topic", "delete", "t"]);
     assert!(printed.contains("corelog topic restore t"), "{printed}");
     assert_eq!(fixture.connect().fetch("t", 0, 0).unwrap().0, 3, "UNKNOWN_TOPIC_OR_PARTITION");
     fixture.topic("t", &[]);
@@ -79,15 +64,15 @@ fn deleted_topic_is_restored_after_a_kill_and_beside_its_successor() {
 
     let id = deleted(&fixture)[0]["id"].as_str().unwrap().to_owned();
     assert!(error_of(&fixture, &["topic", "restore", "t"]).contains("--as"));
-    stdout_of(&fixture, &["topic", "delete", "t"]);
+    cli::run(&fixture.plan, &["topic", "delete", "t"]);
     assert_eq!(deleted(&fixture).len(), 2);
-    stdout_of(&fixture, &["topic", "restore", "t"]);
-    let printed = stdout_of(&fixture, &["topic", "restore", "t", "--as", "first", "--json"]);
+    cli::run(&fixture.plan, &["topic", "restore", "t"]);
+    let printed = cli::run(&fixture.plan, &["topic", "restore", "t", "--as", "first", "--json"]);
     assert_eq!(serde_json::from_str::<Value>(&printed).unwrap()["id"], id.as_str());
     produce(&fixture, "first", "more\n");
     assert_eq!(values(&fixture, "first"), "old\nmore\n");
     assert_eq!(values(&fixture, "t"), "new\n");
-    assert!(stdout_of(&fixture, &["topic", "describe", "first"]).contains("123456789"));
+    assert!(cli::run(&fixture.plan, &["topic", "describe", "first"]).contains("123456789"));
     assert!(deleted(&fixture).is_empty());
     fixture.finish();
 }
@@ -100,8 +85,8 @@ fn purged_topic_loses_its_files_and_cannot_be_restored() {
     let fixture = Fixture::start("purge");
     fixture.topic("t", &[]);
     produce(&fixture, "t", &large_line());
-    stdout_of(&fixture, &["topic", "delete", "t"]);
-    stdout_of(&fixture, &["topic", "purge", "t"]);
+    cli::run(&fixture.plan, &["topic", "delete", "t"]);
+    cli::run(&fixture.plan, &["topic", "purge", "t"]);
     await_no_files(&fixture);
     assert!(error_of(&fixture, &["topic", "restore", "t"]).contains("No such deleted topic"));
     fixture.finish();
@@ -116,7 +101,7 @@ fn deleted_topic_expires() {
         Fixture::start_with("expiry", "[defaults]\n\"delete.topic.retention.ms\" = 500\n");
     fixture.topic("t", &[]);
     produce(&fixture, "t", &large_line());
-    stdout_of(&fixture, &["topic", "delete", "t"]);
+    cli::run(&fixture.plan, &["topic", "delete", "t"]);
     fixture.await_log("purged a deleted topic");
     await_no_files(&fixture);
     assert!(deleted(&fixture).is_empty());

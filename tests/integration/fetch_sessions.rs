@@ -12,7 +12,7 @@ use tests::batch::{batch, record};
 use tests::wire::Wire;
 
 use crate::fixture::{is_apache_kafka, now_ms};
-use crate::retention::until;
+use crate::wait::until;
 use crate::wire::{Client, PendingRequest, Server};
 
 mod backlog;

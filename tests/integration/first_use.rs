@@ -7,15 +7,14 @@ use std::time::{Duration, Instant};
 use protocol::ErrorCode;
 use protocol::kafka::Api;
 use protocol::kafka::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
-use protocol::kafka::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use protocol::kafka::produce::ProduceResponse;
 use tempfile::TempDir;
 use tests::cluster::{Cluster, ClusterSpec};
 use tests::paths;
 use tests::seeded::SeededRng;
 
 use crate::fixture::{is_apache_kafka, now_ms};
+use crate::requests::produce_request;
 use crate::wire::{Client, batch};
 
 const TOPICS: usize = 9;
@@ -52,16 +51,7 @@ fn first_metadata_response_names_leaders_that_accept_records() {
         for partition in &decoded.partitions {
             assert_eq!(partition.error_code, ErrorCode::None, "{name}");
             let index = partition.partition_index;
-            let request = ProduceRequest {
-                acks: -1,
-                timeout_ms: 30_000,
-                topic_data: vec![TopicProduceData {
-                    name: &name,
-                    partition_data: vec![PartitionProduceData { index, records: Some(&records) }],
-                    ..TopicProduceData::default()
-                }],
-                ..ProduceRequest::default()
-            };
+            let request = produce_request(&name, index, &records);
             let leader = clients.get_mut(&partition.leader_id).unwrap();
             let started_at = Instant::now();
             loop {

@@ -19,7 +19,7 @@ use tests::wire::{self, produce_body};
 
 use crate::client_quotas;
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
-use crate::retention::until;
+use crate::wait::until;
 use crate::wire::Client;
 
 const TOPIC: &str = "timed";
@@ -29,7 +29,9 @@ pub(crate) fn inspect<Q: Query>(client: &mut Client, query: &Q) -> Q::Report {
     let parameters = serde_json::to_vec(query).unwrap();
     let request = InspectRequest { query: Q::NAME, parameters: &parameters };
     let response = client.call(Api::Inspect, 0, &request);
-    serde_json::from_slice(response.read::<InspectResponse<'_>>().report).unwrap()
+    let response = response.read::<InspectResponse<'_>>();
+    assert_eq!(response.error_code, ErrorCode::None, "{:?}", response.error_message);
+    serde_json::from_slice(response.report).unwrap()
 }
 
 fn start(name: &str, io: &str) -> Fixture {

@@ -13,23 +13,21 @@ use tests::batch::{batch, record};
 use tests::broker::signal;
 use tests::wire::{PRODUCE, produce_body, request};
 
+use crate::cli;
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 use crate::latency::stop_broker;
-use crate::retention::until;
+use crate::wait::until;
 
 const STALL: Duration = Duration::from_millis(800);
 
 fn command(fixture: &Fixture, arguments: &[&str]) -> Command {
-    let mut command = Command::new(tests::paths::corelog().unwrap());
-    command.current_dir(&fixture.dir).args(arguments);
-    command.args(["--bootstrap", &fixture.plan.bootstrap()]);
+    let mut command = cli::command(&fixture.plan, arguments);
+    command.current_dir(&fixture.dir);
     command
 }
 
 fn stdout(fixture: &Fixture, arguments: &[&str]) -> String {
-    let output = command(fixture, arguments).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
+    cli::stdout(&mut command(fixture, arguments), "")
 }
 
 fn json(fixture: &Fixture, arguments: &[&str]) -> Value {

@@ -11,6 +11,7 @@ use tests::certificates::CertificateAuthority;
 use tests::paths;
 use tests::seeded::SeededRng;
 
+use crate::cli;
 use crate::fixture::{Fixture, is_apache_kafka};
 
 const PASSWORD: &str = "open sesame";
@@ -64,10 +65,7 @@ fn run(mut command: Command, input: &str) -> (bool, String) {
 }
 
 fn allow(fixture: &Fixture, user: &str, rule: &[&str]) {
-    let mut command = Command::new(paths::corelog().unwrap());
-    command.args(["acl", "add", "--allow", user, "--bootstrap", &fixture.plan.bootstrap()]);
-    let output = command.args(rule).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    cli::run(&fixture.plan, &[&["acl", "add", "--allow", user], rule].concat());
 }
 
 /// Checks that clients of one wire protocol authenticate, are authorized by ACLs, and keep working

@@ -19,11 +19,11 @@ use protocol::kafka::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 };
-use protocol::kafka::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use protocol::kafka::produce::ProduceResponse;
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 
+use crate::cli;
+use crate::requests::produce_request;
 use crate::wire::{Client, Server, batch, idempotent};
 
 fn produce(client: &mut Client, topic: &str, timestamps: &[i64]) {
@@ -31,17 +31,7 @@ fn produce(client: &mut Client, topic: &str, timestamps: &[i64]) {
 }
 
 fn send(client: &mut Client, topic: &str, records: &[u8]) {
-    let partition = PartitionProduceData { index: 0, records: Some(records) };
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: 30_000,
-        topic_data: vec![TopicProduceData {
-            name: topic,
-            partition_data: vec![partition],
-            ..TopicProduceData::default()
-        }],
-        ..ProduceRequest::default()
-    };
+    let request = produce_request(topic, 0, records);
     let response = client.call(Api::Produce, 11, &request);
     let body = response.read::<ProduceResponse<'_>>();
     assert_eq!(body.responses[0].partition_responses[0].error_code, ErrorCode::None);
@@ -259,9 +249,7 @@ fn list_offsets_returns_the_leader_epoch_of_the_offset() {
     produce(&mut client, "t", &[NOW]);
     // A restore begins a leader epoch.
     for action in [&["delete", "t", "--yes"][..], &["restore", "t"]] {
-        let mut command = std::process::Command::new(tests::paths::corelog().unwrap());
-        command.arg("topic").args(action).args(["-b", &format!("127.0.0.1:{}", server.plan.kafka)]);
-        assert!(command.output().unwrap().status.success());
+        cli::run(&server.plan, &[&["topic"], action].concat());
     }
     produce(&mut client, "t", &[NOW + 1]);
     let epochs = [-2, NOW, NOW + 1, -1].map(|it| offset(&mut client, 7, it, -1).3);

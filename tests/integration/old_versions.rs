@@ -8,7 +8,7 @@ use protocol::batch::{Compression, RawBatch};
 use tests::wire::{Bytes, CREATE_TOPICS, FETCH, FIND_COORDINATOR, LIST_OFFSETS, PRODUCE, Wire};
 
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
-use crate::retention::until;
+use crate::wait::until;
 
 const OFFSET_COMMIT: i16 = 8;
 const OFFSET_FETCH: i16 = 9;

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,7 @@ use tests::paths;
 use tests::seeded::SeededRng;
 use tests::wire::{Bytes, METADATA, Wire};
 
+use crate::cli;
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 use crate::wire::{batch, idempotent};
 
@@ -89,15 +90,13 @@ fn isolated_or_stopping_broker_resets_new_connections() {
     cluster.coordinators[0].kill().unwrap();
     cluster.brokers[follow].kill().unwrap();
     let mut ended = None;
-    crate::retention::until("the broker detects that it is isolated", || {
+    crate::wait::until("the broker detects that it is isolated", || {
         ended = request_metadata(&mut handshaken());
         ended.is_some()
     });
     assert_eq!(ended, Some(ErrorKind::ConnectionReset));
     cluster.coordinators[0].start().unwrap();
-    crate::retention::until("the broker serves again", || {
-        request_metadata(&mut handshaken()).is_none()
-    });
+    crate::wait::until("the broker serves again", || request_metadata(&mut handshaken()).is_none());
     finish(cluster, lead);
     let end = |wire: &mut Wire| wire.read_response().err().map(|it| it.kind());
     assert_eq!(end(&mut unused), Some(ErrorKind::ConnectionReset));
@@ -131,16 +130,6 @@ fn metadata_omits_stopped_broker_at_once_and_killed_broker_later() {
     finish(cluster, lead);
 }
 
-/// A consumer process that is killed when the test ends, even on failure.
-struct Reader(Child);
-
-impl Drop for Reader {
-    fn drop(&mut self) {
-        // The process may already have exited.
-        let _killed = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
-
 /// sarama keeps fetching from its preferred read replica for as long as Metadata lists that broker.
 #[test]
 fn consumer_returns_to_leader_when_preferred_replica_stops() {
@@ -155,7 +144,7 @@ fn consumer_returns_to_leader_when_preferred_replica_stops() {
     let rack = cluster.brokers[follow].id.to_string();
     let mut command = Command::new(program);
     command.args(["reader", &cluster.bootstrap(), "t", &rack]).stdout(Stdio::piped());
-    let mut reader = Reader(command.spawn().unwrap());
+    let mut reader = cli::KillOnDrop(command.spawn().unwrap());
     let mut read = BufReader::new(reader.0.stdout.take().unwrap()).lines();
     let mut wire = Wire::connect(cluster.brokers[lead].plan.kafka).unwrap();
     let mut pass_on = || {

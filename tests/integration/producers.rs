@@ -13,9 +13,7 @@ use protocol::kafka::delete_topics::{DeleteTopicState, DeleteTopicsRequest, Dele
 use protocol::kafka::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, TopicRequest,
 };
-use protocol::kafka::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use protocol::kafka::produce::ProduceResponse;
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 use tests::cluster::{Cluster, ClusterSpec};
 use tests::layout::Partition;
@@ -24,6 +22,7 @@ use tests::seeded::SeededRng;
 
 use crate::configs::{SET, change};
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
+use crate::requests::produce_request;
 use crate::wire::{Client, Server, idempotent};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -42,15 +41,7 @@ fn send(
 ) -> (ErrorCode, i64) {
     let stamp = (ProducerId::new(id).unwrap(), ProducerEpoch::new(epoch).unwrap());
     let records = idempotent(stamp, sequence, &vec![now_ms(); count]);
-    let partition = PartitionProduceData { index: 0, records: Some(&records) };
-    let topic =
-        TopicProduceData { name: "t", partition_data: vec![partition], ..Default::default() };
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: 30_000,
-        topic_data: vec![topic],
-        ..ProduceRequest::default()
-    };
+    let request = produce_request("t", 0, &records);
     let response = client.call(Api::Produce, 11, &request);
     let body = response.read::<ProduceResponse<'_>>();
     let outcome = &body.responses[0].partition_responses[0];

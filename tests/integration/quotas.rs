@@ -13,11 +13,9 @@ use protocol::kafka::delete_topics::{DeleteTopicState, DeleteTopicsRequest, Dele
 use protocol::kafka::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 use protocol::kafka::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use protocol::kafka::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
-use protocol::kafka::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-};
+use protocol::kafka::offset_commit::OffsetCommitResponse;
 
+use crate::requests::commit_request;
 use crate::wire::{Client, Server};
 
 /// These limits are specific to Corelog, so this returns `None` for Apache Kafka.
@@ -50,20 +48,7 @@ fn s17_producer_id_allocation_is_rate_limited() {
 }
 
 fn commit(client: &mut Client, group: &str, offset: i64) -> (ErrorCode, i32) {
-    let partition = OffsetCommitRequestPartition {
-        committed_offset: offset,
-        ..OffsetCommitRequestPartition::default()
-    };
-    let topic = OffsetCommitRequestTopic {
-        name: "t",
-        partitions: vec![partition],
-        ..OffsetCommitRequestTopic::default()
-    };
-    let request = OffsetCommitRequest {
-        group_id: group,
-        topics: vec![topic],
-        ..OffsetCommitRequest::default()
-    };
+    let request = commit_request(group, "t", offset);
     let response = client.call(Api::OffsetCommit, 8, &request);
     let reply = response.read::<OffsetCommitResponse<'_>>();
     (reply.topics[0].partitions[0].error_code, reply.throttle_time_ms)

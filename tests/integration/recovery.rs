@@ -1,15 +1,15 @@
 //! `corelog cluster init`, `corelog server` and quorum recovery, with real processes.
 
 use std::fs::{self, File};
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tests::paths;
 
+use crate::cli;
 use crate::fixture::is_apache_kafka;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -39,14 +39,7 @@ impl Nodes {
 
     /// Returns the command's standard output, or its standard error if it fails.
     fn run(&self, line: &str, input: &str) -> Result<String, String> {
-        let mut command = self.command(line);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap();
-        // A command that fails early closes its input.
-        let _written = child.stdin.take().unwrap().write_all(input.as_bytes());
-        let output = child.wait_with_output().unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+        cli::result(&mut self.command(line), input)
     }
 
     fn json(&self, line: &str) -> Value {

@@ -9,15 +9,13 @@ mod rules;
 mod security;
 mod validation;
 
-use std::io::Write;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tests::broker::LaunchPlan;
-use tests::paths;
 
 use self::http::Registry;
+use crate::cli;
 use crate::fixture::Fixture;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,18 +40,7 @@ fn json_lines(text: &str) -> Vec<Value> {
 
 /// Runs `corelog` against the broker with `input` on stdin, and returns its stdout.
 fn corelog(plan: &LaunchPlan, arguments: &[&str], input: &str) -> String {
-    let mut command = Command::new(paths::corelog().unwrap());
-    command.args(arguments).args(["--bootstrap", &plan.bootstrap()]);
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-    let output = child.wait_with_output().unwrap();
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
+    cli::stdout(&mut cli::command(plan, arguments), input)
 }
 
 /// The keys and values of `_schemas` at an isolation level.
@@ -74,12 +61,4 @@ fn seed_topic(plan: &LaunchPlan, records: &[Value]) {
     assert_eq!(created.unwrap(), 0);
     let lines: String = records.iter().map(|record| format!("{record}\n")).collect();
     corelog(plan, &["produce", "_schemas", "--format", "json"], &lines);
-}
-
-fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tests::certificates::{Certificate, CertificateAuthority};
 use tests::paths;
@@ -19,9 +19,9 @@ use tests::wire::Wire;
 
 use crate::fixture::{Fixture, is_apache_kafka};
 use crate::storm::{cpu_time, cpu_time_of_shards};
+use crate::wait::eventually;
 
 const STALE: &str = "corelog_listeners_stale";
-const TIMEOUT: Duration = Duration::from_secs(120);
 const STORE_PASSWORD: &str = "open, store";
 
 /// Prepares a broker with one TLS listener; `certificate` holds that listener's certificate
@@ -39,14 +39,6 @@ fn prepare(name: &str, certificate: &str) -> (Fixture, u16) {
 fn server_name(client: &Client, port: u16) -> String {
     let name = peer_subject(&client.connect(port).unwrap()).unwrap();
     name.trim_start_matches("OU=tests,CN=").to_owned()
-}
-
-fn until(mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "condition not met within {TIMEOUT:?}");
-        thread::sleep(Duration::from_millis(20));
-    }
 }
 
 #[test]
@@ -99,8 +91,8 @@ fn s26_certificate_is_reloaded_under_load() {
         let exchanged = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             assert_eq!(server_name(&client, port), "first");
             install("second");
-            until(|| server_name(&client, port) == "second");
-            until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
+            eventually("the second certificate", || server_name(&client, port) == "second");
+            eventually("no stale file", || fixture.plan.metric(STALE).unwrap() == 0.0);
             for (wrong, hint) in [
                 ("garbage", "the file contains no pem certificate"),
                 (
@@ -115,8 +107,8 @@ fn s26_certificate_is_reloaded_under_load() {
                 assert_eq!(server_name(&client, port), "second");
             }
             install("third");
-            until(|| server_name(&client, port) == "third");
-            until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
+            eventually("the third certificate", || server_name(&client, port) == "third");
+            eventually("no stale file", || fixture.plan.metric(STALE).unwrap() == 0.0);
         }));
         is_over.store(true, Ordering::Relaxed);
         exchanged.unwrap();
@@ -234,12 +226,12 @@ fn s26_revoked_certificate_is_rejected_without_restart() {
     };
     assert!(can_connect(&alice) && can_connect(&bob));
     fs::write(&list, ours.revocation_list(&["bob"]).unwrap()).unwrap();
-    until(|| !can_connect(&bob));
+    eventually("bob is rejected", || !can_connect(&bob));
     assert!(can_connect(&alice));
     fixture.await_log("Revoked");
     // An empty or invalid CRL file must not undo a revocation.
     fs::write(&list, "").unwrap();
-    until(|| fixture.plan.metric(STALE).unwrap() > 0.0);
+    eventually("a stale file", || fixture.plan.metric(STALE).unwrap() > 0.0);
     fs::write(&list, ours.revocation_list(&["bob"]).unwrap().repeat(2)).unwrap();
     fixture.await_log("two revocation lists from the same CA");
     assert!(can_connect(&alice) && !can_connect(&bob));
@@ -295,7 +287,7 @@ fn key_stores_of_openssl_and_java_are_read() {
     let import = ["-importkeystore", "-noprompt", "-deststoretype", "PKCS12"];
     run("keytool", &[&import[..], &from, &to, &passwords].concat(), &dir);
     install("of-java.p12");
-    until(|| server_name(&client, port) == "java");
+    eventually("the Java key store", || server_name(&client, port) == "java");
 
     // A legacy key store, encrypted with Triple DES.
     let old = ["-certpbe", "PBE-SHA1-3DES", "-keypbe", "PBE-SHA1-3DES"];
@@ -305,7 +297,7 @@ fn key_stores_of_openssl_and_java_are_read() {
     fs::write(dir.join("server.p12"), "garbage").unwrap();
     fixture.await_log("the file is not a pkcs#12 key store");
     install("openssl.p12");
-    until(|| server_name(&client, port) == "openssl");
+    eventually("the OpenSSL key store", || server_name(&client, port) == "openssl");
     fs::write(&password, "a guess").unwrap();
     fixture.await_log("the password is wrong");
     assert_eq!(server_name(&client, port), "openssl");
@@ -356,20 +348,20 @@ fn slow_key_store_reload_does_not_block_clients() {
     let pid = fixture.broker().pid();
     let before = (cpu_time(pid), cpu_time_of_shards(pid));
     install(names[1]).unwrap();
-    until(|| fixture.log().contains("certificate reloaded"));
+    eventually("the reload", || fixture.log().contains("certificate reloaded"));
     let (total, on_shards) = (cpu_time(pid) - before.0, cpu_time_of_shards(pid) - before.1);
     assert!(on_shards < total / 2, "the shard used {on_shards:?} of {total:?}");
     assert_eq!(server_name(&client, port), names[1]);
 
     // A wrong password must not be retried continuously.
     fs::write(&password, "a guess").unwrap();
-    until(|| fixture.log().contains("the password is wrong"));
+    eventually("the error in the log", || fixture.log().contains("the password is wrong"));
     let before = cpu_time(pid);
     thread::sleep(Duration::from_secs(3));
     let used = cpu_time(pid) - before;
     assert!(used < Duration::from_millis(150), "{used:?} of a core for a wrong password");
     assert_eq!(fixture.plan.metric(STALE).unwrap(), 1.0);
     fs::write(&password, STORE_PASSWORD).unwrap();
-    until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
+    eventually("no stale file", || fixture.plan.metric(STALE).unwrap() == 0.0);
     fixture.finish();
 }

@@ -1,7 +1,6 @@
 //! Expired records are deleted at the configured retention check interval, not earlier.
 
 use std::fmt::Write as _;
-use std::time::{Duration, Instant};
 
 use protocol::ErrorCode;
 use protocol::kafka::Api;
@@ -16,6 +15,7 @@ use tests::batch::{batch, record};
 use tests::wire::Wire;
 
 use crate::fixture::now_ms;
+use crate::wait::until;
 use crate::wire::{Client, Server};
 
 /// November 2023, well beyond the default retention of one week.
@@ -36,14 +36,6 @@ fn size(client: &mut Client, topic: &str) -> i64 {
     let body = response.read::<DescribeLogDirsResponse<'_>>();
     let found = body.results[0].topics.iter().find(|it| it.name == topic).expect("it is there");
     found.partitions[0].partition_size
-}
-
-pub(crate) fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let started_at = Instant::now();
-    while !done() {
-        assert!(started_at.elapsed() < Duration::from_secs(20), "timed out waiting until {what}");
-        std::thread::yield_now();
-    }
 }
 
 /// Starts a broker with a topic whose records have exceeded their retention time.

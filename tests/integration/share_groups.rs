@@ -9,9 +9,7 @@ use protocol::kafka::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 };
-use protocol::kafka::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use protocol::kafka::produce::{ProduceRequest, ProduceResponse};
 use protocol::kafka::share_acknowledge::{
     AcknowledgePartition, AcknowledgeTopic, ShareAcknowledgeRequest, ShareAcknowledgeResponse,
 };
@@ -25,6 +23,7 @@ use protocol::kafka::share_group_heartbeat::{
 use protocol::{ErrorCode, TopicId};
 
 use crate::fixture::{is_apache_kafka, now_ms};
+use crate::requests::produce_request;
 use crate::wire::{Client, PendingRequest, Server, batch};
 
 mod acknowledgements;
@@ -73,15 +72,7 @@ fn write(client: &mut Client, bytes: &[u8]) {
 
 /// Writes a batch to this partition of `t`.
 fn write_to(client: &mut Client, index: i32, bytes: &[u8]) {
-    let partition = PartitionProduceData { index, records: Some(bytes) };
-    let topic =
-        TopicProduceData { name: "t", partition_data: vec![partition], ..Default::default() };
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: 10_000,
-        topic_data: vec![topic],
-        ..ProduceRequest::default()
-    };
+    let request = ProduceRequest { timeout_ms: 10_000, ..produce_request("t", index, bytes) };
     let response = client.call(Api::Produce, 12, &request);
     let body = response.read::<ProduceResponse<'_>>();
     assert_eq!(body.responses[0].partition_responses[0].error_code, ErrorCode::None);

@@ -6,17 +6,12 @@ use std::time::{Duration, Instant};
 
 use protocol::ErrorCode;
 use protocol::kafka::Api;
-use protocol::kafka::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
 use protocol::kafka::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
 };
-use protocol::kafka::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 use protocol::kafka::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
 use protocol::kafka::list_groups::{ListGroupsRequest, ListGroupsResponse};
-use protocol::kafka::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-};
+use protocol::kafka::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use protocol::kafka::streams_group_describe::{
     StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
@@ -26,6 +21,8 @@ use protocol::kafka::streams_group_heartbeat::{
 };
 
 use crate::fixture::is_apache_kafka;
+use crate::groups::member;
+use crate::requests::commit_request;
 use crate::wire::{Client, Server};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -145,18 +142,10 @@ impl Member {
     }
 
     fn commit(&mut self, epoch: i32) -> ErrorCode {
-        let partition = OffsetCommitRequestPartition { committed_offset: 7, ..Default::default() };
-        let topic = OffsetCommitRequestTopic {
-            name: "words",
-            partitions: vec![partition],
-            ..OffsetCommitRequestTopic::default()
-        };
         let request = OffsetCommitRequest {
-            group_id: "g",
             member_id: if epoch < 0 { "" } else { self.id },
             generation_id_or_member_epoch: epoch,
-            topics: vec![topic],
-            ..OffsetCommitRequest::default()
+            ..commit_request("g", "words", 7)
         };
         let response = self.client.call(Api::OffsetCommit, 9, &request);
         response.read::<OffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
@@ -183,12 +172,7 @@ fn until(members: &mut [&mut Member], what: &str, condition: impl Fn(&[&mut Memb
 fn find(client: &mut Client) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let request = FindCoordinatorRequest {
-            coordinator_keys: vec!["g"],
-            ..FindCoordinatorRequest::default()
-        };
-        let response = client.call(Api::FindCoordinator, 4, &request);
-        let code = response.read::<FindCoordinatorResponse<'_>>().coordinators[0].error_code;
+        let (code, _) = member::find(client, 4, "g");
         if code == ErrorCode::None {
             return;
         }
@@ -218,12 +202,6 @@ fn state(client: &mut Client) -> (ErrorCode, String, usize) {
     (group.error_code, group.group_state.to_owned(), group.members.len())
 }
 
-fn delete(client: &mut Client) -> ErrorCode {
-    let response =
-        client.call(Api::DeleteGroups, 2, &DeleteGroupsRequest { groups_names: vec!["g"] });
-    response.read::<DeleteGroupsResponse<'_>>().results[0].error_code
-}
-
 #[test]
 fn application_gets_internal_topics_and_task_assignments() {
     let mut server = Server::start(&["--shards", "2"]);
@@ -250,7 +228,7 @@ fn application_gets_internal_topics_and_task_assignments() {
         (ErrorCode::None, ErrorCode::StaleMemberEpoch,)
     );
     assert_eq!(one.commit(-1), ErrorCode::UnknownMemberId);
-    assert_eq!(delete(&mut client), ErrorCode::NonEmptyGroup);
+    assert_eq!(member::delete(&mut client, "g"), ErrorCode::NonEmptyGroup);
 
     // After a broker kill, members keep their epochs and tasks.
     let (epoch, active) = (one.epoch, one.active.clone());
@@ -268,7 +246,7 @@ fn application_gets_internal_topics_and_task_assignments() {
     let response = client.call(Api::ListGroups, 5, &request);
     let listed = response.read::<ListGroupsResponse<'_>>();
     assert_eq!((listed.groups.len(), listed.groups[0].group_type), (1, "streams"));
-    assert_eq!(delete(&mut client), ErrorCode::None);
+    assert_eq!(member::delete(&mut client, "g"), ErrorCode::None);
     assert_eq!(state(&mut client).0, ErrorCode::GroupIdNotFound);
 }
 

@@ -1,6 +1,6 @@
 //! OAUTHBEARER with a JWKS endpoint: key rotation, outages and invalid responses.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tests::certificates::CertificateAuthority;
@@ -11,9 +11,9 @@ use tests::wire::Wire;
 
 use crate::authentication::{sasl_authenticate, sasl_handshake};
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
+use crate::wait::eventually;
 
 const STALE: &str = "corelog_listeners_stale";
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Signs tokens with the key that has this id.
 struct Issuer {
@@ -50,14 +50,6 @@ fn authenticate(port: u16, token: &str) -> Option<Wire> {
     None
 }
 
-fn until(mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting for the condition");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 #[test]
 fn jwks_rotation_and_outages_do_not_disrupt_clients() {
     if is_apache_kafka() {
@@ -86,10 +78,10 @@ fn jwks_rotation_and_outages_do_not_disrupt_clients() {
     fixture.await_log("authentication failed");
     assert!(!fixture.log().contains(&early), "the token is in the log");
     web.set_body(&keys(&[&old, &new]));
-    until(|| authenticate(port, &new.token("alice")).is_some());
+    eventually("the new key is valid", || authenticate(port, &new.token("alice")).is_some());
     assert!(authenticate(port, &old.token("alice")).is_some(), "both keys are valid");
     web.set_body(&keys(&[&new]));
-    until(|| authenticate(port, &old.token("alice")).is_none());
+    eventually("the old key is invalid", || authenticate(port, &old.token("alice")).is_none());
     first.ping().expect("existing sessions last until their token expires");
 
     // Whatever the endpoint does, the previously loaded keys stay in use.
@@ -102,7 +94,7 @@ fn jwks_rotation_and_outages_do_not_disrupt_clients() {
     drop(web);
     assert_keys_retained(&fixture, "keeping the previous keys");
     let web = WebServer::start(web_port, None, &keys(&[&new])).unwrap();
-    until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
+    eventually("fresh keys", || fixture.plan.metric(STALE).unwrap() == 0.0);
     let mut cut = keys(&[&old, &new]);
     cut.truncate(40);
     let head = "HTTP/1.1 200 OK\r\n\r\n";
@@ -130,8 +122,8 @@ fn jwks_rotation_and_outages_do_not_disrupt_clients() {
         format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{first_half}{rest}0\r\n\r\n")
             .into_bytes(),
     );
-    until(|| authenticate(port, &old.token("alice")).is_some());
-    until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
+    eventually("the old key is valid", || authenticate(port, &old.token("alice")).is_some());
+    eventually("fresh keys", || fixture.plan.metric(STALE).unwrap() == 0.0);
     first.ping().expect("the first session survived throughout");
     fixture.finish();
 }

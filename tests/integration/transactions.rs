@@ -20,9 +20,7 @@ use protocol::kafka::list_offsets::{
 use protocol::kafka::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestTopic, OffsetFetchResponse,
 };
-use protocol::kafka::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use protocol::kafka::produce::{ProduceRequest, ProduceResponse};
 use protocol::kafka::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
@@ -30,6 +28,7 @@ use protocol::kafka::txn_offset_commit::{
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 
 use crate::fixture::{is_apache_kafka, now_ms};
+use crate::requests::produce_request;
 use crate::share_groups::find_group_coordinator;
 use crate::wire::{Client, Server};
 
@@ -185,14 +184,10 @@ impl Producer {
         batch.append(None, Some(value.as_bytes()), &[], now_ms()).unwrap();
         let mut bytes = Vec::new();
         batch.build(&mut bytes).unwrap();
-        let partition = PartitionProduceData { index: self.partition, records: Some(&bytes) };
-        let topic =
-            TopicProduceData { name: "t", partition_data: vec![partition], ..Default::default() };
         let request = ProduceRequest {
             transactional_id: id,
-            acks: -1,
             timeout_ms: 10_000,
-            topic_data: vec![topic],
+            ..produce_request("t", self.partition, &bytes)
         };
         let version = if self.txn_version == TxnVersion::V1 { 10 } else { 12 };
         let response = self.client.call(Api::Produce, version, &request);

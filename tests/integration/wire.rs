@@ -50,8 +50,7 @@ impl Server {
     /// `kafka_settings` if it is Apache Kafka.
     pub(crate) fn start_either(arguments: &[&str], settings: &str, kafka_settings: &str) -> Self {
         let dir = TempDir::new_in(tests::paths::target()).unwrap();
-        let name = std::env::var("BROKER").unwrap_or_else(|_| "corelog".to_owned());
-        let kind = BrokerKind::from_name(&name).expect("BROKER names a kind of broker");
+        let kind = crate::fixture::kind();
         let started = STARTED.fetch_add(1, Ordering::Relaxed);
         let mut seeded = SeededRng::new(u64::from(std::process::id()) << 16 | started);
         let mut plan = LaunchPlan::new(kind, &dir.path().join("data"), &mut seeded).unwrap();

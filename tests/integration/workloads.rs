@@ -13,6 +13,7 @@ use tests::certificates::CertificateAuthority;
 use tests::paths;
 use tests::seeded::SeededRng;
 
+use crate::cli;
 use crate::fixture::{Fixture, end_cluster, is_apache_kafka, start_cluster};
 
 /// Two producers at 500 records a second in total, and two groups of two consumers.
@@ -48,9 +49,7 @@ fn corelog(dir: &Path, words: &str) -> Command {
 
 fn stdout(fixture: &Fixture, words: &str) -> String {
     let words = format!("{words} -b {}", fixture.plan.bootstrap());
-    let output = corelog(&fixture.dir, &words).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    cli::stdout(&mut corelog(&fixture.dir, &words), "")
 }
 
 /// A running `corelog bench run`, which is killed on drop.

@@ -27,6 +27,7 @@ use tests::wire::Wire;
 
 use super::requests::code;
 use super::{ADMIN, TOPIC, UNPRIVILEGED, connect, start};
+use crate::cli;
 use crate::fixture::{Fixture, end_cluster, is_apache_kafka, now_ms, start_cluster};
 use crate::wire::{Client, batch};
 
@@ -233,12 +234,8 @@ fn s29_audit_log_names_created_and_deleted_acls() {
     let config = "authorization = \"acl\"\nsuper-users = [\"User:ANONYMOUS\"]\n";
     let fixture = Fixture::start_with("s29-rules", config);
     for (verb, api) in [("add", "CreateAcls"), ("remove", "DeleteAcls")] {
-        let done = Command::new(paths::corelog().unwrap())
-            .args(["acl", verb, "--allow", "User:alice", "--operation", "write", "--topic", TOPIC])
-            .args(["--bootstrap", &fixture.plan.bootstrap()])
-            .output()
-            .unwrap();
-        assert!(done.status.success(), "{done:?}");
+        let rule = ["acl", verb, "--allow", "User:alice", "--operation", "write", "--topic", TOPIC];
+        cli::run(&fixture.plan, &rule);
         fixture.await_log(api);
         let log = fixture.log();
         let line = log.lines().find(|line| line.contains(api)).unwrap().to_lowercase();

@@ -6,7 +6,7 @@ use tests::wire::Wire;
 use super::{ADMIN, READER, TOPIC, add, connect, number, start};
 use crate::fetch_sessions::Session;
 use crate::fixture::now_ms;
-use crate::retention::until;
+use crate::wait::until;
 use crate::wire::batch;
 
 #[test]

@@ -1,5 +1,7 @@
 //! Authorization errors must not reveal which resources exist, and ACL patterns must match exactly
 //! as specified. Other brokers have had bugs in both areas.
+//!
+//! The tests poll because Apache Kafka applies ACLs only after it responds; Corelog does so before.
 
 use std::time::{Duration, Instant};
 
@@ -23,6 +25,7 @@ use super::requests::code;
 use super::{ADMIN, GROUP, READER, TOPIC, UNPRIVILEGED, WRITER, add, connect, number, start};
 use crate::share_groups::find_group_coordinator;
 use crate::streams_groups::word_count;
+use crate::wait::eventually;
 use crate::wire::{Client, batch};
 
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
@@ -83,13 +86,17 @@ fn s24_unauthorized_client_cannot_probe_for_topics() {
         assert_eq!(admin.create(name, 2, &[]), ErrorCode::None);
     }
     let mut id = |name| {
-        until(|| metadata(&mut admin, by_name(name))[0].0 == ErrorCode::None);
+        eventually("the topic exists", || {
+            metadata(&mut admin, by_name(name))[0].0 == ErrorCode::None
+        });
         metadata(&mut admin, by_name(name))[0].2
     };
     let (orders, secret) = (id(TOPIC), id("secret"));
     add(&server, &[(number::ALLOW, READER, number::READ, number::TOPIC, TOPIC, number::LITERAL)]);
     let mut reader = connect(&server, READER);
-    until(|| metadata(&mut reader, by_name(TOPIC))[0].0 == ErrorCode::None);
+    eventually("the topic is visible", || {
+        metadata(&mut reader, by_name(TOPIC))[0].0 == ErrorCode::None
+    });
     // By name, the response is the same whether or not the topic exists.
     for name in ["secret", "missing"] {
         let summary = (DENIED, Some(name.to_owned()), TopicId::ZERO, 0);
@@ -123,10 +130,10 @@ fn acl_changes_apply_to_open_connections() {
     let allow = (number::ALLOW, WRITER, number::WRITE, number::TOPIC, TOPIC, number::LITERAL);
     assert_eq!(code(&mut writer, Api::Produce), DENIED.code());
     add(&server, &[allow]);
-    until(|| code(&mut writer, Api::Produce) == 0);
+    eventually("writes are allowed", || code(&mut writer, Api::Produce) == 0);
     // A DENY overrides an ALLOW, regardless of pattern type.
     add(&server, &[(number::DENY, WRITER, number::WRITE, number::TOPIC, "ord", number::PREFIXED)]);
-    until(|| code(&mut writer, Api::Produce) == DENIED.code());
+    eventually("writes are denied", || code(&mut writer, Api::Produce) == DENIED.code());
     let filter = DeleteAclsFilter {
         resource_type_filter: number::TOPIC,
         resource_name_filter: Some("ord"),
@@ -139,16 +146,7 @@ fn acl_changes_apply_to_open_connections() {
     let response = connect(&server, ADMIN).call(Api::DeleteAcls, 3, &request);
     let removed = &response.read::<DeleteAclsResponse<'_>>().filter_results[0];
     assert_eq!((removed.error_code, removed.matching_acls.len()), (ErrorCode::None, 1));
-    until(|| code(&mut writer, Api::Produce) == 0);
-}
-
-/// Polls for a condition. Corelog applies ACLs before it responds, but Apache Kafka slightly later.
-fn until(mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting for the condition");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    eventually("writes are allowed again", || code(&mut writer, Api::Produce) == 0);
 }
 
 #[test]
@@ -166,7 +164,7 @@ fn prefixed_acl_is_limited_to_its_resource_type_and_asterisk_is_literal() {
         ],
     );
     let mut writer = connect(&server, WRITER);
-    until(|| code(&mut writer, Api::Fetch) == 0);
+    eventually("fetches are allowed", || code(&mut writer, Api::Fetch) == 0);
     let mut reader = connect(&server, READER);
     let no_group = ErrorCode::GroupAuthorizationFailed.code();
     assert_eq!(code(&mut reader, Api::Heartbeat), no_group);
@@ -192,7 +190,7 @@ fn s25_client_cannot_fetch_as_a_replica() {
         response.read::<FetchResponse<'_>>().responses[0].partitions[0].error_code
     };
     let mut reader = connect(&server, READER);
-    until(|| fetch(&mut reader, -1) == ErrorCode::None);
+    eventually("fetches are allowed", || fetch(&mut reader, -1) == ErrorCode::None);
     assert_eq!(fetch(&mut reader, 7), DENIED);
 }
 

@@ -7,7 +7,7 @@ use protocol::kafka::create_acls::{AclCreation, CreateAclsRequest, CreateAclsRes
 use super::requests::code;
 use super::{ADMIN, TOPIC, connect, number, start};
 use crate::fixture::is_apache_kafka;
-use crate::retention::until;
+use crate::wait::until;
 use crate::wire::Server;
 
 fn create_acl(server: &Server, permission_type: i8, principal: &str, host: &str) -> ErrorCode {

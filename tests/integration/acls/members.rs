@@ -12,9 +12,7 @@ use protocol::kafka::Api;
 use protocol::kafka::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
 };
-use protocol::kafka::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use protocol::kafka::produce::{ProduceRequest, ProduceResponse};
 use protocol::native::error_response::ErrorResponse;
 use protocol::native::kafka_call::KafkaCallRequest;
 use protocol::native::{Encoder, Frame, FrameError, handshake, replica};
@@ -24,7 +22,8 @@ use tests::seeded::SeededRng;
 
 use super::TOPIC;
 use crate::fixture::{Fixture, is_apache_kafka};
-use crate::retention::until;
+use crate::requests::produce_request;
+use crate::wait::until;
 use crate::wire::{Client, batch};
 
 /// A native-protocol connection that can send arbitrary frames.
@@ -125,18 +124,8 @@ fn s25_only_brokers_may_use_inter_broker_apis() {
     for index in 0..2 {
         let write = |client: &mut Client| {
             let records = batch(&[0]);
-            let data = PartitionProduceData { index, records: Some(&records) };
-            let topic = TopicProduceData {
-                name: TOPIC,
-                partition_data: vec![data],
-                ..TopicProduceData::default()
-            };
-            let request = ProduceRequest {
-                acks: -1,
-                timeout_ms: 20_000,
-                topic_data: vec![topic],
-                ..ProduceRequest::default()
-            };
+            let request =
+                ProduceRequest { timeout_ms: 20_000, ..produce_request(TOPIC, index, &records) };
             let response = client.call(Api::Produce, 12, &request);
             let responses = response.read::<ProduceResponse<'_>>().responses;
             responses[0].partition_responses[0].error_code == ErrorCode::None

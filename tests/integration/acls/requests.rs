@@ -92,9 +92,7 @@ use protocol::kafka::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 };
-use protocol::kafka::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use protocol::kafka::produce::{ProduceRequest, ProduceResponse};
 use protocol::kafka::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use protocol::kafka::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use protocol::kafka::sync_group::{SyncGroupRequest, SyncGroupResponse};
@@ -111,6 +109,7 @@ use protocol::wire::Wire;
 use protocol::{ErrorCode, TopicId};
 
 use super::{GROUP, ID, TOPIC, UNKNOWN_PRODUCER_ID};
+use crate::requests::produce_request;
 use crate::wire::{Client, ResponseBody, batch};
 
 mod newer_groups;
@@ -144,18 +143,7 @@ pub(crate) fn code(client: &mut Client, api: Api) -> i16 {
     let code = match api {
         Api::Produce => {
             let records = batch(&[0]);
-            let data = PartitionProduceData { index: 0, records: Some(&records) };
-            let topic = TopicProduceData {
-                name: TOPIC,
-                partition_data: vec![data],
-                ..TopicProduceData::default()
-            };
-            let request = ProduceRequest {
-                acks: 1,
-                timeout_ms: 5_000,
-                topic_data: vec![topic],
-                ..ProduceRequest::default()
-            };
+            let request = ProduceRequest { acks: 1, ..produce_request(TOPIC, 0, &records) };
             let response = call(client, 12, &request);
             response.read::<ProduceResponse<'_>>().responses[0].partition_responses[0].error_code
         }

@@ -1,13 +1,13 @@
 //! Authenticated users get the permissions that ACLs grant to their principal.
 
 use std::fs;
-use std::io::Write;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use tests::paths;
 use tests::seeded::SeededRng;
 
+use crate::cli;
 use crate::fixture::{Fixture, is_apache_kafka};
 
 /// Runs a command as `user` on the SASL listener. Returns stdout on success and stderr on failure.
@@ -16,13 +16,7 @@ fn run(fixture: &Fixture, port: u16, user: &str, arguments: &[&str]) -> Result<S
     command.args(arguments).env("CORELOG_BOOTSTRAP", format!("127.0.0.1:{port}"));
     command.env("CORELOG_USER", user);
     command.env("CORELOG_USER_PASSWORD_FILE", fixture.dir.join("password"));
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut process = command.spawn().unwrap();
-    // A denied command may exit before it reads its input.
-    let _unread = process.stdin.take().unwrap().write_all(b"hello\n");
-    let output = process.wait_with_output().unwrap();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    cli::result(&mut command, "hello\n")
 }
 
 #[test]

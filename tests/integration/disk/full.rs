@@ -3,16 +3,17 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tests::broker::Broker;
 use tests::layout::Partition;
 use tests::wire::Wire;
 
 use super::{Volume, offsets, one};
-use crate::deleted_topics::{corelog, stdout_of};
+use crate::cli;
+use crate::deleted_topics::corelog;
 use crate::fixture::{Fixture, end_cluster, is_apache_kafka, start_cluster};
+use crate::wait::eventually;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CONFIG: &str = "any-file-system = true\n";
@@ -28,14 +29,6 @@ impl Volume {
     }
 }
 
-fn until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !is_done() {
-        assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
-        thread::sleep(Duration::from_millis(100));
-    }
-}
-
 /// Prepares `corelog dev` on a small volume.
 fn on_volume(name: &str) -> Option<(Fixture, Volume)> {
     if is_apache_kafka() {
@@ -46,7 +39,7 @@ fn on_volume(name: &str) -> Option<(Fixture, Volume)> {
     fixture.plan.dir = volume.0.join("broker");
     fixture.launch();
     let has_reserve = |dir| fs::metadata(fixture.plan.dir.join(dir)).is_ok_and(|it| it.len() > 0);
-    until("the reserves exist", || {
+    eventually("the reserves exist", || {
         has_reserve("reserve") && has_reserve("coordinator/log/reserve")
     });
     Some((fixture, volume))
@@ -77,7 +70,7 @@ fn broker_with_a_full_disk_hands_over_its_partitions_and_rejoins() {
     let mut acknowledged = Vec::new();
     let mut write_all = || {
         for topic in topics {
-            until("a write is acknowledged", || {
+            eventually("a write is acknowledged", || {
                 let response =
                     connect(topic).map(|mut it| it.produce(topic, 0, &one(&vec![7; 99_999])));
                 let Some(Ok((0, offset))) = response else { return false };
@@ -98,7 +91,9 @@ fn broker_with_a_full_disk_hands_over_its_partitions_and_rejoins() {
     assert!(health.starts_with("HTTP/1.1 503") && health.contains("disk is full"), "{health}");
     assert!(plan.get("/health/live").unwrap().starts_with("HTTP/1.1 200"));
     assert!(plan.metric("corelog_disk_full").unwrap() > 0.0);
-    until("the log says so", || fs::read_to_string(&plan.log).unwrap().contains("disk is full"));
+    eventually("the log says so", || {
+        fs::read_to_string(&plan.log).unwrap().contains("disk is full")
+    });
     cluster.corelog(&["topic", "create", "new", "-p", "3", "-r", "2"]).unwrap();
     cluster.await_layout(TIMEOUT, |it| it.topic != "new" || !it.replicas.contains(&full)).unwrap();
 
@@ -132,10 +127,12 @@ fn dev_starts_on_a_full_disk_and_recovers_when_a_topic_is_deleted() {
     let error = String::from_utf8_lossy(&rejected.stderr);
     assert!(!rejected.status.success() && error.contains("disk of broker 1 is full"), "{error}");
 
-    stdout_of(&fixture, &["topic", "delete", "hog"]);
-    until("writes resume", || fixture.connect().produce("kept", 0, &one(b"after")).unwrap().0 == 0);
-    until("health recovers", || fixture.plan.get("/health").unwrap().contains("\"ok\""));
-    assert_eq!(stdout_of(&fixture, &["topic", "list", "--deleted", "--json"]), "");
+    cli::run(&fixture.plan, &["topic", "delete", "hog"]);
+    eventually("writes resume", || {
+        fixture.connect().produce("kept", 0, &one(b"after")).unwrap().0 == 0
+    });
+    eventually("health recovers", || fixture.plan.get("/health").unwrap().contains("\"ok\""));
+    assert_eq!(cli::run(&fixture.plan, &["topic", "list", "--deleted", "--json"]), "");
     fixture.kill();
     drop(volume);
     fixture.clean_up();

@@ -15,7 +15,7 @@ use tests::wire::Wire;
 use super::replicas::{TIMEOUT, create_topic, move_leaders, start_cluster};
 use super::{BY_NAME, Session, from_start};
 use crate::fixture::{end_cluster, is_apache_kafka, now_ms};
-use crate::retention::until;
+use crate::wait::until;
 use crate::wire::Client;
 
 const PARTITIONS: i32 = 6;

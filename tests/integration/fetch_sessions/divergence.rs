@@ -6,7 +6,7 @@ use tests::wire::Wire;
 use super::replicas::{RACKS, create_topic, move_leaders, start_cluster};
 use super::{BY_ID, BY_NAME, Key, LONG_WAIT_MS, Session, produce};
 use crate::fixture::{end_cluster, is_apache_kafka};
-use crate::retention::until;
+use crate::wait::until;
 use crate::wire::Client;
 
 const KEY: Key = ("t", 0);

@@ -11,7 +11,7 @@ use tests::wire::Wire;
 
 use super::{BY_ID, LONG_WAIT_MS, Session, from_start, produce};
 use crate::fixture::{end_cluster, is_apache_kafka};
-use crate::retention::until;
+use crate::wait::until;
 use crate::wire::Client;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(90);

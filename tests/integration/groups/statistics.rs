@@ -2,24 +2,23 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use inspect::Query;
 use inspect::groups::{GroupsQuery, RebalancesQuery};
 use inspect::history::{HistoryQuery, HistorySubject};
 use inspect::shards::ShardsQuery;
 use inspect::topics::{PartitionsQuery, TopicsQuery};
 use protocol::kafka::Api;
-use protocol::kafka::inspect::{InspectRequest, InspectResponse};
 use protocol::kafka::leave_group::LeaveGroupRequest;
 use protocol::{ErrorCode, TopicId};
 use tests::wire::Wire;
 
 use super::member::{Member, commit, find, retry_while_loading};
 use crate::fixture::{is_apache_kafka, now_ms};
+use crate::latency::inspect;
+use crate::wait::eventually;
 use crate::wire::{Client, Server, batch};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 const DEFAULTS: &str = "[defaults]\n\"group.initial.rebalance.delay.ms\" = 0\n\
                         \"offsets.topic.num.partitions\" = 2\n";
 
@@ -30,23 +29,6 @@ fn start(limits: &str) -> (Server, Client) {
     assert_eq!(client.create("t", 2, &[]), ErrorCode::None);
     eventually("a group coordinator", || find(&mut client, 4, "g").0 == ErrorCode::None);
     (server, client)
-}
-
-fn eventually(what: &str, mut is_true: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !is_true() {
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-}
-
-fn inspect<Q: Query>(client: &mut Client, query: &Q) -> Q::Report {
-    let parameters = serde_json::to_vec(query).unwrap();
-    let request = InspectRequest { query: Q::NAME, parameters: &parameters };
-    let response = client.call(Api::Inspect, 0, &request);
-    let response = response.read::<InspectResponse<'_>>();
-    assert_eq!(response.error_code, ErrorCode::None, "{:?}", response.error_message);
-    serde_json::from_slice(response.report).unwrap()
 }
 
 fn commit_offset(client: &mut Client, group: &str, offset: i64) {

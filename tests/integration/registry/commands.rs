@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use security::base64;
 use serde_json::{Value, json};
@@ -13,6 +13,7 @@ use tests::seeded::SeededRng;
 
 use super::http::Registry;
 use super::{avro, json_lines, start};
+use crate::cli;
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
 
 /// Runs shell commands in a test's directory, with `corelog` set up for its cluster.
@@ -30,20 +31,13 @@ impl Shell {
 
     /// Returns the exit code, standard output and standard error.
     fn run(&self, script: &str, input: &str) -> (i32, String, String) {
-        let mut child = Command::new("bash")
-            .args(["-c", &format!("corelog() {{ \"$CORELOG\" \"$@\"; }}\n{script}")])
+        let mut bash = Command::new("bash");
+        bash.args(["-c", &format!("corelog() {{ \"$CORELOG\" \"$@\"; }}\n{script}")])
             .current_dir(&self.dir)
             .env("CORELOG", fs::canonicalize(paths::corelog().unwrap()).unwrap())
             .env("CORELOG_BOOTSTRAP", &self.bootstrap)
-            .env("CORELOG_REGISTRY", &self.registry)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        // A command that fails early does not read its input.
-        drop(child.stdin.take().unwrap().write_all(input.as_bytes()));
-        let output = child.wait_with_output().unwrap();
+            .env("CORELOG_REGISTRY", &self.registry);
+        let output = cli::output(&mut bash, input);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         (output.status.code().unwrap(), text(&output.stdout), text(&output.stderr))
     }

@@ -11,8 +11,9 @@ use tests::broker::LaunchPlan;
 use tests::paths;
 
 use super::http::Registry;
-use super::{TIMEOUT, avro, read_topic, start, until};
+use super::{TIMEOUT, avro, read_topic, start};
 use crate::fixture::{end_cluster, is_apache_kafka, start_cluster};
+use crate::wait::eventually;
 
 const CLIENTS: usize = 50;
 
@@ -21,7 +22,7 @@ const CLIENTS: usize = 50;
 fn register(registries: &[Registry], first: usize, subject: &str, body: &Value) -> i64 {
     let mut registries = registries.iter().cycle().skip(first);
     let mut id = None;
-    until("a registration", || {
+    eventually("a registration", || {
         let request = format!("POST /subjects/{subject}/versions");
         if let Ok(response) = registries.next().unwrap().try_call(&request, body) {
             assert!(response.status == 200 || response.status >= 500, "{response:?}");
@@ -131,7 +132,7 @@ fn zombie_writer_is_fenced_and_its_records_are_undone() {
     for (key, value) in records {
         writeln!(input, "{}", json!({ "key": key, "value": value })).unwrap();
     }
-    until("the zombie's records", || read_topic(&fixture.plan, "read_uncommitted").len() == 3);
+    eventually("the zombie's records", || read_topic(&fixture.plan, "read_uncommitted").len() == 3);
     assert_eq!(registry.get("/subjects"), json!(["a"]));
 
     assert_eq!(registry.register("b", &avro(&["b"])), 2);

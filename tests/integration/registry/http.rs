@@ -8,7 +8,8 @@ use std::path::Path;
 use serde_json::Value;
 use tests::tls;
 
-use super::{TIMEOUT, until};
+use super::TIMEOUT;
+use crate::wait::eventually;
 
 pub(super) const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
@@ -33,7 +34,7 @@ impl Registry {
     /// Finds the port in the log of the most recent start.
     pub(super) fn from_log(log: &Path) -> Self {
         let mut port = None;
-        until("the registry's address in the log", || {
+        eventually("the registry's address in the log", || {
             let log = fs::read_to_string(log).unwrap_or_default();
             let line = log.lines().rfind(|line| line.contains("schema registry listening on"));
             port = line.and_then(|line| line.rsplit(':').next()?.parse().ok());

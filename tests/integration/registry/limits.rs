@@ -5,8 +5,9 @@ use std::io::{Read, Write};
 use serde_json::{Value, json};
 use tests::seeded::SeededRng;
 
-use super::{avro, json_lines, start, until};
+use super::{avro, json_lines, start};
 use crate::fixture::is_apache_kafka;
+use crate::wait::eventually;
 
 const PAIRS: &str = include_str!("../../../services/schemas/tests/data/pairs.jsonl");
 const REGISTER: &str = "POST /subjects/a/versions";
@@ -99,7 +100,7 @@ fn request_size_connections_and_idle_time_are_limited() {
             "{read:?}"
         );
     }
-    until("a free connection", || registry.try_call("GET /", &Value::Null).is_ok());
+    eventually("a free connection", || registry.try_call("GET /", &Value::Null).is_ok());
     assert_eq!(registry.register("a", &avro(&[])), 1);
     assert!(
         registry

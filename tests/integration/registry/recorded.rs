@@ -1,7 +1,7 @@
 //! Comparisons with recordings of Confluent Schema Registry 8.3.1.
 
 use std::fs::{self, File};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 use tests::broker::{BrokerKind, LaunchPlan, signal};
@@ -9,6 +9,7 @@ use tests::paths;
 
 use super::http::{MEDIA_TYPE, Registry};
 use super::{json_lines, read_topic, seed_topic, start};
+use crate::cli;
 use crate::fixture::{Fixture, is_apache_kafka};
 
 /// Requests to an empty registry, with their responses. `"*"` stands for any value.
@@ -16,15 +17,6 @@ const EXCHANGES: &str = include_str!("data/exchanges.jsonl");
 /// The records that those requests left in `_schemas`.
 const RECORDS: &str = include_str!("data/records.jsonl");
 const PAIRS: &str = include_str!("../../../services/schemas/tests/data/pairs.jsonl");
-
-/// A `corelog registry` process, killed on drop.
-struct Standalone(Child);
-
-impl Drop for Standalone {
-    fn drop(&mut self) {
-        drop(self.0.kill().and_then(|()| self.0.wait()));
-    }
-}
 
 fn matches(expected: &Value, actual: &Value) -> bool {
     match (expected, actual) {
@@ -112,7 +104,7 @@ fn standalone_registry_matches_confluent_on_apache_kafka() {
     let mut command = Command::new(paths::corelog().unwrap());
     command.args(["registry", "--listen", "127.0.0.1:0", "--bootstrap", &kafka.plan.bootstrap()]);
     command.stdout(Stdio::null()).stderr(File::create(&log).unwrap());
-    let mut process = Standalone(command.spawn().unwrap());
+    let mut process = cli::KillOnDrop(command.spawn().unwrap());
     replay(&Registry::from_log(&log), &kafka.plan);
     signal(process.0.id(), "TERM").unwrap();
     assert!(process.0.wait().unwrap().success(), "{}", fs::read_to_string(&log).unwrap());

@@ -6,8 +6,9 @@ use std::net::{TcpListener, TcpStream};
 use serde_json::{Value, json};
 
 use super::http::Registry;
-use super::{avro, corelog, read_topic, seed_topic, start, until};
+use super::{avro, corelog, read_topic, seed_topic, start};
 use crate::fixture::{Fixture, is_apache_kafka};
+use crate::wait::eventually;
 
 #[test]
 fn default_registry_avoids_a_used_port_and_stays_idle_until_a_write() {
@@ -157,7 +158,7 @@ fn id_of_a_removed_schema_is_not_reused_after_compaction() {
     let compacted: Vec<_> = compacted.filter(|it| !it["value"].is_null()).collect();
 
     corelog(&fixture.plan, &["topic", "delete", "_schemas"], "");
-    until("the registry to notice the deletion", || registry.get("/subjects") == json!([]));
+    eventually("the registry to notice the deletion", || registry.get("/subjects") == json!([]));
     seed_topic(&fixture.plan, &compacted);
     assert_eq!(registry.get("/subjects?deleted=true"), json!(["a"]));
     fixture.kill();

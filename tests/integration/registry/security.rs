@@ -8,8 +8,9 @@ use tests::seeded::SeededRng;
 use tests::{paths, tls};
 
 use super::http::Registry;
-use super::{avro, corelog, start, until};
+use super::{avro, corelog, start};
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
+use crate::wait::eventually;
 
 const NONE: &Value = &Value::Null;
 
@@ -104,7 +105,9 @@ fn callers_are_authenticated_authorized_and_audited() {
     assert_eq!(alice.code("POST /subjects/orders-value/versions", &avro(&[])), 40301);
     allow(&fixture, "bob", &["read"], &["--topic", "/subjects/orders-value"]);
     allow(&fixture, "alice", &["read", "write"], &["--topic", "/subjects/orders-", "--prefixed"]);
-    until("the new ACLs", || alice.code("POST /subjects/orders-value/versions", &avro(&[])) == 200);
+    eventually("the new ACLs", || {
+        alice.code("POST /subjects/orders-value/versions", &avro(&[])) == 200
+    });
 
     assert_eq!(bob.get("/schemas/ids/2")["subject"], "orders-value");
     assert_eq!(bob.code("POST /subjects/orders-value/versions", &avro(&["b"])), 40301);
@@ -148,7 +151,7 @@ fn callers_are_authenticated_authorized_and_audited() {
     other_ca.certificate("server").unwrap();
     let renewed =
         Registry { tls: Some(tls::Client::trusting(&other_ca.file("other")).unwrap()), ..admin };
-    until("the new certificate", || renewed.try_call("GET /", NONE).is_ok());
+    eventually("the new certificate", || renewed.try_call("GET /", NONE).is_ok());
     fixture.finish();
 }
 
@@ -164,7 +167,7 @@ fn subjects_without_acls_are_open_if_the_broker_is_configured_so() {
     assert_eq!(registry.register("open", &avro(&["open"])), 1);
     assert_eq!(registry.register("closed", &avro(&["closed"])), 2);
     allow(&fixture, "alice", &["read"], &["--topic", "/subjects/closed"]);
-    until("the new ACL", || registry.code("GET /schemas/ids/2", NONE) == 40301);
+    eventually("the new ACL", || registry.code("GET /schemas/ids/2", NONE) == 40301);
     assert_eq!(registry.get("/subjects"), json!(["open"]));
     fixture.finish();
 }

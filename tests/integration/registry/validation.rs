@@ -8,9 +8,10 @@ use tests::wire::{PRODUCE, Wire, produce_body};
 
 use super::commands::{Shell, guid};
 use super::http::Registry;
-use super::{TIMEOUT, avro, start, until};
+use super::{TIMEOUT, avro, start};
 use crate::fixture::{end_cluster, is_apache_kafka, now_ms, start_cluster};
 use crate::old_versions;
+use crate::wait::eventually;
 
 const VALUES: (&str, &str) = ("confluent.value.schema.validation", "true");
 const KEYS: (&str, &str) = ("confluent.key.schema.validation", "TRUE");
@@ -131,10 +132,10 @@ fn only_ids_of_the_topics_subjects_are_accepted() {
     assert_eq!(registry.register("t-value", &avro(&["a", "b"])), 3);
     assert_eq!(produce(&mut wire, 1, 3), 0);
     registry.delete("/subjects/t-value/versions/1");
-    until("the deletion of a version", || produce(&mut wire, 1, 2) == INVALID_RECORD);
+    eventually("the deletion of a version", || produce(&mut wire, 1, 2) == INVALID_RECORD);
     assert_eq!(produce(&mut wire, 1, 3), 0);
     registry.delete("/subjects/t-value");
-    until("the deletion of the subject", || produce(&mut wire, 1, 3) == INVALID_RECORD);
+    eventually("the deletion of the subject", || produce(&mut wire, 1, 3) == INVALID_RECORD);
     fixture.finish();
 }
 
@@ -204,12 +205,12 @@ fn every_broker_accepts_a_new_id_at_once_and_never_rejects_during_an_outage() {
     let mut wires = leaders.map(|it| Wire::connect(cluster.brokers[it].plan.kafka).unwrap());
     for id in 1..=5 {
         for (partition, wire) in (0..).zip(&mut wires) {
-            until("a rejection", || produce(wire, partition, id) == INVALID_RECORD);
+            eventually("a rejection", || produce(wire, partition, id) == INVALID_RECORD);
         }
         assert_eq!(registry.register("t-value", &avro(&[&format!("f{id}")])), id);
         for (partition, wire) in (0..).zip(&mut wires) {
             // A slow machine may cause the retriable error, but never a rejection.
-            until("an append", || match produce(wire, partition, id) {
+            eventually("an append", || match produce(wire, partition, id) {
                 0 => true,
                 NOT_ENOUGH_REPLICAS => false,
                 code => panic!("error {code} for id {id} in partition {partition}"),
@@ -232,12 +233,12 @@ fn every_broker_accepts_a_new_id_at_once_and_never_rejects_during_an_outage() {
     cluster.brokers[survivor].stop().unwrap();
     cluster.brokers[survivor].start().unwrap();
     let mut wire = Wire::connect(cluster.brokers[survivor].plan.kafka).unwrap();
-    until("leadership", || match produce(&mut wire, partition, 5) {
+    eventually("leadership", || match produce(&mut wire, partition, 5) {
         code @ (0 | INVALID_RECORD) => panic!("error code {code} without _schemas"),
         code => code == NOT_ENOUGH_REPLICAS,
     });
     cluster.brokers[schemas].start().unwrap();
-    until("the return of _schemas", || produce(&mut wire, partition, 5) == 0);
+    eventually("the return of _schemas", || produce(&mut wire, partition, 5) == 0);
     assert_eq!(produce(&mut wire, partition, 6), INVALID_RECORD);
     end_cluster(cluster);
 }

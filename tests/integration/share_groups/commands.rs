@@ -2,23 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
-use std::process::{Command, Stdio};
-
-use tests::paths;
+use std::process::Stdio;
 
 use super::extras::await_records;
 use super::*;
+use crate::cli;
 use crate::consume_group::interrupt;
-
-fn corelog(server: &Server, arguments: &[&str]) -> Command {
-    let mut command = Command::new(paths::corelog().expect("it can be built"));
-    command.args(arguments).args(["--bootstrap", &server.plan.bootstrap()]);
-    command
-}
 
 /// Runs a command to completion, asserts success and returns its stdout.
 fn stdout_of(server: &Server, arguments: &[&str]) -> String {
-    let output = corelog(server, arguments).output().unwrap();
+    let output = cli::command(&server.plan, arguments).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && errors.is_empty(), "{arguments:?}: {errors}");
     String::from_utf8(output.stdout).unwrap()
@@ -74,7 +67,7 @@ fn share_group_is_consumed_described_and_reset_by_commands() {
     assert!(text.contains("2 in flight") && text.contains("DLQ topic dlq.t: 1 "), "{text}");
 
     let reset = ["group", "reset", "g", "--topic", "t", "--to", "8"];
-    let rejected = corelog(&server, &reset).output().unwrap();
+    let rejected = cli::command(&server.plan, &reset).output().unwrap();
     let errors = String::from_utf8_lossy(&rejected.stderr).into_owned();
     assert!(!rejected.status.success() && errors.contains("NON_EMPTY_GROUP"), "{errors}");
     offsets::leave(&mut one);
@@ -83,7 +76,7 @@ fn share_group_is_consumed_described_and_reset_by_commands() {
     assert_eq!(described(&server)["lag"], 0);
     assert!(stdout_of(&server, &["group", "list"]).contains("share"));
     stdout_of(&server, &["group", "delete", "g"]);
-    let gone = corelog(&server, &["group", "describe", "g"]).output().unwrap();
+    let gone = cli::command(&server.plan, &["group", "describe", "g"]).output().unwrap();
     assert!(!gone.status.success() && gone.stdout.is_empty());
 }
 
@@ -104,7 +97,7 @@ fn settings_of_a_group_are_changed_and_shown_by_commands() {
     assert_eq!(described(&server)["configs"], serde_json::json!({ reset: "earliest", limit: "2" }));
 
     let beyond = ["group", "alter", "g", "--reset", reset, "--set", &format!("{limit}=1000")];
-    let rejected = corelog(&server, &beyond).output().unwrap();
+    let rejected = cli::command(&server.plan, &beyond).output().unwrap();
     let errors = String::from_utf8_lossy(&rejected.stderr).into_owned();
     assert!(!rejected.status.success() && errors.contains(limit), "{errors}");
     stdout_of(&server, &["group", "alter", "g", "--reset", limit]);
@@ -153,7 +146,7 @@ fn unprinted_records_are_redelivered_after_interrupt() {
         write(&mut client, &large());
     }
     let shape = ["consume", "t", "--share", "g", "--quiet", "--format", "%o %v\\n"];
-    let mut child = corelog(&server, &shape).stdout(Stdio::piped()).spawn().unwrap();
+    let mut child = cli::command(&server.plan, &shape).stdout(Stdio::piped()).spawn().unwrap();
     let mut output = BufReader::new(child.stdout.take().unwrap());
     let mut line = String::new();
     output.read_line(&mut line).unwrap();
@@ -188,7 +181,8 @@ fn new_share_group_starts_at_offset_flag() {
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     produce(&mut client, 5);
     assert_eq!(taken(&server, &["--offset", "earliest", "--count", "5"]), [0, 1, 2, 3, 4]);
-    let rejected = corelog(&server, &["consume", "t", "--share", "g", "--offset", "3"]).output();
+    let rejected =
+        cli::command(&server.plan, &["consume", "t", "--share", "g", "--offset", "3"]).output();
     let errors = String::from_utf8_lossy(&rejected.unwrap().stderr).into_owned();
     assert!(errors.contains("earliest or latest") && errors.lines().count() == 1, "{errors}");
 }

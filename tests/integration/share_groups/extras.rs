@@ -299,7 +299,7 @@ fn redelivery_delay_applies_after_last_member_leaves() {
     assert!(started_at.elapsed() >= Duration::from_millis(1_450), "{:?}", started_at.elapsed());
     // Once the delay has passed and no member remains, the share-partition is unloaded.
     assert_eq!(two.acknowledge_as(-1, &[(0, 0, RELEASE)]), ErrorCode::None);
-    crate::retention::until("the share-partition is unloaded", || {
+    crate::wait::until("the share-partition is unloaded", || {
         server.plan.metric("corelog_share_partitions").unwrap() == 0.0
     });
 }

@@ -9,8 +9,9 @@ use protocol::batch::builder::BatchBuilder;
 use super::extras::await_records;
 use super::offsets::{delete_records, progress};
 use super::*;
-use crate::retention::{first_offset, until};
+use crate::retention::first_offset;
 use crate::transactions::{Producer, TxnVersion, settled};
+use crate::wait::until;
 
 /// Fetches and accepts the available records. Returns their offsets.
 fn work(member: &mut Member) -> BTreeSet<i64> {

@@ -281,7 +281,7 @@ fn group_can_be_deleted_after_its_topic_was_deleted() {
     assert_eq!(one.fetch(5), []);
     offsets::leave(&mut one);
     cluster.corelog(&["topic", "delete", "t"]).unwrap();
-    crate::retention::until("the share state is deleted", || {
+    crate::wait::until("the share state is deleted", || {
         cluster.brokers[1].plan.metric("corelog_share_states").unwrap() == 0.0
     });
     assert_eq!(offsets::delete(&mut client), ErrorCode::None);
@@ -411,7 +411,7 @@ fn an_outage_of_the_share_coordinator_does_not_stall_other_consumers() {
     for (member, acks) in [(&mut old, [(0, 2, ACCEPT)].as_slice()), (&mut new, &[])] {
         let before = requests();
         member.send_fetch(3, acks);
-        crate::retention::until("the share fetch arrives", || requests() > before);
+        crate::wait::until("the share fetch arrives", || requests() > before);
         let (code, high_watermark, _) =
             Wire::connect(plan.kafka).unwrap().fetch("t", 0, 0).unwrap();
         assert_eq!((code, high_watermark), (0, 6));

@@ -10,8 +10,8 @@ use tests::broker::LaunchPlan;
 use super::offsets::progress;
 use super::*;
 use crate::groups::member::delete_topic;
-use crate::retention::until;
 use crate::transactions::{Producer, TxnVersion};
+use crate::wait::until;
 
 const MEMBERS: usize = 12;
 

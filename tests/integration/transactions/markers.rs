@@ -11,6 +11,7 @@ use super::limits::{await_states, states};
 use super::*;
 use crate::acls::members::{Peer, error_code_of};
 use crate::fixture::{end_cluster, start_cluster};
+use crate::wait::until;
 
 /// One partition and one replica, so that tests can place the transaction coordinator.
 const SETTINGS: &str = "[defaults]\n\
@@ -208,10 +209,7 @@ fn marker_lost_in_unclean_election_leaves_transaction_open_on_all_replicas() {
     cluster.brokers[1].start().unwrap();
     cluster.prefer(TIMEOUT, |it| vec![if it.topic == "t" { 2 } else { 1 }]).unwrap();
     let mut reader = connect(&cluster, 1);
-    let deadline = Instant::now() + TIMEOUT;
-    while latest(&mut reader, 0) != 1 {
-        assert!(Instant::now() < deadline, "the broker did not become leader");
-    }
+    until("the broker is the leader", || latest(&mut reader, 0) == 1);
     assert_eq!(read(&mut reader, true), ReadResult { values: vec![], ends: (0, 1) });
     end_cluster(cluster);
 }

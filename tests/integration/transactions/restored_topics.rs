@@ -1,25 +1,19 @@
 //! Transactions that are open when one of their topics is deleted.
 
-use std::process::Command;
-
 use protocol::ErrorCode;
 use protocol::kafka::Api;
 use protocol::kafka::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
 };
-use tests::paths;
 
 use super::limits::await_states;
 use super::{Producer, TXN_VERSIONS, server, settled};
+use crate::cli;
 use crate::fixture::is_apache_kafka;
 use crate::wire::{Client, Server};
 
 fn corelog(server: &Server, line: &str) -> String {
-    let mut command = Command::new(paths::corelog().unwrap());
-    command.args(line.split(' ')).args(["--bootstrap", &server.plan.bootstrap()]);
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{line}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    cli::run(&server.plan, &line.split(' ').collect::<Vec<_>>())
 }
 
 fn topic(server: &Server, line: &str) {

@@ -1,8 +1,6 @@
 //! The requests that `kafka-transactions.sh` uses to list transactions, describe producers and
 //! abort a hanging transaction, and their `corelog transaction` equivalents.
 
-use std::process::Command;
-
 use protocol::ErrorCode;
 use protocol::kafka::Api;
 use protocol::kafka::describe_producers::{
@@ -16,9 +14,8 @@ use protocol::kafka::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-use tests::paths;
-
 use super::{Producer, TxnVersion, server, settled};
+use crate::cli;
 use crate::wire::Server;
 
 #[test]
@@ -94,13 +91,7 @@ fn transactions_are_listed_described_and_ended_by_an_operator() {
 
 /// What `corelog transaction` prints.
 fn corelog(server: &Server, arguments: &[&str]) -> String {
-    let mut command = Command::new(paths::corelog().unwrap());
-    command.arg("transaction").args(arguments);
-    let output =
-        command.args(["--bootstrap", &format!("127.0.0.1:{}", server.plan.kafka)]).output();
-    let output = output.unwrap();
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
+    cli::run(&server.plan, &[&["transaction"], arguments].concat())
 }
 
 #[test]
