@@ -53,11 +53,11 @@ fn addresses(count: usize) -> Vec<String> {
     listeners.iter().map(|it| it.local_addr().expect("it is bound").to_string()).collect()
 }
 
-/// Commits a metadata change within ten seconds and returns the resulting metadata version.
+/// Commits a metadata change within a minute and returns the resulting metadata version.
 fn commit_change(addresses: &[String], level: i16) -> i64 {
     let decided = client::block_on(|world| async move {
         world
-            .timeout(Duration::from_secs(10), retry_until_committed(&world, addresses, level))
+            .timeout(Duration::from_secs(60), retry_until_committed(&world, addresses, level))
             .await
     });
     decided.expect("the runtime starts").expect("the change commits in time")

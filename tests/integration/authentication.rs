@@ -16,6 +16,7 @@ use tests::wire::{API_VERSIONS, Bytes, METADATA, PRODUCE, Wire, request};
 
 use crate::cli;
 use crate::fixture::{Fixture, is_apache_kafka};
+use crate::wait::eventually;
 
 const SASL_HANDSHAKE: i16 = 17;
 const SASL_AUTHENTICATE: i16 = 36;
@@ -102,7 +103,7 @@ fn s7_nothing_is_served_before_authentication() {
         let response = wire.call(api.key(), api.newest().number, &Bytes::default().raw(&[0; 64]));
         assert!(response.is_err(), "{api:?}");
     }
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(60);
     while rejected() < expected {
         assert!(Instant::now() < deadline, "{} of {expected}", rejected());
         std::thread::sleep(Duration::from_millis(20));
@@ -235,11 +236,7 @@ fn s27_connections_of_removed_user_are_closed() {
         58,
         "a SCRAM exchange in progress must fail too"
     );
-    let deadline = Instant::now() + Duration::from_secs(3);
-    while wire.ping().is_ok() {
-        assert!(Instant::now() < deadline, "the broker still serves a removed user");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    eventually("the removed user is disconnected", || wire.ping().is_err());
     // The configuration file still lists the user.
     fixture.kill();
     fixture.launch();

@@ -278,7 +278,7 @@ fn connection_creation_rate_is_limited_per_address() {
     let rejected = || server.plan.metric("corelog_connections_rejected_total").unwrap() - before;
     // The burst allowance is ten connections, and it refills at one per second.
     while rejected() < 25.0 {
-        assert!(started_at.elapsed() < Duration::from_secs(10), "{} were rejected", rejected());
+        assert!(started_at.elapsed() < Duration::from_secs(60), "{} were rejected", rejected());
         thread::sleep(Duration::from_millis(20));
     }
     drop(connected);

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use protocol::ErrorCode;
 use protocol::batch::builder::BatchBuilder;

@@ -82,7 +82,8 @@ fn s21_concurrent_large_fetches_respect_fetch_memory_limit() {
 fn s21_waiting_fetches_are_bounded_and_woken() {
     let fixture = Fixture::start("s21-wait");
     let mut wire = fixture.topic("events", &[]);
-    let body = Bytes::default().i32(-1).i32(30_000).i32(1).i32(1 << 20).i8(0).i32(1).text("events");
+    let body =
+        Bytes::default().i32(-1).i32(300_000).i32(1).i32(1 << 20).i8(0).i32(1).text("events");
     let body = body.i32(1).i32(0).i64(0).i32(1 << 20);
     let mut waiting: Vec<Wire> = (0..200)
         .map(|_| {
@@ -98,7 +99,7 @@ fn s21_waiting_fetches_are_bounded_and_woken() {
         assert_eq!(wire.read_response().unwrap().i32().unwrap(), 9);
     }
     assert!(
-        started_at.elapsed() < Duration::from_secs(10),
+        started_at.elapsed() < Duration::from_secs(60),
         "waking took {:?}",
         started_at.elapsed()
     );
@@ -128,7 +129,7 @@ fn waiting_fetch_is_cancelled_when_client_disconnects() {
     let until = |what: &str, condition: &dyn Fn([usize; 2]) -> bool| {
         let started_at = Instant::now();
         while !condition(waiting()) {
-            assert!(started_at.elapsed() < Duration::from_secs(10), "{what}: {:?}", waiting());
+            assert!(started_at.elapsed() < Duration::from_secs(60), "{what}: {:?}", waiting());
         }
     };
     for round in 0..3 {

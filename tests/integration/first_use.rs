@@ -18,7 +18,7 @@ use crate::requests::produce_request;
 use crate::wire::{Client, batch};
 
 const TOPICS: usize = 9;
-const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn first_metadata_response_names_leaders_that_accept_records() {

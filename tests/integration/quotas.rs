@@ -16,6 +16,7 @@ use protocol::kafka::metadata::{MetadataRequest, MetadataRequestTopic, MetadataR
 use protocol::kafka::offset_commit::OffsetCommitResponse;
 
 use crate::requests::commit_request;
+use crate::wait::until;
 use crate::wire::{Client, Server};
 
 /// These limits are specific to Corelog, so this returns `None` for Apache Kafka.
@@ -41,10 +42,7 @@ fn s17_producer_id_allocation_is_rate_limited() {
     assert!((600..=600 + more).contains(&given), "{given} ids");
     assert_eq!(init_producer_id(), ErrorCode::ThrottlingQuotaExceeded);
     // Requests succeed again once the allowance has refilled.
-    let started_at = Instant::now();
-    while init_producer_id() == ErrorCode::ThrottlingQuotaExceeded {
-        assert!(started_at.elapsed() < Duration::from_secs(10), "it is never served again");
-    }
+    until("ids are served again", || init_producer_id() != ErrorCode::ThrottlingQuotaExceeded);
 }
 
 fn commit(client: &mut Client, group: &str, offset: i64) -> (ErrorCode, i32) {

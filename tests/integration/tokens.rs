@@ -1,7 +1,5 @@
 //! OAUTHBEARER with a JWKS endpoint: key rotation, outages and invalid responses.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 use tests::certificates::CertificateAuthority;
 use tests::paths;

@@ -455,7 +455,7 @@ fn timed_out_transaction_is_aborted_and_producer_can_continue() {
     assert_eq!(classic.send("no"), ErrorCode::None);
     let started_at = Instant::now();
     assert_eq!(settled(&mut reader).values, [""; 0]);
-    assert!(started_at.elapsed() < Duration::from_secs(10), "{:?}", started_at.elapsed());
+    assert!(started_at.elapsed() < TIMEOUT, "{:?}", started_at.elapsed());
     assert_eq!(producer.end(true), ErrorCode::InvalidTxnState);
     assert_eq!(producer.end(false), ErrorCode::None);
     assert_eq!(producer.epoch, 1);

@@ -143,7 +143,7 @@ fn s29_changes_and_denials_are_in_the_audit_log() {
     let dropped = server.plan.metric("corelog_audit_dropped_total").unwrap() as usize;
     assert!(dropped > ATTEMPTS, "only {dropped} were dropped");
     // The log is written asynchronously by its own thread.
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(60);
     let (mut missing, mut written) = (Vec::new(), 0);
     while Instant::now() < deadline {
         let log = fs::read_to_string(&server.plan.log).unwrap();

@@ -209,7 +209,7 @@ fn s23_paused_producer_blocks_readers_only_until_its_timeout() {
     // Its stdin is closed, which makes it try to commit.
     assert!(!client.wait().unwrap().success());
     assert_eq!(seen, ReadResult { values: vec![], ends: (2, 2) });
-    assert!(took < TIMEOUT + Duration::from_secs(10), "{took:?}");
+    assert!(took < TIMEOUT + super::TIMEOUT, "{took:?}");
     let line = lines.next().unwrap();
     assert!(line.contains("_FENCED"), "{line}");
 }
