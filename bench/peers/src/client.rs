@@ -11,11 +11,6 @@ mod device;
 mod drain;
 mod java;
 mod latency;
-#[cfg(feature = "nats")]
-pub(crate) mod nats;
-#[cfg(not(feature = "nats"))]
-#[path = "client/without_nats.rs"]
-pub(crate) mod nats;
 mod payload;
 pub(crate) mod produce;
 mod stalled;
@@ -63,8 +58,6 @@ pub(crate) enum Job {
     Authentication(AuthenticationJob),
     Stalled(StalledJob),
     Device(DeviceJob),
-    /// Runs the inner job over the NATS protocol.
-    Nats(Box<Self>),
 }
 
 /// Produces records at maximum speed or at a fixed rate.
@@ -195,7 +188,6 @@ pub(crate) fn run(job: &Job) -> Result<Outcome, PeersError> {
         Job::Authentication(job) => authentication::run(job)?,
         Job::Stalled(job) => stalled::run(job)?,
         Job::Device(job) => device::run(job)?,
-        Job::Nats(job) => nats::run(job)?,
     };
     let used = usage::process::Usage::of(own)?.since(&before);
     let children = outcome.figures.get("children_cpu_s").copied().unwrap_or(0.0);

@@ -67,8 +67,7 @@ pub(crate) struct RunArguments {
     /// Names or numbers of workloads.
     workloads: Vec<String>,
     /// Run longer, with 8 pairs for most workloads (about 3.5 hours). The default mode takes under
-    /// an hour and skips clusters, NATS, Java cross-checks and workloads 16 and up unless they are
-    /// named.
+    /// an hour and skips clusters, Java cross-checks and workloads 16 and up unless they are named.
     #[arg(long)]
     full: bool,
     /// Number of pairs per workload, overriding the mode's default.

@@ -20,7 +20,7 @@ pub(crate) use settings::{consumer, java_settings};
 
 use figure::{
     BYTES, CPU_PER_GB, CPU_PER_MILLION, CPU_PER_REQUEST, RECORDS, WRITTEN, absolute, beside,
-    faster, floor, kafka, nats,
+    faster, floor, kafka,
 };
 
 /// The load that a workload puts on a broker.
@@ -157,12 +157,8 @@ impl Workload {
     }
 
     /// Describes what an acknowledgement guarantees: Corelog first, then the other system.
-    pub(crate) fn durability(&self, against: Against) -> &'static str {
-        if self.flush && against != Against::Nats {
-            "synced / synced"
-        } else {
-            "synced / page cache"
-        }
+    pub(crate) fn durability(&self) -> &'static str {
+        if self.flush { "synced / synced" } else { "synced / page cache" }
     }
 }
 
@@ -320,8 +316,6 @@ fn durable() -> Vec<Workload> {
                     faster(RECORDS, 6.0),
                     absolute(WRITTEN, 2.2).or_better(1.3),
                     floor(CPU_PER_REQUEST, None),
-                    nats(CPU_PER_MILLION),
-                    nats(RECORDS),
                 ],
             )
         },
@@ -453,8 +447,6 @@ fn waiting() -> Vec<Workload> {
                 kafka(("e2e_p99_us", "p99 us"), if flush { 0.25 } else { 0.33 }),
                 kafka(("e2e_p999_us", "p99.9 us"), 0.33),
                 kafka(("e2e_p9999_us", "p99.99 us"), 0.33),
-                nats(("e2e_p50_us", "p50 us")),
-                nats(("e2e_p99_us", "p99 us")),
             ],
         )
     };

@@ -83,7 +83,7 @@ fn once(
     let share = (bytes / f64::from(PARTITIONS)) as usize;
     let batch_bytes = share.clamp(16_384, 1_000_000);
     let load = Produce { batch_bytes, linger_ms: 100, ..plan::BULK };
-    let client = session.produce(system, &target, &load, bytes)?;
+    let client = session.produce(&target, &load, bytes)?;
     running.kill()?;
 
     let before = Machine::now()?;

@@ -31,7 +31,7 @@ pub(crate) fn kept_pairs(runs: &[RunRow]) -> Vec<usize> {
 /// All complete pairs: a Corelog run and a run of the workload's main baseline, or Corelog itself
 /// if there is none.
 fn pairs(runs: &[RunRow]) -> impl Iterator<Item = (usize, &RunRow, &RunRow)> {
-    let aside = [System::Corelog, System::Floor, System::Nats, System::Device];
+    let aside = [System::Corelog, System::Floor, System::Device];
     let other = runs.iter().map(|run| run.system).filter(|system| !aside.contains(system)).min();
     let other = other.unwrap_or(System::Corelog);
     let of = |pair, system| runs.iter().find(move |run| run.pair == pair && run.system == system);
@@ -92,7 +92,7 @@ fn result(workload: &Workload, figure: &Figure, runs: &[&RunRow]) -> Option<Resu
         stretch: figure.stretch,
         more_is_better: figure.more_is_better,
         status: status.into(),
-        durability: workload.durability(figure.against).into(),
+        durability: workload.durability().into(),
         load: middle(figure.ours, "load").unwrap_or(0.0),
         client_share: middle(figure.ours, "client_share").unwrap_or(0.0),
         written: middle(figure.ours, "written_per_byte").unwrap_or(0.0),

@@ -277,12 +277,12 @@ impl Session {
         let records = match system {
             System::Kafka => JVM_RECORDS,
             System::Corelog | System::Epoll | System::Before => MEMORY_RECORDS,
-            System::Floor | System::Nats => 300_000,
+            System::Floor => 300_000,
             System::Device => return Ok(()),
         };
         let bytes = records as f64 * 1_024.0 * self.scale.min(1.0);
         let target = self.target(system, 6, false)?;
-        self.produce(system, &target, &plan::BULK, bytes)?;
+        self.produce(&target, &plan::BULK, bytes)?;
         self.get(system)?.delete(&target.topic)
     }
 
@@ -336,13 +336,12 @@ impl Session {
     /// Produces without measuring resource usage.
     pub(crate) fn produce(
         &self,
-        system: System,
         target: &Target,
         load: &Produce,
         bytes: f64,
     ) -> Result<Outcome, PeersError> {
         let load = Produce { partitions: target.partitions, ..load.clone() };
-        self.client(system, &Job::Produce(produce_job(target, &load, bytes)))
+        self.client(&Job::Produce(produce_job(target, &load, bytes)))
     }
 
     /// Runs a client job and returns the resource usage of the client and the broker.
@@ -351,7 +350,7 @@ impl Session {
         sync()?;
         let quiet = sample_idle(IDLE_SAMPLE)?;
         let (usage, machine) = (Usage::of_all(&pids)?, Machine::now()?);
-        let outcome = self.client(system, job)?;
+        let outcome = self.client(job)?;
         let activity = Machine::now()?.since(&machine);
         let used = Usage::of_all(&pids)?.since(&usage);
         sync()?;
@@ -366,16 +365,7 @@ impl Session {
     }
 
     /// Runs a job in a client process and returns its outcome.
-    fn client(&self, system: System, job: &Job) -> Result<Outcome, PeersError> {
-        let job = match system {
-            System::Nats => Job::Nats(Box::new(job.clone())),
-            System::Corelog
-            | System::Kafka
-            | System::Floor
-            | System::Epoll
-            | System::Before
-            | System::Device => job.clone(),
-        };
+    fn client(&self, job: &Job) -> Result<Outcome, PeersError> {
         let own = std::env::current_exe()?;
         let mut command = match self.client_cpu {
             Some(cpu) => {
@@ -385,7 +375,7 @@ impl Session {
             }
             None => Command::new(own),
         };
-        command.arg("client").arg(serde_json::to_string(&job)?);
+        command.arg("client").arg(serde_json::to_string(job)?);
         let output = command.stdin(Stdio::null()).stderr(Stdio::inherit()).output()?;
         if !output.status.success() {
             return Err(PeersError::Client(format!(

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io::{self, BufRead, BufReader};
-use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -20,7 +19,7 @@ use tests::seeded::SeededRng;
 use tests::{paths, reference};
 
 use crate::PeersError;
-use crate::client::{self, Target};
+use crate::client::Target;
 use crate::members::{self, Members, await_that};
 
 /// A system under test.
@@ -33,8 +32,6 @@ pub(crate) enum System {
     Kafka,
     /// The `floor` baseline server in durable mode.
     Floor,
-    /// NATS JetStream with file-backed streams. It acknowledges before syncing.
-    Nats,
     /// Corelog using epoll instead of `io_uring`.
     Epoll,
     /// An older Corelog binary, given by `BEFORE_BIN`.
@@ -49,7 +46,6 @@ impl System {
             Self::Corelog => "Corelog",
             Self::Kafka => "Kafka",
             Self::Floor => "floor",
-            Self::Nats => "NATS",
             Self::Epoll => "epoll",
             Self::Before => "before",
             Self::Device => "device",
@@ -59,7 +55,6 @@ impl System {
     /// Whether the system is available on this machine.
     pub(crate) fn is_available(self) -> bool {
         match self {
-            Self::Nats => has_nats(),
             Self::Before => std::env::var_os(BEFORE_BIN).is_some(),
             Self::Corelog | Self::Kafka | Self::Floor | Self::Epoll | Self::Device => true,
         }
@@ -162,7 +157,6 @@ impl Running {
     pub(crate) fn start(system: System, cpu: Option<usize>) -> Result<Self, PeersError> {
         match system {
             System::Floor => return floor(cpu),
-            System::Nats => return nats(cpu),
             System::Device => {
                 let process = Process::Nothing;
                 return Ok(Self { system, process, bootstrap: String::new() });
@@ -198,7 +192,6 @@ impl Running {
     ) -> Result<(), PeersError> {
         match self.system {
             System::Floor | System::Device => return Ok(()),
-            System::Nats => return client::nats::create(&self.target(topic, partitions)),
             System::Corelog | System::Kafka | System::Epoll | System::Before => {}
         }
         let is_cluster = matches!(self.process, Process::Cluster(_));
@@ -231,7 +224,6 @@ impl Running {
     pub(crate) fn delete(&self, topic: &str) -> Result<(), PeersError> {
         match self.system {
             System::Floor | System::Device => return Ok(()),
-            System::Nats => return client::nats::delete(&self.target(topic, 1)),
             System::Corelog | System::Kafka | System::Epoll | System::Before => {}
         }
         let admin = self.admin()?;
@@ -336,36 +328,6 @@ fn floor(cpu: Option<usize>) -> Result<Running, PeersError> {
     };
     let bootstrap = addr.to_owned();
     Ok(Running { system: System::Floor, process: Process::Other(OtherProcess(child)), bootstrap })
-}
-
-/// Whether the `nats` feature is enabled and Debian's `nats-server` is installed.
-fn has_nats() -> bool {
-    if !cfg!(feature = "nats") {
-        return false;
-    }
-    let exit = Command::new("nats-server").arg("--version").stdout(Stdio::null()).status();
-    exit.is_ok_and(|status| status.success())
-}
-
-fn nats(cpu: Option<usize>) -> Result<Running, PeersError> {
-    let dir = scratch().join("NATS");
-    if dir.exists() {
-        fs::remove_dir_all(&dir)?;
-    }
-    fs::create_dir_all(&dir)?;
-    let port = paths::free_port(&mut SeededRng::new(u64::from(std::process::id()) << 16 | 4_222))?;
-    let mut under = kill_with_parent();
-    if let Some(cpu) = cpu {
-        under.extend(["taskset", "-c", &cpu.to_string()].map(Into::into));
-    }
-    let mut command = Command::new(&under[0]);
-    command.args(&under[1..]).arg("nats-server");
-    command.args(["-a", "127.0.0.1", "-p", &port.to_string(), "-js", "-sd"]).arg(&dir);
-    let log = fs::File::create(dir.with_extension("log"))?;
-    let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn()?;
-    let process = Process::Other(OtherProcess(child));
-    await_that("NATS listens", || Ok(TcpStream::connect(("127.0.0.1", port)).is_ok()))?;
-    Ok(Running { system: System::Nats, process, bootstrap: format!("127.0.0.1:{port}") })
 }
 
 impl Drop for OtherProcess {

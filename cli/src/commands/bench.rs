@@ -76,7 +76,7 @@ Examples:
     EndToEnd(EndToEndArgs),
     /// Compare Corelog with Apache Kafka on this machine, workload by workload.
     #[command(after_help = "\
-Runs `ci/side-by-side` of the source tree, with its options: it installs Apache Kafka and NATS, builds what it needs,
+Runs `ci/side-by-side` of the source tree, with its options: it installs Apache Kafka, builds what it needs,
 and starts all brokers itself. The short mode takes an hour, --full several hours; keep the machine otherwise idle.
 
 Examples:

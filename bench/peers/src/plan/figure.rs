@@ -10,7 +10,6 @@ use crate::system::System;
 pub(crate) enum Against {
     Kafka,
     Floor,
-    Nats,
     /// Corelog with default settings, for metrics of a differently configured Corelog.
     Itself,
     /// An older Corelog release.
@@ -27,7 +26,6 @@ impl Against {
         match self {
             Self::Kafka => Some(System::Kafka),
             Self::Floor => Some(System::Floor),
-            Self::Nats => Some(System::Nats),
             Self::Itself => Some(System::Corelog),
             Self::Before => Some(System::Before),
             Self::Device => Some(System::Device),
@@ -78,11 +76,6 @@ pub(super) fn faster(name: (&'static str, &'static str), limit: f64) -> Figure {
 /// A metric compared with the `floor` baseline server.
 pub(super) fn floor(name: (&'static str, &'static str), limit: Option<f64>) -> Figure {
     Figure { against: Against::Floor, limit, ..kafka(name, 0.0) }
-}
-
-/// A metric compared with NATS JetStream, without a target.
-pub(super) fn nats(name: (&'static str, &'static str)) -> Figure {
-    Figure { against: Against::Nats, limit: None, ..kafka(name, 0.0) }
 }
 
 /// A metric compared with Kafka, without a target.

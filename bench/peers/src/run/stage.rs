@@ -45,7 +45,7 @@ impl<'a> Stage<'a> {
         match &self.workload.load {
             Load::Consume { .. } | Load::Secured(Secured::Consume) => {
                 let target = self.session.target(system, 6, false)?;
-                self.session.produce(system, &target, &plan::BULK, self.cached())?;
+                self.session.produce(&target, &plan::BULK, self.cached())?;
                 self.held.insert(system, target);
                 Ok(())
             }
@@ -211,7 +211,7 @@ impl<'a> Stage<'a> {
             // the measurement.
             let batch_each = f64::from(count) * load.batch_bytes as f64;
             if batch_each <= FIRST_BATCHES_MAX {
-                self.session.produce(system, &target, &plan::BULK, batch_each)?;
+                self.session.produce(&target, &plan::BULK, batch_each)?;
             }
             let job = Job::Produce(produce_job(&target, &load, self.amount));
             last = self.session.measure(system, &job)?;
@@ -226,7 +226,7 @@ impl<'a> Stage<'a> {
 
     fn drain(&mut self, system: System) -> Result<Measured, PeersError> {
         let target = self.session.target(system, 6, false)?;
-        self.session.produce(system, &target, &plan::BULK, self.amount)?;
+        self.session.produce(&target, &plan::BULK, self.amount)?;
         drop_page_cache()?;
         let job = Job::Drain(DrainJob {
             target: target.clone(),

@@ -41,7 +41,7 @@ impl Stage<'_> {
         if let Some(backlog) = &load.backlog {
             let target = self.session.target(system, load.partitions, false)?;
             let bytes = load.params.records as f64 * backlog.record_bytes as f64;
-            self.session.produce(system, &target, backlog, bytes)?;
+            self.session.produce(&target, backlog, bytes)?;
             self.held.insert(system, target);
         }
         let amount = self.amount;
