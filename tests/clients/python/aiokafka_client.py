@@ -51,14 +51,9 @@ async def produce_one(task, spec):
     return None
 
 
-async def produce(task):
-    await create(task)
-    results = []
-    for spec in task["topics"]:
-        started = time.monotonic()
-        detail = await produce_one(task, spec)
-        results.append(job.result(spec["topic"], started, detail, len(job.Records.of(task["records"]).rows)))
-    return results
+def produce(task):
+    asyncio.run(create(task))
+    return job.produce_each(task, lambda task, spec: asyncio.run(produce_one(task, spec)))
 
 
 async def consume(task):
@@ -81,22 +76,11 @@ async def consume(task):
     deadline = time.monotonic() + job.PROGRESS_TIMEOUT_S
     while not all(check.complete() for check in checks.values()) and time.monotonic() < deadline:
         for tp, messages in (await consumer.getmany(timeout_ms=200)).items():
-            check = checks[tp.topic]
             deadline = time.monotonic() + job.PROGRESS_TIMEOUT_S
-            for message in messages:
-                check.feed(
-                    tp.partition,
-                    message.offset,
-                    message.key,
-                    message.value,
-                    message.headers,
-                    message.timestamp,
-                )
+            checks[tp.topic].feed_all(messages)
     await consumer.stop()
     return [check.result() for check in checks.values()]
 
 
 if __name__ == "__main__":
-    TASK = job.load()
-    RESULTS = asyncio.run(produce(TASK) if TASK["role"] == "produce" else consume(TASK))
-    job.finish("aiokafka", aiokafka.__version__, RESULTS)
+    job.run("aiokafka", aiokafka.__version__, produce, lambda task: asyncio.run(consume(task)))

@@ -54,12 +54,7 @@ def produce_one(task, spec):
 
 def produce(task):
     create(task)
-    results = []
-    for spec in task["topics"]:
-        started = time.monotonic()
-        detail = produce_one(task, spec)
-        results.append(job.result(spec["topic"], started, detail, len(job.Records.of(task["records"]).rows)))
-    return results
+    return job.produce_each(task, produce_one)
 
 
 def consume(task):
@@ -103,6 +98,4 @@ def consume(task):
 
 
 if __name__ == "__main__":
-    TASK = job.load()
-    RESULTS = produce(TASK) if TASK["role"] == "produce" else consume(TASK)
-    job.finish("confluent-kafka", confluent_kafka.__version__, RESULTS)
+    job.run("confluent-kafka", confluent_kafka.__version__, produce, consume)

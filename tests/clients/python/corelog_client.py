@@ -3,7 +3,6 @@
 import json
 import os
 import subprocess
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import job
@@ -49,12 +48,7 @@ def produce_one(task, spec):
 
 
 def produce(task):
-    results = []
-    for spec in task["topics"]:
-        started = time.monotonic()
-        detail = produce_one(task, spec)
-        results.append(job.result(spec["topic"], started, detail, len(job.Records.of(task["records"]).rows)))
-    return results
+    return job.produce_each(task, produce_one)
 
 
 def consume_one(task, spec):
@@ -82,7 +76,5 @@ def consume(task):
 
 
 if __name__ == "__main__":
-    TASK = job.load()
-    RESULTS = produce(TASK) if TASK["role"] == "produce" else consume(TASK)
     ABOUT = subprocess.run([PROGRAM, "--version"], capture_output=True, text=True, check=False).stdout
-    job.finish("corelog", ABOUT.strip().rpartition(" ")[2], RESULTS)
+    job.run("corelog", ABOUT.strip().rpartition(" ")[2], produce, consume)

@@ -10,14 +10,23 @@ import time
 PROGRESS_TIMEOUT_S = 30
 
 
-def load():
+def run(client, version, produce, consume):
+    """Runs the job with the function for its role, and writes the results that it returns."""
     with open(sys.argv[1], encoding="utf-8") as file:
-        return json.load(file)
-
-
-def finish(client, version, results):
+        task = json.load(file)
+    results = produce(task) if task["role"] == "produce" else consume(task)
     with open(sys.argv[2], "w", encoding="utf-8") as file:
         json.dump({"client": client, "version": version, "results": results}, file)
+
+
+def produce_each(task, produce_one):
+    """Returns a result for each topic. `produce_one` returns an error message or None."""
+    results = []
+    for spec in task["topics"]:
+        started = time.monotonic()
+        detail = produce_one(task, spec)
+        results.append(result(spec["topic"], started, detail, len(Records.of(task["records"]).rows)))
+    return results
 
 
 def result(topic, started, detail, records):
@@ -100,6 +109,11 @@ class TopicCheck:
             self.error = f"{where}: timestamp {timestamp}, expected {want_time}"
         elif not self.given_time and not self.window[0] <= timestamp <= self.window[1]:
             self.error = f"{where}: timestamp {timestamp} outside {self.window}"
+
+    def feed_all(self, records):
+        """Feeds the `ConsumerRecord`s of kafka-python or aiokafka."""
+        for it in records:
+            self.feed(it.partition, it.offset, it.key, it.value, it.headers, it.timestamp)
 
     def complete(self):
         """Whether every partition was read to its end."""

@@ -49,12 +49,7 @@ def produce_one(task, spec):
 
 def produce(task):
     create(task)
-    results = []
-    for spec in task["topics"]:
-        started = time.monotonic()
-        detail = produce_one(task, spec)
-        results.append(job.result(spec["topic"], started, detail, len(job.Records.of(task["records"]).rows)))
-    return results
+    return job.produce_each(task, produce_one)
 
 
 def consume(task):
@@ -77,22 +72,11 @@ def consume(task):
     deadline = time.monotonic() + job.PROGRESS_TIMEOUT_S
     while not all(check.complete() for check in checks.values()) and time.monotonic() < deadline:
         for tp, messages in consumer.poll(timeout_ms=200).items():
-            check = checks[tp.topic]
             deadline = time.monotonic() + job.PROGRESS_TIMEOUT_S
-            for message in messages:
-                check.feed(
-                    tp.partition,
-                    message.offset,
-                    message.key,
-                    message.value,
-                    message.headers,
-                    message.timestamp,
-                )
+            checks[tp.topic].feed_all(messages)
     consumer.close()
     return [check.result() for check in checks.values()]
 
 
 if __name__ == "__main__":
-    TASK = job.load()
-    RESULTS = produce(TASK) if TASK["role"] == "produce" else consume(TASK)
-    job.finish("kafka-python", kafka.__version__, RESULTS)
+    job.run("kafka-python", kafka.__version__, produce, consume)

@@ -2,7 +2,6 @@
 
 import json
 import subprocess
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import job
@@ -30,12 +29,7 @@ def produce_one(task, spec):
 
 
 def produce(task):
-    results = []
-    for spec in task["topics"]:
-        started = time.monotonic()
-        detail = produce_one(task, spec)
-        results.append(job.result(spec["topic"], started, detail, len(job.Records.of(task["records"]).rows)))
-    return results
+    return job.produce_each(task, produce_one)
 
 
 def consume_one(task, spec):
@@ -69,7 +63,5 @@ def consume(task):
 
 
 if __name__ == "__main__":
-    TASK = job.load()
-    RESULTS = produce(TASK) if TASK["role"] == "produce" else consume(TASK)
     ABOUT = subprocess.run(["kcat", "-V"], capture_output=True, text=True, check=False).stdout
-    job.finish("kcat", ABOUT.partition("Version ")[2].split(" ")[0], RESULTS)
+    job.run("kcat", ABOUT.partition("Version ")[2].split(" ")[0], produce, consume)
