@@ -4,7 +4,6 @@ A Spark query ends if a broker reports an existing topic as unknown, or an end o
 was reported before. This row sends Spark's requests far more often than Spark does.
 """
 
-import socket
 import struct
 import threading
 import time
@@ -12,6 +11,7 @@ from collections import Counter
 
 from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AdminClient
+from kafka_wire import Connection, compact, text
 from launcher import free_port
 from rig import PARTITIONS, Failure, Row, client_settings, create_topic, printed
 
@@ -20,20 +20,8 @@ LIST_OFFSETS, METADATA, DESCRIBE_TOPIC_PARTITIONS = 2, 3, 75
 UNKNOWN_TOPIC_OR_PARTITION = 3
 # The indexes of the nodes to kill in each round.
 ROUNDS = [(0,), (1,), (2,), (0, 1), (0, 1, 2), (2,), (1, 2)]
-NAME = struct.pack(">h", len(TOPIC)) + TOPIC.encode()
-COMPACT_NAME = bytes([len(TOPIC) + 1]) + TOPIC.encode()
-
-
-def call(stream, api, version, body):
-    """Sends a request with a null client id and returns the response after its correlation id."""
-    request = struct.pack(">hhih", api, version, 0, -1) + body
-    stream.write(struct.pack(">i", len(request)) + request)
-    stream.flush()
-    size = int.from_bytes(stream.read(4), "big")
-    response = stream.read(size)
-    if not size or len(response) < size:
-        raise ConnectionError
-    return response[4:]
+NAME = text(TOPIC)
+COMPACT_NAME = compact(TOPIC)
 
 
 def topic_error(response, name):
@@ -41,20 +29,13 @@ def topic_error(response, name):
     return struct.unpack_from(">h", response, response.index(name) - 2)[0]
 
 
-def connect(address):
-    host, port = address.split(":")
-    # The connection stays open until the stream is closed.
-    with socket.create_connection((host, port), 30) as connection:
-        return connection.makefile("rwb")
-
-
-def metadata_error(stream):
-    return topic_error(call(stream, METADATA, 4, struct.pack(">i", 1) + NAME + b"\0"), NAME)
+def metadata_error(connection):
+    return topic_error(connection.call(METADATA, 4, struct.pack(">i", 1) + NAME + b"\0"), NAME)
 
 
 def has_topic(address):
-    with connect(address) as stream:
-        return metadata_error(stream) == 0
+    with Connection(address, timeout=30) as connection:
+        return metadata_error(connection) == 0
 
 
 class Observer:
@@ -83,23 +64,23 @@ class Observer:
         rig.callback(self.stopped.set)
 
     def poll(self, address):
-        with connect(address) as it:
+        with Connection(address, timeout=30) as it:
             while not self.stopped.wait(0.005):
                 # Header tags, one topic, the page size, and no cursor.
                 request = b"\0\2" + COMPACT_NAME + struct.pack(">bibb", 0, 2000, -1, 0)
-                described = call(it, DESCRIBE_TOPIC_PARTITIONS, 0, request)
+                described = it.call(DESCRIBE_TOPIC_PARTITIONS, 0, request)
                 errors = metadata_error(it), topic_error(described, COMPACT_NAME)
                 if UNKNOWN_TOPIC_OR_PARTITION in errors:
                     raise Failure(f"a broker reported the topic as unknown; error codes {errors}")
                 for isolation in 0, 1:
                     self.list_offsets(it, isolation)
 
-    def list_offsets(self, stream, isolation):
+    def list_offsets(self, connection, isolation):
         with self.lock:
             before = self.ends.copy()
         request = struct.pack(">ibi", -1, isolation, 1) + NAME + struct.pack(">i", PARTITIONS)
         request += b"".join(struct.pack(">iiq", index, -1, -1) for index in range(PARTITIONS))
-        partitions = call(stream, LIST_OFFSETS, 5, request)[12 + len(NAME):]
+        partitions = connection.call(LIST_OFFSETS, 5, request)[12 + len(NAME):]
         for index, error, _, offset, _ in struct.iter_unpack(">ihqqi", partitions):
             key = isolation, index
             if error == UNKNOWN_TOPIC_OR_PARTITION:

@@ -4,12 +4,11 @@ import contextlib
 import json
 import signal
 import subprocess
-import urllib.request
 
 from brokers import Kafka
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
-from launcher import free_port
+from launcher import free_port, http_json
 from rig import (PARTITIONS, TIMEOUT_SECONDS, TOOLS, Failure, InputTopic, OutputTopic, Row,
                  await_commits, client_settings, jar_version, printed)
 from workload import AT_LEAST_ONCE, EXACTLY_ONCE, through_kills
@@ -45,11 +44,8 @@ class Postgres:
 
 def rest(url, body=None):
     """Sends a GET, or a PUT with `body`. Returns None if the request fails."""
-    request = urllib.request.Request(url, body and json.dumps(body).encode(),
-                                     {"Content-Type": "application/json"}, method=body and "PUT")
     try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=30) as it:
-            return json.load(it)
+        return http_json(url, body, body and "PUT")
     except OSError:
         return None
 

@@ -6,7 +6,7 @@ import struct
 from aiokafka import codec as compression
 from aiokafka.record.util import calc_crc32c
 
-from codec import uvarint
+from kafka_wire import uvarint
 
 PREFIX = struct.Struct(">qiibI")
 HEADER = struct.Struct(">hiqqqhii")

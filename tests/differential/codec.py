@@ -11,6 +11,7 @@ import re
 import struct
 
 from brokers import JAVA
+from kafka_wire import uvarint
 
 NUMBERS = {name: struct.Struct(">" + code) for name, code in
            dict(bool="?", int8="b", int16="h", uint16="H", int32="i", int64="q", float64="d").items()}
@@ -42,14 +43,6 @@ def versions(text):
         return range(0)
     low, _, high = text.rstrip("+").partition("-")
     return range(int(low), 1 << 15 if text.endswith("+") else int(high or low) + 1)
-
-
-def uvarint(number):
-    out = bytearray()
-    while number > 127:
-        out.append(number & 127 | 128)
-        number >>= 7
-    return bytes([*out, number])
 
 
 def read_exactly(source, count):

@@ -3,13 +3,13 @@
 Requests and responses use Kafka's ids. The ids that Corelog assigns are mapped to them one to one.
 """
 
-import socket
 import struct
 import time
 from collections import Counter
 from dataclasses import dataclass
 
 import batches
+import kafka_wire
 import known
 from codec import NO_UUID, Codec, definition, versions
 
@@ -43,32 +43,27 @@ class Connection:
     """A connection to one broker, with at most one request in flight."""
 
     def __init__(self, broker):
-        self.broker, self.correlation = broker, 0
-        self.socket = socket.create_connection(("127.0.0.1", broker.port), HANG_SECONDS)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.source = self.socket.makefile("rb")
+        self.broker = broker
+        self.wire = kafka_wire.Connection(broker.bootstrap, "test", HANG_SECONDS)
 
     def close(self):
-        self.source.close()
-        self.socket.close()
+        self.wire.close()
 
     def send(self, api, version, body):
-        codec, self.correlation = Codec(api + "Request", version), self.correlation + 1
-        frame = struct.pack(">hhih4s", codec.message["apiKey"], version, self.correlation, 4, b"test")
-        frame += b"\0" * codec.is_flexible + codec.encode(convert(body, encode_records))
+        codec = Codec(api + "Request", version)
+        encoded = b"\0" * codec.is_flexible + codec.encode(convert(body, encode_records))
         self.pending, self.sent_at = (api, version), time.monotonic()
-        self.socket.sendall(struct.pack(">i", len(frame)) + frame)
+        self.wire.send(codec.message["apiKey"], version, encoded)
 
     def receive(self):
         """Returns the response, and sets `elapsed_ms`."""
         api, version = self.pending
         codec = Codec(api + "Response", version)
         try:
-            frame = self.source.read(int.from_bytes(self.source.read(4), "big"))
+            response = self.wire.receive()
             self.elapsed_ms = (time.monotonic() - self.sent_at) * 1000
-            if frame[:4] != struct.pack(">i", self.correlation):
-                raise ValueError("wrong correlation id" if frame else "the connection was closed")
-            return convert(codec.decode(frame[4 + (codec.is_flexible and api != "ApiVersions"):]), decode_records)
+            header_tags = int(codec.is_flexible and api != "ApiVersions")
+            return convert(codec.decode(response[header_tags:]), decode_records)
         except (OSError, ValueError, struct.error) as error:
             raise Mismatch(f"{api} response", f"{self.broker.name} sent no valid response: {error!r}") from None
 

@@ -20,7 +20,8 @@ import tempfile
 import threading
 import time
 
-from rig import TOPIC, Connection, Rig, Skipped, batch, fetch, frozen, produce, require, text
+from kafka_wire import Connection, fetch, text
+from rig import TOPIC, Rig, Skipped, batch, frozen, produce, require
 
 SPIN = "import sys, time\nend = time.monotonic() + float(sys.argv[1])\nwhile time.monotonic() < end: pass"
 ROWS = {}
@@ -50,11 +51,11 @@ def device_shared(rig):
     broker = rig.broker('journal = "64MiB"\nmemory = "16MiB"', directory=rig.dir / "disk/data")
     rig.topic()
     rig.topic("old")
-    reader, request = Connection(broker.port, "reader"), produce("old", batch(bytes(500_000)))
+    reader, request = Connection(broker.kafka, "reader"), produce("old", batch(bytes(500_000)))
     for _ in range(80):
-        reader.call(request)
+        reader.call(*request)
     with rig.victims(count=24, pause=0.02), frozen(backing):
-        reader.send(fetch("old", 0, 0))
+        reader.send(*fetch("old", 0, 0))
         time.sleep(0.8)
     reader.receive()
     return {"purpose": "cold-read"}
@@ -100,12 +101,12 @@ def core_held(rig):
     broker = rig.broker()
     rig.topic()
     rig.topic("zipped", compression_type="gzip", compression_gzip_level=9)
-    importer = Connection(broker.port, "importer")
+    importer = Connection(broker.kafka, "importer")
     request = produce("zipped", batch(bytes(random.choices(b"acgt", k=200_000))))
     with rig.victims():
         for _ in range(3):
             with rig.timed():
-                importer.call(request)
+                importer.call(*request)
             time.sleep(0.1)
     return {"client_id": "importer", "topic": "zipped"}
 
@@ -114,19 +115,19 @@ def core_held(rig):
 def core_busy(rig):
     broker = rig.broker('journal = "64MiB"\n[limits]\nconnections-per-second = 5000')
     rig.topic()
-    connections = [Connection(broker.port) for _ in range(600)]
+    connections = [Connection(broker.kafka) for _ in range(600)]
     # Find a Metadata request that takes about 0.2 ms, which is below a long poll.
     for count in (2 ** (step / 2) for step in range(30)):
         names = [text(f"absent-{number}") for number in range(int(count))]
         request = (3, 4, struct.pack(">i", len(names)) + b"".join(names) + b"\0")
         for _ in range(20):
             with rig.timed():
-                connections[0].call(request)
+                connections[0].call(*request)
         if min(rig.measured[-20:]) > 0.2:
             break
     with selectors.DefaultSelector() as waiting, rig.victims(count=2):
         for connection in connections:
-            connection.send(request)
+            connection.send(*request)
             waiting.register(connection.socket, selectors.EVENT_READ, time.monotonic())
         while waiting.get_map():
             for key, _ in waiting.select():
@@ -140,10 +141,10 @@ def page_faults(rig):
     rig.topic()
     # A compacted topic makes the broker decompress the batch, into memory that it has never used.
     rig.topic("compacted", cleanup_policy="compact")
-    importer = Connection(broker.port, "importer")
+    importer = Connection(broker.kafka, "importer")
     request = produce("compacted", batch(os.urandom(620_000) + bytes(60_000_000), codec=1))
     with rig.victims(), rig.timed():
-        importer.call(request)
+        importer.call(*request)
 
 
 def separate_cpus(rig):
@@ -230,7 +231,7 @@ def quota(rig):
     broker = rig.broker()
     rig.topic()
     entity = struct.pack(">ii", 1, 1) + text("client-id") + text("victim") + struct.pack(">i", 1)
-    Connection(broker.port).call((49, 0, entity + text("producer_byte_rate") + struct.pack(">dbb", 1e4, 0, 0)))
+    Connection(broker.kafka).call(49, 0, entity + text("producer_byte_rate") + struct.pack(">dbb", 1e4, 0, 0))
     with rig.victims(count=1, size=5000):
         time.sleep(3)
     return {"client_id": "victim", "text": "producer_byte_rate=10000"}
@@ -240,45 +241,45 @@ def quota(rig):
 def transaction(rig):
     leader, coordinator = rig.broker(), rig.broker()
     rig.topic()
-    connection, other = Connection(leader.port), Connection(coordinator.port)
+    connection, other = Connection(leader.kafka), Connection(coordinator.kafka)
     for attempt in range(600):
         name = f"ledger-{attempt}"
-        connection.call((10, 1, text(name) + b"\1"))
+        connection.call(10, 1, text(name) + b"\1")
         # Only the id's coordinator accepts InitProducerId, once it has loaded its state.
-        _, error, *producer = struct.unpack(">ihqh", other.call((22, 1, text(name) + struct.pack(">i", 60_000))))
+        _, error, *producer = struct.unpack(">ihqh", other.call(22, 1, text(name) + struct.pack(">i", 60_000)))
         if error == 0:
             break
         time.sleep(0.05)
     partition = struct.pack(">i", 1) + text(TOPIC) + struct.pack(">ii", 1, 0)
-    other.call((24, 1, text(name) + struct.pack(">qh", *producer) + partition))
+    other.call(24, 1, text(name) + struct.pack(">qh", *producer) + partition)
     rig.begin()
     stop = threading.Thread(target=coordinator.stop_for, args=[0.8])
     stop.start()
     time.sleep(0.1)
     with rig.timed():
-        connection.call(produce(TOPIC, batch(b"entry", producer=producer), name))
+        connection.call(*produce(TOPIC, batch(b"entry", producer=producer), name))
     stop.join()
     return {"broker": 2}
 
 
 @row("head-of-line")
 def head_of_line(rig):
-    connection = Connection(rig.broker().port)
+    connection = Connection(rig.broker().kafka)
     rig.topic()
     rig.begin()
-    connection.send(fetch(TOPIC, 0, 800))
+    connection.send(*fetch(TOPIC, 0, 800))
     time.sleep(0.1)
     with rig.timed():
-        connection.call(produce(TOPIC, batch(b"behind")))
+        connection.call(*produce(TOPIC, batch(b"behind")))
         connection.receive()
     return {"correlation_id": 1}
 
 
 @row("client-slow")
 def half_a_frame(rig):
-    connection = Connection(rig.broker().port)
+    connection = Connection(rig.broker().kafka)
     rig.topic()
-    frame = connection.frame(produce(TOPIC, batch(bytes(1000))))
+    frame = connection.frame(*produce(TOPIC, batch(bytes(1000))))
     rig.begin()
     with rig.timed():
         connection.socket.sendall(frame[:500])
@@ -290,13 +291,13 @@ def half_a_frame(rig):
 
 @row("client-slow")
 def not_reading(rig):
-    connection = Connection(rig.broker().port)
+    connection = Connection(rig.broker().kafka)
     rig.topic(max_message_bytes=16 << 20)
     connection.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 256 << 10)
-    connection.call(produce(TOPIC, batch(bytes(8 << 20))))
+    connection.call(*produce(TOPIC, batch(bytes(8 << 20))))
     rig.begin()
     with rig.timed():
-        connection.send(fetch(TOPIC, 0, 0))
+        connection.send(*fetch(TOPIC, 0, 0))
         time.sleep(1.5)
         connection.receive()
     return {"text": "read the response"}

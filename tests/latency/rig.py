@@ -5,7 +5,6 @@ import json
 import os
 import pathlib
 import signal
-import socket
 import struct
 import subprocess
 import threading
@@ -14,17 +13,14 @@ import time
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka.record.default_records import DefaultRecordBatchBuilder
-from launcher import Node, free_port, http_get
+from kafka_wire import Connection, compact, text
+from launcher import Node, free_address
 
 TOPIC = "victims"
 
 
 class Skipped(Exception):
     """The machine cannot plant this cause."""
-
-
-def text(value):
-    return struct.pack(">h", len(value)) + value.encode()
 
 
 def batch(value, codec=0, producer=(-1, -1)):
@@ -43,66 +39,32 @@ def produce(topic, records, transactional_id=None):
     return 0, 7, body + struct.pack(">iii", 1, 0, len(records)) + records
 
 
-def fetch(topic, offset, wait_ms):
-    body = struct.pack(">iiiibi", -1, wait_ms, 1, 1 << 20, 0, 1) + text(topic)
-    return 1, 4, body + struct.pack(">iiqi", 1, 0, offset, 1 << 20)
-
-
-class Connection:
-    """Sends requests exactly as given, for the causes that no stock client produces on demand."""
-
-    def __init__(self, port, client_id="raw"):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=120)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.file, self.client_id, self.correlation_id = self.socket.makefile("rb"), client_id, 0
-
-    def frame(self, request):
-        api, version, body = request
-        self.correlation_id += 1
-        frame = struct.pack(">hhi", api, version, self.correlation_id) + text(self.client_id) + body
-        return struct.pack(">i", len(frame)) + frame
-
-    def send(self, request):
-        self.socket.sendall(self.frame(request))
-
-    def receive(self):
-        return self.file.read(struct.unpack(">i", self.file.read(4))[0])[4:]
-
-    def call(self, request):
-        self.send(request)
-        return self.receive()
-
-
 class Broker(Node):
     """A broker with one shard. The first one of a cluster also runs the coordinator."""
 
     def __init__(self, rig, settings, wrapper, directory):
         self.id = len(rig.brokers) + 1
-        self.port, self.admin = free_port(), free_port()
+        self.kafka, self.admin = free_address(), free_address()
         config = rig.dir / f"{self.id}.toml"
         config.write_text(f"scrub-hours = 0\nslow-request-ms = {rig.slow_ms}\n{settings}")
         role = ["dev", "--coordinator", rig.coordinator]
         if self.id > 1:
             role = ["broker", "--id", str(self.id), "--coordinators", rig.coordinator]
-        ports = {"kafka": self.port, "native": free_port(), "admin": self.admin}
+        addresses = {"kafka": self.kafka, "native": free_address(), "admin": self.admin}
         program, *arguments = [
             *wrapper, rig.binary, *role, "--dir", directory or rig.dir / f"data-{self.id}", "--shards", "1",
-            "--io", rig.io, "--config", config, *(f"--{name}=127.0.0.1:{port}" for name, port in ports.items())]
+            "--io", rig.io, "--config", config, *(f"--{name}={address}" for name, address in addresses.items())]
         super().__init__(program, arguments, rig.dir / f"{self.id}.log")
         rig.cleanup.callback(self.kill)
         self.start()
         self.await_ready()
 
     def inspect(self, query, **parameters):
-        compact = lambda data: bytes([len(data) + 1]) + data
-        body = b"\0" + compact(query.encode()) + compact(json.dumps(parameters).encode()) + b"\0"
-        response = Connection(self.port).call((10100, 0, body))
+        body = b"\0" + compact(query) + compact(json.dumps(parameters)) + b"\0"
+        response = Connection(self.kafka).call(10100, 0, body)
         # The report follows ten bytes at most, of which the last ones are its length.
         start = 8 + next(at for at in range(4) if response[8 + at] < 0x80) + 1
         return json.loads(response[start:-1])
-
-    def metrics(self):
-        return http_get(f"127.0.0.1:{self.admin}", "/metrics")
 
     def stop_for(self, seconds):
         self.process.send_signal(signal.SIGSTOP)
@@ -117,7 +79,7 @@ class Rig:
 
     def __init__(self, binary, io, directory, cleanup):
         self.binary, self.io, self.dir, self.cleanup = binary, io, pathlib.Path(directory), cleanup
-        self.coordinator, self.brokers = f"127.0.0.1:{free_port()}", []
+        self.coordinator, self.brokers = free_address(), []
         # The setting slow-request-ms, and the latencies that clients have measured, in ms.
         self.slow_ms, self.measured, self.began = 20, [], 0
 
@@ -126,7 +88,7 @@ class Rig:
         return self.brokers[-1]
 
     def topic(self, name=TOPIC, replicas=(1,), **config):
-        admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{self.brokers[0].port}", "log_level": 3})
+        admin = AdminClient({"bootstrap.servers": self.brokers[0].kafka, "log_level": 3})
         config = {key.replace("_", "."): str(value) for key, value in config.items()}
         topic = NewTopic(name, 1, replica_assignment=[list(replicas)], config=config)
         admin.create_topics([topic])[name].result()
@@ -155,7 +117,7 @@ class Rig:
         def delivered(error, message):
             self.measured.append(float("inf") if error else message.latency() * 1e3)
 
-        config = {"bootstrap.servers": f"127.0.0.1:{self.brokers[0].port}", "client.id": "victim",
+        config = {"bootstrap.servers": self.brokers[0].kafka, "client.id": "victim",
                   "linger.ms": 0, "socket.nagle.disable": True, "enable.metrics.push": False}
         done, producers = threading.Event(), [Producer(config) for _ in range(count)]
         for producer in producers:

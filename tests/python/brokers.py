@@ -2,11 +2,11 @@
 
 import re
 import signal
-import socket
 import subprocess
 import threading
 import time
 
+from kafka_wire import serves
 from launcher import TARGET, Node, find_binary, free_port
 
 JAVA = TARGET / "tools/java"
@@ -28,6 +28,40 @@ SETTINGS = {
 
 # The tools do not authenticate, so the anonymous principal must be a super user.
 SUPER_USER = "User:ANONYMOUS"
+
+
+def kafka_settings(address, controller, directory):
+    """Returns the settings with which Apache Kafka runs as a single node."""
+    return {
+        "process.roles": "broker,controller",
+        "node.id": 1,
+        "controller.quorum.voters": f"1@{controller}",
+        "controller.listener.names": "CONTROLLER",
+        "listeners": f"PLAINTEXT://{address},CONTROLLER://{controller}",
+        "advertised.listeners": f"PLAINTEXT://{address}",
+        "log.dirs": directory,
+        "offsets.topic.replication.factor": 1,
+        "transaction.state.log.replication.factor": 1,
+        "transaction.state.log.min.isr": 1,
+    }
+
+
+def format_kafka(file, settings):
+    """Writes Kafka's `settings` to `file`, and formats the data directory that they name."""
+    file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+    done = subprocess.run([*SMALL_JVM, "-cp", f"{JAVA}/kafka/*", "kafka.tools.StorageTool", "format",
+                           "--cluster-id", CLUSTER_ID, "--config", file], capture_output=True, text=True)
+    if done.returncode != 0:
+        raise SystemExit(f"Kafka's data directory could not be formatted:\n{done.stderr}")
+
+
+def await_serving(name, process, address, log):
+    """Waits until a broker serves requests. Exits with the end of its log if it does not."""
+    deadline = time.monotonic() + READY_SECONDS
+    while not serves(address):
+        if process.poll() is not None or time.monotonic() > deadline:
+            raise SystemExit(f"{name} did not start:\n{log.read_text(errors='replace')[-3000:]}")
+        time.sleep(0.1)
 
 
 class Broker:
@@ -57,23 +91,8 @@ class Broker:
             raise SystemExit(f"{self.name} is stopped")
         return process
 
-    def serves(self):
-        """Returns whether the broker responds to an ApiVersions request."""
-        try:
-            with socket.create_connection(("127.0.0.1", self.port), timeout=2) as connection:
-                connection.sendall(bytes([0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 255, 255]))
-                return connection.recv(8)[4:8] == bytes([0, 0, 0, 7])
-        except OSError:
-            return False
-
     def start_broker(self):
-        process = self.launch()
-        deadline = time.monotonic() + READY_SECONDS
-        while not self.serves():
-            if process.poll() is not None or time.monotonic() > deadline:
-                log = (self.work / "broker.log").read_text(errors="replace")
-                raise SystemExit(f"{self.name} did not start:\n{log[-3000:]}")
-            time.sleep(0.1)
+        await_serving(self.name, self.launch(), self.bootstrap, self.work / "broker.log")
 
     def start(self):
         self.start_broker()
@@ -116,27 +135,17 @@ class Broker:
 class Kafka(Broker):
     def launch(self):
         settings = self.work / "server.properties"
-        lines = {
-            "process.roles": "broker,controller",
-            "node.id": 1,
-            "controller.quorum.voters": f"1@127.0.0.1:{self.second}",
-            "controller.listener.names": "CONTROLLER",
-            "listeners": f"PLAINTEXT://127.0.0.1:{self.port},CONTROLLER://127.0.0.1:{self.second}",
-            "advertised.listeners": f"PLAINTEXT://127.0.0.1:{self.port}",
+        format_kafka(settings, {
+            **kafka_settings(self.bootstrap, f"127.0.0.1:{self.second}", self.data),
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
-            "log.dirs": self.data,
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": SUPER_USER,
             # Corelog limits this topic's replication factor to the number of brokers automatically.
             "share.coordinator.state.topic.replication.factor": 1,
             "share.coordinator.state.topic.min.isr": 1,
             **self.settings,
-        }
-        settings.write_text("".join(f"{name}={value}\n" for name, value in lines.items()))
+        })
         java = [*SMALL_JVM, "-Dorg.apache.logging.log4j.level=ERROR", "-cp", f"{JAVA}/kafka/*"]
-        with open(self.work / "broker.log", "ab") as log:
-            subprocess.run([*java, "kafka.tools.StorageTool", "format", "--cluster-id", CLUSTER_ID, "--config",
-                            str(settings)], stdout=log, stderr=log, check=True)
         return self.spawn([*java, "kafka.Kafka", str(settings)], "broker.log", stdout=subprocess.DEVNULL)
 
 

@@ -3,6 +3,7 @@
 Failures raise SystemExit with a message, which ends the calling script.
 """
 
+import json
 import os
 import re
 import shutil
@@ -19,6 +20,7 @@ ANY_PORT = "127.0.0.1:0"
 STOP_TIMEOUT_SECONDS = 60
 
 _allocated_ports = set()
+_without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def find_binary(profile):
@@ -67,8 +69,16 @@ def until(what, condition, seconds=180):
 def http_get(address, path, accept="*/*"):
     """Returns the body of a response from `address` (host:port), bypassing any proxy."""
     request = urllib.request.Request(f"http://{address}{path}", headers={"Accept": accept})
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=30) as response:
+    with _without_proxy.open(request, timeout=30) as response:
         return response.read().decode()
+
+
+def http_json(url, body=None, method=None, timeout=30):
+    """Returns a JSON response, bypassing any proxy. The default method is GET, or POST with `body`."""
+    request = urllib.request.Request(url, body and json.dumps(body).encode(),
+                                     {"Content-Type": "application/json"}, method=method)
+    with _without_proxy.open(request, timeout=timeout) as response:
+        return json.load(response)
 
 
 def run_cli(binary, bootstrap, *arguments, check=True):
@@ -113,6 +123,14 @@ class Node:
     def ready_field(self, name):
         """Returns a field of the ready line, such as the "kafka" address or the "io" backend."""
         return re.search(rf"\b{name} ([^,\s]+)", self.ready_line)[1]
+
+    def metrics(self):
+        """Returns the metrics page. The node needs the attribute `admin`, its admin address."""
+        return http_get(self.admin, "/metrics")
+
+    def metric(self, name):
+        """Returns the sum of a metric's series."""
+        return sum(map(float, re.findall(rf"^{name}(?:{{.*}})? (\S+)", self.metrics(), re.M)))
 
     def stop(self):
         """Sends SIGTERM and waits. Kills a process that does not shut down in time."""

@@ -173,10 +173,7 @@ class TieredCluster(Cluster):
 
     def metric(self, name, brokers=None):
         """Returns the sum of a metric's series on the given brokers, or on all."""
-        nodes = [self.brokers[number] for number in brokers or self.brokers]
-        pages = (http_get(node.admin, "/metrics") for node in nodes)
-        return sum(float(value) for page in pages
-                   for value in re.findall(rf"^{name}(?:{{.*}})? (\S+)", page, re.M))
+        return sum(self.brokers[number].metric(name) for number in brokers or self.brokers)
 
     def produce(self, topic, first, count, between=None):
         """Writes the records `first` to `first + count`. Calls `between` after each 128 records."""

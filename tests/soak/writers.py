@@ -4,7 +4,6 @@ import json
 import random
 import time
 import urllib.error
-import urllib.request
 from contextlib import closing
 from functools import partial
 
@@ -13,6 +12,7 @@ from clients import (CALL_TIMEOUT, Workload, consumer, idempotent_producer, numb
 from cluster import QUORUM, REGISTRY_PORT, address
 from confluent_kafka import TopicPartition
 from history import APPEND_ONLY, COMMITTED, COMPACTED, INPUT, partitions_of
+from launcher import http_json
 from report import TIMEOUT, Stalled
 
 KEYED, TRANSACTIONAL = COMPACTED
@@ -22,12 +22,7 @@ OFFSET_GROUPS = ("offsets-a", "offsets-b")
 
 
 def call_registry(node_id, path, body=None):
-    request = urllib.request.Request(
-        f"http://{address(node_id)}:{REGISTRY_PORT}{path}", body and json.dumps(body).encode(),
-        {"Content-Type": "application/json"})
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with opener.open(request, timeout=CALL_TIMEOUT) as response:
-        return json.load(response)
+    return http_json(f"http://{address(node_id)}:{REGISTRY_PORT}{path}", body, timeout=CALL_TIMEOUT)
 
 
 class Writers(Workload):
