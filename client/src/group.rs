@@ -392,7 +392,12 @@ impl Shared {
             topics: &self.topics,
             owned,
         };
-        Admin::new(&self.cluster).group_coordinator(&self.group).await?.heartbeat(&heartbeat).await
+        Admin::new(&self.cluster)
+            .group_coordinator(&self.group)
+            .await?
+            .kafka()?
+            .heartbeat(&heartbeat)
+            .await
     }
 
     async fn commit(&self) -> Result<(), ClientError> {
@@ -404,7 +409,7 @@ impl Shared {
             return Ok(());
         }
         let coordinator = Admin::new(&self.cluster).group_coordinator(&self.group).await?;
-        coordinator.commit((&self.group, &id, epoch), &offsets).await?;
+        coordinator.kafka()?.commit((&self.group, &id, epoch), &offsets).await?;
         self.member.borrow_mut().committed(&offsets);
         Ok(())
     }

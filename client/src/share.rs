@@ -336,7 +336,7 @@ impl Shared {
             owned: PartitionSet::new(),
         };
         let coordinator = Admin::new(&self.cluster).group_coordinator(&self.group).await?;
-        let response = coordinator.share_heartbeat(&heartbeat).await?;
+        let response = coordinator.kafka()?.share_heartbeat(&heartbeat).await?;
         let interval = Duration::from_millis(response.interval_ms.max(1));
         self.member.borrow_mut().on_heartbeat(response);
         Ok(interval)
@@ -478,7 +478,7 @@ impl Shared {
             added,
             forgotten,
         };
-        let (lock_duration, parts) = peer.share_fetch(&request).await?;
+        let (lock_duration, parts) = peer.kafka()?.share_fetch(&request).await?;
         if !lock_duration.is_zero() {
             self.lock_duration.set(lock_duration);
         }
@@ -580,6 +580,6 @@ impl Shared {
     ) -> Result<(), ClientError> {
         let member_id = self.member.borrow().id.clone();
         let session = ShareSessionRef { group: &self.group, member_id: &member_id, epoch };
-        self.cluster.peer(broker).await?.share_acknowledge(&session, acknowledgement).await
+        self.cluster.peer(broker).await?.kafka()?.share_acknowledge(&session, acknowledgement).await
     }
 }

@@ -17,12 +17,10 @@ mod sasl;
 mod topics;
 mod transactions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use metadata::acl::{Acl, AclFilter};
 use runtime::World;
 
 pub use self::batches::BatchConnection;
@@ -30,12 +28,7 @@ pub use self::kafka::raw::{PendingResponse, RawConnection, RawResponse};
 pub(crate) use self::topics::ConfigResource;
 use self::transactions::KeyType;
 use crate::accumulator::ProducerIdAndEpoch;
-use crate::admin::formats::FormatLevels;
-use crate::admin::groups::{GroupListing, GroupOffset, GroupView};
-use crate::admin::placement::{NamedPartition, PartitionReassignment, QuorumMember};
-use crate::admin::shares::ShareOffset;
-use crate::admin::transactions::{OpenTransaction, TransactionListing, TransactionView};
-use crate::admin::users::NewCredential;
+use crate::admin::groups::GroupOffset;
 use crate::call::{
     AbortedTransaction, ApiStatus, FetchLimits, FetchPart, FetchedPart, OffsetPart, OffsetResult,
     ProducePart, ProduceResult, TopicSelection, TransactionVersion, TransactionalWriter,
@@ -43,8 +36,6 @@ use crate::call::{
 use crate::channel::{Admission, Channel, Expect, Framing, Pending};
 use crate::config::{Acks, ClusterConfig, Isolation, WireProtocol};
 use crate::error::{ChannelError, ClientError};
-use crate::group::member::{HeartbeatRequest, HeartbeatResponse};
-use crate::share::session::{ShareAcknowledgement, ShareFetchParams, SharePart, ShareSessionRef};
 use crate::transaction::GroupMetadata;
 use crate::view::Metadata;
 

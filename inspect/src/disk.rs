@@ -53,4 +53,7 @@ pub struct DeletedTopicReport {
     pub deleted_ms: i64,
     /// When the topic is purged at the latest, in Unix milliseconds.
     pub expires_ms: i64,
+    /// The ids of the brokers that have the only in-sync replica of one of its partitions.
+    #[serde(default)]
+    pub needed_brokers: std::collections::BTreeSet<i32>,
 }

@@ -14,6 +14,7 @@ use super::acl::Acls;
 use super::quota::Quotas;
 use super::record::{BrokerRecord, DiskState, MemberKey, PartitionRecord, Record, Resource};
 use super::scram::{ScramCredential, ScramMechanism, SecretBytes};
+use super::topic_name;
 
 mod apply;
 mod changes;
@@ -40,6 +41,8 @@ pub struct Image {
     version: Offset,
     topics: SortedMap<TopicId, Rc<Topic>>,
     names: SortedMap<Rc<str>, TopicId>,
+    /// Each name, after its [`topic_name::collision_key`].
+    collision_keys: SortedMap<(Rc<str>, Rc<str>), ()>,
     /// The topics that are deleted but can be restored. They are not in `topics`.
     deleted: Rc<BTreeMap<TopicId, DeletedTopic>>,
     /// The brokers whose disk is not healthy.
@@ -148,6 +151,23 @@ impl Image {
         self.names.get(name).copied()
     }
 
+    /// The name of a topic that differs from `name` at most in its periods and underscores.
+    pub fn colliding_name(&self, name: &str) -> Option<&str> {
+        let first = (topic_name::collision_key(name), Rc::default());
+        let ((key, other), ()) = self.collision_keys.iter_from(Bound::Included(&first)).next()?;
+        (*key == first.0).then_some(other)
+    }
+
+    fn add_name(&mut self, name: &Rc<str>, id: TopicId) {
+        self.names.insert(Rc::clone(name), id);
+        self.collision_keys.insert((topic_name::collision_key(name), Rc::clone(name)), ());
+    }
+
+    fn remove_name(&mut self, name: &Rc<str>) {
+        self.names.remove(name);
+        self.collision_keys.remove(&(topic_name::collision_key(name), Rc::clone(name)));
+    }
+
     /// One partition of one topic.
     pub fn partition(&self, topic: TopicId, index: PartitionIndex) -> Option<&Partition> {
         self.topic(topic)?.partition(index)
@@ -249,6 +269,11 @@ impl Image {
 }
 
 impl Partition {
+    /// The number of replicas once the current reassignment, if any, has completed.
+    pub fn target_factor(&self) -> usize {
+        if self.target.is_empty() { self.replicas.len() } else { self.target.len() }
+    }
+
     /// Returns the effective minimum ISR size for committing records, given `min.insync.replicas`
     /// as `configured`. The controller and the leader must agree, so both use this function.
     ///

@@ -44,6 +44,14 @@ pub fn awaits_log_ends(partition: &Partition) -> bool {
         && epoch % LEADER_EPOCH_STEP == 0
 }
 
+/// An upper bound on the leader epochs from before the last recovery, for a partition that is now
+/// in `epoch`. `None` if there are none. The bound also covers earlier runs of a sole broker, whose
+/// epochs follow the clock.
+pub fn epoch_before_recovery(image: &Image, epoch: LeaderEpoch) -> Option<LeaderEpoch> {
+    let is_recovered = generation(image.version().get()) > 0;
+    LeaderEpoch::new(epoch.get() - LEADER_EPOCH_STEP).filter(|_| is_recovered)
+}
+
 /// Returns the version and the records with which `generation` starts, given the surviving `image`.
 /// `lost_brokers` are unregistered, so that no partition waits for their reports.
 ///

@@ -55,15 +55,14 @@ pub fn is_internal(name: &str) -> bool {
     INTERNAL.contains(&name)
 }
 
-/// Whether two names would be identical in metric names, where `.` is replaced by `_`.
-pub fn collide(one: &str, other: &str) -> bool {
-    let fold = |byte: u8| if byte == b'.' { b'_' } else { byte };
-    one.len() == other.len() && one.bytes().map(fold).eq(other.bytes().map(fold))
+/// Names with the same key collide, because Kafka's metric names replace periods with underscores.
+pub fn collision_key(name: &str) -> std::rc::Rc<str> {
+    name.replace('.', "_").into()
 }
 
-/// Whether any other name could collide with this one.
-pub fn can_collide(name: &str) -> bool {
-    name.bytes().any(|byte| matches!(byte, b'.' | b'_'))
+/// Whether two names have the same [`collision_key`].
+pub fn collide(one: &str, other: &str) -> bool {
+    collision_key(one) == collision_key(other)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ impl Admin {
     /// [`ClientError::Rejected`] with [`SecurityDisabled`](protocol::ErrorCode::SecurityDisabled)
     /// if authorization is not enabled.
     pub async fn list_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
-        let mut acls = self.peer().await?.list_acls(filter).await?;
+        let mut acls = self.peer().await?.kafka()?.list_acls(filter).await?;
         acls.sort_unstable();
         Ok(acls)
     }
@@ -22,7 +22,7 @@ impl Admin {
     /// # Errors
     /// [`ClientError::Rejected`] for the first rejected ACL. The others are still created.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), ClientError> {
-        self.peer().await?.create_acls(acls).await
+        self.peer().await?.kafka()?.create_acls(acls).await
     }
 
     /// Deletes the ACLs that match any of `filters` and returns them (DeleteAcls).
@@ -31,6 +31,6 @@ impl Admin {
     /// [`ClientError::Rejected`] for the first rejected filter. The other filters still take
     /// effect.
     pub async fn delete_acls(&self, filters: &[AclFilter]) -> Result<Vec<Acl>, ClientError> {
-        self.peer().await?.delete_acls(filters).await
+        self.peer().await?.kafka()?.delete_acls(filters).await
     }
 }

@@ -130,7 +130,7 @@ impl Admin {
             AuthorizedResource::Group(group, _) => self.group_coordinator(group).await?,
             AuthorizedResource::Cluster | AuthorizedResource::Topic(_) => self.peer().await?,
         };
-        let bits = peer.authorized_operations(resource).await?;
+        let bits = peer.kafka()?.authorized_operations(resource).await?;
         Ok(Operation::ALL.iter().copied().filter(|it| bits & (1 << it.code()) != 0).collect())
     }
 }

@@ -66,6 +66,6 @@ impl Admin {
     /// [`ClientError::Rejected`] if the broker is running, is not registered, or is the last
     /// in-sync replica of a partition.
     pub async fn unregister_broker(&self, broker: i32) -> Result<(), ClientError> {
-        self.peer().await?.unregister_broker(broker).await
+        self.peer().await?.kafka()?.unregister_broker(broker).await
     }
 }

@@ -71,7 +71,7 @@ impl Admin {
 }
 
 async fn list_deleted(peer: &Peer) -> Result<Vec<DeletedTopicReport>, ClientError> {
-    let report = peer.inspect(DeletedTopicsQuery::NAME, b"{}").await?;
+    let report = peer.kafka()?.inspect(DeletedTopicsQuery::NAME, b"{}").await?;
     serde_json::from_slice(&report).map_err(|error| ClientError::Rejected {
         code: ErrorCode::UnknownServerError,
         message: Some(format!("invalid list of deleted topics: {error}")),

@@ -21,7 +21,7 @@ impl Admin {
     /// # Errors
     /// [`ClientError::Channel`] if no broker responds.
     pub async fn formats(&self) -> Result<Option<FormatLevels>, ClientError> {
-        self.peer().await?.formats().await
+        self.peer().await?.kafka()?.formats().await
     }
 
     /// Raises the cluster's format level to `level` (UpdateFeatures, KIP-584). This cannot be
@@ -31,7 +31,7 @@ impl Admin {
     /// [`ClientError::Rejected`] if a node does not support `level` or the principal is not
     /// authorized.
     pub async fn finalize_formats(&self, level: i16) -> Result<(), ClientError> {
-        self.peer().await?.raise_formats(level, false).await
+        self.peer().await?.kafka()?.raise_formats(level, false).await
     }
 
     /// Checks whether the format level can be raised to `level`, without changing it. Returns the
@@ -41,7 +41,7 @@ impl Admin {
     /// [`ClientError::Channel`] if no broker responds; [`ClientError::Rejected`] if the principal
     /// is not authorized.
     pub async fn finalize_blocker(&self, level: i16) -> Result<Option<String>, ClientError> {
-        match self.peer().await?.raise_formats(level, true).await {
+        match self.peer().await?.kafka()?.raise_formats(level, true).await {
             Ok(()) => Ok(None),
             Err(ClientError::Rejected { code: ErrorCode::InvalidUpdateVersion, message }) => {
                 Ok(Some(message.unwrap_or_default()))

@@ -91,7 +91,7 @@ impl Admin {
         for broker in self.describe_cluster().await?.brokers {
             groups.extend(
                 self.retry_on_coordinator_errors(async || {
-                    self.cluster.peer(broker.id).await?.list_groups().await
+                    self.cluster.peer(broker.id).await?.kafka()?.list_groups().await
                 })
                 .await?,
             );
@@ -107,7 +107,7 @@ impl Admin {
     /// [`ClientError::Rejected`] with [`ErrorCode::GroupIdNotFound`] if the group does not exist.
     pub async fn describe_group(&self, group: &str) -> Result<GroupView, ClientError> {
         self.retry_on_coordinator_errors(async || {
-            self.group_coordinator(group).await?.describe_group(group).await
+            self.group_coordinator(group).await?.kafka()?.describe_group(group).await
         })
         .await
     }
@@ -128,8 +128,9 @@ impl Admin {
         group: &str,
         parts: Option<&BTreeSet<(String, i32)>>,
     ) -> Result<Vec<GroupOffset>, ClientError> {
-        let attempt =
-            async || self.group_coordinator(group).await?.group_offsets(group, parts).await;
+        let attempt = async || {
+            self.group_coordinator(group).await?.kafka()?.group_offsets(group, parts).await
+        };
         let mut offsets = self.retry_on_coordinator_errors(attempt).await?;
         offsets.sort_by(|one, other| {
             (&one.topic, one.partition).cmp(&(&other.topic, other.partition))
@@ -148,8 +149,9 @@ impl Admin {
         group: &str,
         offsets: &[GroupOffset],
     ) -> Result<(), ClientError> {
-        let attempt =
-            async || self.group_coordinator(group).await?.set_group_offsets(group, offsets).await;
+        let attempt = async || {
+            self.group_coordinator(group).await?.kafka()?.set_group_offsets(group, offsets).await
+        };
         self.retry_on_coordinator_errors(attempt).await
     }
 
@@ -160,7 +162,7 @@ impl Admin {
     /// [`ErrorCode::GroupIdNotFound`] if it does not exist.
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
         self.retry_on_coordinator_errors(async || {
-            self.group_coordinator(group).await?.delete_group(group).await
+            self.group_coordinator(group).await?.kafka()?.delete_group(group).await
         })
         .await
     }

@@ -71,6 +71,6 @@ async fn send<Q: Query>(
         message: Some(format!("query {} to broker {broker}: {error}", Q::NAME)),
     };
     let parameters = serde_json::to_vec(query).map_err(invalid)?;
-    let report = peer.inspect(Q::NAME, &parameters).await?;
+    let report = peer.kafka()?.inspect(Q::NAME, &parameters).await?;
     serde_json::from_slice(&report).map_err(invalid)
 }

@@ -47,7 +47,10 @@ impl Admin {
     /// rejected.
     pub async fn describe_quorum(&self) -> Result<Vec<QuorumMember>, ClientError> {
         // Retry while a controller election is in progress.
-        self.retry_on_coordinator_errors(async || self.peer().await?.describe_quorum().await).await
+        self.retry_on_coordinator_errors(async || {
+            self.peer().await?.kafka()?.describe_quorum().await
+        })
+        .await
     }
 
     /// Adds the running coordinator at `address` (host, port) to the quorum (AddRaftVoter,
@@ -56,7 +59,7 @@ impl Admin {
     /// # Errors
     /// [`ClientError`] if no broker responds or the controller rejects the change.
     pub async fn add_coordinator(&self, id: i32, address: (&str, u16)) -> Result<(), ClientError> {
-        self.peer().await?.add_coordinator(id, address).await
+        self.peer().await?.kafka()?.add_coordinator(id, address).await
     }
 
     /// Removes a coordinator from the quorum (RemoveRaftVoter, KIP-853).
@@ -64,7 +67,7 @@ impl Admin {
     /// # Errors
     /// [`ClientError`] if no broker responds or the controller rejects the change.
     pub async fn remove_coordinator(&self, id: i32) -> Result<(), ClientError> {
-        self.peer().await?.remove_coordinator(id).await
+        self.peer().await?.kafka()?.remove_coordinator(id).await
     }
 
     /// Returns the size in bytes of each partition's largest replica (DescribeLogDirs). Brokers
@@ -82,7 +85,7 @@ impl Admin {
         &self,
     ) -> Result<BTreeMap<NamedPartition, BTreeMap<i32, u64>>, ClientError> {
         let of_broker = async |id: i32| {
-            let request = async { self.cluster.peer(id).await?.log_bytes().await };
+            let request = async { self.cluster.peer(id).await?.kafka()?.log_bytes().await };
             (id, self.cluster.world().timeout(LOG_DIRS_TIMEOUT, request).await)
         };
         let brokers = self.describe_cluster().await?.brokers;
@@ -116,7 +119,7 @@ impl Admin {
     /// # Errors
     /// [`ClientError`] if no broker responds or the request is rejected.
     pub async fn list_reassignments(&self) -> Result<Vec<PartitionReassignment>, ClientError> {
-        self.peer().await?.list_reassignments().await
+        self.peer().await?.kafka()?.list_reassignments().await
     }
 
     /// Starts partition reassignments (AlterPartitionReassignments, KIP-455). Each entry gives the
@@ -130,7 +133,7 @@ impl Admin {
         &self,
         moves: &[(NamedPartition, Option<Vec<i32>>)],
     ) -> Result<(), ClientError> {
-        self.peer().await?.reassign(moves).await
+        self.peer().await?.kafka()?.reassign(moves).await
     }
 
     /// Runs a preferred leader election for all partitions (ElectLeaders, KIP-460). Returns the
@@ -139,7 +142,7 @@ impl Admin {
     /// # Errors
     /// [`ClientError`] if no broker responds or an election is rejected.
     pub async fn elect_preferred(&self) -> Result<usize, ClientError> {
-        self.peer().await?.elect(None).await
+        self.peer().await?.kafka()?.elect(None).await
     }
 
     /// Runs an unclean election for the given leaderless partitions (ElectLeaders, KIP-460): any
@@ -149,6 +152,6 @@ impl Admin {
     /// # Errors
     /// [`ClientError::Rejected`] for the first partition whose election fails.
     pub async fn elect_unclean(&self, partitions: &[NamedPartition]) -> Result<usize, ClientError> {
-        self.peer().await?.elect(Some(partitions)).await
+        self.peer().await?.kafka()?.elect(Some(partitions)).await
     }
 }

@@ -22,7 +22,7 @@ impl Admin {
     /// # Errors
     /// [`ClientError::Rejected`] if the principal may not describe the cluster's configs.
     pub async fn list_quotas(&self) -> Result<Vec<ClientQuota>, ClientError> {
-        let mut quotas = self.peer().await?.list_quotas().await?;
+        let mut quotas = self.peer().await?.kafka()?.list_quotas().await?;
         quotas.sort_by(|one, other| one.entity.cmp(&other.entity));
         Ok(quotas)
     }
@@ -37,6 +37,6 @@ impl Admin {
         entity: &QuotaEntity,
         changes: &[(String, Option<f64>)],
     ) -> Result<(), ClientError> {
-        self.peer().await?.alter_quotas(entity, changes).await
+        self.peer().await?.kafka()?.alter_quotas(entity, changes).await
     }
 }

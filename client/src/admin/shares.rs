@@ -32,7 +32,8 @@ impl Admin {
     /// # Errors
     /// [`ClientError::Rejected`] if the broker returns an error for the group or any partition.
     pub async fn share_offsets(&self, group: &str) -> Result<Vec<ShareOffset>, ClientError> {
-        let attempt = async || self.group_coordinator(group).await?.share_offsets(group).await;
+        let attempt =
+            async || self.group_coordinator(group).await?.kafka()?.share_offsets(group).await;
         let mut offsets = self.retry_on_coordinator_errors(attempt).await?;
         offsets.sort_by(|one, other| {
             (&one.topic, one.partition).cmp(&(&other.topic, other.partition))
@@ -51,8 +52,9 @@ impl Admin {
         group: &str,
         offsets: &[GroupOffset],
     ) -> Result<(), ClientError> {
-        let attempt =
-            async || self.group_coordinator(group).await?.set_share_offsets(group, offsets).await;
+        let attempt = async || {
+            self.group_coordinator(group).await?.kafka()?.set_share_offsets(group, offsets).await
+        };
         self.retry_on_coordinator_errors(attempt).await
     }
 

@@ -42,12 +42,8 @@ impl TransactionView {
     /// Whether `open`, of the same producer, may be a part of this transaction. The transaction
     /// lists a topic that was restored under another name by its old name.
     fn may_include(&self, open: &OpenTransaction) -> bool {
-        // A record gets its timestamp before the transaction starts, and from another clock.
-        const MARGIN_MS: i64 = 60_000;
-        let written_ms = open.last_timestamp_ms.saturating_add(MARGIN_MS);
         self.partitions.contains(&open.partition)
             || self.producer_epoch == open.producer_epoch
-                && self.start_time_ms.is_some_and(|it| it <= written_ms)
                 && self.partitions.iter().any(|(_, index)| *index == open.partition.1)
     }
 }
@@ -75,11 +71,20 @@ impl Admin {
     ///
     /// # Errors
     /// [`ClientError::Channel`] if any broker does not respond; [`ClientError::Config`] over the
-    /// native protocol.
+    /// native protocol; [`ClientError::NoLeader`] if a transaction coordinator is offline.
     pub async fn list_transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
+        // No broker would list the ids of an offline partition. The topic may not exist yet, or
+        // may be hidden from this user.
+        if let Ok(state) = self.describe_topic("__transaction_state").await
+            && let Some(offline) = state.partitions.iter().find(|it| it.leader.is_none())
+        {
+            let topic = state.name().to_owned();
+            return Err(ClientError::NoLeader { topic, partition: offline.index });
+        }
         let mut all = Vec::new();
         for broker in self.describe_cluster().await?.brokers {
-            let attempt = async || self.cluster.peer(broker.id).await?.list_transactions().await;
+            let attempt =
+                async || self.cluster.peer(broker.id).await?.kafka()?.list_transactions().await;
             all.extend(self.retry_on_coordinator_errors(attempt).await?);
         }
         all.sort_by(|one: &TransactionListing, other| one.id.cmp(&other.id));
@@ -91,8 +96,9 @@ impl Admin {
     /// # Errors
     /// [`ClientError::Rejected`] with `TransactionalIdNotFound` if the id does not exist.
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionView, ClientError> {
-        let attempt =
-            async || self.transaction_coordinator(id).await?.describe_transaction(id).await;
+        let attempt = async || {
+            self.transaction_coordinator(id).await?.kafka()?.describe_transaction(id).await
+        };
         self.retry_on_coordinator_errors(attempt).await
     }
 
@@ -131,7 +137,12 @@ impl Admin {
         let mut open = Vec::new();
         for (leader, partitions) in by_leader {
             open.extend(
-                self.cluster.peer(leader).await?.open_transactions(topic, &partitions).await?,
+                self.cluster
+                    .peer(leader)
+                    .await?
+                    .kafka()?
+                    .open_transactions(topic, &partitions)
+                    .await?,
             );
         }
         Ok(open)
@@ -182,7 +193,7 @@ impl Admin {
         let view = self.cluster.topic(&topic).await?;
         let leader = view.partition(partition).and_then(|known| known.leader);
         let leader = leader.ok_or(ClientError::NoLeader { topic, partition })?;
-        self.cluster.peer(leader).await?.abort_hanging(open).await
+        self.cluster.peer(leader).await?.kafka()?.abort_hanging(open).await
     }
 
     /// Returns a connection to the transaction coordinator of `id`.

@@ -22,7 +22,7 @@ impl Admin {
     /// # Errors
     /// [`ClientError`] if no broker responds or the request is rejected.
     pub async fn list_users(&self) -> Result<BTreeMap<String, Vec<&'static str>>, ClientError> {
-        self.peer().await?.list_users().await
+        self.peer().await?.kafka()?.list_users().await
     }
 
     /// Creates or replaces a user's SCRAM-SHA-256 and SCRAM-SHA-512 credentials
@@ -36,7 +36,7 @@ impl Admin {
             let salted = scram::salted(mechanism, password, &salt, scram::ITERATIONS);
             NewCredential { mechanism, salt, salted }
         });
-        self.peer().await?.set_credentials(user, &new).await
+        self.peer().await?.kafka()?.set_credentials(user, &new).await
     }
 
     /// Deletes all credentials of a user (AlterUserScramCredentials). Corelog closes the user's
@@ -46,6 +46,6 @@ impl Admin {
     /// [`ClientError`] if no broker responds, the user does not exist, or the controller rejects
     /// the change.
     pub async fn remove_user(&self, user: &str) -> Result<(), ClientError> {
-        self.peer().await?.remove_user(user).await
+        self.peer().await?.kafka()?.remove_user(user).await
     }
 }

@@ -1,6 +1,8 @@
 //! Handles AlterConfigs, which replaces all configs of a resource, and IncrementalAlterConfigs
 //! (KIP-339).
 
+use std::collections::BTreeSet;
+
 use metadata::config::{
     Change, ConfigKey, Kind, broker_key, canonical, check_broker_configs, check_broker_value,
     check_group_configs, check_topic_configs, group_key, list_items, topic_key,
@@ -262,13 +264,11 @@ fn change(
                 current.or_else(|| known.and_then(|known| known.default)).unwrap_or_default();
             let mut items: Vec<&str> = list_items(current).collect();
             if operation.kind == OperationKind::Append {
-                for item in list_items(value) {
-                    if !items.contains(&item) {
-                        items.push(item);
-                    }
-                }
+                let mut present: BTreeSet<&str> = items.iter().copied().collect();
+                items.extend(list_items(value).filter(|item| present.insert(item)));
             } else {
-                items.retain(|item| list_items(value).all(|taken| taken != *item));
+                let removed: BTreeSet<&str> = list_items(value).collect();
+                items.retain(|item| !removed.contains(item));
             }
             let joined = items.join(",");
             configs.insert(key.clone(), joined);

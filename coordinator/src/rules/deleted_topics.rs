@@ -18,7 +18,8 @@ const TOPICS_MAX: usize = 1_000;
 /// The maximum number of partitions in all restorable topics. Each log uses memory on its broker.
 const PARTITIONS_MAX: usize = PARTITIONS_PER_REQUEST;
 
-/// The maximum number of deferred transaction markers, of about 50 bytes each.
+/// The maximum number of deferred transaction markers, of about 50 bytes each. Further
+/// transactions wait for a restore or a purge.
 pub(super) const MARKERS_MAX: usize = 100_000;
 
 /// Returns the deleted topics to purge at the Unix time `now_ms`: those that have expired, those
@@ -114,20 +115,10 @@ impl Draft<'_> {
             let partition = deleted.and_then(|it| it.topic.partition(marker.partition.index));
             if partition.is_some_and(|it| it.leader_epoch == marker.leader_epoch)
                 && !self.image.has_deferred(&marker)
+                && self.image.deferred_marker_count() < MARKERS_MAX
             {
                 self.add_record(Record::MarkerDeferred(marker));
             }
-        }
-        // A topic cannot be restored without its markers.
-        while self.image.deferred_marker_count() > MARKERS_MAX {
-            let markers_of = |topic: &Topic| -> usize {
-                let ids =
-                    topic.indexed().map(|(index, _)| TopicPartition { topic: topic.id, index });
-                ids.map(|id| self.image.deferred_markers(id).count()).sum()
-            };
-            let counts = self.image.deleted_topics().map(|it| (markers_of(&it.topic), it.topic.id));
-            let Some((_, topic)) = counts.filter(|(count, _)| *count > 0).max() else { break };
-            self.add_record(Record::TopicDeleted { topic });
         }
     }
 

@@ -69,6 +69,14 @@ impl Draft<'_> {
                         "Leader election not needed for topic partition.",
                     );
                 }
+                if metadata::recovery::awaits_log_ends(partition) {
+                    return reject(
+                        ErrorCode::EligibleLeadersNotAvailable,
+                        "The quorum was recovered, and the most complete replica will be elected. \
+                         Start the partition's brokers, or repeat 'corelog cluster recover' with \
+                         --lost-brokers.",
+                    );
+                }
                 let Some(winner) =
                     partition.replicas.iter().copied().find(|it| self.is_active(*it))
                 else {

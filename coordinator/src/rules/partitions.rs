@@ -56,7 +56,7 @@ impl Draft<'_> {
             );
         }
         let (id, current_count) = (topic.id, topic.partitions.len());
-        let factor = topic.partitions.first().map_or(1, |partition| partition.replicas.len());
+        let factor = topic.partitions.first().map_or(1, metadata::Partition::target_factor);
         let new_count = usize::try_from(request.count).unwrap_or(0);
         if new_count == current_count {
             return reject(

@@ -72,8 +72,11 @@ fn check_remaining(partition: &Partition, replicas: &[BrokerId]) -> Result<(), C
         if partition.in_sync.is_empty() { &partition.eligible[..] } else { &partition.in_sync[..] };
     let message = if awaits_log_ends(partition) && !partition.replicas.iter().all(stays) {
         "The quorum was recovered, and any replica may be the only complete one; wait for a leader."
+    } else if partition.leader.is_none() && !complete.iter().chain(&*partition.eligible).all(stays)
+    {
+        "The partition has no leader, and a new replica may be the only complete one; start its brokers."
     } else if !complete.is_empty() && !complete.iter().any(stays) {
-        "Only replicas added by the ongoing reassignment are in sync; let it finish first."
+        "Only replicas added by the ongoing reassignment are in sync; let it finish first, or start an original replica."
     } else {
         return Ok(());
     };

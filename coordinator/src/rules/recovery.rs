@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use metadata::control::LogEnd;
-use metadata::record::{PartitionRecord, Record};
+use metadata::record::{DeferredMarker, PartitionRecord, Record};
 use metadata::recovery::{LEADER_EPOCH_STEP, awaits_log_ends};
 use protocol::{LeaderEpoch, TopicPartition};
 
@@ -20,12 +20,24 @@ impl Draft<'_> {
         }
         for (id, reports) in by_partition {
             if let Some(record) = self.elect_most_complete(id, &reports, clock_epoch(now_ms)) {
+                self.extend_markers(id, record.leader_epoch);
                 self.add_record(Record::Partition(record));
                 if let Some(topic) = self.image.topic(id.topic) {
                     // The new leader may be all that a reassignment was waiting for.
                     self.update_partition(self.policy_for(id, topic), |_| {});
                 }
             }
+        }
+    }
+
+    /// Makes the markers that were deferred since the recovery cover every epoch below `elected`.
+    /// The logs may have higher epochs than the one in which the partition has waited.
+    fn extend_markers(&mut self, id: TopicPartition, elected: LeaderEpoch) {
+        let waiting = self.image.partition(id.topic, id.index).map(|it| it.leader_epoch);
+        let leader_epoch = LeaderEpoch::new(elected.get() - 1).unwrap_or_default();
+        let markers = self.image.deferred_markers(id).filter(|it| Some(it.leader_epoch) == waiting);
+        for marker in markers.copied().collect::<Vec<_>>() {
+            self.add_record(Record::MarkerDeferred(DeferredMarker { leader_epoch, ..marker }));
         }
     }
 
@@ -47,8 +59,12 @@ impl Draft<'_> {
             reports.iter().find(|it| (it.broker, it.broker_epoch) == (broker.broker, broker.epoch))
         });
         let current: Vec<_> = current.collect::<Option<_>>()?;
+        // A copy of a log whose records were all deleted has no epoch, but is ahead of every log
+        // that ends below its start.
+        let without_epoch = current.iter().filter(|it| it.leader_epoch == LeaderEpoch::ZERO);
+        let deleted_below = without_epoch.filter(|it| it.start == it.end).map(|it| it.start).max();
         // `max_by_key` returns the last maximum; reversed, a tie goes to the preferred replica.
-        let best = current.into_iter().rev();
+        let best = current.iter().rev().filter(|it| Some(it.end) >= deleted_below);
         let best = best.max_by_key(|it| (it.leader_epoch, it.end, it.is_intact, it.start))?;
         if !self.is_active(best.broker) {
             return None;
@@ -57,7 +73,8 @@ impl Draft<'_> {
         // two recoveries from the same backups from using the same epoch.
         let margin = LEADER_EPOCH_STEP + 1 + clock.get() % (LEADER_EPOCH_STEP / 2);
         let used = self.image.deferred_markers(id).map(|it| it.leader_epoch);
-        let used = used.fold(best.leader_epoch.max(partition.leader_epoch), LeaderEpoch::max);
+        let used = used.chain(current.iter().map(|it| it.leader_epoch));
+        let used = used.fold(partition.leader_epoch, LeaderEpoch::max);
         let epoch = used.get().checked_add(margin)?;
         Some(PartitionRecord {
             leader: Some(best.broker),

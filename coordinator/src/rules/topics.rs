@@ -104,14 +104,8 @@ impl Draft<'_> {
                 format!("Topic '{name}' already exists."),
             ));
         }
-        if topic_name::can_collide(name) {
-            let other = self.image.topics().find(|other| topic_name::collide(&other.name, name));
-            if let Some(other) = other {
-                return Err(invalid(format!(
-                    "Topic '{name}' collides with existing topic: {}",
-                    other.name
-                )));
-            }
+        if let Some(other) = self.image.colliding_name(name) {
+            return Err(invalid(format!("Topic '{name}' collides with existing topic: {other}")));
         }
         Ok(())
     }

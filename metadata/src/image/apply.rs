@@ -202,7 +202,7 @@ impl Image {
             return Err(ApplyReason::TopicNameTaken(name.to_owned()));
         }
         let name: Rc<str> = name.into();
-        self.names.insert(Rc::clone(&name), id);
+        self.add_name(&name, id);
         let topic = Topic { id, name, partitions: Vec::new(), configs: ConfigMap::new() };
         self.topics.insert(id, Rc::new(topic));
         Ok(())
@@ -269,7 +269,7 @@ impl Image {
             return Ok(());
         }
         let topic = self.topics.remove(&id).ok_or(ApplyReason::UnknownTopic(id))?;
-        self.names.remove(&topic.name);
+        self.remove_name(&topic.name);
         self.partitions -= topic.partitions.len();
         Ok(())
     }

@@ -61,7 +61,7 @@ impl Image {
         let deleted = Rc::make_mut(&mut self.deleted).remove(&id);
         let mut topic = deleted.ok_or(ApplyReason::UnknownTopic(id))?.topic;
         Rc::make_mut(&mut topic).name = name.into();
-        self.names.insert(Rc::clone(&topic.name), id);
+        self.add_name(&topic.name, id);
         self.partitions += topic.partitions.len();
         self.topics.insert(id, topic);
         Ok(())

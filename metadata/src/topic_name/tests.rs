@@ -36,5 +36,4 @@ fn dots_and_underscores_collide_and_nothing_else() {
     assert!(collide("a", "a"));
     assert!(!collide("a.b", "a-b"));
     assert!(!collide("a.b", "a.b."));
-    assert!(can_collide("a.b") && can_collide("_") && !can_collide("a-b"));
 }

@@ -9,7 +9,7 @@ crate::message! {
     /// The DescribeConfigs request.
     struct DescribeConfigsRequest<'a> {
         /// One entry for each resource.
-        resources: Vec<DescribeConfigsResource<'a>>, in 0..;
+        resources: Vec<DescribeConfigsResource<'a>>, in 0.., capped Topics;
         /// Whether to include synonyms, including overridden values.
         include_synonyms: bool, in 1.., else ignored;
         /// Whether to include each setting's documentation.

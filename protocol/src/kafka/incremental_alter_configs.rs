@@ -8,7 +8,7 @@ crate::message! {
     /// The IncrementalAlterConfigs request.
     struct IncrementalAlterConfigsRequest<'a> {
         /// One entry for each resource.
-        resources: Vec<AlterConfigsResource<'a>>, in 0..;
+        resources: Vec<AlterConfigsResource<'a>>, in 0.., capped Topics;
         /// Whether to validate the request without applying it.
         validate_only: bool, in 0..;
     }

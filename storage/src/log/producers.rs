@@ -121,6 +121,11 @@ impl Producers {
         self.0.len()
     }
 
+    /// Whether the producer's last batch is known, and starts at or above `offset`.
+    pub(crate) fn has_written_from(&self, id: i64, offset: i64) -> bool {
+        self.0.get(&id).and_then(|it| it.batches().last()).is_some_and(|it| it.base >= offset)
+    }
+
     pub(crate) fn contains(&self, id: i64) -> bool {
         self.0.contains_key(&id)
     }

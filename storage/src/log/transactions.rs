@@ -337,14 +337,16 @@ impl Log {
         ProducerEpoch::new(open.epoch)
     }
 
-    /// Whether the producer has an open transaction that began in the leader epoch `epoch` or in an
-    /// earlier one. A transaction that began below the log start offset may count as earlier.
+    /// Whether the producer has an open transaction whose records are all from the leader epoch
+    /// `epoch` or an earlier one. Records below the log start offset may count as earlier.
     pub fn has_transaction_from(&self, producer: ProducerId, epoch: LeaderEpoch) -> bool {
         let open = self.with_state(|state| state.transactions.open(producer.get()));
         let end = self.epoch_end(epoch).map_or(Offset::ZERO, |(_, end)| end);
         // A log without records may have dropped the epoch.
         let has_no_records = self.log_start_offset() == self.log_end_offset();
-        open.is_some_and(|it| it.first < end.get() || has_no_records)
+        let has_later =
+            self.with_state(|it| it.producers.has_written_from(producer.get(), end.get()));
+        open.is_some_and(|it| it.first < end.get() && !has_later || has_no_records)
     }
 
     /// Like [`Log::read`], and also returns the aborted transactions that overlap the result.

@@ -208,30 +208,7 @@ fn recovery_from_an_older_backup_keeps_the_markers_of_a_deleted_topic() {
     assert_eq!((producer.end(false), other.end(true)), (ErrorCode::None, ErrorCode::None));
     let completed = || run(&cluster, "transaction list").matches("Complete").count();
     until("the markers are stored", || completed() == 2);
-    cluster.brokers[0].kill().unwrap();
-    let coordinator = &mut cluster.coordinators[0];
-    coordinator.kill().unwrap();
-    fs::remove_dir_all(&coordinator.plan.dir).unwrap();
-    let mut recover = Command::new(paths::corelog().unwrap());
-    recover.args([
-        "cluster",
-        "recover",
-        "--yes",
-        "--id=1",
-        "--quorum",
-        &format!("1@{}", coordinator.plan.host.at(coordinator.plan.native)),
-    ]);
-    let output = recover
-        .arg("--dir")
-        .arg(&coordinator.plan.dir)
-        .arg("--backup")
-        .arg(backup)
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
-    coordinator.start().unwrap();
-    cluster.brokers[0].start().unwrap();
-    cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
+    recover_from(&mut cluster, &backup);
     producer.client = connect(&cluster, 1);
     assert_eq!(
         (producer.send("committed"), producer.end(true)),
@@ -283,4 +260,56 @@ fn leader_that_missed_a_deletion_rejects_the_next_transaction() {
         assert_eq!(read(), "committed\n");
         finish(cluster);
     }
+}
+
+/// Kills the only broker and coordinator, and restarts them with the metadata in `backup`.
+fn recover_from(cluster: &mut Cluster, backup: &Path) {
+    cluster.brokers[0].kill().unwrap();
+    let coordinator = &mut cluster.coordinators[0];
+    coordinator.kill().unwrap();
+    fs::remove_dir_all(&coordinator.plan.dir).unwrap();
+    let mut recover = Command::new(paths::corelog().unwrap());
+    recover.args([
+        "cluster",
+        "recover",
+        "--yes",
+        "--id=1",
+        "--quorum",
+        &format!("1@{}", coordinator.plan.host.at(coordinator.plan.native)),
+    ]);
+    let output = recover
+        .arg("--dir")
+        .arg(&coordinator.plan.dir)
+        .arg("--backup")
+        .arg(backup)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    coordinator.start().unwrap();
+    cluster.brokers[0].start().unwrap();
+    cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
+}
+
+#[test]
+fn marker_in_a_backup_does_not_end_a_later_transaction() {
+    let Some(mut cluster) = start("stale-marker", 1) else { return };
+    run(&cluster, "topic create t -p1");
+    let mut producer = Producer::over(connect(&cluster, 1), "a", TxnVersion::V1, 600_000);
+    assert_eq!(producer.send("aborted"), ErrorCode::None);
+    run(&cluster, "topic delete t --yes");
+    assert_eq!(producer.end(false), ErrorCode::None);
+    until("the marker is stored", || run(&cluster, "transaction list").contains("CompleteAbort"));
+    let backup = cluster.dir.join("backup");
+    run(&cluster, &format!("cluster backup {}", backup.display()));
+    run(&cluster, "topic restore t");
+    assert_eq!(["deleted", "committed"].map(|it| producer.send(it)), [ErrorCode::None; 2]);
+    assert_eq!(delete_records(&cluster, 1, 3), Ok(3));
+    recover_from(&mut cluster, &backup);
+    run(&cluster, "topic restore t");
+    cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
+    producer.client = connect(&cluster, 1);
+    assert_eq!(producer.end(true), ErrorCode::None);
+    let read = || run(&cluster, "consume t --exit --isolation-level read_committed");
+    until("the transaction is visible", || read() == "committed\n");
+    finish(cluster);
 }

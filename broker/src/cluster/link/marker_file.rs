@@ -25,8 +25,8 @@ use crate::shard::{Shard, ShardGone};
 const FILE_NAME: &str = "deferred-markers";
 /// Ten times the size of the most markers that the controller stores.
 const FILE_BYTES_MAX: usize = 64 << 20;
-/// Keeps a command far below `COMMAND_BYTES_MAX`.
-const MARKERS_PER_COMMAND: usize = 10_000;
+/// About 20 KB, so that a command does not delay the heartbeats behind it on a slow link.
+pub(crate) const MARKERS_PER_COMMAND: usize = 500;
 /// The minimum time between two updates that no transaction waits for.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -101,7 +101,10 @@ async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<DeferredMarker>), Change
     let current = shard.view.image().version();
     if !markers.is_empty() && generation(version.get()) < generation(current.get()) {
         for chunk in markers.chunks(MARKERS_PER_COMMAND) {
-            shard.decide(Command::RecoverMarkers(chunk.to_vec())).await?;
+            let image = shard.view.image();
+            if !chunk.iter().all(|it| image.contains_marker(it)) {
+                shard.decide(Command::RecoverMarkers(chunk.to_vec())).await?;
+            }
         }
         tracing::info!(
             count = markers.len(),

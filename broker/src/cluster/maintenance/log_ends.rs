@@ -15,8 +15,8 @@ use crate::shard::Shard;
 
 /// Reports are repeated, because a new controller has none of them.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Keeps a command far below `COMMAND_BYTES_MAX`.
-const LOGS_PER_COMMAND: usize = 10_000;
+/// Keeps a command from delaying the heartbeats behind it on a slow link.
+const LOGS_PER_COMMAND: usize = 500;
 /// Number of reports between two warnings.
 const WARNING_PERIOD: u32 = 30;
 

@@ -89,7 +89,7 @@ pub(super) async fn write_all(
                 id = id.to_string(),
                 topic,
                 partitions,
-                "a transaction's markers cannot be written, so read_committed consumers wait; check the partitions' leaders, or if the topic is deleted run `corelog cluster finalize`"
+                "a transaction's markers cannot be written, so read_committed consumers wait; check the partitions' leaders, or if the topic is deleted restore or purge it"
             );
         }
         remaining = to_retry;
@@ -183,10 +183,11 @@ async fn defer_markers(
         // Until then, the last leader may add the producer's next transaction to this one.
         shard.world.sleep_until(shard.view.last_topic_deletion() + METADATA_LAG_MAX).await;
     }
-    if !missing.is_empty()
-        && let Err(error) = shard.decide(Command::DeferMarkers(missing)).await
-    {
-        tracing::warn!(%error, "failed to store the transaction markers of a deleted topic; retrying");
+    for chunk in missing.chunks(marker_file::MARKERS_PER_COMMAND) {
+        if let Err(error) = shard.decide(Command::DeferMarkers(chunk.to_vec())).await {
+            tracing::warn!(%error, "failed to store the transaction markers of a deleted topic; retrying");
+            break;
+        }
     }
     // The topic may have been restored meanwhile. The retry then writes to its leaders.
     let image = shard.view.image();

@@ -98,16 +98,16 @@ async fn try_verify_or_add(
         vec![Ok(()); pending.len()]
     };
     let will_retry = !is_last && results.contains(&Err(ErrorCode::ConcurrentTransactions));
-    let guards = guards.into_iter().filter_map(|guard| guard.ok().flatten());
-    let updates = pending.iter().zip(guards).zip(&results).map(|((batch, guard), outcome)| {
+    let started = guards.iter().filter_map(|guard| guard.ok().flatten());
+    let updates = pending.iter().zip(started).zip(&results).map(|((batch, guard), outcome)| {
         let verification =
             Verification { joiner: joiner(batch), guard, outcome: *outcome, will_retry };
         (Some(batch.partition), verification)
     });
     let finished = scatter::each(shard, updates.collect(), finish).await;
     let mut results = results.into_iter().zip(finished);
-    for (outcome, batch) in outcomes.iter_mut().zip(batches) {
-        if pending.iter().any(|it| std::ptr::eq(*it, batch)) {
+    for (outcome, guard) in outcomes.iter_mut().zip(&guards) {
+        if needs_check(guard) {
             let (result, finished) =
                 results.next().unwrap_or((Err(ErrorCode::UnknownServerError), Ok(())));
             *outcome = result.and(finished);

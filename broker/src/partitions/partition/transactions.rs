@@ -16,8 +16,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use metadata::control::Command;
+use metadata::recovery::epoch_before_recovery;
 use protocol::batch::{CheckedBatch, ProducerStamp};
-use protocol::{ErrorCode, Offset, ProducerEpoch, ProducerId};
+use protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use runtime::{Nanos, TaskClass};
 use storage::{AppendContext, AppendError, AppendOrigin, TransactionEnd};
 
@@ -38,6 +39,8 @@ pub(super) struct Verifications {
     next_guard: Cell<u64>,
     /// Whether [`Partition::write_deferred_markers`] has yet to succeed.
     has_deferred_markers: Cell<bool>,
+    /// The highest leader epoch that may have been in use before the last quorum recovery.
+    before_recovery: Cell<Option<LeaderEpoch>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -159,6 +162,10 @@ impl Partition {
             let text = "the markers of the restored topic are not written yet";
             return Err(ProduceError::new(ErrorCode::NotEnoughReplicas, text));
         }
+        if origin != BatchOrigin::Broker && self.is_open_since_recovery(id) {
+            let text = "the transaction began before a quorum recovery and must be aborted";
+            return Err(ProduceError::new(ErrorCode::InvalidTxnState, text));
+        }
         if self.log.open_transaction(id) == Some(epoch) {
             return Ok(());
         }
@@ -177,6 +184,16 @@ impl Partition {
                 Err(ProduceError::new(ErrorCode::NotEnoughReplicas, text))
             }
         }
+    }
+
+    /// Whether the producer has records of an open transaction from before a quorum recovery. Its
+    /// abort marker may be gone, as for a purged topic that the recovery brought back, and the
+    /// producer's next transaction would then commit those records.
+    fn is_open_since_recovery(&self, producer: ProducerId) -> bool {
+        self.verifications.before_recovery.get().is_some_and(|epoch| {
+            self.log.first_epoch().is_some_and(|first| first <= epoch)
+                && self.log.has_transaction_from(producer, epoch)
+        })
     }
 
     /// Appends a transaction's commit or abort marker.
@@ -221,13 +238,14 @@ impl Partition {
         }
     }
 
-    /// Prepares a new leader for producers that kept running through a restore.
+    /// Prepares a new leader for producers that kept running through a restore or a recovery.
     pub(crate) fn resume_producers(self: &Rc<Self>, shard: &Rc<Shard>) {
         let image = shard.view.image();
         // Clients count sequence numbers per topic name, so new batches would pass for retries.
         if let Some((_, end)) = image.renamed_after(self.id).and_then(|it| self.log.epoch_end(it)) {
             self.log.ignore_sequences_below(end);
         }
+        self.verifications.before_recovery.set(epoch_before_recovery(&image, self.epoch()));
         self.write_deferred_markers(shard);
     }
 

@@ -102,7 +102,7 @@ fn reassignment(
         return Ok(Reassignment { partition, target: None });
     };
     let current = image.partition(partition.topic, partition.index).ok_or_else(unknown)?;
-    let settled = current.replicas.len() - current.adding.len();
+    let settled = current.target_factor();
     if !allow_factor_change && replicas.len() != settled {
         return Err(CommandError {
             code: ErrorCode::InvalidReplicationFactor,

@@ -1,13 +1,15 @@
 //! DeleteTopics (key 20), versions 0 to 6: deletes topics by name or, from version 6, by id.
 
+use metadata::Image;
 use metadata::acl::{CLUSTER, Operation, ResourceType};
-use metadata::control::{DeleteTopic, Mode};
+use metadata::control::{CommandError, DeleteTopic, Mode};
 use protocol::kafka::delete_topics::{
     DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use protocol::{ErrorCode, TopicId};
 
 use super::{Request, RequestError};
+use crate::controller_client::decide::image_with;
 use crate::controller_client::topics;
 use crate::partitions::response::EncodedResponse;
 use crate::server::authorizer::{Authorizer, denied_error};
@@ -25,7 +27,11 @@ pub(super) async fn handle(
     } else {
         body.topic_names.iter().map(|name| (Some(*name), TopicId::ZERO)).collect()
     };
-    let image = request.shard.view.image();
+    let is_unknown = |image: &Image, name: Option<&str>, id: TopicId| {
+        name.is_none() && !id.is_zero() && image.topic(id).is_none()
+    };
+    let knows_all = |image: &Image| !requested.iter().any(|it| is_unknown(image, it.0, it.1));
+    let image = image_with(&request.shard, knows_all).await;
     let has_cluster_permission =
         authorizer.is_allowed(Operation::Delete, ResourceType::Cluster, CLUSTER);
     let allowed = |name: Option<&str>, id| match (name, image.topic(id)) {
@@ -36,6 +42,11 @@ pub(super) async fn handle(
         (None, None) => true,
     };
     let items = requested.iter().map(|&(name, id)| match allowed(name, id) {
+        // The controller may know the id by now, and the client was not authorized for its topic.
+        true if !has_cluster_permission && is_unknown(&image, name, id) => {
+            let message = "This server does not host this topic ID.".to_owned();
+            Err(CommandError { code: ErrorCode::UnknownTopicId, message })
+        }
         true => Ok(DeleteTopic { name: name.map(str::to_owned), id }),
         false => Err(denied_error(ResourceType::Topic)),
     });

@@ -200,6 +200,7 @@ fn error_for_version(code: ErrorCode, version: i16) -> ErrorCode {
         ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::NotCoordinator
+        | ErrorCode::OperationNotAttempted
         | ErrorCode::NetworkException => ErrorCode::NotEnoughReplicas,
         ErrorCode::ConcurrentTransactions if version < 12 => ErrorCode::NotEnoughReplicas,
         code => code,

@@ -87,6 +87,14 @@ async fn unregister(
     out: &mut dyn Write,
 ) -> Result<bool, CliError> {
     let (admin, world, id) = (Admin::new(cluster), cluster.world(), args.id);
+    if let Some(it) =
+        admin.deleted_topics().await?.iter().find(|it| it.needed_brokers.contains(&id))
+    {
+        return Err(CliError::Unfinished(format!(
+            "broker {id} has the only copy of records of the deleted topic {:?}; restore or purge the topic, then run this command again",
+            it.name
+        )));
+    }
     let (started, mut is_announced) = (world.now(), false);
     let health = loop {
         let health = admin.cluster_health().await?;

@@ -160,9 +160,13 @@ fn print_report(
     let brokers = image.brokers().map(|it| it.broker).filter(|it| !args.lost_brokers.contains(it));
     let brokers: Vec<i32> = brokers.map(BrokerId::get).collect();
     let is_lost = |it: &BrokerId| args.lost_brokers.contains(it);
-    let at_risk = image.topics().flat_map(|topic| {
-        let lost = topic.indexed().filter(|(_, it)| it.in_sync.iter().all(is_lost));
-        let lost = lost.filter(|(_, it)| !it.in_sync.is_empty());
+    let topics = image.topics().chain(image.deleted_topics().map(|it| &it.topic));
+    let at_risk = topics.flat_map(|topic| {
+        // An earlier recovery has emptied the ISR, so any replica may have been its only member.
+        let lost = topic.indexed().filter(|(_, it)| match it.in_sync.is_empty() {
+            true => it.replicas.iter().any(is_lost),
+            false => it.in_sync.iter().all(is_lost),
+        });
         lost.map(|(index, _)| format!("{}:{index}", topic.name))
     });
     let at_risk: Vec<String> = at_risk.collect();

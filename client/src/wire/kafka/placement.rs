@@ -136,8 +136,18 @@ impl KafkaConnection {
         let reply = self.shared.call(&request).await?;
         let body = self.shared.read(&reply, Reply::body)?;
         check_error_code(body.error_code, body.error_message)?;
-        let mut results = body.responses.iter().flat_map(|topic| &topic.partitions);
-        results.try_for_each(|result| check_error_code(result.error_code, result.error_message))
+        let results = body
+            .responses
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|it| (topic.name, it)));
+        // A reassignment that has just completed must not hide a refused cancellation.
+        let failed = results.filter(|(_, it)| it.error_code.is_error());
+        let worst =
+            failed.min_by_key(|(_, it)| it.error_code == ErrorCode::NoReassignmentInProgress);
+        let Some((topic, result)) = worst else { return Ok(()) };
+        let message =
+            result.error_message.map(|it| format!("{topic}:{}: {it}", result.partition_index));
+        check_error_code(result.error_code, message.as_deref())
     }
 
     /// Runs an unclean election for `targets` or, if `None`, a preferred election for all

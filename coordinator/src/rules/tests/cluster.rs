@@ -658,3 +658,13 @@ fn election_of_an_eligible_replica_completes_a_reassignment() {
     cluster.set(1, BrokerState::Fenced);
     assert_eq!(*cluster.first().1.replicas, [broker(2)]);
 }
+
+#[test]
+fn reassignment_without_a_leader_keeps_its_eligible_new_replica() {
+    let mut cluster = Cluster::with(4, &[1, 3], "2");
+    cluster.reassign(Some(&[2, 4])).unwrap();
+    cluster.alter_isr(cluster.request(&[1, 2])).unwrap();
+    cluster.set(2, BrokerState::Fenced);
+    cluster.set(1, BrokerState::Fenced);
+    assert_eq!(expect_error(cluster.reassign(None)).0, ErrorCode::InvalidReplicaAssignment);
+}

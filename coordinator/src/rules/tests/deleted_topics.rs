@@ -43,14 +43,14 @@ fn first_marker_of_a_producer_is_kept_until_a_later_leader_has_written_it() {
 }
 
 #[test]
-fn topic_with_too_many_markers_is_purged() {
+fn markers_beyond_the_limit_are_refused() {
     let (mut cluster, marker) = with_deleted_topic();
     let markers = (0..MARKERS_MAX as i64).map(|id| DeferredMarker { producer_id: id, ..marker });
     cluster.run(Command::DeferMarkers(markers.collect()));
     assert!(cluster.image.keeps_logs_of(marker.partition.topic));
     cluster.run(Command::DeferMarkers(vec![DeferredMarker { producer_id: -1, ..marker }]));
-    assert!(!cluster.image.keeps_logs_of(marker.partition.topic));
-    assert_eq!(cluster.image.deferred_marker_count(), 0);
+    assert!(cluster.image.keeps_logs_of(marker.partition.topic));
+    assert_eq!(cluster.image.deferred_marker_count(), MARKERS_MAX);
 }
 
 #[test]

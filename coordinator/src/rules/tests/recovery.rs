@@ -127,3 +127,16 @@ fn recovered_markers_precede_a_new_leader_epoch() {
     }
     assert_eq!(cluster.image.deferred_marker_count(), 2);
 }
+
+#[test]
+fn copy_without_records_is_ahead_of_logs_that_end_below_its_start() {
+    let (mut cluster, id) = recovered(&[]);
+    assert_eq!(report(&mut cluster, id, &[(1, 4, 0), (2, 4, 0), (3, 0, 1)]).unwrap().0, 3);
+}
+
+#[test]
+fn unclean_election_does_not_bypass_the_reports() {
+    let (mut cluster, _) = recovered(&[]);
+    let (code, _) = expect_error(cluster.elect(Election::Unclean));
+    assert_eq!(code, ErrorCode::EligibleLeadersNotAvailable);
+}

@@ -9,7 +9,7 @@ use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 use crate::record::{BrokerRecord, DeferredMarker, MemberKey};
 
 /// The highest command kind.
-const NEWEST: u8 = 44;
+const NEWEST: u8 = 45;
 
 impl Command {
     /// Appends the encoded command to `out`.

@@ -12,7 +12,7 @@ use crate::partitions::scatter;
 /// How far the clocks of the controller and a transaction coordinator may differ, in milliseconds.
 const CLOCK_SKEW_MAX_MS: i64 = 60_000;
 /// With more stored markers than this, only [`CLOCK_SKEW_USUAL_MS`] is allowed for. The controller
-/// purges a topic at ten times as many, and markers that it never needed must not cause that.
+/// stores ten times as many, and markers that it never needed must not use them up.
 const SKEW_MARKERS_MAX: usize = 10_000;
 const CLOCK_SKEW_USUAL_MS: i64 = 1_000;
 /// Marks a topic id in the name field of WriteTxnMarkers. No topic name contains a colon.

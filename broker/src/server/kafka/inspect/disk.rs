@@ -38,6 +38,13 @@ pub(super) async fn deleted_topics(
             partitions: it.topic.partitions.len(),
             deleted_ms: it.deleted_ms,
             expires_ms: it.expires_ms,
+            needed_brokers: it
+                .topic
+                .partitions
+                .iter()
+                .filter(|it| it.in_sync.len() == 1)
+                .map(|it| it.in_sync[0].get())
+                .collect(),
         })
         .collect();
     topics.sort_by_key(|it| std::cmp::Reverse(it.deleted_ms));
