@@ -36,8 +36,7 @@ use crate::shard::view::MetadataChange;
 use crate::shard::{Shard, ShardGone};
 use command_limits::CommandLimits;
 use connection::ControllerConnection;
-use lease::{FENCED_AFTER, LeadershipLease, METADATA_VALID_FOR};
-use marker_file::MarkerFile;
+use lease::{FENCED_AFTER, LeadershipLease};
 use new_replicas::NewReplicas;
 use persisted_state::PersistedState;
 use tail::{MetadataTail, MetadataUpdate};
@@ -47,14 +46,12 @@ mod connection;
 pub(crate) mod disk;
 mod join;
 mod lease;
-pub(crate) mod marker_file;
 mod new_replicas;
 mod persisted_state;
 mod tail;
 mod voters;
 
 pub(crate) use connection::find_cluster;
-pub(crate) use lease::METADATA_LAG_MAX;
 
 /// Interval between heartbeats. The controller fences a broker that misses four in a row.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
@@ -95,7 +92,6 @@ pub(crate) struct ControllerLink {
     /// The broker epoch of the latest registration.
     epoch: Cell<i64>,
     persisted: PersistedState,
-    marker_file: MarkerFile,
     /// Every shard has applied the metadata records below this offset.
     applied: Cell<Offset>,
     applied_advanced: Notify,
@@ -130,7 +126,6 @@ impl ControllerLink {
             record: decide::record_of(&shard.node, directory),
             epoch: Cell::new(-1),
             persisted: PersistedState::read(shard).await?,
-            marker_file: MarkerFile::new(),
             applied: Cell::new(Offset::ZERO),
             applied_advanced: Notify::new(),
             lease: RefCell::new(LeadershipLease::NEW),
@@ -409,7 +404,7 @@ impl ControllerLink {
                         shard.replication.followers.extend_lease(sent + FENCED_AFTER);
                     }
                     if self.applied.get() >= tail::version(response.version) {
-                        shard.replication.followers.confirm_metadata(sent + METADATA_VALID_FOR);
+                        shard.replication.followers.confirm_metadata(sent);
                     }
                 }
                 Err(ClientError::Rejected { code: ErrorCode::StaleBrokerEpoch, .. }) => {

@@ -11,7 +11,7 @@ use metadata::config::CONTROLLER_SETTINGS;
 use metadata::control::{Command, Reply};
 use runtime::{ShardId, TaskClass};
 
-use crate::cluster::link::marker_file;
+use crate::coordinators::transactions::marker_file;
 use crate::shard::Shard;
 use crate::shard::listener::NATIVE_LISTENER;
 

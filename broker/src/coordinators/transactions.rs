@@ -30,6 +30,7 @@ use open::OpenTransactions;
 use settings::Settings;
 use state::TransactionStateManager;
 
+pub(crate) mod marker_file;
 mod markers;
 mod open;
 mod requests;
@@ -52,6 +53,8 @@ pub(crate) const TOPIC: &str = "__transaction_state";
 
 /// The transaction coordinator of one shard.
 pub(crate) struct Transactions {
+    /// Used only on shard 0.
+    marker_file: marker_file::MarkerFile,
     pub(crate) settings: Rc<Settings>,
     contexts: CoordinatorPartitions<TransactionStateManager>,
     open: OpenTransactions,
@@ -61,6 +64,7 @@ impl Transactions {
     /// Creates a transaction coordinator that leads no partitions.
     pub(crate) fn new(config: &BrokerConfig) -> Self {
         Self {
+            marker_file: marker_file::MarkerFile::new(),
             settings: Rc::new(Settings::new(config)),
             contexts: CoordinatorPartitions::default(),
             open: OpenTransactions::default(),

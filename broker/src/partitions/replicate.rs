@@ -67,6 +67,12 @@ pub(crate) struct Replication {
     pub(crate) followers: Arc<Followers>,
 }
 
+/// How long a broker's metadata counts as current after a heartbeat that found it complete.
+const METADATA_VALID_FOR: Duration = Duration::from_millis(1_500);
+/// This long after a metadata change, every broker has applied it or has noticed that its metadata
+/// may be stale. The margin covers a replaced controller that still responds to heartbeats.
+pub(crate) const METADATA_LAG_MAX: Duration = METADATA_VALID_FOR.saturating_mul(2);
+
 /// State about this broker's followers, shared by all its shards.
 #[derive(Debug, Default)]
 pub(crate) struct Followers {
@@ -97,10 +103,10 @@ impl Followers {
         self.lease_expiry.fetch_max(until.get(), Ordering::Relaxed);
     }
 
-    /// Lets the broker's metadata count as current until `until`. Unlike the lease, this needs a
-    /// response from the controller.
-    pub(crate) fn confirm_metadata(&self, until: Nanos) {
-        self.metadata_expiry.fetch_max(until.get(), Ordering::Relaxed);
+    /// Notes that the broker had all metadata of the controller that responded to the heartbeat
+    /// sent at `sent`.
+    pub(crate) fn confirm_metadata(&self, sent: Nanos) {
+        self.metadata_expiry.fetch_max((sent + METADATA_VALID_FOR).get(), Ordering::Relaxed);
     }
 
     /// Whether the controller has not recently confirmed the broker's metadata.

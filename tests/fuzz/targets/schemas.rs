@@ -5,7 +5,7 @@
 use libfuzzer_sys::fuzz_target;
 use schemas::{CompatibilityLevel, Schema, SchemaType, check_compatibility};
 
-// The input is a letter for the format, two schemas and a record, separated by form feeds.
+// The input is a character for the format, two schemas and a record, separated by form feeds.
 fuzz_target!(|input: &[u8]| {
     let mut parts = input.splitn(4, |byte| *byte == 0x0c);
     let kind = match parts.next() {

@@ -1,7 +1,6 @@
 //! `corelog schema`, `produce --schema`, `consume --decode`, and the tutorial.
 
 use std::fs;
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 

@@ -15,11 +15,6 @@ use runtime::Nanos;
 /// The controller does not fence a broker within this time of a heartbeat being sent; its session
 /// timeout is 2 s.
 pub(super) const FENCED_AFTER: Duration = Duration::from_millis(1_800);
-/// How long a broker's metadata counts as current after a heartbeat that found it complete.
-pub(super) const METADATA_VALID_FOR: Duration = Duration::from_millis(1_500);
-/// This long after a metadata change, every broker has applied it or has noticed that its metadata
-/// may be stale. The margin covers a replaced controller that still answers heartbeats.
-pub(crate) const METADATA_LAG_MAX: Duration = METADATA_VALID_FOR.saturating_mul(2);
 /// If followers keep fetching for this long while no controller responds, they have no other
 /// leader: the coordinators are down.
 const FOLLOWER_CONFIRMATION_TIME: Duration = Duration::from_secs(10);

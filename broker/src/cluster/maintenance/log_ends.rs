@@ -10,7 +10,7 @@ use protocol::LeaderEpoch;
 use runtime::ShardId;
 use storage::Log;
 
-use crate::cluster::link::marker_file;
+use crate::coordinators::transactions::marker_file;
 use crate::shard::Shard;
 
 /// Reports are repeated, because a new controller has none of them.

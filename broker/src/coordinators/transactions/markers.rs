@@ -18,11 +18,12 @@ use protocol::{BrokerId, ErrorCode, ProducerEpoch, ProducerId, TopicId, TopicPar
 use runtime::ShardId;
 use storage::TransactionEnd;
 
+use super::marker_file;
 use super::state::TransactionPartition;
 use super::transaction::{TRANSACTION_V2, TxnMarkers};
-use crate::cluster::link::{METADATA_LAG_MAX, marker_file};
 use crate::coordinators::groups;
 use crate::partitions::append::until_committed;
+use crate::partitions::replicate::METADATA_LAG_MAX;
 use crate::shard::{LocalFuture, Shard};
 
 pub(crate) use targets::find_marker_partition;

@@ -17,10 +17,10 @@ use protocol::Offset;
 use runtime::ShardId;
 use runtime::sync::Semaphore;
 
-use super::lease::METADATA_LAG_MAX;
 use crate::controller_client::decide::ChangeError;
+use crate::partitions::replicate::METADATA_LAG_MAX;
+use crate::shard::Shard;
 use crate::shard::metrics::Count;
-use crate::shard::{Shard, ShardGone};
 
 const FILE_NAME: &str = "deferred-markers";
 /// Ten times the size of the most markers that the controller stores.
@@ -120,7 +120,7 @@ async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<DeferredMarker>), Change
 /// succeeded. The first call after a quorum recovery also returns the lost markers to the metadata.
 pub(crate) async fn save(shard: &Rc<Shard>) -> bool {
     let updated = shard.on(ShardId(0), |first: Rc<Shard>| async move {
-        first.link().ok_or(ShardGone)?.marker_file.update(&first).await
+        first.transactions.marker_file.update(&first).await
     });
     let Err(error) = updated.await.unwrap_or_else(|gone| Err(gone.into())) else { return true };
     shard.metrics.add(Count::MarkerFileErrors, 1);
@@ -131,7 +131,7 @@ pub(crate) async fn save(shard: &Rc<Shard>) -> bool {
 /// Returns whether the metadata has the file's markers again, if a recovery lost them. Succeeds on
 /// a full disk too. Runs on shard 0.
 pub(crate) async fn recover(shard: &Rc<Shard>) -> bool {
-    save(shard).await || shard.link().is_some_and(|it| it.marker_file.saved.borrow().is_some())
+    save(shard).await || shard.transactions.marker_file.saved.borrow().is_some()
 }
 
 /// Keeps the file up to date until the broker stops, for a recovery without the broker that
