@@ -158,6 +158,10 @@ impl Controller {
                 draft.recover_markers(markers);
                 Reply::Noted
             }
+            Command::RecoverTopicName(topic, name, epoch) => {
+                draft.recover_topic_name(topic, name, epoch, now_ms);
+                Reply::Noted
+            }
             Command::RemoveMarkers(partition, leader_epoch) => {
                 if image.deferred_markers(partition).any(|it| it.leader_epoch < leader_epoch) {
                     draft.add_record(Record::MarkersWritten { partition, leader_epoch });

@@ -127,6 +127,8 @@ pub enum Command {
     DeferMarkers(Vec<super::record::DeferredMarker>),
     /// Store the deferred markers that a broker had before a quorum recovery.
     RecoverMarkers(Vec<super::record::DeferredMarker>),
+    /// Note a name that a topic had before a quorum recovery, at most until this leader epoch.
+    RecoverTopicName(TopicId, String, LeaderEpoch),
     /// Remove the deferred markers that the partition's leader in this epoch has committed.
     RemoveMarkers(TopicPartition, LeaderEpoch),
     /// Return the settings from the controller's configuration file that only the controller reads.

@@ -5,7 +5,7 @@
 //! therefore skips past the values that the lost metadata can have reached, and no leader or ISR is
 //! trusted: each partition waits until its replicas have reported where their logs end.
 
-use protocol::{BrokerId, LeaderEpoch, Offset};
+use protocol::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use crate::record::{BrokerRecord, BrokerState, PartitionRecord};
 use crate::{Image, Partition, Record};
@@ -52,6 +52,38 @@ pub fn epoch_before_recovery(image: &Image, epoch: LeaderEpoch) -> Option<Leader
     LeaderEpoch::new(epoch.get() - LEADER_EPOCH_STEP).filter(|_| is_recovered)
 }
 
+/// The names before and after each restore under another name, for a broker to keep. Each is a
+/// [`Record::FormerTopicName`] whose only epoch is above all that the topic will reach soon.
+pub fn used_names(image: &Image) -> impl Iterator<Item = Record> {
+    let names = image.renames().filter_map(|(id, former, deleted_ms)| {
+        let topic = image.live_or_deleted_topic(id)?;
+        let newest = topic.partitions.iter().map(|it| it.leader_epoch).max()?;
+        let bound = LeaderEpoch::new(waiting_epoch(newest)?.get() - 1)?;
+        Some([former, &topic.name].map(|name| Record::FormerTopicName {
+            topic: id,
+            name: name.to_owned(),
+            deleted_ms,
+            leader_epochs: vec![bound],
+        }))
+    });
+    names.flatten()
+}
+
+/// Whether a recovery has lost `name`, which `topic` had before or after its deletion at the Unix
+/// time `deleted_ms`.
+pub fn lacks_name(image: &Image, topic: TopicId, name: &str, deleted_ms: i64) -> bool {
+    let mut since = image.renames().filter(|it| it.0 == topic && it.2 >= deleted_ms);
+    image
+        .live_or_deleted_topic(topic)
+        .is_some_and(|now| !since.any(|it| it.1 == name || *now.name == *name))
+}
+
+/// The epoch in which a partition that was in `epoch` waits after a recovery. Skips a whole step
+/// even if `epoch` is just below a multiple.
+fn waiting_epoch(epoch: LeaderEpoch) -> Option<LeaderEpoch> {
+    LeaderEpoch::new((epoch.get() / LEADER_EPOCH_STEP + 2).checked_mul(LEADER_EPOCH_STEP)?)
+}
+
 /// Returns the version and the records with which `generation` starts, given the surviving `image`.
 /// `lost_brokers` are unregistered, so that no partition waits for their reports.
 ///
@@ -77,17 +109,13 @@ pub fn first_image(
                 let expires_ms = expires_ms.max(now_ms + RESTORABLE_MS);
                 Record::TopicSoftDeleted { topic, deleted_ms, expires_ms }
             }
-            Record::Partition(it) => {
-                // Skip a whole step even if the epoch is just below a multiple.
-                let steps = it.leader_epoch.get() / LEADER_EPOCH_STEP + 2;
-                Record::Partition(PartitionRecord {
-                    leader: None,
-                    in_sync: Vec::new(),
-                    eligible: Vec::new(),
-                    leader_epoch: LeaderEpoch::new(steps.checked_mul(LEADER_EPOCH_STEP)?)?,
-                    ..it
-                })
-            }
+            Record::Partition(it) => Record::Partition(PartitionRecord {
+                leader: None,
+                in_sync: Vec::new(),
+                eligible: Vec::new(),
+                leader_epoch: waiting_epoch(it.leader_epoch)?,
+                ..it
+            }),
             other => other,
         });
     }

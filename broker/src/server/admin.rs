@@ -49,8 +49,9 @@ pub(crate) async fn serve_connection(
 ) {
     let (peer, closer) = (stream.peer_addr(), stream.closer());
     let is_allowed = may_connect(&shard, peer.ip());
-    let Some(_handle) =
-        is_allowed.then(|| shard.network.connections.enter(&shard, &stream, true)).flatten()
+    let Some(_handle) = is_allowed
+        .then(|| shard.network.connections.enter(&shard, &stream, &listener_state.name, true))
+        .flatten()
     else {
         shard.metrics.add(Count::ConnectionsRejected, 1);
         stream.shutdown(Shutdown::Both);
@@ -86,6 +87,11 @@ pub(crate) async fn serve_connection(
 
 async fn respond(shard: &Rc<Shard>, request: AdminRequest) -> AdminResponse {
     if request.path == METRICS {
+        let Some(_admitted) = shard.metrics.admitted_scrapes.try_acquire(1) else {
+            shard.metrics.add(Count::ConnectionsRejected, 1);
+            tracing::info!("rejected a scrape: too many are waiting");
+            return AdminResponse::text("503 Service Unavailable", "too many scrapes are waiting");
+        };
         let permit = Some(shard.metrics.scrapes.acquire(1).await);
         let body = timed(shard, scrape::run(shard, request.format)).await;
         return AdminResponse { permit, ..AdminResponse::metrics(request.format, body) };

@@ -145,7 +145,14 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
     let requires_authentication = listener.requires_authentication();
     let is_allowed = may_connect(&shard, stream.peer_addr().ip());
     let entered = is_allowed
-        .then(|| shard.network.connections.enter(&shard, &stream, requires_authentication))
+        .then(|| {
+            shard.network.connections.enter(
+                &shard,
+                &stream,
+                &listener.name,
+                requires_authentication,
+            )
+        })
         .flatten();
     let Some(registration) = entered else {
         shard.metrics.add(Count::ConnectionsRejected, 1);

@@ -157,6 +157,8 @@ pub(crate) struct ShardMetrics {
     pub(crate) samples: samples::Samples,
     /// Bounds the memory of pages that are being collected or sent.
     pub(crate) scrapes: Semaphore,
+    /// Limits the scrapes that wait or run, so that they leave connections for the health probes.
+    pub(crate) admitted_scrapes: Semaphore,
     counts: [Cell<u64>; COUNT],
 }
 
@@ -169,6 +171,7 @@ impl ShardMetrics {
             topics: traffic::TopicTraffics::default(),
             samples: samples::Samples::default(),
             scrapes: Semaphore::new(SCRAPES_MAX),
+            admitted_scrapes: Semaphore::new(16 * SCRAPES_MAX),
             counts: std::array::from_fn(|_| Cell::default()),
         }
     }

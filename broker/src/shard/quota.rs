@@ -161,6 +161,7 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::ReportUnreachable { .. }
         | Command::DeferMarkers(_)
         | Command::RecoverMarkers(_)
+        | Command::RecoverTopicName(..)
         | Command::RemoveMarkers(..)
         | Command::DescribeSettings
         | Command::ReportLoss { .. } => None,

@@ -98,7 +98,15 @@ impl Draft<'_> {
         let policies: Vec<_> = deleted.topic.indexed().map(policy_of).collect();
         if *deleted.topic.name != name && self.image.formats() >= formats::DEFERRED_MARKERS {
             let (name, deleted_ms) = (deleted.topic.name.to_string(), deleted.deleted_ms);
-            let leader_epochs = deleted.topic.partitions.iter().map(|it| it.leader_epoch).collect();
+            // After a recovery, the logs may be ahead of the partitions' epochs.
+            let earlier = |index| {
+                self.image.renamed_after(TopicPartition { topic: id, index }).unwrap_or_default()
+            };
+            let leader_epochs = deleted
+                .topic
+                .indexed()
+                .map(|(index, it)| it.leader_epoch.max(earlier(index)))
+                .collect();
             self.add_record(Record::FormerTopicName { topic: id, name, deleted_ms, leader_epochs });
         }
         self.add_record(Record::TopicRestored { topic: id, name });
@@ -125,8 +133,7 @@ impl Draft<'_> {
     /// Stores the markers that a quorum recovery lost. In the recovered metadata, their topic may
     /// not be deleted.
     pub(super) fn recover_markers(&mut self, markers: Vec<DeferredMarker>) {
-        // The markers show that the lost metadata had this level, so every node supports it.
-        self.set_feature(formats::FORMATS, self.image.formats().max(formats::DEFERRED_MARKERS));
+        self.restore_format_level();
         let mut changed = BTreeSet::new();
         for marker in markers {
             let TopicPartition { topic, index } = marker.partition;
@@ -146,6 +153,36 @@ impl Draft<'_> {
                 self.update_partition(self.policy_for(id, topic), next_leader_epoch);
             }
         }
+    }
+
+    /// Treats a name that a quorum recovery took from a topic as lost now, so that open
+    /// transactions still find the topic, and its producers may restart their sequence numbers.
+    pub(super) fn recover_topic_name(
+        &mut self,
+        id: TopicId,
+        name: String,
+        bound: LeaderEpoch,
+        now_ms: i64,
+    ) {
+        let Some(topic) = self.image.live_or_deleted_topic(id) else { return };
+        let last_epoch = |it| match metadata::recovery::awaits_log_ends(it) {
+            true => bound,
+            false => metadata::recovery::epoch_before_recovery(&self.image, it.leader_epoch)
+                .unwrap_or_default(),
+        };
+        let leader_epochs = topic.partitions.iter().map(last_epoch).collect();
+        self.restore_format_level();
+        self.add_record(Record::FormerTopicName {
+            topic: id,
+            name,
+            deleted_ms: now_ms,
+            leader_epochs,
+        });
+    }
+
+    /// A broker's copy shows that the lost metadata had this level, so every node supports it.
+    fn restore_format_level(&mut self) {
+        self.set_feature(formats::FORMATS, self.image.formats().max(formats::DEFERRED_MARKERS));
     }
 
     /// Applies `change` to each partition of the restorable topics that has a replica on `broker`.

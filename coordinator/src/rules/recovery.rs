@@ -74,6 +74,7 @@ impl Draft<'_> {
         let margin = LEADER_EPOCH_STEP + 1 + clock.get() % (LEADER_EPOCH_STEP / 2);
         let used = self.image.deferred_markers(id).map(|it| it.leader_epoch);
         let used = used.chain(current.iter().map(|it| it.leader_epoch));
+        let used = used.chain(self.image.renamed_after(id));
         let used = used.fold(partition.leader_epoch, LeaderEpoch::max);
         let epoch = used.get().checked_add(margin)?;
         Some(PartitionRecord {

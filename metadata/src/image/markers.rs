@@ -84,8 +84,17 @@ impl Image {
     /// in Unix milliseconds. The topic is restorable, or was restored under another name.
     pub fn former_names(&self) -> impl Iterator<Item = (TopicId, &str, i64)> {
         let deleted = self.deleted_topics().map(|it| (it.topic.id, &*it.topic.name, it.deleted_ms));
-        deleted
-            .chain(self.renamed.iter().map(|((id, name), it)| (*id, name.as_str(), it.deleted_ms)))
+        deleted.chain(self.renames())
+    }
+
+    /// The part of [`Self::former_names`] whose topics were restored under another name.
+    pub(crate) fn renames(&self) -> impl Iterator<Item = (TopicId, &str, i64)> {
+        self.renamed.iter().map(|((id, name), it)| (*id, name.as_str(), it.deleted_ms))
+    }
+
+    /// A topic that exists or is restorable.
+    pub fn live_or_deleted_topic(&self, id: TopicId) -> Option<&Rc<super::Topic>> {
+        self.topic(id).or_else(|| self.deleted_topic(id).map(|it| &it.topic))
     }
 
     pub(super) fn defer_marker(&mut self, marker: &DeferredMarker) -> Result<(), ApplyReason> {

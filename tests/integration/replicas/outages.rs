@@ -313,3 +313,21 @@ fn marker_in_a_backup_does_not_end_a_later_transaction() {
     until("the transaction is visible", || read() == "committed\n");
     finish(cluster);
 }
+
+#[test]
+fn transaction_commits_after_a_recovery_took_its_topics_name() {
+    let Some(mut cluster) = start("lost-name", 1) else { return };
+    run(&cluster, "topic create old -p1");
+    let mut producer = Producer::over(connect(&cluster, 1), "a", TxnVersion::V1, 600_000);
+    let backup = cluster.dir.join("backup");
+    run(&cluster, &format!("cluster backup {}", backup.display()));
+    run(&cluster, "topic delete old --yes");
+    run(&cluster, "topic restore old --as t");
+    assert_eq!(producer.send("committed"), ErrorCode::None);
+    recover_from(&mut cluster, &backup);
+    producer.client = connect(&cluster, 1);
+    assert_eq!(producer.end(true), ErrorCode::None);
+    let read = || run(&cluster, "consume old --exit --isolation-level read_committed");
+    until("the transaction is visible", || read() == "committed\n");
+    finish(cluster);
+}

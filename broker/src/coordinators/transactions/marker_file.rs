@@ -2,7 +2,7 @@
 //!
 //! A quorum recovery can return to metadata from before a marker was stored, and the transaction
 //! coordinator has forgotten the transaction by then. Brokers therefore send their copies to the
-//! new quorum.
+//! new quorum. The same goes for the names of renamed topics, by which markers find their logs.
 
 use std::cell::RefCell;
 use std::io;
@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use metadata::backup::Backup;
 use metadata::control::Command;
-use metadata::record::{DeferredMarker, Record};
-use metadata::recovery::generation;
+use metadata::record::Record;
+use metadata::recovery::{generation, lacks_name, used_names};
 use protocol::Offset;
 use runtime::ShardId;
 use runtime::sync::Semaphore;
@@ -32,9 +32,9 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct MarkerFile {
     lock: Semaphore,
-    /// The file's markers, and the last metadata version that had just these. `None` until the file
+    /// The file's records, and the last metadata version that had just these. `None` until the file
     /// has been read.
-    saved: RefCell<Option<(Offset, Vec<DeferredMarker>)>>,
+    saved: RefCell<Option<(Offset, Vec<Record>)>>,
 }
 
 impl MarkerFile {
@@ -52,10 +52,11 @@ impl MarkerFile {
             return Ok(());
         }
         let image = shard.view.image();
-        let (version, markers) = (image.version(), image.all_deferred_markers().copied());
-        let markers: Vec<_> = markers.collect();
+        let markers = image.all_deferred_markers().copied().map(Record::MarkerDeferred);
+        let (version, records) =
+            (image.version(), used_names(&image).chain(markers).collect::<Vec<_>>());
         let is_unchanged = self.saved.borrow().as_ref().is_some_and(|(before, saved)| {
-            *saved == markers
+            *saved == records
                 && (saved.is_empty() || generation(before.get()) == generation(version.get()))
         });
         if !is_unchanged {
@@ -63,20 +64,20 @@ impl MarkerFile {
                 cluster_id: shard.node.cluster_id.clone(),
                 created_ms: shard.world.wall_ms(),
                 version,
-                records: markers.iter().copied().map(Record::MarkerDeferred).collect(),
+                records: records.clone(),
             };
             let path = shard.config.dir.join(FILE_NAME);
             let written = shard.world.disk().replace(path, file.encode()).await;
             written.map_err(|error| ChangeError::Directory(error.to_string()))?;
         }
-        self.saved.replace(Some((version, markers)));
+        self.saved.replace(Some((version, records)));
         Ok(())
     }
 }
 
 /// Reads the file. If the quorum was recovered since it was written, has the controller store its
 /// markers again.
-async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<DeferredMarker>), ChangeError> {
+async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<Record>), ChangeError> {
     let path = shard.config.dir.join(FILE_NAME);
     let file = match shard.world.disk().read_to_end(&path, FILE_BYTES_MAX).await {
         Ok(bytes) => Backup::decode(&bytes).ok(),
@@ -93,27 +94,37 @@ async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<DeferredMarker>), Change
         removed.map_err(|error| ChangeError::Directory(error.to_string()))?;
         return Ok((Offset::ZERO, Vec::new()));
     };
-    let markers = records.into_iter().filter_map(|record| match record {
-        Record::MarkerDeferred(marker) => Some(marker),
-        _ => None,
-    });
-    let markers: Vec<_> = markers.collect();
     let current = shard.view.image().version();
-    if !markers.is_empty() && generation(version.get()) < generation(current.get()) {
-        for chunk in markers.chunks(MARKERS_PER_COMMAND) {
-            let image = shard.view.image();
-            if !chunk.iter().all(|it| image.contains_marker(it)) {
-                shard.decide(Command::RecoverMarkers(chunk.to_vec())).await?;
-            }
-        }
+    if !records.is_empty() && generation(version.get()) < generation(current.get()) {
+        resend(shard, &records).await?;
         tracing::info!(
-            count = markers.len(),
-            "sent deferred transaction markers to the new quorum"
+            count = records.len(),
+            "sent transaction markers and topic names to the new quorum"
         );
         // A partition may have a leader already.
         shard.world.sleep(METADATA_LAG_MAX).await;
     }
-    Ok((version, markers))
+    Ok((version, records))
+}
+
+async fn resend(shard: &Rc<Shard>, records: &[Record]) -> Result<(), ChangeError> {
+    let (image, mut markers) = (shard.view.image(), Vec::new());
+    for record in records.iter().cloned() {
+        match record {
+            Record::MarkerDeferred(it) if !image.contains_marker(&it) => markers.push(it),
+            Record::FormerTopicName { topic, name, deleted_ms, leader_epochs }
+                if lacks_name(&image, topic, &name, deleted_ms) =>
+            {
+                let epoch = leader_epochs.first().copied().unwrap_or_default();
+                shard.decide(Command::RecoverTopicName(topic, name, epoch)).await?;
+            }
+            _ => {}
+        }
+    }
+    for chunk in markers.chunks(MARKERS_PER_COMMAND) {
+        shard.decide(Command::RecoverMarkers(chunk.to_vec())).await?;
+    }
+    Ok(())
 }
 
 /// Makes the markers in this broker's metadata durable in its directory, and returns whether that

@@ -92,7 +92,8 @@ async fn try_verify_or_add(
         return outcomes;
     }
     let identity = ProducerIdAndEpoch { id: producer.get(), epoch: epoch.get() };
-    let results = if is_v2 || is_verification_enabled(shard) {
+    let is_stale = shard.replication.followers.may_have_stale_metadata(shard.world.now());
+    let results = if is_v2 || is_stale || is_verification_enabled(shard) {
         call_coordinator(shard, id, identity, version, &pending).await
     } else {
         vec![Ok(()); pending.len()]

@@ -21,6 +21,7 @@ use crate::server::client_telemetry::TelemetryStore;
 use crate::server::sasl_session::SaslSession;
 use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
+use crate::shard::listener::NATIVE_LISTENER;
 use crate::shard::metrics::Count;
 use crate::shard::settings;
 
@@ -95,10 +96,13 @@ impl ConnectionRegistry {
         &self,
         shard: &Rc<Shard>,
         stream: &Stream,
+        listener: &str,
         is_unauthenticated: bool,
     ) -> Option<ConnectionHandle> {
         let ip = stream.peer_addr().ip();
         let (max, max_per_ip) = settings::connections_max(shard, ip);
+        // A leader that accepts no connection from its followers would be replaced.
+        let max = if listener == NATIVE_LISTENER { max.saturating_add(max / 8) } else { max };
         if !self.counts.enter(ip, (max, max_per_ip)) {
             let is_per_ip = self.counts.of_address(ip) >= max_per_ip;
             limits::reached(

@@ -8,6 +8,7 @@ use protocol::{ErrorCode, TopicId};
 use super::purge_topic::find_deleted;
 use super::{Request, RequestError};
 use crate::controller_client::decide::{decide, unexpected};
+use crate::coordinators::transactions::marker_file;
 use crate::partitions::response::EncodedResponse;
 use crate::server::authorizer::Authorizer;
 
@@ -46,7 +47,10 @@ async fn restore(
     metadata::topic_name::check(name)
         .map_err(|why| CommandError::new(ErrorCode::InvalidTopicException, why.to_string()))?;
     let id = find_deleted(request, authorizer, body.name, body.topic_id).await?;
-    match decide(&request.shard, Command::RestoreTopic(id, name.to_owned())).await? {
+    let reply = decide(&request.shard, Command::RestoreTopic(id, name.to_owned())).await?;
+    // A quorum recovery needs the new name. A failed write is retried in the background.
+    marker_file::save(&request.shard).await;
+    match reply {
         Reply::RestoredTopic(result) => result.map(|()| id),
         _ => Err(unexpected()),
     }

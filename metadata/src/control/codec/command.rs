@@ -9,7 +9,7 @@ use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 use crate::record::{BrokerRecord, DeferredMarker, MemberKey};
 
 /// The highest command kind.
-const NEWEST: u8 = 45;
+const NEWEST: u8 = 46;
 
 impl Command {
     /// Appends the encoded command to `out`.
@@ -59,6 +59,7 @@ variants! { Command:
     43 DeferMarkers(markers);
     44 RemoveMarkers(partition, leader_epoch);
     45 RecoverMarkers(markers);
+    46 RecoverTopicName(topic, name, leader_epoch);
 }
 
 variants! { Mode:
