@@ -1,6 +1,7 @@
 //! Outages combined with DeleteRecords, retention, open transactions and quorum recovery.
 
 use protocol::kafka::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use protocol::kafka::metadata::{MetadataRequest, MetadataResponse};
 
 use super::*;
 use crate::transactions::{Producer, TxnVersion};
@@ -225,7 +226,7 @@ fn leader_that_missed_a_deletion_rejects_the_next_transaction() {
     for version in [TxnVersion::V1, TxnVersion::V2] {
         let network = match tests::network::Network::new() {
             Ok(network) => network,
-            Err(error) => return assert!(std::env::var("CI").is_err(), "{error}"),
+            Err(error) => return assert!(!tests::suite::is_ci(), "{error}"),
         };
         let Some(mut cluster) = start_on(Some(network), "missed-deletion", 2) else { return };
         run(&cluster, "cluster config --set min.insync.replicas=1");
@@ -246,7 +247,10 @@ fn leader_that_missed_a_deletion_rejects_the_next_transaction() {
         let links =
             [(cluster.coordinators[0].plan.host.clone(), cluster.brokers[1].plan.host.clone())];
         cluster.cut(&links, &[2]).unwrap();
-        cluster.await_layout(TIMEOUT, |it| it.topic != "t" || it.leader != 2).unwrap();
+        until("commands no longer use broker 2", || {
+            let response = producer.client.call(Api::Metadata, 9, &MetadataRequest::default());
+            response.read::<MetadataResponse<'_>>().brokers.len() == 1
+        });
         run(&cluster, "topic delete t --yes");
         run(&cluster, "topic create t -p1 -r1");
         assert_eq!(producer.end(true), ErrorCode::None);
