@@ -125,7 +125,7 @@ fn bench_uses_tls_and_sasl_over_both_protocols() {
         let mut seeded = SeededRng::new(u64::from(std::process::id()) << 8 | name.len() as u64);
         let port = paths::free_port(&mut seeded).unwrap();
         let config = format!(
-            "[defaults]\n\"connections.max.reauth.ms\" = 600000\n\
+            "[defaults]\n\"connections.max.reauth.ms\" = 8000\n\
              [users.alice]\npassword-file = \"password\"\n\
              [[listeners]]\nname = \"USERS\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"SASL_SSL\"\n\
              wire-protocol = \"{wire_protocol}\"\ncertificate = \"server.crt\"\nkey = \"server.key\"\n"
@@ -141,13 +141,12 @@ fn bench_uses_tls_and_sasl_over_both_protocols() {
             command.args(["--duration", duration, "--ca"]).arg(ca.file("ca"));
             run(command, "")
         };
-        let (succeeded, printed) = bench("alice", "1s");
+        // The run outlasts the first SASL session.
+        let (succeeded, printed) = bench("alice", "9s");
         assert!(succeeded && printed.contains(r#""unread_records":0"#), "{printed}");
         assert!(!printed.contains(PASSWORD), "{printed}");
         let (succeeded, printed) = bench("carol", "1s");
         assert!(!succeeded && printed.contains("Authentication failed"), "{printed}");
-        let (succeeded, printed) = bench("alice", "3600s");
-        assert!(!succeeded && printed.contains("connections.max.reauth.ms"), "{printed}");
         fixture.finish();
     }
 }
