@@ -162,6 +162,10 @@ impl Controller {
                 draft.recover_topic_name(topic, name, epoch, now_ms);
                 Reply::Noted
             }
+            Command::SetRenameOffset(boundary, epoch) => {
+                draft.set_rename_offset(boundary, epoch);
+                Reply::Noted
+            }
             Command::RemoveMarkers(partition, leader_epoch) => {
                 if image.deferred_markers(partition).any(|it| it.leader_epoch < leader_epoch) {
                     draft.add_record(Record::MarkersWritten { partition, leader_epoch });

@@ -129,6 +129,8 @@ pub enum Command {
     RecoverMarkers(Vec<super::record::DeferredMarker>),
     /// Note a name that a topic had before a quorum recovery, at most until this leader epoch.
     RecoverTopicName(TopicId, String, LeaderEpoch),
+    /// Store the offset at which a topic was renamed, if the partition is still in this epoch.
+    SetRenameOffset(super::record::LogBoundary, LeaderEpoch),
     /// Remove the deferred markers that the partition's leader in this epoch has committed.
     RemoveMarkers(TopicPartition, LeaderEpoch),
     /// Return the settings from the controller's configuration file that only the controller reads.

@@ -17,6 +17,7 @@ use super::scram::{ScramCredential, ScramMechanism, SecretBytes};
 use super::topic_name;
 
 mod apply;
+mod boundaries;
 mod changes;
 mod deleted;
 mod markers;
@@ -48,6 +49,7 @@ pub struct Image {
     /// The brokers whose disk is not healthy.
     disk_states: Rc<BTreeMap<BrokerId, DiskState>>,
     markers: SortedMap<markers::MarkerKey, crate::record::DeferredMarker>,
+    boundaries: SortedMap<boundaries::BoundaryKey, crate::record::LogBoundary>,
     /// The former names of restored topics.
     renamed: Rc<BTreeMap<(TopicId, String), markers::FormerName>>,
     removals: Rc<removed::Removals>,

@@ -98,6 +98,8 @@ pub enum Record {
         /// Each partition's last leader epoch under that name; empty after a later renaming.
         leader_epochs: Vec<LeaderEpoch>,
     },
+    /// An offset was stored for a partition's future leaders.
+    LogBoundary(LogBoundary),
     /// The state of a broker's disk changed.
     DiskStateChanged {
         /// The broker id.
@@ -201,6 +203,29 @@ pub enum Record {
     },
 }
 
+/// An offset in a partition's log that applies to the records of `leader_epoch` and earlier.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogBoundary {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// What holds for the records below `offset`.
+    pub kind: BoundaryKind,
+    /// The last leader epoch whose records are affected.
+    pub leader_epoch: LeaderEpoch,
+    /// The first offset that is not affected.
+    pub offset: i64,
+}
+
+/// What holds for the records below a [`LogBoundary`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BoundaryKind {
+    /// A replica had deleted them before a quorum recovery (decision 0012).
+    Deleted,
+    /// They were written under a former name of the topic (decision 0037). Replaces the partition's
+    /// previous boundary of this kind.
+    Renamed,
+}
+
 /// A transaction marker for a partition of a deleted topic, to be written after a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeferredMarker {
@@ -231,6 +256,7 @@ impl Record {
             | Self::DiskStateChanged { .. } => formats::DISK_STATES,
             Self::ReplicaRemoved { .. } => formats::REMOVED_REPLICAS,
             Self::MarkerDeferred(_)
+            | Self::LogBoundary(_)
             | Self::MarkersWritten { .. }
             | Self::FormerTopicName { .. } => formats::DEFERRED_MARKERS,
             Self::ConfigSet { resource: Resource::Topic(_), key, value }

@@ -65,7 +65,7 @@ pub(crate) struct Producer {
     pub(crate) epoch: i16,
     /// Its partition of topic `t`; `sequence` is the next sequence number there.
     partition: i32,
-    sequence: i32,
+    pub(crate) sequence: i32,
 }
 
 /// Retries a request while it fails with a transient error, such as `ConcurrentTransactions`.

@@ -19,6 +19,7 @@ use storage::LogConfig;
 use crate::controller_client::decide::ChangeError;
 use crate::coordinators::internal_topics;
 use crate::partitions::partition::Partition;
+use crate::partitions::partition::boundaries::repeat_deletions;
 use crate::shard::limits::{self, Limit};
 use crate::shard::settings;
 use crate::shard::view::MetadataChange;
@@ -285,7 +286,9 @@ impl Shard {
                     return self.resign(topic, id);
                 }
                 // The new leader epoch must reach the disk before any record appended in it.
-                if let Err(error) = log.start_epoch(assignment.leader_epoch) {
+                let started = log.start_epoch(assignment.leader_epoch);
+                if let Err(error) = started.and_then(|_| repeat_deletions(&self.view.image(), &log))
+                {
                     tracing::error!(partition = %id, %error, "failed to start a leader epoch; not leading the partition");
                     return self.resign(topic, id);
                 }

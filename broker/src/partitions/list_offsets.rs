@@ -158,6 +158,9 @@ pub(crate) async fn trim(
     let to = if offset == ALL { high_watermark } else { offset };
     let to = Offset::new(to).filter(|to| to.get() <= high_watermark);
     let to = to.ok_or(ErrorCode::OffsetOutOfRange)?;
+    if partition.save_boundary(&shard).await.is_err() || partition.has_resigned() {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
     if partition.config().tiering.is_some() && to.get() > tiered::log_start(&shard, &partition.log)
     {
         let committed = tiered::commit(&shard, &partition, to.get(), None).await;

@@ -33,6 +33,7 @@ use crate::shard::{disk, settings};
 use rejections::RecentRejections;
 use replicas::ReplicationState;
 
+pub(crate) mod boundaries;
 mod lookup;
 mod rejections;
 mod replicas;
@@ -139,6 +140,8 @@ pub(crate) struct Partition {
     is_isolated: Cell<bool>,
     rejections: RecentRejections,
     verifications: transactions::Verifications,
+    /// The offset at which the topic was renamed, until the metadata has it.
+    unsaved_boundary: Cell<Option<metadata::record::LogBoundary>>,
 }
 
 /// A request to append one batch to a partition.
@@ -191,6 +194,7 @@ impl Partition {
             is_isolated: Cell::new(false),
             rejections: RecentRejections::default(),
             verifications: transactions::Verifications::default(),
+            unsaved_boundary: Cell::new(None),
         })
     }
 

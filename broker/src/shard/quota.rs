@@ -162,6 +162,7 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::DeferMarkers(_)
         | Command::RecoverMarkers(_)
         | Command::RecoverTopicName(..)
+        | Command::SetRenameOffset(..)
         | Command::RemoveMarkers(..)
         | Command::DescribeSettings
         | Command::ReportLoss { .. } => None,

@@ -77,7 +77,7 @@ impl Reassignment {
         if !self.moves.is_empty() {
             admin.start_reassignment(&self.moves).await?;
         }
-        let off_target = self.wait(cluster, &admin, out).await?;
+        let (off_target, deleted) = self.wait(cluster, &admin, out).await?;
         if throttle.is_some() {
             scope.remove(&admin).await?;
         }
@@ -87,20 +87,24 @@ impl Reassignment {
                 counted(off_target, "partition")
             )));
         }
-        match self.moves.len() {
+        if deleted > 0 {
+            let count = counted(deleted, "partition");
+            print_line(out, &format!("skipped {count} whose topic was deleted"))?;
+        }
+        match self.moves.len() - deleted {
             0 => Ok(()),
             1 => print_line(out, "1 partition has moved"),
             count => print_line(out, &format!("{count} partitions have moved")),
         }
     }
 
-    /// Waits until no move is in progress. Returns the number of partitions that are off target.
+    /// Waits until no move is in progress. Returns the result of [`Self::count_off_target`].
     async fn wait(
         &self,
         cluster: &Cluster,
         admin: &Admin,
         out: &mut dyn Write,
-    ) -> Result<usize, CliError> {
+    ) -> Result<(usize, usize), CliError> {
         let world = cluster.world();
         let own: BTreeSet<&NamedPartition> =
             self.moves.iter().map(|it| &it.current.partition).collect();
@@ -116,10 +120,10 @@ impl Reassignment {
             progress.set_position(self.moves.len().saturating_sub(left.len()) as u64);
             if left.is_empty() {
                 // The queried broker's metadata may not include the reassignment yet.
-                let off_target = self.count_off_target(admin).await?;
+                let (off_target, deleted) = self.count_off_target(admin).await?;
                 if off_target == 0 || idle_polls == IDLE_POLLS_MAX {
                     progress.clear();
-                    return Ok(off_target);
+                    return Ok((off_target, deleted));
                 }
                 idle_polls += 1;
             } else if world.now() >= next_status {
@@ -138,8 +142,8 @@ impl Reassignment {
         }
     }
 
-    /// Counts the partitions whose replicas differ from their target. Deleted topics are ignored.
-    async fn count_off_target(&self, admin: &Admin) -> Result<usize, CliError> {
+    /// Counts the partitions whose replicas differ from their target, and those of deleted topics.
+    async fn count_off_target(&self, admin: &Admin) -> Result<(usize, usize), CliError> {
         let topics = admin.describe_all_topics().await?;
         let topics: BTreeMap<&str, _> = topics.iter().map(|it| (it.name(), it)).collect();
         let is_off_target = |it: &&PlannedMove| {
@@ -147,7 +151,11 @@ impl Reassignment {
             let view = topics.get(topic.as_str()).and_then(|view| view.partition(*index));
             view.is_some_and(|view| view.replicas != it.to)
         };
-        Ok(self.moves.iter().filter(is_off_target).count())
+        let is_deleted = |it: &&PlannedMove| !topics.contains_key(it.current.partition.0.as_str());
+        Ok((
+            self.moves.iter().filter(is_off_target).count(),
+            self.moves.iter().filter(is_deleted).count(),
+        ))
     }
 }
 

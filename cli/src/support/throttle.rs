@@ -33,10 +33,10 @@ impl ThrottleScope {
         all
     }
 
-    /// Returns all topics and brokers of the cluster.
+    /// Returns all topics and brokers of the cluster, including brokers that are down.
     pub(crate) async fn everything(admin: &Admin) -> Result<Self, ClientError> {
         let topics = admin.list_topics().await?.into_iter().map(|it| (it.name, Default::default()));
-        let brokers = admin.describe_cluster().await?.brokers.into_iter().map(|it| it.id);
+        let brokers = admin.cluster_report().await?.brokers.into_iter().map(|it| it.id);
         Ok(Self { topics: topics.collect(), brokers: brokers.collect() })
     }
 

@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 
 use metadata::image::{DeletedTopic, Image, Topic};
-use metadata::record::{BrokerState, DeferredMarker, DiskState, PartitionRecord, Record};
+use metadata::record::{
+    BoundaryKind, BrokerState, DeferredMarker, DiskState, LogBoundary, PartitionRecord, Record,
+};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, TopicId, TopicPartition, formats};
 
 use super::{CommandError, Draft, PARTITIONS_PER_REQUEST};
@@ -115,6 +117,17 @@ impl Draft<'_> {
             self.update_partition(policy, next_leader_epoch);
         }
         Ok(())
+    }
+
+    /// Ignores a former leader, whose offset may be wrong after an unclean election.
+    pub(super) fn set_rename_offset(&mut self, boundary: LogBoundary, epoch: LeaderEpoch) {
+        let id = boundary.partition;
+        if boundary.kind == BoundaryKind::Renamed
+            && self.image.renamed_after(id) == Some(boundary.leader_epoch)
+            && self.image.partition(id.topic, id.index).is_some_and(|it| it.leader_epoch == epoch)
+        {
+            self.add_record(Record::LogBoundary(boundary));
+        }
     }
 
     pub(super) fn defer_markers(&mut self, markers: Vec<DeferredMarker>) {

@@ -39,6 +39,7 @@ impl Draft<'_> {
                 ));
             }
             check_remaining(partition, &original)?;
+            check_stays_writable(partition, &original, policy.in_sync_min)?;
             self.update_partition(policy, |record| {
                 record.replicas = original;
                 record.target.clear();
@@ -81,4 +82,19 @@ fn check_remaining(partition: &Partition, replicas: &[BrokerId]) -> Result<(), C
         return Ok(());
     };
     Err(CommandError::new(ErrorCode::InvalidReplicaAssignment, message))
+}
+
+/// Rejects a cancellation that would take the ISR below `min.insync.replicas` (KAFKA-14424).
+fn check_stays_writable(
+    partition: &Partition,
+    original: &[BrokerId],
+    in_sync_min: u32,
+) -> Result<(), CommandError> {
+    let needed = (in_sync_min as usize).min(original.len());
+    let staying = partition.in_sync.iter().filter(|it| original.contains(it)).count();
+    if staying < needed && partition.in_sync.len() >= needed {
+        let message = "Fewer than min.insync.replicas of the original replicas are in sync, so writes would stop; start their brokers, or reassign the partition to its in-sync replicas.";
+        return Err(CommandError::new(ErrorCode::InvalidReplicaAssignment, message));
+    }
+    Ok(())
 }

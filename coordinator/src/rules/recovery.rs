@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use metadata::control::LogEnd;
-use metadata::record::{DeferredMarker, PartitionRecord, Record};
+use metadata::record::{BoundaryKind, DeferredMarker, LogBoundary, PartitionRecord, Record};
 use metadata::recovery::{LEADER_EPOCH_STEP, awaits_log_ends};
-use protocol::{LeaderEpoch, TopicPartition};
+use protocol::{LeaderEpoch, TopicPartition, formats};
 
 use super::Draft;
 use super::brokers::clock_epoch;
@@ -21,11 +21,34 @@ impl Draft<'_> {
         for (id, reports) in by_partition {
             if let Some(record) = self.elect_most_complete(id, &reports, clock_epoch(now_ms)) {
                 self.extend_markers(id, record.leader_epoch);
+                self.keep_deletions(id, &reports);
                 self.add_record(Record::Partition(record));
                 if let Some(topic) = self.image.topic(id.topic) {
                     // The new leader may be all that a reassignment was waiting for.
                     self.update_partition(self.policy_for(id, topic), |_| {});
                 }
+            }
+        }
+    }
+
+    /// Stores the log start offsets that some replica has not reached, because the most complete
+    /// log may have missed a DeleteRecords request.
+    fn keep_deletions(&mut self, partition: TopicPartition, reports: &[&LogEnd]) {
+        // The local start of a tiered log also moves when nothing is deleted.
+        if self.image.remote_log(partition).is_some()
+            || self.image.formats() < formats::REPLICATED_LOG_START
+        {
+            return;
+        }
+        let kind = BoundaryKind::Deleted;
+        for report in reports {
+            let (leader_epoch, offset) = (report.leader_epoch, report.start.min(report.end));
+            let covers = |it: &LogBoundary| it.leader_epoch == leader_epoch && it.offset >= offset;
+            if reports.iter().any(|it| it.start < offset)
+                && !self.image.log_boundaries(partition, kind).any(covers)
+            {
+                let boundary = LogBoundary { partition, kind, leader_epoch, offset };
+                self.add_record(Record::LogBoundary(boundary));
             }
         }
     }

@@ -113,6 +113,7 @@ impl Image {
                 self.record_removal(*broker, (*topic, *index));
                 Ok(())
             }
+            Record::LogBoundary(boundary) => self.set_boundary(boundary),
             Record::MarkerDeferred(marker) => self.defer_marker(marker),
             Record::MarkersWritten { partition, leader_epoch } => {
                 self.remove_written_markers(*partition, *leader_epoch);
@@ -257,6 +258,7 @@ impl Image {
         let brokers: BTreeSet<BrokerId> = partitions.flat_map(|it| &it.replicas).copied().collect();
         self.delete_topic(id)?;
         self.forget_markers(id);
+        self.forget_boundaries(id);
         for broker in brokers {
             self.record_removal(broker, (id, None));
         }

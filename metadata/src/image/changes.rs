@@ -83,6 +83,7 @@ impl Changes {
             Record::TopicCreated { .. }
             | Record::DiskStateChanged { .. }
             | Record::ReplicaRemoved { .. }
+            | Record::LogBoundary(_)
             | Record::MarkerDeferred(_)
             | Record::MarkersWritten { .. }
             | Record::FormerTopicName { .. }

@@ -10,8 +10,8 @@ use super::encode::{
     TOPIC_CREATED, TOPIC_DELETED, TOPIC_RESTORED, TOPIC_SOFT_DELETED, WITH_SERVED_EPOCH,
 };
 use super::encode::{
-    FORMER_TOPIC_NAME, MARKER_DEFERRED, MARKERS_WRITTEN, REMOTE_LOG_ADVANCED, REMOTE_LOGS_REMOVED,
-    REMOTE_SEGMENT_ADDED, REPLICA_REMOVED, WITH_LEADER_EPOCHS,
+    FORMER_TOPIC_NAME, LOG_BOUNDARY, MARKER_DEFERRED, MARKERS_WRITTEN, REMOTE_LOG_ADVANCED,
+    REMOTE_LOGS_REMOVED, REMOTE_SEGMENT_ADDED, REPLICA_REMOVED, WITH_LEADER_EPOCHS,
 };
 use super::{
     BrokerRecord, BrokerState, DecodeError, MemberKey, PartitionRecord, RECORD_BYTES_MAX, Record,
@@ -35,7 +35,7 @@ impl Record {
             BROKER_REGISTERED => WITH_SERVED_EPOCH,
             PARTITION => CLUSTERED,
             FORMER_TOPIC_NAME => WITH_LEADER_EPOCHS,
-            TOPIC_CREATED..=MARKERS_WRITTEN => FIRST,
+            TOPIC_CREATED..=LOG_BOUNDARY => FIRST,
             unknown => return Err(DecodeError::UnknownKind(unknown)),
         };
         if version > known {
@@ -61,6 +61,7 @@ impl Record {
                 index: fields.take("partition index")?,
             },
             MARKER_DEFERRED => Self::MarkerDeferred(fields.take("marker")?),
+            LOG_BOUNDARY => Self::LogBoundary(fields.take("boundary")?),
             MARKERS_WRITTEN => Self::MarkersWritten {
                 partition: fields.take("partition")?,
                 leader_epoch: fields.take("leader epoch")?,

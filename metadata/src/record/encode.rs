@@ -32,6 +32,7 @@ pub(super) const REMOTE_LOG_ADVANCED: u8 = 23;
 pub(super) const REMOTE_LOGS_REMOVED: u8 = 24;
 pub(super) const FORMER_TOPIC_NAME: u8 = 25;
 pub(super) const MARKERS_WRITTEN: u8 = 26;
+pub(super) const LOG_BOUNDARY: u8 = 27;
 
 pub(super) const RESOURCE_TOPIC: u8 = 1;
 pub(super) const RESOURCE_BROKER: u8 = 2;
@@ -84,6 +85,10 @@ impl Record {
             Self::MarkerDeferred(marker) => {
                 out.extend([MARKER_DEFERRED, FIRST]);
                 marker.put(out);
+            }
+            Self::LogBoundary(boundary) => {
+                out.extend([LOG_BOUNDARY, FIRST]);
+                boundary.put(out);
             }
             Self::MarkersWritten { partition, leader_epoch } => {
                 out.extend([MARKERS_WRITTEN, FIRST]);

@@ -34,6 +34,12 @@ pub(crate) fn any_record() -> BoxedStrategy<Record> {
             Record::ReplicaRemoved { broker, topic, index: index.and_then(PartitionIndex::new) }
         }),
         1 => any_marker().prop_map(Record::MarkerDeferred),
+        1 => any_marker().prop_map(|it| Record::LogBoundary(LogBoundary {
+            partition: it.partition,
+            kind: if it.committed { BoundaryKind::Deleted } else { BoundaryKind::Renamed },
+            leader_epoch: it.leader_epoch,
+            offset: it.producer_id,
+        })),
         1 => any_marker().prop_map(|it| {
             Record::MarkersWritten { partition: it.partition, leader_epoch: it.leader_epoch }
         }),

@@ -266,7 +266,7 @@ fn leader_that_missed_a_deletion_rejects_the_next_transaction() {
     }
 }
 
-/// Kills the only broker and coordinator, and restarts them with the metadata in `backup`.
+/// Kills broker 1 and the coordinator, and starts all nodes with the metadata in `backup`.
 fn recover_from(cluster: &mut Cluster, backup: &Path) {
     cluster.brokers[0].kill().unwrap();
     let coordinator = &mut cluster.coordinators[0];
@@ -290,7 +290,8 @@ fn recover_from(cluster: &mut Cluster, backup: &Path) {
         .unwrap();
     assert!(output.status.success(), "{output:?}");
     coordinator.start().unwrap();
-    cluster.brokers[0].start().unwrap();
+    cluster.brokers.iter_mut().for_each(|it| it.launch().unwrap());
+    cluster.await_all().unwrap();
     cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
 }
 
@@ -333,5 +334,47 @@ fn transaction_commits_after_a_recovery_took_its_topics_name() {
     assert_eq!(producer.end(true), ErrorCode::None);
     let read = || run(&cluster, "consume old --exit --isolation-level read_committed");
     until("the transaction is visible", || read() == "committed\n");
+    finish(cluster);
+}
+
+#[test]
+fn recovery_keeps_a_deletion_that_the_longest_log_missed() {
+    let Some(mut cluster) = start("missed-trim", 3) else { return };
+    run(&cluster, "topic create t -p1 -r3 -smin.insync.replicas=2");
+    cluster.prefer(TIMEOUT, |_| vec![1, 2, 3]).unwrap();
+    produce(&cluster, "t", "a:1\nb:2\n");
+    let backup = cluster.dir.join("backup");
+    run(&cluster, &format!("cluster backup {}", backup.display()));
+    run(&cluster, "topic alter t -smin.insync.replicas=1");
+    cluster.brokers[1..].iter_mut().for_each(|it| it.stop().unwrap());
+    produce(&cluster, "t", "c:3\n");
+    elect_unclean(&mut cluster);
+    cluster.brokers[2].start().unwrap();
+    cluster.await_layout(TIMEOUT, |it| it.topic != "t" || it.in_sync.len() == 2).unwrap();
+    assert_eq!(delete_records(&cluster, 2, 1), Ok(1));
+    cluster.brokers[2].kill().unwrap();
+    cluster.brokers[1].kill().unwrap();
+    // Only this log shows the second leader epoch.
+    fs::remove_dir_all(&cluster.brokers[1].plan.dir).unwrap();
+    recover_from(&mut cluster, &backup);
+    assert_eq!(records(&cluster), "b:2\nc:3\n");
+    finish(cluster);
+}
+
+#[test]
+fn renamed_topic_recognizes_the_retry_of_a_deleted_batch() {
+    let Some(mut cluster) = start("renamed-retry", 1) else { return };
+    run(&cluster, "topic create old -p1");
+    produce(&cluster, "old", "a:1\n");
+    run(&cluster, "topic delete old --yes");
+    run(&cluster, "topic restore old --as t");
+    let mut producer = Producer::over(connect(&cluster, 1), "a", TxnVersion::V1, 600_000);
+    assert_eq!(producer.send("once"), ErrorCode::None);
+    assert_eq!(delete_records(&cluster, 1, 2), Ok(2));
+    cluster.brokers[0].kill().unwrap();
+    cluster.brokers[0].start().unwrap();
+    (producer.client, producer.sequence) = (connect(&cluster, 1), 0);
+    assert_eq!(producer.send("once"), ErrorCode::None);
+    assert_eq!(records(&cluster), "");
     finish(cluster);
 }

@@ -52,6 +52,8 @@ exec 3> input
 echo first >&3
 eventually 0 '^2$' json '.partitions[0].end_offset' topic describe t
 kill -STOP $dev
+# The signal reaches one thread, and the others run until that one is scheduled.
+while ps -L -o state= -p $dev | grep -qv T; do sleep 0.1; done
 began=$SECONDS
 echo second >&3; exec 3>&-
 wait $producer && fail "a frozen broker acknowledged a record"

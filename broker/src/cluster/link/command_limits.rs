@@ -22,9 +22,9 @@ impl CommandLimits {
     /// Waits until `command` may start. The caller keeps the result through all its attempts.
     pub(super) async fn admit(&self, command: &Command) -> Option<Permit> {
         match command {
-            Command::DeferMarkers(_) | Command::RemoveMarkers(..) => {
-                Some(self.markers.acquire(1).await)
-            }
+            Command::DeferMarkers(_)
+            | Command::RemoveMarkers(..)
+            | Command::SetRenameOffset(..) => Some(self.markers.acquire(1).await),
             _ => None,
         }
     }

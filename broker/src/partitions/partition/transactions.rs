@@ -241,10 +241,7 @@ impl Partition {
     /// Prepares a new leader for producers that kept running through a restore or a recovery.
     pub(crate) fn resume_producers(self: &Rc<Self>, shard: &Rc<Shard>) {
         let image = shard.view.image();
-        // Clients count sequence numbers per topic name, so new batches would pass for retries.
-        if let Some((_, end)) = image.renamed_after(self.id).and_then(|it| self.log.epoch_end(it)) {
-            self.log.ignore_sequences_below(end);
-        }
+        self.restart_sequences(shard);
         self.verifications.before_recovery.set(epoch_before_recovery(&image, self.epoch()));
         self.write_deferred_markers(shard);
     }

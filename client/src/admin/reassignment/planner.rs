@@ -22,6 +22,7 @@ struct Planner<'a> {
     /// The brokers that may receive replicas.
     loads: BTreeMap<i32, Load>,
     racks: BTreeMap<i32, Option<&'a str>>,
+    up: BTreeSet<i32>,
     goal: &'a ReassignmentGoal,
     /// The planned assignments of the partitions that may move.
     target: Vec<ReplicaAssignment>,
@@ -46,6 +47,7 @@ pub(super) fn plan(
     let mut planner = Planner {
         loads: receiving.map(|broker| (broker.id, Load::default())).collect(),
         racks: staying.map(|broker| (broker.id, broker.rack.as_deref())).collect(),
+        up: brokers.iter().filter(|broker| broker.is_up).map(|broker| broker.id).collect(),
         goal,
         target: movable.clone().cloned().collect(),
     };
@@ -126,7 +128,7 @@ impl Planner<'_> {
             let factor = self.factor_of(&self.target[at], factor);
             while self.target[at].replicas.len() > factor {
                 let assignment = &self.target[at];
-                // Remove replicas on draining brokers first, then on down or cordoned brokers, then
+                // Remove replicas on draining brokers, then on down, then on cordoned ones, then
                 // in the rack with the most replicas, then on the most loaded broker. Keep the
                 // preferred leader if its broker is available.
                 let may_go = assignment.replicas.iter().enumerate();
@@ -134,7 +136,7 @@ impl Planner<'_> {
                 let least_wanted = may_go.max_by_key(|(slot, id)| {
                     let in_rack = self.replicas_in_same_rack(assignment, *slot, **id);
                     let load = self.loads.get(id).map(|load| (load.replicas, load.bytes));
-                    (draining.contains(id), load.is_none(), in_rack, load)
+                    (draining.contains(id), !self.up.contains(id), load.is_none(), in_rack, load)
                 });
                 let Some((slot, _)) = least_wanted else { break };
                 let (gone, bytes) = (self.target[at].replicas.remove(slot), self.target[at].bytes);

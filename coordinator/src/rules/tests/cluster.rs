@@ -668,3 +668,13 @@ fn reassignment_without_a_leader_keeps_its_eligible_new_replica() {
     cluster.set(1, BrokerState::Fenced);
     assert_eq!(expect_error(cluster.reassign(None)).0, ErrorCode::InvalidReplicaAssignment);
 }
+
+#[test]
+fn cancelling_a_reassignment_does_not_stop_writes() {
+    let mut cluster = Cluster::with(4, &[1, 2], "2");
+    cluster.reassign(Some(&[3, 4])).unwrap();
+    cluster.alter_isr(cluster.request(&[1, 3])).unwrap();
+    assert_eq!(expect_error(cluster.reassign(None)).0, ErrorCode::InvalidReplicaAssignment);
+    cluster.reassign(Some(&[1, 3])).unwrap();
+    assert_eq!(*cluster.first().1.replicas, [broker(1), broker(3)]);
+}

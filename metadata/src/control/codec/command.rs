@@ -6,10 +6,10 @@ use super::super::{
     OperationKind, Reassignment, Registration, UpgradeType,
 };
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
-use crate::record::{BrokerRecord, DeferredMarker, MemberKey};
+use crate::record::{BoundaryKind, BrokerRecord, DeferredMarker, LogBoundary, MemberKey};
 
 /// The highest command kind.
-const NEWEST: u8 = 46;
+const NEWEST: u8 = 47;
 
 impl Command {
     /// Appends the encoded command to `out`.
@@ -60,6 +60,12 @@ variants! { Command:
     44 RemoveMarkers(partition, leader_epoch);
     45 RecoverMarkers(markers);
     46 RecoverTopicName(topic, name, leader_epoch);
+    47 SetRenameOffset(boundary, leader_epoch);
+}
+
+variants! { BoundaryKind:
+    0 Deleted;
+    1 Renamed;
 }
 
 variants! { Mode:
@@ -112,6 +118,7 @@ structs! {
     FeatureUpdate { name, level, kind }
     AlterScram { deletions, upsertions, decoy_key }
     AlterQuotas { entity, changes }
+    LogBoundary { partition, kind, leader_epoch, offset }
     DeferredMarker {
         partition, leader_epoch, producer_id, producer_epoch, coordinator_epoch, committed, bumps_epoch
     }

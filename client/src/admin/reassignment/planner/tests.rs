@@ -151,3 +151,11 @@ fn lower_replication_factor_keeps_replicas_in_different_racks() {
     let moves = plan(&partitions, &brokers, &goal(&[], Some(2))).unwrap();
     assert_eq!(moves.iter().map(|it| &it.to[1..]).collect::<Vec<_>>(), [[3]; 6]);
 }
+
+#[test]
+fn lower_factor_keeps_a_cordoned_broker_rather_than_a_dead_one() {
+    let down = BrokerStatus { is_up: false, ..broker(1, "") };
+    let brokers = [down, BrokerStatus { is_cordoned: true, ..broker(2, "") }, broker(3, "")];
+    let moves = plan(&[assignment(0, &[1, 2], 1)], &brokers, &goal(&[], Some(1))).unwrap();
+    assert_eq!(targets(&moves), [("t", &[2][..])]);
+}
