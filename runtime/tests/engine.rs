@@ -89,9 +89,14 @@ fn dropped_write_keeps_its_buffer_until_completion(io: IoBackend) {
                 world.yield_now().await;
             }
         }
-        world.sleep(Duration::from_millis(200)).await;
         for round in 0..COUNT {
-            let read = file.read_at(u64::from(round) * BYTES as u64, BYTES).await.unwrap();
+            // Zeros remain until the dropped write completes.
+            let read = loop {
+                let read = file.read_at(u64::from(round) * BYTES as u64, BYTES).await.unwrap();
+                if !read.contains(&0) {
+                    break read;
+                }
+            };
             assert!(read.iter().all(|&byte| byte == round + 1), "{round}: {}", read[0]);
         }
         assert!(world.pool_stats().recycled_count > 0, "the memory returns to the pool");

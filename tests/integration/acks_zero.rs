@@ -88,7 +88,7 @@ fn producers_that_outrun_the_disk_of_another_shard_lose_nothing() {
             });
         }
     });
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + TIMEOUT;
     while end_offset(&mut client, 0) < i64::from(CONNECTIONS * BATCHES) && Instant::now() < deadline
     {
         thread::sleep(Duration::from_millis(50));

@@ -36,7 +36,7 @@ mod enforcement;
 
 const TOPIC: &str = "orders";
 /// The quota in bytes per second; `REQUEST_BYTES` is the size of one request.
-const RATE: f64 = 2_000_000.0;
+const RATE: f64 = 500_000.0;
 const REQUEST_BYTES: usize = 100_000;
 
 /// Sets or removes the default quota of an entity type.
@@ -77,28 +77,30 @@ fn records() -> Vec<u8> {
 }
 
 /// Measures the combined bytes per second of `connections` producers after the burst allowance is
-/// used up.
-fn rate(server: &Server, connections: i32) -> f64 {
+/// used up. Also returns their median throttle time in milliseconds.
+fn rate(server: &Server, connections: i32) -> (f64, i32) {
     let records = records();
     let mut first = server.connect();
-    while produce(&mut first, 0, &records) == 0 {}
-    let started_at = Instant::now();
+    let mut started_at = Instant::now();
+    while produce(&mut first, 0, &records) == 0 {
+        started_at = Instant::now();
+    }
     let writers: Vec<_> = (0..connections)
         .map(|number| {
             let (port, records) = (server.plan.kafka, records.clone());
             thread::spawn(move || {
                 let mut client = Client::connect(port);
-                let mut requests = 0;
-                while started_at.elapsed() < Duration::from_secs(4) {
-                    produce(&mut client, number % 4, &records);
-                    requests += 1;
+                let mut throttle_times = Vec::new();
+                while throttle_times.is_empty() || started_at.elapsed() < Duration::from_secs(4) {
+                    throttle_times.push(produce(&mut client, number % 4, &records));
                 }
-                requests
+                throttle_times
             })
         })
         .collect();
-    let requests: usize = writers.into_iter().map(|writer| writer.join().unwrap()).sum();
-    (requests * records.len()) as f64 / started_at.elapsed().as_secs_f64()
+    let mut all: Vec<i32> = writers.into_iter().flat_map(|it| it.join().unwrap()).collect();
+    all.sort_unstable();
+    ((all.len() * records.len()) as f64 / started_at.elapsed().as_secs_f64(), all[all.len() / 2])
 }
 
 #[test]
@@ -112,15 +114,15 @@ fn produce_quota_is_shared_by_all_connections_and_shards() {
     let set = alter(&mut client, "client-id", "producer_byte_rate", Some(RATE));
     assert_eq!(set, ErrorCode::None);
     for connections in [1, 4, 16] {
-        let reached = rate(&server, connections);
+        let (reached, throttle_ms) = rate(&server, connections);
         let share = reached / RATE;
         println!("{connections} connections: {share:.2} of the quota");
         // Each connection may have one extra request in flight when the measurement ends.
         let more = f64::from(connections) * REQUEST_BYTES as f64 / (4.0 * RATE);
-        assert!(
-            (0.9..1.1 + more).contains(&share),
-            "{connections} connections: {reached} a second"
-        );
+        assert!(share < 1.1 + more, "{connections} connections: {reached} a second");
+        // A client waits for about one request per connection. More would leave the quota unused.
+        let requests = f64::from(throttle_ms) / 1e3 * RATE / REQUEST_BYTES as f64;
+        assert!(requests < f64::from(connections + 2), "{connections}: {throttle_ms} ms");
     }
     assert_eq!(alter(&mut client, "client-id", "producer_byte_rate", None), ErrorCode::None);
     assert_eq!(produce(&mut server.connect(), 0, &records()), 0);
@@ -148,9 +150,12 @@ fn fetch_and_controller_mutation_quotas_are_enforced() {
     let throttle_time = response.read::<FetchResponse<'_>>().throttle_time_ms;
     assert!((85_000..95_000).contains(&throttle_time), "{throttle_time} ms");
 
-    assert_eq!(alter(&mut client, "user", "controller_mutation_rate", Some(1.0)), ErrorCode::None);
+    assert_eq!(
+        alter(&mut client, "user", "controller_mutation_rate", Some(0.125)),
+        ErrorCode::None
+    );
     assert_eq!(client.create("large", 11, &[]), ErrorCode::None);
-    assert_eq!(client.create("late", 1, &[]), ErrorCode::ThrottlingQuotaExceeded);
+    assert_eq!(server.connect().create("late", 1, &[]), ErrorCode::ThrottlingQuotaExceeded);
 
     let any = ComponentData { entity_type: "user", match_type: 2, match_: None };
     let request = DescribeClientQuotasRequest { components: vec![any], strict: true };
@@ -158,7 +163,7 @@ fn fetch_and_controller_mutation_quotas_are_enforced() {
     let entries = response.read::<DescribeClientQuotasResponse<'_>>().entries.unwrap();
     let values: Vec<_> = entries[0].values.iter().map(|it| (it.key, it.value)).collect();
     assert_eq!(entries.len(), 1);
-    assert_eq!(values, [("consumer_byte_rate", 1_000.0), ("controller_mutation_rate", 1.0)]);
+    assert_eq!(values, [("consumer_byte_rate", 1_000.0), ("controller_mutation_rate", 0.125)]);
 }
 
 /// Requests metadata for all topics and returns the throttle time.
@@ -167,12 +172,6 @@ fn describe_all(client: &mut Client) -> Duration {
     let response = client.call(Api::Metadata, 12, &request);
     let throttle_time = response.read::<MetadataResponse<'_>>().throttle_time_ms;
     Duration::from_millis(throttle_time.try_into().unwrap())
-}
-
-/// Returns the number of Metadata requests that complete within `time`.
-fn count(client: &mut Client, time: Duration) -> usize {
-    let started_at = Instant::now();
-    std::iter::from_fn(|| (started_at.elapsed() < time).then(|| describe_all(client))).count()
 }
 
 fn api_versions(client: &mut Client) -> i32 {
@@ -224,16 +223,16 @@ fn request_quota_throttles_only_the_offending_client() {
     // The quota is 0.5% of a core, with a burst allowance of ten seconds.
     let mut greedy = server.connect().named("greedy");
     let started_at = Instant::now();
-    let throttle_time = loop {
+    let (sent_at, throttle_time) = loop {
         assert!(started_at.elapsed() < Duration::from_secs(20), "the client is never throttled");
+        let sent_at = Instant::now();
         match describe_all(&mut greedy) {
             Duration::ZERO => {}
-            throttle_time => break throttle_time,
+            throttle_time => break (sent_at, throttle_time),
         }
     };
     // Kafka clients back off on their own. If a client does not, the broker mutes its connection.
     assert!(throttle_time <= Duration::from_secs(1), "{throttle_time:?}");
-    let sent_at = Instant::now();
     describe_all(&mut greedy);
     assert!(
         sent_at.elapsed() + Duration::from_millis(20) >= throttle_time,
@@ -251,14 +250,7 @@ fn request_quota_throttles_only_the_offending_client() {
         [api_versions(&mut greedy), delete_offset(&mut greedy), commit_offset(&mut greedy).1];
     assert!(throttle_time.iter().all(|throttle_ms| *throttle_ms > 0), "{throttle_time:?}");
 
-    let time = Duration::from_secs(2);
-    let (many, few) = thread::scope(|scope| {
-        let throttled = scope.spawn(|| count(&mut greedy, time));
-        (count(&mut other, time), throttled.join().unwrap())
-    });
-    println!("{few} requests of the one, {many} of the other");
-    assert!(many > 10 * few, "{few} and {many}");
-    assert_eq!(describe_all(&mut other), Duration::ZERO);
+    assert!((0..20).all(|_| describe_all(&mut other).is_zero()));
 }
 
 #[test]
@@ -274,7 +266,7 @@ fn connection_creation_rate_is_limited_per_address() {
     let before = server.plan.metric("corelog_connections_rejected_total").unwrap();
     let started_at = Instant::now();
     let connected: Vec<_> =
-        (0..40).map(|_| std::net::TcpStream::connect(("127.0.0.1", server.plan.kafka))).collect();
+        (0..100).map(|_| std::net::TcpStream::connect(("127.0.0.1", server.plan.kafka))).collect();
     let rejected = || server.plan.metric("corelog_connections_rejected_total").unwrap() - before;
     // The burst allowance is ten connections, and it refills at one per second.
     while rejected() < 25.0 {

@@ -13,6 +13,7 @@ use tests::seeded::SeededRng;
 
 use crate::cli;
 use crate::fixture::{Fixture, is_apache_kafka};
+use crate::wait::eventually;
 
 const PASSWORD: &str = "open sesame";
 /// SASL session lifetime. Long enough for a client on a busy machine to reauthenticate.
@@ -81,17 +82,21 @@ fn check_users_and_acls(wire_protocol: &str) {
     assert!(!succeeded && printed.contains("TOPIC_AUTHORIZATION_FAILED"), "{printed}");
     allow(&fixture, "User:alice", &["--operation", "all", "--topic", "orders"]);
 
+    // Only a reauthentication raises this difference; a reconnect does not.
+    let metric = |name: &str| fixture.plan.metric(name).unwrap();
+    let surplus =
+        || metric("corelog_authentications_total") - metric("corelog_connections_accepted_total");
+    let before = surplus();
     let mut reading =
         corelog(&fixture, by("alice"), &["consume", "orders", "--offset", "earliest"]);
     let mut reading = reading.spawn().unwrap();
     let mut lines = BufReader::new(reading.stdout.take().unwrap()).lines();
-    for line in ["one", "two"] {
+    for (line, count) in [("one", 4.0), ("two", 8.0)] {
         let (succeeded, printed) =
             run(corelog(&fixture, by("alice"), &["produce", "orders"]), line);
         assert!(succeeded, "{printed}");
         assert_eq!(lines.next().unwrap().unwrap(), line);
-        // Sleep on purpose, so that the consumer has to reauthenticate.
-        std::thread::sleep(SESSION_LIFETIME * 2);
+        eventually("the consumer reauthenticates", || surplus() >= before + count);
     }
     reading.kill().unwrap();
     reading.wait().unwrap();
@@ -100,8 +105,6 @@ fn check_users_and_acls(wire_protocol: &str) {
     assert!(!succeeded, "bob has no ACL and must be denied");
     let (succeeded, printed) = run(corelog(&fixture, by("carol"), &["topic", "list"]), "");
     assert!(!succeeded && printed.contains("Authentication failed"), "{printed}");
-    let log = fixture.log();
-    assert!(!log.contains("session expired"), "a client did not reauthenticate: {log}");
     fixture.finish();
 }
 

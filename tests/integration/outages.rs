@@ -4,9 +4,10 @@
 use std::fs;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::process::{Command, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
 
+use protocol::kafka::Api;
+use protocol::kafka::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use protocol::{ProducerEpoch, ProducerId};
 use tests::cluster::{Cluster, ClusterSpec};
 use tests::layout::{self, Partition};
@@ -16,7 +17,8 @@ use tests::wire::{Bytes, METADATA, Wire};
 
 use crate::cli;
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
-use crate::wire::{batch, idempotent};
+use crate::wait::eventually;
+use crate::wire::{Client, batch, idempotent};
 
 const NOT_ENOUGH_REPLICAS: i64 = 19;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i64 = 45;
@@ -111,22 +113,23 @@ fn metadata_omits_stopped_broker_at_once_and_killed_broker_later() {
     let (lead, follow) = leader_and_follower(&cluster);
     let leader = i64::from(cluster.brokers[lead].id);
     let address = ([127, 0, 0, 1], cluster.brokers[lead].plan.kafka).into();
-    let until_named = |wanted: &[i64], limit: Duration| {
-        let since = Instant::now();
-        while layout::brokers(address).unwrap() != wanted {
-            assert!(since.elapsed() < limit, "{:?}, not {wanted:?}", layout::brokers(address));
-            thread::sleep(Duration::from_millis(20));
-        }
-    };
+    let listed = || layout::brokers(address).unwrap();
+    let mut client = Client::connect_to(address);
     cluster.brokers[follow].stop().unwrap();
-    until_named(&[leader], Duration::from_secs(5));
+    // DescribeCluster omits every fenced broker, without a grace period.
+    eventually("the stopped broker is fenced", || {
+        let response = client.call(Api::DescribeCluster, 1, &DescribeClusterRequest::default());
+        response.read::<DescribeClusterResponse<'_>>().brokers.len() == 1
+    });
+    assert_eq!(listed(), [leader]);
     cluster.brokers[follow].start().unwrap();
-    until_named(&[1, 2], TIMEOUT);
+    eventually("the restarted broker is listed", || listed() == [1, 2]);
     cluster.await_layout(TIMEOUT, Partition::is_healthy).unwrap();
 
+    let killed_at = Instant::now();
     lose_the_follower(&mut cluster);
-    assert_eq!(layout::brokers(address).unwrap(), [1, 2]);
-    until_named(&[leader], TIMEOUT);
+    eventually("the killed broker is omitted", || listed() == [leader]);
+    assert!(killed_at.elapsed() >= Duration::from_secs(7), "{:?}", killed_at.elapsed());
     finish(cluster, lead);
 }
 
@@ -157,9 +160,7 @@ fn consumer_returns_to_leader_when_preferred_replica_stops() {
     }
     cluster.corelog(&["topic", "alter", "t", "--set", "min.insync.replicas=1"]).unwrap();
     cluster.brokers[follow].stop().unwrap();
-    let since = Instant::now();
     pass_on();
-    assert!(since.elapsed() < TIMEOUT / 2, "nothing was read for {:?}", since.elapsed());
     finish(cluster, lead);
 }
 

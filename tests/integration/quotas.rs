@@ -2,7 +2,7 @@
 //!
 //! The case ids (S1, S2, ...) are defined in `docs/user/limits.md`.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use protocol::ErrorCode;
 use protocol::kafka::Api;
@@ -36,11 +36,12 @@ fn s17_producer_id_allocation_is_rate_limited() {
         response.read::<InitProducerIdResponse>().error_code
     };
     let started_at = Instant::now();
-    let given = (0..).take_while(|_| init_producer_id() == ErrorCode::None).count();
+    let mut codes = std::iter::repeat_with(&mut init_producer_id).enumerate();
+    let (given, error) = codes.find(|(_, code)| code.is_error()).unwrap();
     // The allowance refills by ten ids for each elapsed second.
     let more = started_at.elapsed().as_secs() as usize * 10 + 10;
     assert!((600..=600 + more).contains(&given), "{given} ids");
-    assert_eq!(init_producer_id(), ErrorCode::ThrottlingQuotaExceeded);
+    assert_eq!(error, ErrorCode::ThrottlingQuotaExceeded);
     // Requests succeed again once the allowance has refilled.
     until("ids are served again", || init_producer_id() != ErrorCode::ThrottlingQuotaExceeded);
 }
@@ -63,13 +64,18 @@ fn s19_frequent_commits_are_throttled() {
         assert_eq!(response.read::<FindCoordinatorResponse<'_>>().error_code, ErrorCode::None);
     }
     let started_at = Instant::now();
-    let reply: Vec<_> = (0..24).map(|offset| commit(&mut client, "g", offset)).collect();
-    let took = started_at.elapsed();
+    let (mut commits, mut throttled) = (0, 0);
     // The burst allowance is twenty commits; after that, two per second.
-    assert!(took >= Duration::from_secs(1), "{took:?}");
-    assert!(reply.iter().all(|(code, _)| *code == ErrorCode::None));
-    assert_eq!(reply[..15].iter().map(|(_, throttle_ms)| throttle_ms).max(), Some(&0));
-    assert!(reply[23].1 > 0, "{:?}", reply[23]);
+    while throttled < 4 {
+        let (code, throttle_ms) = commit(&mut client, "g", commits);
+        assert_eq!(code, ErrorCode::None);
+        assert!(commits >= 15 || throttle_ms == 0, "commit {commits} was throttled");
+        commits += 1;
+        throttled += usize::from(throttle_ms > 0);
+        let took = started_at.elapsed().as_secs_f64();
+        assert!(commits as f64 <= 22.0 + 2.0 * took, "{commits} commits in {took} s");
+        assert!(commits < 200, "no throttle time is reported");
+    }
     // Another group has a quota of its own.
     assert_eq!(commit(&mut other, "h", 1), (ErrorCode::None, 0));
 }

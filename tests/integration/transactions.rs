@@ -449,8 +449,8 @@ fn new_producer_fences_the_old_one_and_aborts_its_transaction() {
 fn timed_out_transaction_is_aborted_and_producer_can_continue() {
     let server = server();
     let mut reader = server.connect();
-    let mut producer = Producer::begin(&server, "a", TxnVersion::V2, 500);
-    let mut classic = Producer::begin(&server, "b", TxnVersion::V1, 500);
+    let mut producer = Producer::begin(&server, "a", TxnVersion::V2, 5_000);
+    let mut classic = Producer::begin(&server, "b", TxnVersion::V1, 5_000);
     assert_eq!(producer.send("no"), ErrorCode::None);
     assert_eq!(classic.send("no"), ErrorCode::None);
     let started_at = Instant::now();

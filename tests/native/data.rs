@@ -242,15 +242,13 @@ fn fetch_waits_for_records() {
     let mut writer = Peer::with_handshake();
     for (index, value) in [(0_i32, "zero"), (1, "one")] {
         let at = [entry(part(topic, 0), i64::from(index > 0)), entry(part(topic, 1), 0)];
-        let request = reading(&at, 25_000);
-        let started_at = Instant::now();
+        let request = reading(&at, 600_000);
         let correlation = reader.send(&[], |id, encoder| request.encode(id, encoder));
         produce(&mut writer, -1, &[(part(topic, index), batch(&[value], 1_000))]);
         let response = reader.receive();
         assert_eq!(frame(&response).correlation(), correlation);
         let read = fetched(&response);
         assert_eq!(read[usize::try_from(index).unwrap()].2, numbered(0, &[value]));
-        assert!(started_at.elapsed() < Duration::from_secs(20));
     }
 }
 

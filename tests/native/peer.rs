@@ -19,8 +19,16 @@ use protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, TopicId, To
 /// Generous for a busy machine; only a broken broker reaches it.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Shorter than the broker's 5 s timeout for an incomplete frame.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Returns whether the broker has closed any connection because a frame stayed incomplete.
+fn has_frame_timed_out() -> bool {
+    let mut admin = TcpStream::connect(super::serving().admin).unwrap();
+    admin.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    let page = std::io::read_to_string(admin).unwrap();
+    let name = "corelog_frames_slow_total";
+    assert!(page.contains(name), "{page}");
+    let mut samples = page.lines().filter(|line| line.starts_with(name));
+    samples.any(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap() > 0.0)
+}
 
 /// A connection to the shared test broker.
 pub(crate) struct Peer {
@@ -96,14 +104,14 @@ impl Peer {
         response
     }
 
-    /// Returns whether the broker closes the connection without sending anything, sooner than its
-    /// incomplete-frame timeout would.
+    /// Returns whether the broker closes the connection without sending anything, and not because
+    /// of its incomplete-frame timeout.
     pub(crate) fn is_closed(&mut self) -> bool {
-        self.stream.set_read_timeout(Some(CLOSE_TIMEOUT)).unwrap();
-        match self.stream.read(&mut [0; 1]) {
+        let is_closed = match self.stream.read(&mut [0; 1]) {
             Ok(count) => count == 0,
             Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
-        }
+        };
+        is_closed && !has_frame_timed_out()
     }
 
     /// Tunnels a Kafka request in its newest version, and returns the response.

@@ -89,8 +89,7 @@ async fn reauthenticate<C: KafkaTransport>(
     mut lifetime: Duration,
 ) {
     loop {
-        let margin = REAUTHENTICATION_MARGIN.max(lifetime.mul_f64(0.15)).min(lifetime / 2);
-        world.sleep(lifetime - margin).await;
+        world.sleep(reauthentication_delay(lifetime)).await;
         let Some(transport) = upgrade() else { return };
         match password_exchange(&transport, &credentials, mechanism).await {
             Ok(Some(next)) => lifetime = next,
@@ -98,6 +97,11 @@ async fn reauthenticate<C: KafkaTransport>(
             Err(error) => return tracing::warn!(%error, "SASL re-authentication failed"),
         }
     }
+}
+
+fn reauthentication_delay(lifetime: Duration) -> Duration {
+    let margin = REAUTHENTICATION_MARGIN.max(lifetime.mul_f64(0.15)).min(lifetime / 2);
+    lifetime - margin
 }
 
 /// Authenticates once. Returns the session lifetime, or `None` if the session does not expire.
@@ -202,4 +206,15 @@ pub(super) fn read<'a, T: Wire<'a>>(
 fn authentication_error(transport: &impl KafkaTransport, reason: &str) -> ChannelError {
     let address = transport.channel().address().to_owned();
     ChannelError::Authentication { address, reason: reason.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reauthentication_precedes_the_expiry() {
+        let delay = |seconds| reauthentication_delay(Duration::from_secs(seconds)).as_secs();
+        assert_eq!([2, 10, 110].map(delay), [1, 8, 93]);
+    }
 }

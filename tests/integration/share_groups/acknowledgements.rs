@@ -3,8 +3,8 @@
 
 use super::*;
 
-/// The acquisition lock duration: short, to keep the test fast, but accepted by Kafka.
-const LOCK: Duration = Duration::from_secs(2);
+/// The acquisition lock duration: long enough to acknowledge in time on a busy machine.
+const LOCK: Duration = Duration::from_secs(8);
 
 /// A test case: the record's offset; the acknowledgement sent at once, if any; the expected error
 /// code; and, if the record is redelivered, its delivery count and the minimum delay in lock
@@ -17,7 +17,7 @@ const CASES: [Case; 6] = [
     (2, Some(REJECT), ErrorCode::None, None),
     // Never acknowledged.
     (3, None, ErrorCode::None, Some((2, 1))),
-    // Renewed halfway through the lock duration.
+    // Renewed after an eighth of the lock duration.
     (4, None, ErrorCode::None, Some((2, 1))),
     (5, Some(9), ErrorCode::InvalidRequest, Some((2, 1))),
 ];
@@ -58,10 +58,10 @@ fn record_outcome_depends_on_timely_acknowledgement() {
     let mut renewed = None;
     two.wait_ms = 50;
     while next.len() < wanted.len() {
-        assert!(started_at.elapsed() < TIMEOUT, "{next:?} of {wanted:?}");
-        if renewed.is_none() && started_at.elapsed() > LOCK / 2 {
-            assert_eq!(one.acknowledge(&[(4, 4, RENEW)]), ErrorCode::None);
+        assert!(started_at.elapsed() < 2 * LOCK + TIMEOUT, "{next:?} of {wanted:?}");
+        if renewed.is_none() && started_at.elapsed() > LOCK / 8 {
             renewed = Some(Instant::now());
+            assert_eq!(one.acknowledge(&[(4, 4, RENEW)]), ErrorCode::None);
         }
         for (offset, count) in each(&two.fetch(100)) {
             next.push(((offset, count), Instant::now()));

@@ -276,11 +276,13 @@ fn redelivery_delay_and_scheduled_delivery_are_honored() {
 
     let (started_at, due) = (Instant::now(), (now_ms() + 700).to_string());
     write(&mut client, &keyed(&["a"], ("due", &due)));
-    produce(&mut client, 1);
-    // Later records overtake the scheduled one.
-    assert_eq!(one.wait_for_some(9), [(2, 2, 1)]);
     assert_eq!(one.wait_for_some(9), [(1, 1, 1)]);
     assert!(started_at.elapsed() >= Duration::from_millis(650), "{:?}", started_at.elapsed());
+
+    // Later records overtake a scheduled one.
+    write(&mut client, &keyed(&["b"], ("due", &(now_ms() + 600_000).to_string())));
+    produce(&mut client, 1);
+    assert_eq!(one.wait_for_some(9), [(3, 3, 1)]);
 }
 
 #[test]

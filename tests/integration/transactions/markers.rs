@@ -11,7 +11,7 @@ use super::limits::{await_states, states};
 use super::*;
 use crate::acls::members::{Peer, error_code_of};
 use crate::fixture::{end_cluster, start_cluster};
-use crate::wait::until;
+use crate::wait::{eventually, until};
 
 /// One partition and one replica, so that tests can place the transaction coordinator.
 const SETTINGS: &str = "[defaults]\n\
@@ -162,27 +162,29 @@ fn three_brokers(name: &str) -> Option<Cluster> {
 #[test]
 fn stalled_partition_does_not_delay_other_markers() {
     let Some(mut cluster) = three_brokers("markers-side-by-side") else { return };
-    let mut producers = [("a", 0), ("b", 1)].map(|(id, partition)| {
-        let producer = Producer::over(connect(&cluster, 0), id, TxnVersion::V2, 60_000);
-        let mut producer = Producer { partition, ..producer };
-        send_to(&cluster, 1, &mut producer, "1");
-        producer
-    });
+    // An attempt on the stalled partition takes 10 s. Behind four of them, the last marker would
+    // miss the deadline against hangs.
+    let mut producers =
+        [("a", 0), ("b", 0), ("c", 0), ("d", 0), ("e", 1)].map(|(id, partition)| {
+            let producer = Producer::over(connect(&cluster, 0), id, TxnVersion::V2, 600_000);
+            let mut producer = Producer { partition, ..producer };
+            send_to(&cluster, 1, &mut producer, "1");
+            producer
+        });
     // Pause the controller so that the paused follower stays in the ISR.
     cluster.coordinators[0].pause().unwrap();
     cluster.brokers[2].pause().unwrap();
-    let started_at = Instant::now();
     for producer in &mut producers {
         assert_eq!(producer.end(true), ErrorCode::None);
     }
-    await_states(&mut connect(&cluster, 0), &["a PrepareCommit", "b CompleteCommit"]);
-    assert!(
-        started_at.elapsed() < Duration::from_secs(9),
-        "one try for the other marker takes 10 s"
-    );
+    let mut client = connect(&cluster, 0);
+    let mut completed = || -> Vec<String> {
+        states(&mut client).into_iter().filter(|it| it.ends_with("CompleteCommit")).collect()
+    };
+    until("only the last transaction completes", || completed() == ["e CompleteCommit"]);
     cluster.coordinators[0].resume().unwrap();
     cluster.brokers[2].resume().unwrap();
-    await_states(&mut connect(&cluster, 0), &["a CompleteCommit", "b CompleteCommit"]);
+    eventually("all transactions complete", || completed().len() == producers.len());
     end_cluster(cluster);
 }
 
