@@ -15,6 +15,7 @@ use tests::seeded::SeededRng;
 use tests::tls::{Client, TlsStream};
 use tests::wire::Wire;
 
+use crate::acls::members::Peer;
 use crate::fixture::{Fixture, is_apache_kafka};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,10 +44,30 @@ fn s5_connections_over_the_limit_are_closed() {
     fixture.finish();
 }
 
+#[test]
+fn s5_clients_leave_connections_for_followers() {
+    if is_apache_kafka() {
+        return;
+    }
+    let fixture = Fixture::start_with(
+        "s5-followers",
+        "[limits]\nconnections-max = 40\nconnections-per-ip-max = 100\n",
+    );
+    let mut clients: Vec<Wire> =
+        (0..50).filter_map(|_| Wire::connect(fixture.plan.kafka).ok()).collect();
+    clients.retain_mut(|wire| wire.ping().is_ok());
+    assert!(clients.len() <= 40, "{} clients were accepted", clients.len());
+    // Panics unless the handshake succeeds.
+    let follower = Peer::connect(fixture.plan.native);
+    drop((clients, follower));
+    await_capacity(&fixture);
+    fixture.finish();
+}
+
 fn await_capacity(fixture: &Fixture) {
     let deadline = Instant::now() + TIMEOUT;
     while fixture.connect().ping().is_err() {
-        assert!(Instant::now() < deadline, "still at the limit after ten connections closed");
+        assert!(Instant::now() < deadline, "still at the limit after connections closed");
         thread::sleep(Duration::from_millis(20));
     }
 }

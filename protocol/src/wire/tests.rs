@@ -1,6 +1,9 @@
 //! Tests the encoding of each primitive type and the code that `message!` generates.
 
 use super::*;
+use crate::kafka::alter_configs::AlterConfigsRequest;
+use crate::kafka::describe_configs::DescribeConfigsRequest;
+use crate::kafka::incremental_alter_configs::IncrementalAlterConfigsRequest;
 use crate::reader::Cap;
 
 const PLAIN: Version = Version { number: 1, flexible: false };
@@ -175,6 +178,16 @@ fn array_count_is_checked_against_its_declared_cap() {
     assert_eq!(with(100_000, 10_000), Ok(()));
     assert_eq!(with(100_001, 0), Err(DecodeError::OverCap(Cap::Partitions)));
     assert_eq!(with(0, 10_001), Err(DecodeError::OverCap(Cap::Topics)));
+}
+
+#[test]
+fn config_requests_cap_their_resources() {
+    let bytes = [10_001_i32.to_be_bytes().to_vec(), vec![0; 1 << 20]].concat();
+    let reader = || Reader::request(&bytes);
+    let over_cap = Some(DecodeError::OverCap(Cap::Topics));
+    assert_eq!(DescribeConfigsRequest::decode(&mut reader(), PLAIN).err(), over_cap);
+    assert_eq!(AlterConfigsRequest::decode(&mut reader(), PLAIN).err(), over_cap);
+    assert_eq!(IncrementalAlterConfigsRequest::decode(&mut reader(), PLAIN).err(), over_cap);
 }
 
 #[test]

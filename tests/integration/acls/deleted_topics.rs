@@ -1,6 +1,7 @@
 //! The ACLs that restoring and purging a deleted topic need.
 
 use protocol::kafka::Api;
+use protocol::kafka::delete_topics::{DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse};
 use protocol::kafka::purge_topic::{PurgeTopicRequest, PurgeTopicResponse};
 use protocol::kafka::restore_topic::{RestoreTopicRequest, RestoreTopicResponse};
 use protocol::{ErrorCode, TopicId};
@@ -42,4 +43,22 @@ fn restoring_under_another_name_needs_the_permission_to_read() {
     }
     assert_eq!(restore(&mut client, "secret", None), ErrorCode::TopicAuthorizationFailed);
     assert_eq!(restore(&mut client, "secret", Some("own")), ErrorCode::None);
+}
+
+/// The controller may have restored the topic meanwhile, and would delete it without any ACL check.
+#[test]
+fn deletion_of_an_unknown_id_reaches_the_controller_only_with_cluster_permission() {
+    if is_apache_kafka() {
+        return;
+    }
+    let server = start();
+    // Only the controller rejects a duplicate, so the error code shows which node responded.
+    let topics = vec![DeleteTopicState { name: None, topic_id: TopicId::new([9; 16]) }; 2];
+    let request = DeleteTopicsRequest { topics, ..DeleteTopicsRequest::default() };
+    for (user, code) in
+        [(ADMIN, ErrorCode::InvalidRequest), (UNPRIVILEGED, ErrorCode::UnknownTopicId)]
+    {
+        let response = connect(&server, user).call(Api::DeleteTopics, 6, &request);
+        assert_eq!(response.read::<DeleteTopicsResponse<'_>>().responses[0].error_code, code);
+    }
 }
