@@ -36,6 +36,12 @@ pub(crate) fn is_apache_kafka() -> bool {
     kind() != BrokerKind::Corelog
 }
 
+/// Tests run concurrently, so each one's port search has a seed of its own.
+pub(crate) fn port_rng(name: &str) -> SeededRng {
+    let name_hash = name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) ^ u64::from(byte));
+    SeededRng::new(u64::from(std::process::id()) << 32 ^ name_hash)
+}
+
 impl Fixture {
     /// Starts a broker with two shards and otherwise default settings.
     pub(crate) fn start(name: &str) -> Self {
@@ -52,10 +58,7 @@ impl Fixture {
     /// Sets up the directory and configuration without starting the broker.
     pub(crate) fn prepare(name: &str, config: &str) -> Self {
         let dir = paths::scratch(name).expect("scratch space");
-        // Tests run concurrently, so seed each one's port search differently.
-        let name_hash =
-            name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) + u64::from(byte));
-        let mut seeded = SeededRng::new(u64::from(std::process::id()) << 32 ^ name_hash);
+        let mut seeded = port_rng(name);
         let mut plan =
             LaunchPlan::new(kind(), &dir.join("broker"), &mut seeded).expect("free ports");
         if plan.kind == BrokerKind::Corelog {
@@ -153,8 +156,7 @@ pub(crate) fn start_cluster(name: &str, brokers: u8, config: &str) -> Option<Clu
     let dir = paths::scratch(name).unwrap();
     let file = dir.join("broker.toml");
     fs::write(&file, config).unwrap();
-    let of_name = name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) ^ u64::from(byte));
-    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 32 ^ of_name);
+    let mut seeded = port_rng(name);
     let arguments = ["--shards", "1", "--memory", "64MiB", "--config", &file.to_string_lossy()];
     let arguments = arguments.map(str::to_owned).to_vec();
     let shape = ClusterSpec {

@@ -12,11 +12,10 @@ use protocol::{ProducerEpoch, ProducerId};
 use tests::cluster::{Cluster, ClusterSpec};
 use tests::layout::{self, Partition};
 use tests::paths;
-use tests::seeded::SeededRng;
 use tests::wire::{Bytes, METADATA, Wire};
 
 use crate::cli;
-use crate::fixture::{Fixture, is_apache_kafka, now_ms};
+use crate::fixture::{Fixture, is_apache_kafka, now_ms, port_rng};
 use crate::wait::eventually;
 use crate::wire::{Client, batch, idempotent};
 
@@ -31,9 +30,7 @@ fn two_brokers(name: &str) -> Option<Cluster> {
         return None;
     }
     let dir = paths::scratch(name).unwrap();
-    // Tests run concurrently, so seed each one's port search differently.
-    let name_hash = name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) ^ u64::from(byte));
-    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 32 ^ name_hash);
+    let mut seeded = port_rng(name);
     let arguments = ["--shards", "1", "--memory", "64MiB"].map(str::to_owned).to_vec();
     let shape = ClusterSpec { coordinators: 1, arguments, ..ClusterSpec::default() };
     let mut cluster = Cluster::start(&dir, shape, &mut seeded).unwrap();

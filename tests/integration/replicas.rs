@@ -16,9 +16,8 @@ use serde_json::Value;
 use tests::cluster::{Cluster, ClusterSpec};
 use tests::layout::Partition;
 use tests::paths;
-use tests::seeded::SeededRng;
 
-use crate::fixture::is_apache_kafka;
+use crate::fixture::{is_apache_kafka, port_rng};
 use crate::wire::Client;
 
 mod outages;
@@ -38,8 +37,7 @@ fn start_on(
     if is_apache_kafka() {
         return None;
     }
-    let name_hash = name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) ^ u64::from(byte));
-    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 32 ^ name_hash);
+    let mut seeded = port_rng(name);
     let dir = paths::scratch(name).unwrap();
     let config = dir.join("broker.toml");
     fs::write(&config, "[defaults]\n\"log.retention.check.interval.ms\" = 1000\n").unwrap();

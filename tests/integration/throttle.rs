@@ -14,10 +14,9 @@ use serde_json::json;
 use tests::batch::{batch, record};
 use tests::cluster::{Cluster, ClusterSpec};
 use tests::paths;
-use tests::seeded::SeededRng;
 use tests::wire::Wire;
 
-use crate::fixture::{is_apache_kafka, now_ms};
+use crate::fixture::{end_cluster, is_apache_kafka, now_ms, port_rng};
 use crate::wire::Client;
 
 const MIB: usize = 1 << 20;
@@ -41,19 +40,12 @@ fn move_to(cluster: &Cluster, to: i64, more: &[&str]) -> (Duration, String) {
 /// Starts two brokers with a default replication factor of 1.
 fn two_brokers(name: &str) -> Cluster {
     let dir = paths::scratch(name).unwrap();
-    let mut seeded = SeededRng::new(u64::from(std::process::id()) << 32 | name.len() as u64);
+    let mut seeded = port_rng(name);
     let arguments = ["--shards", "2", "--memory", "64MiB"].map(str::to_owned).to_vec();
     let defaults = vec![("default.replication.factor", 1)];
     let shape =
         ClusterSpec { coordinators: 1, brokers: 2, arguments, defaults, ..ClusterSpec::default() };
     Cluster::start(&dir, shape, &mut seeded).unwrap()
-}
-
-fn end(mut cluster: Cluster) {
-    for member in cluster.brokers.iter_mut().chain(&mut cluster.coordinators) {
-        member.stop().unwrap();
-    }
-    fs::remove_dir_all(&cluster.dir).unwrap();
 }
 
 /// The other broker may not have the topic's metadata yet, but the controller does.
@@ -76,7 +68,7 @@ fn new_topic_can_be_reassigned_through_any_broker() {
         let code = decoded.responses[0].partitions[0].error_code;
         assert_eq!(code, ErrorCode::NoReassignmentInProgress, "{name}");
     }
-    end(cluster);
+    end_cluster(cluster);
 }
 
 #[test]
@@ -108,5 +100,5 @@ fn reassignment_respects_replication_throttle() {
     let (_, printed) = move_to(&cluster, from, &[]);
     assert!(!printed.contains("throttled"), "{printed}");
     assert!(cluster.command(&["unthrottle"]).unwrap().contains("replication throttles removed"));
-    end(cluster);
+    end_cluster(cluster);
 }
