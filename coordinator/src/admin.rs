@@ -9,9 +9,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use exposition::Page;
-use exposition::http::{self, AdminRequest, AdminResponse};
 use metadata::record::BrokerState;
+use openmetrics::Page;
+use openmetrics::http::{self, AdminRequest, AdminResponse};
 use runtime::Listener;
 
 use crate::node::Node;

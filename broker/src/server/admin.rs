@@ -7,8 +7,8 @@
 use std::net::{Shutdown, SocketAddr};
 use std::rc::Rc;
 
-use exposition::http::{self, AdminRequest, AdminResponse, REQUEST_TIMEOUT};
 use metadata::acl::Operation;
+use openmetrics::http::{self, AdminRequest, AdminResponse, REQUEST_TIMEOUT};
 use runtime::{Listener, Stream};
 use security::base64;
 

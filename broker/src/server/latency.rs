@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use exposition::{Histogram, Page};
+use openmetrics::{Histogram, Page};
 use runtime::recorder::Span;
 use runtime::{ShardId, TaskClass};
 
@@ -152,10 +152,10 @@ pub(crate) fn collect(shard: &Shard, page: &mut Page) {
     collect_loop_lag(shard, page);
     let explained = shard.latency.explained.borrow();
     for (cause, count) in Cause::ALL.iter().zip(explained.counts.causes) {
-        let labels: exposition::Labels<'_> = &[("cause", &cause.name())];
+        let labels: openmetrics::Labels<'_> = &[("cause", &cause.name())];
         let latest = explained.incidents.iter().filter(|it| it.finding().cause == *cause).last();
         let exemplar = |value: fn(&Incident) -> f64| {
-            latest.map(|incident| exposition::Exemplar {
+            latest.map(|incident| openmetrics::Exemplar {
                 label: ("incident", incident.id(shard.node.broker_id.get())),
                 value: value(incident),
                 wall_ms: (incident.clock.unix_us(incident.span.end) / 1000) as i64,
@@ -188,7 +188,7 @@ fn collect_stages(shard: &Shard, page: &mut Page) {
     let (requests, explained) = (shard.latency.requests.borrow(), shard.latency.explained.borrow());
     let to_exemplar = |(_, it): (_, &Exemplar)| {
         let incident = explained.incidents.iter().find(|incident| incident.serial == it.serial)?;
-        Some(exposition::Exemplar {
+        Some(openmetrics::Exemplar {
             label: ("incident", incident.id(shard.node.broker_id.get())),
             value: it.nanos as f64 / 1e9,
             wall_ms: (it.unix_us / 1000) as i64,

@@ -132,7 +132,7 @@ pub(crate) fn too_few_replicas_message(shard: &ShardCore, id: TopicPartition) ->
 }
 
 /// Adds the broker's disk metrics to a scrape.
-pub(crate) fn collect(shard: &Shard, page: &mut exposition::Page) {
+pub(crate) fn collect(shard: &Shard, page: &mut openmetrics::Page) {
     if shard.id != ShardId(0) {
         return;
     }

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use exposition::{Labels, Page};
+use openmetrics::{Labels, Page};
 use runtime::Nanos;
 
 use crate::shard::Shard;

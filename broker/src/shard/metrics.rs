@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use exposition::Page;
+use openmetrics::Page;
 use runtime::sync::Semaphore;
 
 use crate::shard::Shard;

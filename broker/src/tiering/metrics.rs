@@ -1,6 +1,6 @@
 //! The metrics of tiered storage. A broker without an object store has none.
 
-use exposition::Page;
+use openmetrics::Page;
 
 use crate::shard::Shard;
 

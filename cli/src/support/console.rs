@@ -9,10 +9,10 @@ use broker::config::{BrokerConfig, FileConsole, parse_size};
 use clap::Args;
 use client::{ClusterConfig, Credentials};
 use protocol::schema_id::SchemaId;
-use schemas::Schema;
 use serde_json::Value;
 use service_console::{ConsoleConfig, ReadAsset, RegistryRequest, SchemaRegistry};
 use service_http::{ApiError, AuthenticationConfig, Server, ServerConfig, StartError};
+use service_schemas::Schema;
 
 use crate::support::error::CliError;
 use crate::support::registry::{pem_files, read_trust};

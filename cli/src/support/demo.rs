@@ -182,8 +182,11 @@ impl Shop {
     }
 
     async fn checkout(&self, producer: &Producer, schema_id: i32) -> Outcome {
-        let schema =
-            schemas::Schema::parse(schemas::SchemaType::Avro, &shop::order_schema(2), &[])?;
+        let schema = service_schemas::Schema::parse(
+            service_schemas::SchemaType::Avro,
+            &shop::order_schema(2),
+            &[],
+        )?;
         for count in 0_u64.. {
             let (customer, order) = shop::order(&self.world);
             let trace = format!("{:016x}", self.world.random());

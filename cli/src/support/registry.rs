@@ -65,11 +65,11 @@ impl Registry {
             }
         }
         let mut default_address_error = None;
-        let server = match Server::bind(config.clone(), registry::service) {
+        let server = match Server::bind(config.clone(), service_registry::service) {
             Err(StartError::Bind { error, .. }) if address.is_none() => {
                 default_address_error = Some(error);
                 config.address.set_port(0);
-                Server::bind(config, registry::service)
+                Server::bind(config, service_registry::service)
             }
             bound => bound,
         };

@@ -10,12 +10,12 @@ use std::time::Duration;
 use clap::Args;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use protocol::schema_id::SchemaId;
-use schemas::limits::MAX_REFERENCES;
-use schemas::{Schema, SchemaType};
 use security::base64;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use service_schemas::limits::MAX_REFERENCES;
+use service_schemas::{Schema, SchemaType};
 use ureq::http::{Method, Request, Uri};
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
 
@@ -66,7 +66,7 @@ pub(crate) enum RegistryError {
     #[error("unexpected response from the schema registry: {0}")]
     Response(String),
     #[error("cannot use the registered schema: {0}")]
-    Schema(#[from] schemas::Error),
+    Schema(#[from] service_schemas::Error),
 }
 
 impl RegistryError {
@@ -292,7 +292,7 @@ impl RegistryClient {
         let mut texts = Vec::new();
         self.fetch_references(definition, &mut BTreeSet::new(), &mut texts)?;
         let references: Vec<_> =
-            texts.iter().map(|(name, text)| schemas::Reference { name, text }).collect();
+            texts.iter().map(|(name, text)| service_schemas::Reference { name, text }).collect();
         Ok(Schema::parse_stored(definition.schema_type()?, &definition.schema, &references)?)
     }
 
@@ -309,7 +309,7 @@ impl RegistryClient {
             }
             if seen.len() > MAX_REFERENCES {
                 let (what, limit) = ("references", MAX_REFERENCES);
-                return Err(schemas::Error::LimitExceeded { what, limit }.into());
+                return Err(service_schemas::Error::LimitExceeded { what, limit }.into());
             }
             let path = format!("/subjects/{}/versions/{version}?deleted=true", escape(subject));
             let referenced: Definition = self.get(&path)?;

@@ -9,9 +9,9 @@ use std::time::Duration;
 use client::Credentials;
 use protocol::schema_id::SchemaId;
 use runtime::Nanos;
-use schemas::Schema;
 use serde_json::Value;
 use service_http::ApiError;
+use service_schemas::Schema;
 
 use crate::error::{Error, Result};
 use crate::request::Request;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use exposition::{Format, Page};
+use openmetrics::{Format, Page};
 use tokio::time::Instant;
 
 /// Log lines per second for one kind of event.

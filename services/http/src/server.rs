@@ -283,7 +283,7 @@ impl Shared {
         let caller = self.authenticator.authenticate(&head.headers, host).await?;
         if head.method == Method::GET && head.uri.path() == "/metrics" {
             let accept = head.headers.get("accept").map(HeaderValue::as_bytes);
-            let format = exposition::Format::accepted(accept);
+            let format = openmetrics::Format::accepted(accept);
             let text = self.metrics.render(self.config.name, format);
             return Ok(([(CONTENT_TYPE, format.content_type())], text).into_response());
         }

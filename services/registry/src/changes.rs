@@ -1,9 +1,9 @@
 //! Deletions and changes of configs and modes. Each function validates a request against the state
 //! and returns the records that carry it out.
 
-use schemas::CompatibilityLevel;
 use serde_json::{Value, json};
 use service_http::ApiError;
+use service_schemas::CompatibilityLevel;
 
 use crate::error::{INVALID_CONFIG, Result, error, subject_not_found};
 use crate::record::{Config, Mode, Record, SchemaVersion};

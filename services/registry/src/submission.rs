@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use schemas::limits::MAX_REFERENCES;
-use schemas::{CompatibilityLevel, Reference, Schema, SchemaType, check_compatibility};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use service_schemas::limits::MAX_REFERENCES;
+use service_schemas::{CompatibilityLevel, Reference, Schema, SchemaType, check_compatibility};
 use tokio::time::Instant;
 
 use crate::changes::{Change, require_writable};

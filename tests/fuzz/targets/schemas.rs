@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use schemas::{CompatibilityLevel, Schema, SchemaType, check_compatibility};
+use service_schemas::{CompatibilityLevel, Schema, SchemaType, check_compatibility};
 
 // The input is a character for the format, two schemas and a record, separated by form feeds.
 fuzz_target!(|input: &[u8]| {
@@ -24,7 +24,8 @@ fuzz_target!(|input: &[u8]| {
     let record = parts.next().unwrap_or_default();
     let json = schema.decode(record).unwrap_or_else(|_| String::from_utf8_lossy(record).into());
     if let Ok(payload) = schema.encode(1, &json, None) {
-        let (_, body) = schemas::split_schema_id(&payload).expect("a record starts with its id");
+        let (_, body) =
+            service_schemas::split_schema_id(&payload).expect("a record starts with its id");
         let _decoded = schema.decode(body);
     }
 });

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use exposition::{Labels, Page};
 use inspect::groups::TopicLag;
 use metadata::record::BrokerState;
+use openmetrics::{Labels, Page};
 use runtime::ShardId;
 
 use crate::server::stats::topics::{self, TopicUsage};

@@ -1,7 +1,7 @@
 //! Metrics of the device model: what the broker has learned about its disk, and how long I/O waits
 //! for the disk's budgets.
 
-use exposition::Page;
+use openmetrics::Page;
 use runtime::ShardId;
 
 use crate::shard::Shard;

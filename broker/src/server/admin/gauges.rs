@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use exposition::{Labels, Page};
+use openmetrics::{Labels, Page};
 use runtime::{IoBackend, ShardId, log_drops};
 
 use crate::shard::Shard;

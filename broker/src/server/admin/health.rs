@@ -8,10 +8,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use exposition::http::AdminResponse;
 use metadata::Image;
 use metadata::image::Partition;
 use metadata::record::{BrokerState, DiskState};
+use openmetrics::http::AdminResponse;
 use protocol::BrokerId;
 use runtime::ShardId;
 

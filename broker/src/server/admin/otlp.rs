@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use exposition::Page;
+use openmetrics::Page;
 use runtime::ShardId;
 
 use crate::shard::Shard;

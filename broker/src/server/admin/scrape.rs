@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use exposition::{Format, Page};
+use openmetrics::{Format, Page};
 use runtime::ShardId;
 
 use super::{cluster, gauges};

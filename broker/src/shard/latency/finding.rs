@@ -277,7 +277,7 @@ mod tests {
 
     #[test]
     fn causes_have_their_documented_names() {
-        let name = |cause| exposition::snake_case(&format!("{cause:?}")).replace('_', "-");
+        let name = |cause| openmetrics::snake_case(&format!("{cause:?}")).replace('_', "-");
         assert_eq!(Cause::ALL.map(name), inspect::latency::CAUSES);
     }
 

@@ -121,7 +121,7 @@ impl ApiId {
     /// The name in snake case.
     pub(crate) fn name(self) -> String {
         let kafka = Api::ALL.iter().find(|api| Self::of_kafka(**api) == self);
-        exposition::snake_case(match self {
+        openmetrics::snake_case(match self {
             Self::HELLO => "Hello",
             Self::KAFKA_CALL => "KafkaCall",
             Self::REPLICA_FETCH => "ReplicaFetch",
@@ -316,7 +316,7 @@ mod tests {
     #[test]
     fn stages_and_apis_have_their_documented_names() {
         let others = Stage::ALL.into_iter().filter(|stage| *stage != Stage::MeshReturn);
-        let names = Vec::from_iter(others.map(|it| exposition::snake_case(&format!("{it:?}"))));
+        let names = Vec::from_iter(others.map(|it| openmetrics::snake_case(&format!("{it:?}"))));
         assert_eq!(names, inspect::latency::STAGES);
         assert_eq!([Stage::MeshReturn, Stage::Poll].map(Stage::name), ["mesh", "poll"]);
         let ids = BTreeSet::from_iter(Api::ALL.iter().map(|api| ApiId::of_kafka(*api)));

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use exposition::{Page, snake_case};
+use openmetrics::{Page, snake_case};
 use protocol::ErrorCode;
 use protocol::kafka::Api;
 use protocol::native::Kind;

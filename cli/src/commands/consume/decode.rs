@@ -9,7 +9,7 @@ use clap::Args;
 use client::{Cluster, RecordView};
 use protocol::schema_id::{RecordPart, SchemaId};
 use runtime::{Nanos, World};
-use schemas::Schema;
+use service_schemas::Schema;
 
 use super::ConsumeArgs;
 use crate::support::connect::cluster_config;

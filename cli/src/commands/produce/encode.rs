@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use clap::Args;
 use protocol::schema_id::RecordPart;
-use schemas::Schema;
+use service_schemas::Schema;
 
 use crate::support::args::ClusterArgs;
 use crate::support::error::CliError;

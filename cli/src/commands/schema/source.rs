@@ -4,8 +4,8 @@ use std::io::Read;
 use std::path::Path;
 
 use clap::Args;
-use schemas::SchemaType;
-use schemas::limits::MAX_SCHEMA_BYTES;
+use service_schemas::SchemaType;
+use service_schemas::limits::MAX_SCHEMA_BYTES;
 
 use super::SUBJECT_NOT_FOUND;
 use crate::support::configs::key_value;

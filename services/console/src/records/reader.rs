@@ -14,7 +14,7 @@ use protocol::batch::records::{Record, Records};
 use protocol::batch::{CheckedBatch, RawBatch};
 use protocol::schema_id::{RecordPart, SchemaId};
 use runtime::Nanos;
-use schemas::SchemaType;
+use service_schemas::SchemaType;
 use tokio::sync::SemaphorePermit;
 
 use super::cursor::OffsetRange;

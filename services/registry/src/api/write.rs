@@ -1,9 +1,9 @@
 //! The handlers of POST, PUT and DELETE requests.
 
 use client::acl::Operation;
-use schemas::limits::MAX_REFERENCES;
 use serde_json::{Value, json};
 use service_http::REQUEST_TIMEOUT;
+use service_schemas::limits::MAX_REFERENCES;
 use tokio::time::Instant;
 
 use super::request::{Request, parse_version};

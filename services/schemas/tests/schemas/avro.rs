@@ -1,6 +1,8 @@
 //! Avro: references, normalization, messages and records.
 
-use schemas::{CompatibilityLevel as Level, Error, Reference, Schema, SchemaType, split_schema_id};
+use service_schemas::{
+    CompatibilityLevel as Level, Error, Reference, Schema, SchemaType, split_schema_id,
+};
 
 use crate::{encode_error, messages, parse, round_trip};
 

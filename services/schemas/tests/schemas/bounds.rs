@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use schemas::SchemaType::{Avro, Json, Protobuf};
-use schemas::limits::*;
-use schemas::{CompatibilityLevel, Error, Reference, Schema, check_compatibility};
+use service_schemas::SchemaType::{Avro, Json, Protobuf};
+use service_schemas::limits::*;
+use service_schemas::{CompatibilityLevel, Error, Reference, Schema, check_compatibility};
 
 use crate::recorded::{pairs, text};
 use crate::{Random, can_read, parse, round_trip};

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use schemas::{Schema, SchemaType};
+use service_schemas::{Schema, SchemaType};
 
 use crate::{Random, can_read, round_trip};
 
@@ -198,7 +198,7 @@ fn texts_compatibility_and_data_match_java() {
             let body: Vec<_> = hex.map(|byte| u8::from_str_radix(byte, 16).unwrap()).collect();
             match writer.decode(&body) {
                 // A random value of a recursive type can be too deep to decode or to parse as JSON.
-                Err(schemas::Error::LimitExceeded { .. }) => continue,
+                Err(service_schemas::Error::LimitExceeded { .. }) => continue,
                 json => {
                     assert_eq!(round_trip(&writer, &json.unwrap(), None).0, body, "{writer_text}");
                 }

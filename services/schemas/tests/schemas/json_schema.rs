@@ -1,6 +1,6 @@
 //! JSON Schema: printing, references, the rules that the recorded pairs lack, and records.
 
-use schemas::{CompatibilityLevel as Level, Error, Reference, Schema, SchemaType};
+use service_schemas::{CompatibilityLevel as Level, Error, Reference, Schema, SchemaType};
 
 use crate::{assert_rules, can_read, encode_error, messages, round_trip};
 

@@ -7,7 +7,9 @@ mod json_schema;
 mod protobuf;
 mod recorded;
 
-use schemas::{CompatibilityLevel, Schema, SchemaType, check_compatibility, split_schema_id};
+use service_schemas::{
+    CompatibilityLevel, Schema, SchemaType, check_compatibility, split_schema_id,
+};
 
 fn parse(kind: SchemaType, text: &str) -> Schema {
     Schema::parse(kind, text, &[])

@@ -1,9 +1,9 @@
 //! Behavior recorded from Confluent Schema Registry 8.3.1.
 
-use schemas::{
+use serde_json::Value;
+use service_schemas::{
     CompatibilityLevel as Level, Direction, Reference, Schema, SchemaType, check_compatibility,
 };
-use serde_json::Value;
 
 use crate::{messages, parse};
 

@@ -1,9 +1,9 @@
 //! The broker's metrics and settings.
 
-use exposition::Format;
 use inspect::diagnostics::{MetricsQuery, MetricsReport, SettingsQuery, SettingsReport};
 use metadata::acl::{CLUSTER, Operation, ResourceType};
 use metadata::control::CommandError;
+use openmetrics::Format;
 
 use crate::server::admin::scrape;
 use crate::server::authorizer::Authorizer;

@@ -36,7 +36,7 @@ fn span(from: &str, to: &str) -> Span {
 
 /// The item whose Rust name is `word` in snake case.
 fn named<T: Debug>(all: impl IntoIterator<Item = T>, word: &str) -> Option<T> {
-    all.into_iter().find(|item| exposition::snake_case(&format!("{item:?}")) == word)
+    all.into_iter().find(|item| openmetrics::snake_case(&format!("{item:?}")) == word)
 }
 
 fn option<'a>(words: &[&'a str], name: &str) -> Option<&'a str> {
