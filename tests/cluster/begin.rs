@@ -8,7 +8,7 @@ use std::io;
 use tests::cluster::ClusterNode;
 use tests::layout::Partition;
 
-use crate::attack::FaultInjector;
+use crate::fault_injector::FaultInjector;
 use crate::{WITHIN, print_line};
 
 /// The event names that `ci/faults` counts.

@@ -6,7 +6,7 @@ use tests::cluster::Link;
 use tests::network::Host;
 
 use crate::WITHIN;
-use crate::attack::FaultInjector;
+use crate::fault_injector::FaultInjector;
 
 /// Which traffic of an isolated node is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

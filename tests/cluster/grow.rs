@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tests::cluster::Cluster;
 use tests::layout::Partition;
 
-use crate::attack::FaultInjector;
+use crate::fault_injector::FaultInjector;
 use crate::{WITHIN, print_line};
 
 /// Retry interval for `corelog cluster describe`, which contacts every listed broker and fails

@@ -7,11 +7,11 @@
 //! all replicas must be identical. With `--grow` there are no faults; one broker joins and another
 //! leaves. With `--begin` the cluster starts as a single broker.
 
-mod attack;
 mod begin;
 mod cuts;
 mod damage;
 mod fault;
+mod fault_injector;
 mod grow;
 mod replicas;
 mod sockets;
@@ -35,8 +35,8 @@ use tests::paths;
 use tests::seeded::SeededRng;
 use tests::suite::{exit_code, print_line, remove_unless};
 
-use attack::FaultInjector;
 use fault::{FAULTS, Fault};
+use fault_injector::FaultInjector;
 
 /// Timeout for every expected event. Events normally take seconds, but test machines are slow and
 /// busy.

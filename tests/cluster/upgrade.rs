@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tests::cluster::ClusterNode;
 use tests::layout::Partition;
 
-use crate::attack::FaultInjector;
+use crate::fault_injector::FaultInjector;
 use crate::{WITHIN, print_line, recreate_dir};
 
 /// Polling interval while waiting for all nodes to reconnect to the controller.

@@ -1,4 +1,4 @@
-"""Brokers, clients and devices for tests/latency/plant."""
+"""Brokers, clients and devices for tests/latency/causes.py."""
 
 import contextlib
 import json

@@ -7,8 +7,8 @@ use client::{Admin, Cluster, PartitionView, Producer, ProducerConfig, Record};
 use runtime::World;
 use runtime::sim::{DiskFaults, SimDisk};
 
-use crate::attack::FaultInjector;
 use crate::fault::Fault;
+use crate::fault_injector::FaultInjector;
 use crate::load::{connect, create_topic};
 use crate::machines::{BROKERS, ClusterNode, brokers};
 

@@ -2,19 +2,19 @@
 //! thread from one seed.
 //!
 //! In each schedule, clients use a random mix of topics ([`mix`]) while faults are injected
-//! ([`attack`]) and an operator acts ([`operator`]). Then all faults are healed, and every replica
+//! ([`fault_injector`]) and an operator acts ([`operator`]). Then all faults are healed, and every replica
 //! is read as the leader and compared with a model ([`verify`]).
 
 #![expect(clippy::panic, reason = "any violation ends the run and reports the seed")]
 
 #[cfg(test)]
 mod absence;
-mod attack;
 mod availability;
 mod coverage;
 mod damage;
 mod disks;
 mod fault;
+mod fault_injector;
 mod fetch_script;
 mod health;
 #[cfg(test)]
@@ -48,9 +48,9 @@ use runtime::sim::Sim;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-use attack::Marks;
 use coverage::Coverage;
 use fault::{ACTIONS, FAULTS};
+use fault_injector::Marks;
 
 /// A fast allocator, since simulations are allocation-heavy.
 #[global_allocator]

@@ -14,9 +14,9 @@ use std::time::Duration;
 use client::{Admin, PartitionView, TopicView};
 use runtime::World;
 
-use crate::attack::FaultInjector;
 use crate::availability;
 use crate::fault::Action;
+use crate::fault_injector::FaultInjector;
 use crate::load::connect;
 use crate::machines::BROKERS;
 use crate::mix::{Topic, pick};

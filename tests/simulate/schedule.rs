@@ -9,9 +9,9 @@ use tests::checker::model::WriteOutcome;
 use tests::history::transactions::Outcome;
 use tests::seeded::SeededRng;
 
-use crate::attack::FaultInjector;
 use crate::coverage::Feature;
 use crate::fault::Action;
+use crate::fault_injector::FaultInjector;
 use crate::health::{describe_all, eventually};
 use crate::load::{Load, Role, SHARE_GROUP, Writer, connect, create_topic};
 use crate::machines::{Machines, all_nodes};

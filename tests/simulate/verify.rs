@@ -7,8 +7,8 @@ use client::{Admin, BatchFetch, Fetched, Isolation, OffsetQuery, TopicView};
 use runtime::World;
 use tests::checker::model::Scope;
 
-use crate::attack::FaultInjector;
 use crate::coverage::Feature;
+use crate::fault_injector::FaultInjector;
 use crate::health::{describe_all, eventually};
 use crate::load::{Load, Reader, Role, connect};
 use crate::replicas::{self, Agreement};

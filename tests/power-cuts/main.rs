@@ -37,7 +37,7 @@ const DISK_MIB: u64 = 2_048;
 const WITHOUT_SYNC: &str = "JournalNotSynced";
 
 #[derive(Debug, Parser)]
-#[command(name = "cuts", about = "Power cuts under load: nothing acknowledged may be lost")]
+#[command(name = "power-cuts", about = "Power cuts under load: nothing acknowledged may be lost")]
 struct Options {
     /// Number of power cuts.
     #[arg(long, default_value_t = 10)]
@@ -58,20 +58,20 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    exit_code("cuts", run(&Options::parse()))
+    exit_code("power-cuts", run(&Options::parse()))
 }
 
 fn run(options: &Options) -> io::Result<bool> {
     let kind = BrokerKind::from_name(&options.broker)
         .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
     if let Some(reason) = Device::missing() {
-        print_line(&format!("cuts: not run: {reason}"));
+        print_line(&format!("power-cuts: not run: {reason}"));
         return Ok(!is_ci());
     }
     let seed = options.seed.unwrap_or_else(|| u64::from(std::process::id()));
-    print_line(&format!("cuts: {} rounds, seed {seed}", options.rounds));
+    print_line(&format!("power-cuts: {} rounds, seed {seed}", options.rounds));
     let mut seeded = SeededRng::new(seed);
-    let dir = paths::scratch("cuts")?;
+    let dir = paths::scratch("power-cuts")?;
     proof::verify_harness(&dir, &mut seeded)?;
 
     let image = dir.join("image");
@@ -93,7 +93,7 @@ fn run(options: &Options) -> io::Result<bool> {
         Err(error) => return Err(error),
     };
     remove_unless(options.keep || !passed, &dir)?;
-    print_line(&format!("cuts: seed {seed} {}", if passed { "passed" } else { "FAILED" }));
+    print_line(&format!("power-cuts: seed {seed} {}", if passed { "passed" } else { "FAILED" }));
     Ok(passed)
 }
 
