@@ -357,7 +357,7 @@ fn matrix(args: &MatrixArgs) -> CliError {
 
 /// Finds `ci/side-by-side` in the source tree that contains `path`.
 fn find_harness(path: &Path) -> Option<PathBuf> {
-    let roots = path.ancestors().filter(|root| root.join("bench/peers/Cargo.toml").is_file());
+    let roots = path.ancestors().filter(|root| root.join("bench/comparison/Cargo.toml").is_file());
     roots.map(|root| root.join("ci/side-by-side")).find(|harness| harness.is_file())
 }
 

@@ -1,4 +1,4 @@
-//! Runs that use the Java programs in `bench/peers/java`.
+//! Runs that use the Java programs in `bench/comparison/java`.
 //!
 //! One JVM drives both systems through all runs of a workload, so it stays warm. The program
 //! reports the start and end of each measurement, and only the broker's usage in between is
