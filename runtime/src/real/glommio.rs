@@ -8,7 +8,7 @@
 //!
 //! The rest of `real` is shared with the default engine: socket calls, operation slots, short-write
 //! checks, syncs, directory operations, the blocking pool and the mesh.
-//! `docs/decisions/0003-an-engine-of-our-own.md` lists the glommio behaviour that is worked around.
+//! `docs/decisions/0003-custom-io-engine.md` lists the glommio behaviour that is worked around.
 
 mod io;
 mod rounds;
