@@ -2,8 +2,8 @@
 //! thread from one seed.
 //!
 //! In each schedule, clients use a random mix of topics ([`mix`]) while faults are injected
-//! ([`fault_injector`]) and an operator acts ([`operator`]). Then all faults are healed, and every replica
-//! is read as the leader and compared with a model ([`verify`]).
+//! ([`fault_injector`]) and an operator acts ([`operator`]). Then all faults are healed, and every
+//! replica is read as the leader and compared with a model ([`verify`]).
 
 #![expect(clippy::panic, reason = "any violation ends the run and reports the seed")]
 
