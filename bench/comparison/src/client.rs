@@ -24,7 +24,7 @@ use hdrhistogram::Histogram;
 use rdkafka::ClientConfig;
 use serde::{Deserialize, Serialize};
 
-use crate::PeersError;
+use crate::BenchError;
 
 pub(crate) use authentication::AuthenticationJob;
 pub(crate) use bench::BenchJob;
@@ -174,7 +174,7 @@ impl Outcome {
 ///
 /// # Errors
 /// Fails if the broker rejects a request or loses records, or if the job times out.
-pub(crate) fn run(job: &Job) -> Result<Outcome, PeersError> {
+pub(crate) fn run(job: &Job) -> Result<Outcome, BenchError> {
     let own = std::process::id();
     let before = usage::process::Usage::of(own)?;
     let mut outcome = match job {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use crate::PeersError;
+use crate::BenchError;
 use crate::client::Target;
 use crate::recover::{acknowledged, fast_retry_producer};
 use crate::system::Running;
@@ -13,7 +13,7 @@ use crate::system::Running;
 pub(crate) fn once(
     running: &mut Running,
     target: &Target,
-) -> Result<BTreeMap<String, f64>, PeersError> {
+) -> Result<BTreeMap<String, f64>, BenchError> {
     running.await_in_sync(&target.topic)?;
     let producer = fast_retry_producer(target)?;
     acknowledged(&producer, target)?;

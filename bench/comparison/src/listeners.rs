@@ -12,7 +12,7 @@ use tests::certificates::CertificateAuthority;
 use tests::paths;
 use tests::seeded::SeededRng;
 
-use crate::PeersError;
+use crate::BenchError;
 use crate::client::Settings;
 use crate::system::{self, Running, System};
 
@@ -45,7 +45,7 @@ pub(crate) struct Listeners {
 pub(crate) fn start(
     system: System,
     cpu: Option<usize>,
-) -> Result<(Running, Listeners), PeersError> {
+) -> Result<(Running, Listeners), BenchError> {
     let mut plan = system::plan(system, &format!("{}-secured", system.name()), cpu)?;
     let mut seeded = SeededRng::new(u64::from(std::process::id()) * 2_654_435_761 + 18);
     let folder = plan.dir.with_extension("certificates");
@@ -85,14 +85,14 @@ pub(crate) fn start(
 }
 
 /// Runs a `corelog` CLI command, which works against both brokers.
-fn run_cli(bootstrap: &str, arguments: &[&str]) -> Result<(), PeersError> {
+fn run_cli(bootstrap: &str, arguments: &[&str]) -> Result<(), BenchError> {
     let mut command = Command::new(paths::corelog()?);
     let output = command.args(arguments).args(["--bootstrap", bootstrap]).output()?;
     if output.status.success() {
         return Ok(());
     }
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    Err(PeersError::Client(format!("corelog {}: {stderr}", arguments.join(" "))))
+    Err(BenchError::Client(format!("corelog {}: {stderr}", arguments.join(" "))))
 }
 
 fn corelog(listeners: &Listeners) -> String {

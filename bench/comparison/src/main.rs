@@ -24,7 +24,7 @@ use clap::{Parser, Subcommand};
 
 /// An error that prevents a comparison.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PeersError {
+pub(crate) enum BenchError {
     #[error(transparent)]
     Machine(#[from] std::io::Error),
     #[error("librdkafka: {0}")]
@@ -100,7 +100,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(command: Command) -> Result<(), PeersError> {
+fn run(command: Command) -> Result<(), BenchError> {
     match command {
         Command::Run(arguments) => run::all(&arguments),
         Command::List => {

@@ -9,7 +9,7 @@ use tests::broker::{Broker, BrokerKind, LaunchPlan};
 use tests::cluster::{Cluster, ClusterSpec};
 use tests::seeded::SeededRng;
 
-use crate::PeersError;
+use crate::BenchError;
 use crate::system::{self, System};
 
 /// Number of brokers, which is also the replication factor.
@@ -25,7 +25,7 @@ pub(crate) enum Members {
 
 impl Members {
     /// Starts the cluster in empty directories and waits until it is ready.
-    pub(crate) fn start(system: System) -> Result<Self, PeersError> {
+    pub(crate) fn start(system: System) -> Result<Self, BenchError> {
         let dir = system::scratch().join(format!("{}-cluster", system.name()));
         if dir.exists() {
             fs::remove_dir_all(&dir)?;
@@ -90,7 +90,7 @@ impl Members {
     }
 
     /// Kills a broker with SIGKILL.
-    pub(crate) fn kill(&mut self, id: i32) -> Result<(), PeersError> {
+    pub(crate) fn kill(&mut self, id: i32) -> Result<(), BenchError> {
         match self {
             Self::Corelog(cluster) => cluster.brokers[broker_index(id)].kill()?,
             Self::Kafka(members) => {
@@ -101,7 +101,7 @@ impl Members {
     }
 
     /// Restarts a killed broker.
-    pub(crate) fn restart(&mut self, id: i32) -> Result<(), PeersError> {
+    pub(crate) fn restart(&mut self, id: i32) -> Result<(), BenchError> {
         match self {
             Self::Corelog(cluster) => cluster.brokers[broker_index(id)].start()?,
             Self::Kafka(members) => {
@@ -121,12 +121,12 @@ fn broker_index(id: i32) -> usize {
 /// Polls `is_so` until it returns true, for at most two minutes.
 pub(crate) fn await_that(
     what: &str,
-    mut is_so: impl FnMut() -> Result<bool, PeersError>,
-) -> Result<(), PeersError> {
+    mut is_so: impl FnMut() -> Result<bool, BenchError>,
+) -> Result<(), BenchError> {
     let deadline = Instant::now() + Duration::from_secs(120);
     while !is_so()? {
         if Instant::now() > deadline {
-            return Err(PeersError::Client(format!("timed out waiting for: {what}")));
+            return Err(BenchError::Client(format!("timed out waiting for: {what}")));
         }
         thread::sleep(Duration::from_millis(100));
     }

@@ -17,7 +17,7 @@ use crate::plan::{self, Produce, Workload};
 use crate::row::{Row, RunRow};
 use crate::run::Session;
 use crate::system::{self, Running, System};
-use crate::{PeersError, RunArguments, render};
+use crate::{BenchError, RunArguments, render};
 
 const PARTITIONS: i32 = 5_000;
 /// Kafka maps two 10 MiB indexes per partition. With multi-megabyte kernel read-ahead that alone
@@ -33,8 +33,8 @@ pub(crate) fn run(
     session: &mut Session,
     workload: &Workload,
     arguments: &RunArguments,
-    keep: &mut impl FnMut(Row) -> Result<(), PeersError>,
-) -> Result<(), PeersError> {
+    keep: &mut impl FnMut(Row) -> Result<(), BenchError>,
+) -> Result<(), BenchError> {
     // Other idle brokers would be counted as outside load.
     session.stop_all();
     let size = workload.size(arguments.full);
@@ -67,7 +67,7 @@ fn once(
     session: &Session,
     system: System,
     bytes: f64,
-) -> Result<BTreeMap<String, f64>, PeersError> {
+) -> Result<BTreeMap<String, f64>, BenchError> {
     let name = format!("{}-recover", system.name());
     let mut plan = system::plan(system, &name, session.broker_cpu())?;
     plan.settings.push_str(SMALL_INDEXES);
@@ -123,7 +123,7 @@ fn once(
 
 /// Creates a producer with very short backoffs, so that its retry delay does not dominate the
 /// measurement.
-pub(crate) fn fast_retry_producer(target: &Target) -> Result<BaseProducer, PeersError> {
+pub(crate) fn fast_retry_producer(target: &Target) -> Result<BaseProducer, BenchError> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", &target.bootstrap).set("broker.address.family", "v4");
     config.set("reconnect.backoff.ms", "5").set("reconnect.backoff.max.ms", "20");
@@ -138,7 +138,7 @@ pub(crate) fn fast_retry_producer(target: &Target) -> Result<BaseProducer, Peers
 pub(crate) fn acknowledged(
     producer: &BaseProducer,
     target: &Target,
-) -> Result<Instant, PeersError> {
+) -> Result<Instant, BenchError> {
     let record: BaseRecord<'_, [u8], [u8]> = BaseRecord::to(&target.topic);
     producer
         .send(record.partition(target.partitions - 1).payload(&b"back again"[..]))
@@ -147,12 +147,12 @@ pub(crate) fn acknowledged(
     while producer.in_flight_count() > 0 {
         produce::pause(producer);
         if Instant::now() > deadline {
-            return Err(PeersError::Client("no acknowledgement after a kill".into()));
+            return Err(BenchError::Client("no acknowledgement after a kill".into()));
         }
     }
     Ok(Instant::now())
 }
 
-fn remove(plan: &LaunchPlan) -> Result<(), PeersError> {
+fn remove(plan: &LaunchPlan) -> Result<(), BenchError> {
     Ok(fs::remove_dir_all(&plan.dir)?)
 }

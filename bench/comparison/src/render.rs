@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use crate::PeersError;
+use crate::BenchError;
 use crate::plan::{Against, Figure, Workload};
 use crate::row::{ResultRow, Row, RunRow, Setting};
 use crate::stats::{self, Summary, TargetStatus};
@@ -273,14 +273,14 @@ pub(crate) fn number(value: f64) -> String {
 }
 
 /// Replaces the text between the page's markers with the table.
-pub(crate) fn write_into(page: &Path, table: &str) -> Result<(), PeersError> {
+pub(crate) fn write_into(page: &Path, table: &str) -> Result<(), BenchError> {
     let text = fs::read_to_string(page)?;
     fs::write(page, between_markers(&text, table)?)?;
     Ok(())
 }
 
-fn between_markers(text: &str, table: &str) -> Result<String, PeersError> {
-    let missing = || PeersError::Plan(format!("the page has no {BEGIN} before {END}"));
+fn between_markers(text: &str, table: &str) -> Result<String, BenchError> {
+    let missing = || BenchError::Plan(format!("the page has no {BEGIN} before {END}"));
     let (before, rest) = text.split_once(BEGIN).ok_or_else(missing)?;
     let (_, after) = rest.split_once(END).ok_or_else(missing)?;
     Ok(format!("{before}{BEGIN}\n{}\n{END}{after}", table.trim_end()))

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::PeersError;
+use crate::BenchError;
 use crate::plan::Against;
 use crate::stats::Summary;
 use crate::system::System;
@@ -93,7 +93,7 @@ pub(crate) struct Rows {
 
 impl Rows {
     /// Atomically replaces the file with `rows` and opens it for appending.
-    pub(crate) fn begin(path: &Path, rows: &[Row]) -> Result<Self, PeersError> {
+    pub(crate) fn begin(path: &Path, rows: &[Row]) -> Result<Self, BenchError> {
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent)?;
         }
@@ -106,7 +106,7 @@ impl Rows {
         Ok(all)
     }
 
-    pub(crate) fn add(&mut self, row: &Row) -> Result<(), PeersError> {
+    pub(crate) fn add(&mut self, row: &Row) -> Result<(), BenchError> {
         writeln!(self.file, "{}", serde_json::to_string(row)?)?;
         Ok(())
     }
@@ -128,9 +128,9 @@ pub(crate) fn finished(rows: &[Row]) -> Vec<Row> {
 }
 
 /// Reads a results file.
-pub(crate) fn read(path: &Path) -> Result<Vec<Row>, PeersError> {
+pub(crate) fn read(path: &Path) -> Result<Vec<Row>, BenchError> {
     let text = fs::read_to_string(path)?;
-    text.lines().map(|line| serde_json::from_str(line).map_err(PeersError::from)).collect()
+    text.lines().map(|line| serde_json::from_str(line).map_err(BenchError::from)).collect()
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::machine::{Machine, MachineActivity};
 use crate::plan::{self, Load, Produce, Workload};
 use crate::row::{self, Row, Rows, RunRow, Setting};
 use crate::system::{self, Running, System};
-use crate::{PeersError, RunArguments, recover, render};
+use crate::{BenchError, RunArguments, recover, render};
 
 mod stage;
 
@@ -63,9 +63,9 @@ pub(crate) struct Session {
 /// # Errors
 /// Fails if a prerequisite is missing. A failed workload is recorded as a row and does not stop the
 /// others.
-pub(crate) fn all(arguments: &RunArguments) -> Result<(), PeersError> {
+pub(crate) fn all(arguments: &RunArguments) -> Result<(), BenchError> {
     let mut workloads =
-        plan::chosen(&arguments.workloads, arguments.full).map_err(PeersError::Plan)?;
+        plan::chosen(&arguments.workloads, arguments.full).map_err(BenchError::Plan)?;
     let path = arguments.out.clone().unwrap_or_else(|| system::scratch().join("rows.jsonl"));
     let mut made = Vec::new();
     if arguments.resume && path.exists() {
@@ -120,7 +120,7 @@ pub(crate) fn all(arguments: &RunArguments) -> Result<(), PeersError> {
     println!("took {} min; rows: {}", began.elapsed().as_secs() / 60, path.display());
     let failed = made.iter().filter(|row| matches!(row, Row::Failure { .. })).count();
     if failed > 0 {
-        return Err(PeersError::Client(format!("{failed} workloads failed; see the table")));
+        return Err(BenchError::Client(format!("{failed} workloads failed; see the table")));
     }
     Ok(())
 }
@@ -185,8 +185,8 @@ fn pairs(
     session: &mut Session,
     workload: &Workload,
     arguments: &RunArguments,
-    keep: &mut impl FnMut(Row) -> Result<(), PeersError>,
-) -> Result<(), PeersError> {
+    keep: &mut impl FnMut(Row) -> Result<(), BenchError>,
+) -> Result<(), BenchError> {
     let (mut systems, missing): (Vec<System>, Vec<System>) =
         workload.systems().into_iter().partition(|system| system.is_available());
     for system in missing {
@@ -259,7 +259,7 @@ pub(crate) fn produce_job(target: &Target, load: &Produce, bytes: f64) -> Produc
 
 impl Session {
     /// Starts and warms up a system, unless it is already running.
-    fn start(&mut self, system: System) -> Result<(), PeersError> {
+    fn start(&mut self, system: System) -> Result<(), BenchError> {
         if self.running.contains_key(&system) {
             return Ok(());
         }
@@ -286,14 +286,14 @@ impl Session {
         self.get(system)?.delete(&target.topic)
     }
 
-    fn get_mut(&mut self, system: System) -> Result<&mut Running, PeersError> {
+    fn get_mut(&mut self, system: System) -> Result<&mut Running, BenchError> {
         let running = self.running.get_mut(&system);
-        running.ok_or_else(|| PeersError::Client(format!("{} is not running", system.name())))
+        running.ok_or_else(|| BenchError::Client(format!("{} is not running", system.name())))
     }
 
-    fn get(&self, system: System) -> Result<&Running, PeersError> {
+    fn get(&self, system: System) -> Result<&Running, BenchError> {
         let running = self.running.get(&system);
-        running.ok_or_else(|| PeersError::Client(format!("{} is not running", system.name())))
+        running.ok_or_else(|| BenchError::Client(format!("{} is not running", system.name())))
     }
 
     /// Stops the running systems if the workload needs a different setup (clustering, pinning or
@@ -325,7 +325,7 @@ impl Session {
         system: System,
         partitions: i32,
         flush: bool,
-    ) -> Result<Target, PeersError> {
+    ) -> Result<Target, BenchError> {
         self.topics += 1;
         let topic = format!("side-{}", self.topics);
         let running = self.get(system)?;
@@ -339,13 +339,13 @@ impl Session {
         target: &Target,
         load: &Produce,
         bytes: f64,
-    ) -> Result<Outcome, PeersError> {
+    ) -> Result<Outcome, BenchError> {
         let load = Produce { partitions: target.partitions, ..load.clone() };
         self.client(&Job::Produce(produce_job(target, &load, bytes)))
     }
 
     /// Runs a client job and returns the resource usage of the client and the broker.
-    fn measure(&self, system: System, job: &Job) -> Result<Measured, PeersError> {
+    fn measure(&self, system: System, job: &Job) -> Result<Measured, BenchError> {
         let pids = self.get(system)?.pids();
         sync()?;
         let quiet = sample_idle(IDLE_SAMPLE)?;
@@ -365,7 +365,7 @@ impl Session {
     }
 
     /// Runs a job in a client process and returns its outcome.
-    fn client(&self, job: &Job) -> Result<Outcome, PeersError> {
+    fn client(&self, job: &Job) -> Result<Outcome, BenchError> {
         let own = std::env::current_exe()?;
         let mut command = match self.client_cpu {
             Some(cpu) => {
@@ -378,7 +378,7 @@ impl Session {
         command.arg("client").arg(serde_json::to_string(job)?);
         let output = command.stdin(Stdio::null()).stderr(Stdio::inherit()).output()?;
         if !output.status.success() {
-            return Err(PeersError::Client(format!(
+            return Err(BenchError::Client(format!(
                 "the client process failed with {}",
                 output.status
             )));
@@ -429,23 +429,23 @@ fn figures(outcome: &Outcome, used: &Usage, activity: &MachineActivity) -> BTree
 }
 
 /// Sleeps for `time` and returns the machine's background activity during that time.
-fn sample_idle(time: Duration) -> Result<MachineActivity, PeersError> {
+fn sample_idle(time: Duration) -> Result<MachineActivity, BenchError> {
     let before = Machine::now()?;
     thread::sleep(time);
     Ok(Machine::now()?.since(&before))
 }
 
 /// Flushes all dirty pages so that their writeback is not charged to the next run.
-pub(crate) fn sync() -> Result<(), PeersError> {
+pub(crate) fn sync() -> Result<(), BenchError> {
     let status = Command::new("sync").status()?;
-    if status.success() { Ok(()) } else { Err(PeersError::Client("sync failed".into())) }
+    if status.success() { Ok(()) } else { Err(BenchError::Client("sync failed".into())) }
 }
 
 /// Drops the page cache so that reads go to disk. Requires root.
-fn drop_page_cache() -> Result<(), PeersError> {
+fn drop_page_cache() -> Result<(), BenchError> {
     sync()?;
     fs::write("/proc/sys/vm/drop_caches", "1").map_err(|error| {
-        PeersError::Client(format!("the page cache cannot be dropped ({error}); needs root"))
+        BenchError::Client(format!("the page cache cannot be dropped ({error}); needs root"))
     })
 }
 

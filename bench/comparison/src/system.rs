@@ -18,7 +18,7 @@ use tests::broker::{Broker, BrokerKind, LaunchPlan};
 use tests::seeded::SeededRng;
 use tests::{paths, reference};
 
-use crate::PeersError;
+use crate::BenchError;
 use crate::client::Target;
 use crate::members::{self, Members, await_that};
 
@@ -105,7 +105,7 @@ pub(crate) fn plan(
     system: System,
     name: &str,
     cpu: Option<usize>,
-) -> Result<LaunchPlan, PeersError> {
+) -> Result<LaunchPlan, BenchError> {
     let dir = scratch().join(name);
     if dir.exists() {
         fs::remove_dir_all(&dir)?;
@@ -142,7 +142,7 @@ pub(crate) fn kill_with_parent() -> Vec<String> {
 
 impl Running {
     /// Starts a three-broker cluster in empty directories.
-    pub(crate) fn cluster(system: System) -> Result<Self, PeersError> {
+    pub(crate) fn cluster(system: System) -> Result<Self, BenchError> {
         let members = Members::start(system)?;
         let bootstrap = members.bootstrap();
         let running = Self { system, process: Process::Cluster(members), bootstrap };
@@ -154,7 +154,7 @@ impl Running {
     }
 
     /// Starts a system in an empty directory.
-    pub(crate) fn start(system: System, cpu: Option<usize>) -> Result<Self, PeersError> {
+    pub(crate) fn start(system: System, cpu: Option<usize>) -> Result<Self, BenchError> {
         match system {
             System::Floor => return floor(cpu),
             System::Device => {
@@ -168,7 +168,7 @@ impl Running {
     }
 
     /// Starts a broker on the existing contents of its directory.
-    pub(crate) fn over(system: System, plan: &LaunchPlan) -> Result<Self, PeersError> {
+    pub(crate) fn over(system: System, plan: &LaunchPlan) -> Result<Self, BenchError> {
         let broker = Broker::start(plan)?;
         Ok(Self { system, process: Process::Broker(broker), bootstrap: plan.bootstrap() })
     }
@@ -189,7 +189,7 @@ impl Running {
         topic: &str,
         partitions: i32,
         flush: bool,
-    ) -> Result<(), PeersError> {
+    ) -> Result<(), BenchError> {
         match self.system {
             System::Floor | System::Device => return Ok(()),
             System::Corelog | System::Kafka | System::Epoll | System::Before => {}
@@ -221,7 +221,7 @@ impl Running {
     }
 
     /// Deletes a topic.
-    pub(crate) fn delete(&self, topic: &str) -> Result<(), PeersError> {
+    pub(crate) fn delete(&self, topic: &str) -> Result<(), BenchError> {
         match self.system {
             System::Floor | System::Device => return Ok(()),
             System::Corelog | System::Kafka | System::Epoll | System::Before => {}
@@ -241,33 +241,33 @@ impl Running {
         Target { bootstrap: self.bootstrap.clone(), topic: topic.to_owned(), partitions }
     }
 
-    fn admin(&self) -> Result<AdminClient<DefaultClientContext>, PeersError> {
+    fn admin(&self) -> Result<AdminClient<DefaultClientContext>, BenchError> {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", &self.bootstrap).set("broker.address.family", "v4");
         Ok(config.create()?)
     }
 
     /// The leader of the topic's first partition.
-    pub(crate) fn leader(&self, topic: &str) -> Result<i32, PeersError> {
+    pub(crate) fn leader(&self, topic: &str) -> Result<i32, BenchError> {
         Ok(self.first_partition(topic)?.0)
     }
 
     /// Waits until all replicas of the topic's first partition are in the ISR.
-    pub(crate) fn await_in_sync(&self, topic: &str) -> Result<(), PeersError> {
+    pub(crate) fn await_in_sync(&self, topic: &str) -> Result<(), BenchError> {
         await_that("all replicas in sync", || {
             Ok(self.first_partition(topic)?.1 == usize::from(members::COUNT))
         })
     }
 
     /// The leader and ISR size of the topic's first partition.
-    fn first_partition(&self, topic: &str) -> Result<(i32, usize), PeersError> {
+    fn first_partition(&self, topic: &str) -> Result<(i32, usize), BenchError> {
         let seen = self.admin()?.inner().fetch_metadata(Some(topic), ADMIN)?;
         let first = seen.topics().first().and_then(|topic| topic.partitions().first());
         Ok(first.map_or((-1, 0), |partition| (partition.leader(), partition.isr().len())))
     }
 
     /// Kills one broker of a cluster with SIGKILL.
-    pub(crate) fn kill_member(&mut self, id: i32) -> Result<(), PeersError> {
+    pub(crate) fn kill_member(&mut self, id: i32) -> Result<(), BenchError> {
         match &mut self.process {
             Process::Cluster(members) => members.kill(id),
             Process::Broker(_) | Process::Other(_) | Process::Nothing => Err(not_a_cluster()),
@@ -275,7 +275,7 @@ impl Running {
     }
 
     /// Restarts one broker of a cluster.
-    pub(crate) fn restart_member(&mut self, id: i32) -> Result<(), PeersError> {
+    pub(crate) fn restart_member(&mut self, id: i32) -> Result<(), BenchError> {
         match &mut self.process {
             Process::Cluster(members) => members.restart(id),
             Process::Broker(_) | Process::Other(_) | Process::Nothing => Err(not_a_cluster()),
@@ -283,7 +283,7 @@ impl Running {
     }
 
     /// Kills the broker with SIGKILL.
-    pub(crate) fn kill(self) -> Result<(), PeersError> {
+    pub(crate) fn kill(self) -> Result<(), BenchError> {
         if let Process::Broker(broker) = self.process {
             broker.kill()?;
         }
@@ -292,22 +292,22 @@ impl Running {
 }
 
 /// Converts the result of a single-topic admin request into an error if it failed.
-fn done(what: &str, results: Vec<TopicResult>) -> Result<(), PeersError> {
+fn done(what: &str, results: Vec<TopicResult>) -> Result<(), BenchError> {
     match results.into_iter().next() {
         Some(Ok(_)) => Ok(()),
-        other => Err(PeersError::Client(format!("the topic was not {what}: {other:?}"))),
+        other => Err(BenchError::Client(format!("the topic was not {what}: {other:?}"))),
     }
 }
 
-fn not_a_cluster() -> PeersError {
-    PeersError::Plan("the system is not a cluster".into())
+fn not_a_cluster() -> BenchError {
+    BenchError::Plan("the system is not a cluster".into())
 }
 
 fn admin_options() -> AdminOptions {
     AdminOptions::new().request_timeout(Some(ADMIN)).operation_timeout(Some(ADMIN))
 }
 
-fn floor(cpu: Option<usize>) -> Result<Running, PeersError> {
+fn floor(cpu: Option<usize>) -> Result<Running, BenchError> {
     fs::create_dir_all(scratch())?;
     let program = std::env::var_os("FLOOR_BIN")
         .map_or_else(|| paths::target().join("release/floor"), PathBuf::from);
@@ -324,7 +324,7 @@ fn floor(cpu: Option<usize>) -> Result<Running, PeersError> {
     let mut line = String::new();
     BufReader::new(output).read_line(&mut line)?;
     let Some(addr) = line.trim().strip_prefix("ready: ") else {
-        return Err(PeersError::Client("the floor program did not start".into()));
+        return Err(BenchError::Client("the floor program did not start".into()));
     };
     let bootstrap = addr.to_owned();
     Ok(Running { system: System::Floor, process: Process::Other(OtherProcess(child)), bootstrap })

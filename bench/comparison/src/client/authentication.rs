@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use tests::wire::{API_VERSIONS, Bytes, request};
 
 use super::Outcome;
-use crate::PeersError;
+use crate::BenchError;
 
 const SASL_HANDSHAKE: i16 = 17;
 const SASL_AUTHENTICATE: i16 = 36;
@@ -51,7 +51,7 @@ struct Keys {
     stored: digest::Digest,
 }
 
-pub(crate) fn run(job: &AuthenticationJob) -> Result<Outcome, PeersError> {
+pub(crate) fn run(job: &AuthenticationJob) -> Result<Outcome, BenchError> {
     let config = tls(&job.ca)?;
     let keys = OnceLock::new();
     connect_and_authenticate(job, &config, &keys)?;
@@ -73,7 +73,7 @@ pub(crate) fn run(job: &AuthenticationJob) -> Result<Outcome, PeersError> {
             // Cannot fail: both histograms have the same bounds.
             let _added = all.add(&times);
         }
-        Ok::<(), PeersError>(())
+        Ok::<(), BenchError>(())
     })?;
     let mut outcome = Outcome::default();
     outcome.set("seconds", began.elapsed().as_secs_f64());
@@ -84,7 +84,7 @@ pub(crate) fn run(job: &AuthenticationJob) -> Result<Outcome, PeersError> {
 
 /// A TLS configuration without session resumption, limited to the cipher suite used for both
 /// brokers.
-pub(super) fn tls(ca: &Path) -> Result<Arc<ClientConfig>, PeersError> {
+pub(super) fn tls(ca: &Path) -> Result<Arc<ClientConfig>, BenchError> {
     let mut provider = provider();
     provider.cipher_suites = vec![TLS13_AES_256_GCM_SHA384];
     let mut trusted = RootCertStore::empty();

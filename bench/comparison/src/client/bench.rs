@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{Outcome, Target};
-use crate::PeersError;
+use crate::BenchError;
 
 /// Produces 1 KiB records at a fixed rate with acks=all.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub(crate) struct BenchJob {
     pub(crate) duration: Duration,
 }
 
-pub(crate) fn run(job: &BenchJob) -> Result<Outcome, PeersError> {
+pub(crate) fn run(job: &BenchJob) -> Result<Outcome, BenchError> {
     let mut command = Command::new(tests::paths::corelog()?);
     command.args(["bench", "produce", "--json", "-", "--warm-up", "1s"]);
     command.args(["--bootstrap", &job.target.bootstrap, "--topic", &job.target.topic]);
@@ -31,7 +31,7 @@ pub(crate) fn run(job: &BenchJob) -> Result<Outcome, PeersError> {
     let output = command.stdin(Stdio::null()).output()?;
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr);
-        return Err(PeersError::Client(format!("corelog bench: {stderr}")));
+        return Err(BenchError::Client(format!("corelog bench: {stderr}")));
     }
     let row: Value = serde_json::from_slice(&output.stdout)?;
     let mut outcome = Outcome::default();
@@ -44,7 +44,7 @@ pub(crate) fn run(job: &BenchJob) -> Result<Outcome, PeersError> {
         ("ack_p999_us", "p999_us"),
         ("gap_p99_us", "client_gap_p99_us"),
     ] {
-        let missing = || PeersError::Client(format!("corelog bench did not report {its}"));
+        let missing = || BenchError::Client(format!("corelog bench did not report {its}"));
         outcome.set(ours, row[its].as_f64().ok_or_else(missing)?);
     }
     Ok(outcome)

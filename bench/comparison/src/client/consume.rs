@@ -10,10 +10,10 @@ use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::{ConsumeJob, LIMIT, Outcome, Settings, Target};
-use crate::PeersError;
+use crate::BenchError;
 
 /// Creates a consumer that never joins a group or commits offsets.
-pub(crate) fn consumer(target: &Target, settings: &Settings) -> Result<BaseConsumer, PeersError> {
+pub(crate) fn consumer(target: &Target, settings: &Settings) -> Result<BaseConsumer, BenchError> {
     let mut config = super::config(target, settings);
     config.set("group.id", "side-by-side").set("enable.auto.commit", "false");
     config.set("enable.partition.eof", "false");
@@ -26,7 +26,7 @@ pub(crate) fn assign(
     topic: &str,
     partitions: impl Iterator<Item = i32>,
     offset: Offset,
-) -> Result<(), PeersError> {
+) -> Result<(), BenchError> {
     let mut list = TopicPartitionList::new();
     for partition in partitions {
         list.add_partition_offset(topic, partition, offset)?;
@@ -34,7 +34,7 @@ pub(crate) fn assign(
     Ok(consumer.assign(&list)?)
 }
 
-pub(crate) fn run(job: &ConsumeJob) -> Result<Outcome, PeersError> {
+pub(crate) fn run(job: &ConsumeJob) -> Result<Outcome, BenchError> {
     let started = Instant::now();
     let counts = thread::scope(|scope| {
         let readers: Vec<_> =
@@ -42,7 +42,7 @@ pub(crate) fn run(job: &ConsumeJob) -> Result<Outcome, PeersError> {
         readers
             .into_iter()
             .map(|reader| {
-                reader.join().unwrap_or_else(|_| Err(PeersError::Client("a thread died".into())))
+                reader.join().unwrap_or_else(|_| Err(BenchError::Client("a thread died".into())))
             })
             .collect::<Result<Vec<_>, _>>()
     })?;
@@ -54,7 +54,7 @@ pub(crate) fn run(job: &ConsumeJob) -> Result<Outcome, PeersError> {
 }
 
 /// Consumes one consumer's partitions. Returns the record and byte counts.
-fn read(job: &ConsumeJob, number: i32) -> Result<(u64, u64), PeersError> {
+fn read(job: &ConsumeJob, number: i32) -> Result<(u64, u64), BenchError> {
     let consumer = consumer(&job.target, &job.settings)?;
     let mine = || (0..job.target.partitions).filter(|index| index % job.consumers == number);
     let (mut records, mut bytes) = (0, 0);
@@ -74,7 +74,7 @@ pub(crate) fn ends(
     consumer: &BaseConsumer,
     topic: &str,
     partitions: impl Iterator<Item = i32>,
-) -> Result<BTreeMap<i32, i64>, PeersError> {
+) -> Result<BTreeMap<i32, i64>, BenchError> {
     let mut ends = BTreeMap::new();
     for partition in partitions {
         let (low, high) = consumer.fetch_watermarks(topic, partition, LIMIT)?;
@@ -89,13 +89,13 @@ pub(crate) fn ends(
 pub(crate) fn drain(
     consumer: &BaseConsumer,
     left: &mut BTreeMap<i32, i64>,
-) -> Result<(u64, u64), PeersError> {
+) -> Result<(u64, u64), BenchError> {
     let deadline = Instant::now() + LIMIT;
     let (mut records, mut bytes) = (0, 0);
     while !left.is_empty() {
         let Some(message) = consumer.poll(Duration::from_secs(1)) else {
             if Instant::now() > deadline {
-                return Err(PeersError::Client(
+                return Err(BenchError::Client(
                     "timed out before reaching the end of the topic".into(),
                 ));
             }

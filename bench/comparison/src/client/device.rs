@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::produce::sleep_until;
 use super::{DeviceJob, Outcome};
-use crate::PeersError;
+use crate::BenchError;
 
 const BLOCK_BYTES: usize = 4096;
 /// Size of the file, which is written circularly.
@@ -20,7 +20,7 @@ const RATE: u32 = 300;
 #[repr(align(4096))]
 struct Block([u8; BLOCK_BYTES]);
 
-pub(crate) fn run(job: &DeviceJob) -> Result<Outcome, PeersError> {
+pub(crate) fn run(job: &DeviceJob) -> Result<Outcome, BenchError> {
     let file = open(&job.file)?;
     let block = Box::new(Block([7; BLOCK_BYTES]));
     let mut latency = super::histogram();
@@ -42,7 +42,7 @@ pub(crate) fn run(job: &DeviceJob) -> Result<Outcome, PeersError> {
 }
 
 /// Creates the file and pre-writes all its blocks, so that later writes do not change its extents.
-fn open(path: &Path) -> Result<File, PeersError> {
+fn open(path: &Path) -> Result<File, BenchError> {
     let mut plain = File::create(path)?;
     for _ in 0..FILE_BYTES >> 20 {
         plain.write_all(&[0; 1 << 20])?;

@@ -12,9 +12,9 @@ use usage::process::Usage;
 use super::payload::Payloads;
 use super::produce::{self, ProducerStats};
 use super::{DrainJob, Outcome, Target, consume};
-use crate::PeersError;
+use crate::BenchError;
 
-pub(crate) fn run(job: &DrainJob) -> Result<Outcome, PeersError> {
+pub(crate) fn run(job: &DrainJob) -> Result<Outcome, BenchError> {
     let started = Instant::now();
     let producer =
         produce::producer(&job.target, &job.producer, ProducerStats::new(started, true))?;
@@ -41,12 +41,12 @@ pub(crate) fn run(job: &DrainJob) -> Result<Outcome, PeersError> {
             outcome.set("bytes", bytes as f64);
             outcome.set("drain_user_s", used.user_seconds);
             outcome.set("drain_system_s", used.system_seconds);
-            Ok::<(), PeersError>(())
+            Ok::<(), BenchError>(())
         })();
         stop.store(true, Ordering::Relaxed);
         let written = writing.join();
         drained?;
-        written.unwrap_or_else(|_| Err(PeersError::Client("a thread died".into())))
+        written.unwrap_or_else(|_| Err(BenchError::Client("a thread died".into())))
     })?;
     produce::finish(&producer)?;
     set_ratio(&mut outcome);
@@ -81,7 +81,7 @@ pub(super) fn write(
     (target, record_bytes, rate): (&Target, usize, u64),
     producer: &BaseProducer<ProducerStats>,
     stop: &AtomicBool,
-) -> Result<(), PeersError> {
+) -> Result<(), BenchError> {
     let began = Instant::now();
     // Scheduled send times are relative to the producer context's clock, which started earlier.
     let offset = producer.context().age();

@@ -7,13 +7,13 @@ use std::process::{Command, Stdio};
 
 use super::payload::Random;
 use super::{JavaJob, Outcome};
-use crate::PeersError;
+use crate::BenchError;
 
 /// Number of distinct payloads in the file, from which the tool picks.
 const LINES: usize = 2_000;
 const TICKS_PER_SECOND: f64 = 100.0;
 
-pub(crate) fn run(job: &JavaJob) -> Result<Outcome, PeersError> {
+pub(crate) fn run(job: &JavaJob) -> Result<Outcome, BenchError> {
     write_lines(job)?;
     let mut command = Command::new("java");
     // The same JVM options as Kafka's launch script.
@@ -31,7 +31,7 @@ pub(crate) fn run(job: &JavaJob) -> Result<Outcome, PeersError> {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let rate = rate(&text).filter(|_| output.status.success()).ok_or_else(|| {
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
-        PeersError::Client(format!("kafka-producer-perf-test: {text}{error}"))
+        BenchError::Client(format!("kafka-producer-perf-test: {text}{error}"))
     })?;
     let mut outcome = Outcome::default();
     let records = job.records as f64;
@@ -43,7 +43,7 @@ pub(crate) fn run(job: &JavaJob) -> Result<Outcome, PeersError> {
 }
 
 /// Writes the payload file: one line of random printable characters per payload.
-fn write_lines(job: &JavaJob) -> Result<(), PeersError> {
+fn write_lines(job: &JavaJob) -> Result<(), BenchError> {
     let mut random = Random(0x2545_f491_4f6c_dd1d);
     let mut text = Vec::with_capacity(LINES * (job.record_bytes + 1));
     for _ in 0..LINES {

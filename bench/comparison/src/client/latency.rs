@@ -14,14 +14,14 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use super::payload::Payloads;
 use super::produce::{self, ProducerStats};
 use super::{LatencyJob, Outcome, consume};
-use crate::PeersError;
+use crate::BenchError;
 
 /// Time allowed for consuming the last records.
 const CONSUME_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for fetching watermarks.
 const WATERMARK_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) fn run(job: &LatencyJob) -> Result<Outcome, PeersError> {
+pub(crate) fn run(job: &LatencyJob) -> Result<Outcome, BenchError> {
     // Disable the default 50 us timer slack so that sleeps end on time. Failure is harmless.
     let _slack = fs::write("/proc/self/timerslack_ns", "1");
 
@@ -42,7 +42,7 @@ pub(crate) fn run(job: &LatencyJob) -> Result<Outcome, PeersError> {
             stop.store(true, Ordering::Relaxed);
         }
         let read = reading.map(|reading| {
-            reading.join().unwrap_or_else(|_| Err(PeersError::Client("a thread died".into())))
+            reading.join().unwrap_or_else(|_| Err(BenchError::Client("a thread died".into())))
         });
         stop.store(true, Ordering::Relaxed);
         (lateness, read)
@@ -74,7 +74,7 @@ fn total(job: &LatencyJob) -> u64 {
 }
 
 /// Creates a consumer that is already positioned at the end of every partition.
-fn reader(job: &LatencyJob) -> Result<BaseConsumer, PeersError> {
+fn reader(job: &LatencyJob) -> Result<BaseConsumer, BenchError> {
     let consumer = consume::consumer(&job.target, &job.consumer)?;
     // The topic is empty, so its beginning is also its end.
     let partitions = 0..job.target.partitions;
@@ -88,7 +88,7 @@ fn pace(
     job: &LatencyJob,
     producer: &BaseProducer<ProducerStats>,
     started: Instant,
-) -> Result<Histogram<u64>, PeersError> {
+) -> Result<Histogram<u64>, BenchError> {
     let mut lateness = super::histogram();
     let mut payloads = Payloads::new(job.record_bytes, false);
     let mut payload = vec![0; job.record_bytes];
@@ -122,14 +122,14 @@ fn read_all(
     consumer: &BaseConsumer,
     started: Instant,
     stop: &AtomicBool,
-) -> Result<Histogram<u64>, PeersError> {
+) -> Result<Histogram<u64>, BenchError> {
     let mut latency = super::histogram();
     let deadline = started + job.warm_up + job.duration + CONSUME_TIMEOUT;
     let mut left = total(job);
     while left > 0 && !stop.load(Ordering::Relaxed) {
         let Some(message) = consumer.poll(Duration::from_millis(200)) else {
             if Instant::now() > deadline {
-                return Err(PeersError::Client(format!("{left} records were never read")));
+                return Err(BenchError::Client(format!("{left} records were never read")));
             }
             continue;
         };

@@ -15,7 +15,7 @@ use rdkafka::types::RDKafkaErrorCode;
 
 use super::payload::{Payloads, Random};
 use super::{LIMIT, Outcome, ProduceJob, Settings, Target};
-use crate::PeersError;
+use crate::BenchError;
 
 /// Interval of librdkafka's statistics reports, which supply the request counts.
 const STATISTICS: Duration = Duration::from_millis(500);
@@ -92,7 +92,7 @@ pub(crate) fn producer(
     target: &Target,
     settings: &Settings,
     stats: ProducerStats,
-) -> Result<BaseProducer<ProducerStats>, PeersError> {
+) -> Result<BaseProducer<ProducerStats>, BenchError> {
     let mut config = super::config(target, settings);
     let interval = if target.partitions > 500 { STATISTICS_RARELY } else { STATISTICS };
     config.set("statistics.interval.ms", interval.as_millis().to_string());
@@ -107,7 +107,7 @@ pub(crate) fn producer(
 pub(crate) fn send(
     producer: &BaseProducer<ProducerStats>,
     record: BaseRecord<'_, [u8], [u8], usize>,
-) -> Result<(), PeersError> {
+) -> Result<(), BenchError> {
     let mut record = record;
     loop {
         match producer.send(record) {
@@ -129,19 +129,19 @@ pub(crate) fn pause(producer: &BaseProducer<impl ProducerContext>) {
 }
 
 /// Waits until all records are acknowledged.
-pub(crate) fn finish(producer: &BaseProducer<ProducerStats>) -> Result<(), PeersError> {
+pub(crate) fn finish(producer: &BaseProducer<ProducerStats>) -> Result<(), BenchError> {
     let deadline = Instant::now() + LIMIT;
     while producer.in_flight_count() > 0 {
         pause(producer);
         if Instant::now() > deadline {
-            return Err(PeersError::Client("timed out waiting for acknowledgements".into()));
+            return Err(BenchError::Client("timed out waiting for acknowledgements".into()));
         }
     }
     let failed = producer.context().failed.load(Ordering::Relaxed);
     if failed > 0 {
         let first = producer.context().first_failure.lock();
         let first = first.map(|first| first.clone()).unwrap_or_default();
-        return Err(PeersError::Client(format!("{failed} records were rejected: {first}")));
+        return Err(BenchError::Client(format!("{failed} records were rejected: {first}")));
     }
     Ok(())
 }
@@ -157,7 +157,7 @@ pub(crate) fn sent(producer: &BaseProducer<ProducerStats>) -> (u64, u64) {
     (stats.requests.load(Ordering::Relaxed), stats.sent_bytes.load(Ordering::Relaxed))
 }
 
-pub(crate) fn run(job: &ProduceJob) -> Result<Outcome, PeersError> {
+pub(crate) fn run(job: &ProduceJob) -> Result<Outcome, BenchError> {
     let started = Instant::now();
     let producers: Vec<BaseProducer<ProducerStats>> = (0..job.producers)
         .map(|_| producer(&job.target, &job.settings, ProducerStats::new(started, job.timed)))
@@ -175,10 +175,10 @@ pub(crate) fn run(job: &ProduceJob) -> Result<Outcome, PeersError> {
             .zip(0..)
             .map(|(producer, number)| scope.spawn(move || write(job, producer, number, started)))
             .collect();
-        let written: Result<Vec<()>, PeersError> = writers
+        let written: Result<Vec<()>, BenchError> = writers
             .into_iter()
             .map(|writer| {
-                writer.join().unwrap_or_else(|_| Err(PeersError::Client("a thread died".into())))
+                writer.join().unwrap_or_else(|_| Err(BenchError::Client("a thread died".into())))
             })
             .collect();
         stop.store(true, Ordering::Relaxed);
@@ -222,7 +222,7 @@ fn write(
     producer: &BaseProducer<ProducerStats>,
     number: u64,
     started: Instant,
-) -> Result<(), PeersError> {
+) -> Result<(), BenchError> {
     let producers = job.producers as u64;
     let share = job.records / producers + u64::from(number < job.records % producers);
     let mut payloads = Payloads::new(job.record_bytes, job.text);

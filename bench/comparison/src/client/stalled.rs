@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::produce::{self, ProducerStats};
 use super::{Outcome, Settings, Target, authentication, drain};
-use crate::PeersError;
+use crate::BenchError;
 
 /// The period over which the stalled connections are opened, at a steady rate.
 const ARRIVAL: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ pub(crate) struct StalledJob {
     pub(crate) settings: Settings,
 }
 
-pub(crate) fn run(job: &StalledJob) -> Result<Outcome, PeersError> {
+pub(crate) fn run(job: &StalledJob) -> Result<Outcome, BenchError> {
     let started = Instant::now();
     let producer =
         produce::producer(&job.target, &job.settings, ProducerStats::new(started, true))?;
@@ -57,12 +57,12 @@ pub(crate) fn run(job: &StalledJob) -> Result<Outcome, PeersError> {
             drain::take_latency(&producer, &mut outcome, "during");
             let held = others.iter().filter(|other| is_open(other)).count();
             outcome.set("others_held", held as f64);
-            Ok::<(), PeersError>(())
+            Ok::<(), BenchError>(())
         })();
         stop.store(true, Ordering::Relaxed);
         let written = writing.join();
         stalled?;
-        written.unwrap_or_else(|_| Err(PeersError::Client("a thread died".into())))
+        written.unwrap_or_else(|_| Err(BenchError::Client("a thread died".into())))
     })?;
     produce::finish(&producer)?;
     drain::set_ratio(&mut outcome);
@@ -71,7 +71,7 @@ pub(crate) fn run(job: &StalledJob) -> Result<Outcome, PeersError> {
     outcome.set("records", seconds * job.rate as f64);
     let held = outcome.figures.get("others_held").copied().unwrap_or(0.0);
     if held < 0.9 * job.others as f64 {
-        return Err(PeersError::Client(format!(
+        return Err(BenchError::Client(format!(
             "only {held} of {} stalled connections stayed open",
             job.others
         )));
@@ -80,7 +80,7 @@ pub(crate) fn run(job: &StalledJob) -> Result<Outcome, PeersError> {
 }
 
 /// Opens the stalled connections. Each sends only the first half of its ClientHello.
-fn connect(job: &StalledJob) -> Result<Vec<TcpStream>, PeersError> {
+fn connect(job: &StalledJob) -> Result<Vec<TcpStream>, BenchError> {
     let mut hello = Vec::new();
     authentication::connection(&authentication::tls(&job.ca)?)?.write_tls(&mut hello)?;
     let half = &hello[..hello.len() / 2];
@@ -92,7 +92,7 @@ fn connect(job: &StalledJob) -> Result<Vec<TcpStream>, PeersError> {
         other.set_nonblocking(true)?;
         Ok(other)
     };
-    (0..job.others).map(connect).collect::<io::Result<_>>().map_err(PeersError::from)
+    (0..job.others).map(connect).collect::<io::Result<_>>().map_err(BenchError::from)
 }
 
 /// Whether the broker has kept the connection open, waiting for the rest of the handshake.

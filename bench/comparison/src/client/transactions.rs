@@ -13,7 +13,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
 use serde::{Deserialize, Serialize};
 
 use super::{LIMIT, Outcome, Settings, Target};
-use crate::PeersError;
+use crate::BenchError;
 
 /// One producer that commits each record in its own transaction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ impl ProducerContext for DeliveryReporter {
     }
 }
 
-pub(crate) fn run(job: &TransactionsJob) -> Result<Outcome, PeersError> {
+pub(crate) fn run(job: &TransactionsJob) -> Result<Outcome, BenchError> {
     let mut config = super::config(&job.target, &Settings::new());
     config.set("transactional.id", &job.target.topic).set("linger.ms", "0");
     let (sender, delivered) = channel();
@@ -61,7 +61,7 @@ pub(crate) fn run(job: &TransactionsJob) -> Result<Outcome, PeersError> {
                 let sent = producer.send(record.partition(0).payload(&value[..]));
                 sent.map_err(|(error, _)| error)?;
                 let lost =
-                    |_| PeersError::Client("timed out waiting for an acknowledgement".into());
+                    |_| BenchError::Client("timed out waiting for an acknowledgement".into());
                 if let Some(error) = delivered.recv_timeout(LIMIT).map_err(lost)? {
                     return Err(error.into());
                 }
@@ -80,7 +80,7 @@ pub(crate) fn run(job: &TransactionsJob) -> Result<Outcome, PeersError> {
             outcome.set("requests", count as f64);
             outcome.set("bytes", count as f64 * job.record_bytes as f64);
             outcome.set_latency("commit", &commits);
-            Ok::<(), PeersError>(())
+            Ok::<(), BenchError>(())
         })();
         stop.store(true, Ordering::Relaxed);
         done

@@ -11,7 +11,7 @@ use crate::client::{
 };
 use crate::plan::{self, Load, Produce, Secured, Steady, Workload};
 use crate::system::{self, System};
-use crate::{PeersError, failover};
+use crate::{BenchError, failover};
 
 mod program;
 mod secured;
@@ -40,7 +40,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Starts the system if necessary and pre-fills the topic for consume-only loads.
-    pub(super) fn prepare(&mut self, system: System) -> Result<(), PeersError> {
+    pub(super) fn prepare(&mut self, system: System) -> Result<(), BenchError> {
         self.session.start(system)?;
         match &self.workload.load {
             Load::Consume { .. } | Load::Secured(Secured::Consume) => {
@@ -65,9 +65,9 @@ impl<'a> Stage<'a> {
     }
 
     /// The topic shared by all runs of `system`.
-    fn held(&self, system: System) -> Result<Target, PeersError> {
+    fn held(&self, system: System) -> Result<Target, BenchError> {
         let target = self.held.get(&system).cloned();
-        target.ok_or_else(|| PeersError::Plan("the topic to consume was not prepared".into()))
+        target.ok_or_else(|| BenchError::Plan("the topic to consume was not prepared".into()))
     }
 
     /// Measures a job and then deletes its topic.
@@ -76,14 +76,14 @@ impl<'a> Stage<'a> {
         system: System,
         target: &Target,
         job: &Job,
-    ) -> Result<Measured, PeersError> {
+    ) -> Result<Measured, BenchError> {
         let measured = self.session.measure(system, job)?;
         self.session.get(system)?.delete(&target.topic)?;
         Ok(measured)
     }
 
     /// Deletes the shared topics.
-    pub(super) fn clear(&mut self) -> Result<(), PeersError> {
+    pub(super) fn clear(&mut self) -> Result<(), BenchError> {
         while let Some((system, target)) = self.held.pop_first() {
             self.session.get(system)?.delete(&target.topic)?;
         }
@@ -91,7 +91,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Performs one measured run.
-    pub(super) fn measure(&mut self, system: System) -> Result<Measured, PeersError> {
+    pub(super) fn measure(&mut self, system: System) -> Result<Measured, BenchError> {
         let flush = self.workload.flush;
         match &self.workload.load {
             Load::Produce(load) => self.produce(system, load),
@@ -135,12 +135,12 @@ impl<'a> Stage<'a> {
             }
             Load::Secured(load) => self.secured(system, load),
             Load::Recover => {
-                Err(PeersError::Plan("the recovery workload is run separately".into()))
+                Err(BenchError::Plan("the recovery workload is run separately".into()))
             }
         }
     }
 
-    fn produce(&mut self, system: System, load: &Produce) -> Result<Measured, PeersError> {
+    fn produce(&mut self, system: System, load: &Produce) -> Result<Measured, BenchError> {
         let target = self.session.target(system, load.partitions, self.workload.flush)?;
         let job = Job::Produce(produce_job(&target, load, self.amount));
         let measured = self.measure_once(system, &target, &job)?;
@@ -148,7 +148,7 @@ impl<'a> Stage<'a> {
         Ok(measured)
     }
 
-    fn bench(&mut self, system: System, rate: u64, linger_ms: u32) -> Result<Measured, PeersError> {
+    fn bench(&mut self, system: System, rate: u64, linger_ms: u32) -> Result<Measured, BenchError> {
         let duration = Duration::from_secs_f64(self.amount);
         if system == System::Device {
             let file = system::scratch().join("device.dat");
@@ -159,7 +159,7 @@ impl<'a> Stage<'a> {
         self.measure_once(system, &target, &job)
     }
 
-    fn latency(&mut self, system: System, load: &Steady) -> Result<Measured, PeersError> {
+    fn latency(&mut self, system: System, load: &Steady) -> Result<Measured, BenchError> {
         let duration = Duration::from_secs_f64(self.amount);
         let target = self.session.target(system, 6, self.workload.flush)?;
         let job = Job::Latency(LatencyJob {
@@ -177,7 +177,7 @@ impl<'a> Stage<'a> {
         Ok(measured)
     }
 
-    fn java(&mut self, system: System, load: &Produce) -> Result<Measured, PeersError> {
+    fn java(&mut self, system: System, load: &Produce) -> Result<Measured, BenchError> {
         let target = self.session.target(system, load.partitions, self.workload.flush)?;
         self.measure_once(system, &target, &Job::Java(self.java_job(&target, load)))
     }
@@ -198,7 +198,7 @@ impl<'a> Stage<'a> {
         system: System,
         partitions: i32,
         load: &Produce,
-    ) -> Result<Measured, PeersError> {
+    ) -> Result<Measured, BenchError> {
         let mut costs = Vec::new();
         let mut last = Measured::default();
         for count in [6, partitions] {
@@ -224,7 +224,7 @@ impl<'a> Stage<'a> {
         Ok(last)
     }
 
-    fn drain(&mut self, system: System) -> Result<Measured, PeersError> {
+    fn drain(&mut self, system: System) -> Result<Measured, BenchError> {
         let target = self.session.target(system, 6, false)?;
         self.session.produce(&target, &plan::BULK, self.amount)?;
         drop_page_cache()?;
@@ -259,10 +259,10 @@ fn with_ratio(mut run: Measured, name: &str, figure: &str, other: &Measured) -> 
 
 /// Checks that the client compressed its records. librdkafka silently disables compression if the
 /// broker does not advertise the APIs from which it infers codec support.
-pub(super) fn check_compression(load: &Produce, measured: &Measured) -> Result<(), PeersError> {
+pub(super) fn check_compression(load: &Produce, measured: &Measured) -> Result<(), BenchError> {
     let sent = measured.0.get("sent_per_byte").copied().unwrap_or(0.0);
     if load.codec != "none" && sent > UNCOMPRESSED {
-        return Err(PeersError::Client(format!(
+        return Err(BenchError::Client(format!(
             "the client sent {sent:.2} bytes per byte: it did not compress for this broker"
         )));
     }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use usage::process::Usage;
 
 use super::{Stage, with_ratio};
-use crate::PeersError;
+use crate::BenchError;
 use crate::client::{self, Outcome, Target};
 use crate::machine::Machine;
 use crate::plan::{Program, ProgramParams};
@@ -37,7 +37,7 @@ impl Stage<'_> {
         &mut self,
         system: System,
         load: &Program,
-    ) -> Result<(), PeersError> {
+    ) -> Result<(), BenchError> {
         if let Some(backlog) = &load.backlog {
             let target = self.session.target(system, load.partitions, false)?;
             let bytes = load.params.records as f64 * backlog.record_bytes as f64;
@@ -55,7 +55,7 @@ impl Stage<'_> {
         &mut self,
         system: System,
         load: &Program,
-    ) -> Result<Measured, PeersError> {
+    ) -> Result<Measured, BenchError> {
         let unordered = ProgramParams { ordered: false, ..load.params };
         let wants = |key| self.workload.figures.iter().any(|figure| figure.key == key);
         let others = [
@@ -73,7 +73,7 @@ impl Stage<'_> {
         system: System,
         load: &Program,
         params: &ProgramParams,
-    ) -> Result<Measured, PeersError> {
+    ) -> Result<Measured, BenchError> {
         let targets: Vec<Target> = match self.held.get(&system) {
             Some(held) => vec![held.clone()],
             None => (0..load.topics)
@@ -121,7 +121,7 @@ struct RunReport {
 }
 
 impl Process {
-    fn start(class: &str, cpu: Option<usize>) -> Result<Self, PeersError> {
+    fn start(class: &str, cpu: Option<usize>) -> Result<Self, BenchError> {
         let class_path = format!("{}:{}", compiled()?.display(), reference::class_path().display());
         let mut under = system::kill_with_parent();
         if let Some(cpu) = cpu {
@@ -133,7 +133,7 @@ impl Process {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).spawn()?;
         let (input, output) = (child.stdin.take(), child.stdout.take());
         let (Some(input), Some(output)) = (input, output) else {
-            return Err(PeersError::Client("the Java process has no stdin or stdout pipe".into()));
+            return Err(BenchError::Client("the Java process has no stdin or stdout pipe".into()));
         };
         Ok(Self { child, input, lines: BufReader::new(output).lines() })
     }
@@ -144,7 +144,7 @@ impl Process {
         session: &Session,
         system: System,
         job: &Value,
-    ) -> Result<Measured, PeersError> {
+    ) -> Result<Measured, BenchError> {
         let pids = session.get(system)?.pids();
         sync()?;
         let quiet = sample_idle(IDLE_SAMPLE)?;
@@ -157,7 +157,7 @@ impl Process {
         let used = Usage::of_all(&pids)?.since(&broker);
         let client = Usage::of(self.child.id())?.since(&client);
         let report: RunReport = serde_json::from_str(&line)
-            .map_err(|error| PeersError::Client(format!("{error}: {line}")))?;
+            .map_err(|error| BenchError::Client(format!("{error}: {line}")))?;
         self.expect_line("closed")?;
         let after = sample_idle(IDLE_SAMPLE)?;
 
@@ -173,14 +173,14 @@ impl Process {
         Ok((figures, outcome.histograms))
     }
 
-    fn line(&mut self) -> Result<String, PeersError> {
+    fn line(&mut self) -> Result<String, BenchError> {
         let line = self.lines.next().transpose()?;
-        line.ok_or_else(|| PeersError::Client("the Java program ended; see program.log".into()))
+        line.ok_or_else(|| BenchError::Client("the Java program ended; see program.log".into()))
     }
 
-    fn expect_line(&mut self, word: &str) -> Result<(), PeersError> {
+    fn expect_line(&mut self, word: &str) -> Result<(), BenchError> {
         let line = self.line()?;
-        if line == word { Ok(()) } else { Err(PeersError::Client(format!("Java: {line}"))) }
+        if line == word { Ok(()) } else { Err(BenchError::Client(format!("Java: {line}"))) }
     }
 }
 
@@ -193,7 +193,7 @@ impl Drop for Process {
 }
 
 /// Compiles the Java programs and returns the class directory.
-fn compiled() -> Result<PathBuf, PeersError> {
+fn compiled() -> Result<PathBuf, BenchError> {
     let classes = system::scratch().join("classes");
     let sources = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("java"))?;
     let sources: Vec<PathBuf> = sources.flatten().map(|entry| entry.path()).collect();
@@ -203,5 +203,5 @@ fn compiled() -> Result<PathBuf, PeersError> {
     if output.status.success() {
         return Ok(classes);
     }
-    Err(PeersError::Client(format!("javac: {}", String::from_utf8_lossy(&output.stderr))))
+    Err(BenchError::Client(format!("javac: {}", String::from_utf8_lossy(&output.stderr))))
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Stage, with_ratio};
-use crate::PeersError;
+use crate::BenchError;
 use crate::client::{AuthenticationJob, ConsumeJob, Job, StalledJob, Target};
 use crate::listeners::{ListenerKind, Listeners, PASSWORD, USER};
 use crate::plan::{self, Produce, Secured, WITHOUT_TLS};
@@ -15,7 +15,7 @@ impl Stage<'_> {
         &mut self,
         system: System,
         load: &Secured,
-    ) -> Result<Measured, PeersError> {
+    ) -> Result<Measured, BenchError> {
         let has_figure = |key| self.workload.figures.iter().any(|figure| figure.key == key);
         if system != System::Corelog || !has_figure(WITHOUT_TLS) {
             return self.run_on_listener(system, load, ListenerKind::Tls);
@@ -34,10 +34,10 @@ impl Stage<'_> {
         system: System,
         load: &Secured,
         listener: ListenerKind,
-    ) -> Result<Measured, PeersError> {
+    ) -> Result<Measured, BenchError> {
         let listeners = self.session.listeners.get(&system).cloned();
         let listeners = listeners
-            .ok_or_else(|| PeersError::Plan("the broker has no secured listeners".into()))?;
+            .ok_or_else(|| BenchError::Plan("the broker has no secured listeners".into()))?;
         let seconds = Duration::from_secs_f64(self.amount);
         let (address, ca) = (listeners.address(listener), listeners.ca.clone());
         match load {
