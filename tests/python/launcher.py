@@ -153,10 +153,6 @@ class Node:
         fields = Path(f"/proc/{self.pid}/stat").read_text().rsplit(")", 1)[1].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
-    def written_bytes(self):
-        """Returns the bytes sent to storage devices since the start."""
-        return self._proc_field("io", "write_bytes")
-
     def resident_mib(self):
         return self._proc_field("status", "VmRSS") / 1024
 
