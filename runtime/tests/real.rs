@@ -14,7 +14,7 @@ use std::process::Command;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use backends::{block_on, on_every_backend, shards};
 use runtime::sync::Gate;
@@ -59,11 +59,6 @@ fn any_port() -> SocketAddr {
 fn seconds(short: u64) -> u64 {
     let configured = std::env::var("CORELOG_LONG").ok().and_then(|text| text.parse().ok());
     configured.map_or(short, |seconds: u64| seconds.max(30))
-}
-
-fn quantile(mut times: Vec<Duration>, share: f64) -> Duration {
-    times.sort_unstable();
-    times[((times.len() - 1) as f64 * share) as usize]
 }
 
 async fn until(world: &World, what: &str, condition: impl Fn() -> bool) {
@@ -181,8 +176,7 @@ fn yield_lets_every_ready_task_run_once(io: IoBackend) {
     .unwrap();
 }
 
-/// A lost wake-up makes this test hang. The event loop lag depends on the machine, so it is only
-/// printed.
+/// A lost wake-up makes this test hang.
 fn shard_serves_and_writes_under_cpu_contention(io: IoBackend) {
     let _serial = serialize();
     let time = Duration::from_secs(seconds(2));
@@ -196,22 +190,17 @@ fn shard_serves_and_writes_under_cpu_contention(io: IoBackend) {
             std::thread::spawn(move || while !stop.load(Ordering::Relaxed) {})
         })
         .collect();
-    let control_stop = stop.clone();
-    let control = std::thread::spawn(move || plain_sleeper(&control_stop));
     let client_stop = stop.clone();
     let client = std::thread::spawn(move || {
         let addr: SocketAddr = get_addr.recv().unwrap();
         let mut stream = TcpStream::connect(addr).unwrap();
         stream.set_nodelay(true).unwrap();
-        let (mut bytes, mut worst) = ([0; 64], Duration::ZERO);
+        let mut bytes = [0; 64];
         while !client_stop.load(Ordering::Relaxed) {
-            let started_at = Instant::now();
             stream.write_all(&bytes).unwrap();
             stream.read_exact(&mut bytes).unwrap();
-            worst = worst.max(started_at.elapsed());
             count.fetch_add(1, Ordering::Relaxed);
         }
-        worst
     });
     let (served, client_thread) = (&replies, &client);
     let lag = block_on(io, |world| async move {
@@ -230,32 +219,12 @@ fn shard_serves_and_writes_under_cpu_contention(io: IoBackend) {
         stop.store(true, Ordering::Relaxed);
         // Keep running until the client's last request has been served.
         until(&world, "the client exits", || client_thread.is_finished()).await;
-        println!("{round} writes");
         world.loop_lag()
     })
     .unwrap();
-    let worst = client.join().unwrap();
-    let (control_p999, control_max) = control.join().unwrap();
+    client.join().unwrap();
     hogs.into_iter().for_each(|hog| hog.join().unwrap());
-    let replies = replies.load(Ordering::Relaxed);
-    println!(
-        "loop lag under two CPU hogs for {time:?}: p50 {:?} p99 {:?} p99.9 {:?} max {:?} \
-         ({} windows; a plain thread's p99.9 {control_p999:?} max {control_max:?}); {replies} \
-         replies, the slowest {worst:?}",
-        lag.p50, lag.p99, lag.p999, lag.max, lag.count
-    );
     assert!(lag.count > 0, "the event loop lag was not sampled");
-}
-
-/// Measures how late the kernel wakes a thread that only sleeps. Returns p99.9 and the maximum.
-fn plain_sleeper(stop: &AtomicBool) -> (Duration, Duration) {
-    let (mut late, wait) = (Vec::new(), Duration::from_millis(5));
-    while !stop.load(Ordering::Relaxed) {
-        let started_at = Instant::now();
-        std::thread::sleep(wait);
-        late.push(started_at.elapsed().saturating_sub(wait));
-    }
-    (quantile(late.clone(), 0.999), quantile(late, 1.0))
 }
 
 /// CPU time of this thread.
