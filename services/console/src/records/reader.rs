@@ -205,6 +205,9 @@ impl<'a> Reader<'a> {
         visit: Visitor<'_>,
     ) -> Result<i64> {
         let partition = range.partition;
+        if self.topic.partition(partition).is_none() {
+            return Err(Error::new(404, format_args!("the topic has no partition {partition}")));
+        }
         let Some(bounds) = self.bounds.get(&partition).copied() else {
             return Err(Error::new(503, format_args!("partition {partition} has no leader")));
         };
