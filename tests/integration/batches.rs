@@ -194,18 +194,30 @@ fn s13_malformed_records_are_rejected() {
 }
 
 #[test]
+fn compressed_records_must_agree_with_the_header() {
+    let zstd = |count, records: &[Vec<u8>]| {
+        with_header(4, count, now_ms(), &zstd::encode_all(&records.concat()[..], 1).unwrap())
+    };
+    let two = [record(0, b"a", b"one"), record(1, b"b", b"two")];
+    let codes: Codes = &[CORRUPT, INVALID_RECORD];
+    let rows =
+        [("one record too many", zstd(1, &two), codes), ("one too few", zstd(3, &two), codes)];
+    assert_rejected("compressed-records", &rows);
+    if !is_apache_kafka() {
+        let fixture = Fixture::start_with("unchecked", "[limits]\nvalidate-compressed = false\n");
+        assert_eq!(fixture.topic("t", &[]).produce("t", 0, &zstd(3, &two)).unwrap(), (0, 0));
+        fixture.finish();
+    }
+}
+
+#[test]
 fn s14_decompression_bombs_and_corrupt_compressed_data_are_rejected() {
     if is_apache_kafka() {
         return;
     }
     let mut fixture = Fixture::start("s14");
-    // A topic with its own `compression.type` recompresses batches, which forces the broker to
-    // decompress them.
-    let mut wire = fixture.topic("packed", &[("compression.type", "lz4")]);
-    assert_eq!(wire.create_topic("tight", 1, &[("compression.type", "zstd")]).unwrap(), 0);
-    for topic in ["packed", "tight"] {
-        assert_eq!(wire.produce(topic, 0, &valid_batch()).unwrap(), (0, 0));
-    }
+    let mut wire = fixture.topic("t", &[]);
+    assert_eq!(wire.produce("t", 0, &valid_batch()).unwrap(), (0, 0));
     let before = fixture.resident();
     let zstd = zstd::encode_all(std::io::repeat(0).take_some(1 << 30), 3).unwrap();
     let gzip = gzip_of(500 << 20);
@@ -229,17 +241,12 @@ fn s14_decompression_bombs_and_corrupt_compressed_data_are_rejected() {
     ];
     for (name, codec, section) in rows {
         let malformed = with_header(codec, 1, now_ms(), &section);
-        // A batch that already uses the topic's codec is stored as is, so pick a topic with another
-        // codec.
-        let topic = if codec == 3 { "tight" } else { "packed" };
-        let (code, _) = wire.produce(topic, 0, &malformed).unwrap();
+        let (code, _) = wire.produce("t", 0, &malformed).unwrap();
         assert!([CORRUPT, TOO_LARGE, INVALID_RECORD].contains(&code), "{name}: error {code}");
         let grown = fixture.resident().saturating_sub(before);
         assert!(grown < GROWTH_MAX + (64 << 20), "{name}: grew by {grown} bytes");
     }
-    for topic in ["packed", "tight"] {
-        assert_eq!(wire.produce(topic, 0, &valid_batch()).unwrap(), (0, 3), "a bomb was appended");
-    }
+    assert_eq!(wire.produce("t", 0, &valid_batch()).unwrap(), (0, 3), "a bomb was appended");
     fixture.finish();
 }
 

@@ -114,7 +114,7 @@ fn compressed_batches_that_understate_their_max_timestamp_are_found_by_time() {
         send(&mut client, "t", &misstated(*codec, stated_max, &[time, time + 40, time + 20], b"v"));
         assert_eq!(offset(&mut client, 7, -3, -1), (ErrorCode::None, first + 1, time + 40, 0));
     }
-    // Too large to decompress: it is stored all the same, under its first timestamp.
+    // No compression ratio is too high.
     send(&mut client, "t", &misstated(Compression::Zstd, -1, &[NOW + 900], &vec![0; 900_000]));
     send(&mut client, "t", &misstated(Compression::Zstd, -1, &[NOW + 950], &vec![0; 4 << 20]));
     server.kill_and_restart();

@@ -64,6 +64,9 @@ pub struct Limits {
     /// Maximum number of partitions that clients may create and delete per second (KIP-599); 0
     /// means unlimited.
     pub partition_changes_per_second: u32,
+    /// Decompress and check every produced batch. `false` saves CPU, but a faulty producer can then
+    /// store a batch that stops consumers or makes them skip records.
+    pub validate_compressed: bool,
 }
 
 impl Default for Limits {
@@ -95,6 +98,7 @@ impl Default for Limits {
             producer_ids_per_minute: 10_000,
             producers_max: 100_000,
             partition_changes_per_second: 0,
+            validate_compressed: true,
         }
     }
 }

@@ -3,7 +3,7 @@
 //! A request is appended without yielding, and a batch of 100 bytes may decompress to 1 MiB. A
 //! limit per batch alone would let a request with many partitions block the shard for minutes.
 
-use protocol::batch::compress::{DecompressError, decompress_into, output_limit};
+use protocol::batch::compress::{DECOMPRESSED_BYTES_MAX, DecompressError, decompress_into};
 use protocol::batch::{CheckedBatch, Compression};
 
 /// The request's remaining batches are rejected with a retriable error beyond this many bytes.
@@ -42,7 +42,7 @@ impl DecompressionBudget {
         input: &[u8],
     ) -> Result<Vec<u8>, DecompressError> {
         let mut output = Vec::new();
-        let result = decompress_into(codec, input, output_limit(input.len()), &mut output);
+        let result = decompress_into(codec, input, DECOMPRESSED_BYTES_MAX, &mut output);
         self.used_bytes += output.len();
         result.map(|()| output)
     }

@@ -327,7 +327,7 @@ impl Partition {
     ) -> Result<ValidBatch<'b>, ProduceError> {
         let (config, bytes) = (self.config.borrow(), request.records.len());
         let (mut batch, mut max_timestamp) =
-            validate_batch(request.records, RecordChecks::of(&config), budget)?;
+            validate_batch(request.records, RecordChecks::of(shard, &config), budget)?;
         if batch.is_transactional() {
             self.check_transaction(shard.world.now(), &batch, request.origin)?;
         }
@@ -408,9 +408,11 @@ impl Partition {
     }
 }
 
-/// Per-record checks that a topic requires, for which a compressed batch must be decompressed.
+/// Per-record checks, for which a compressed batch must be decompressed.
 #[derive(Debug, Clone, Copy)]
 struct RecordChecks {
+    /// The records must be well-formed and agree with the header.
+    structure: bool,
     /// Every record must have a key.
     keys: bool,
     /// Maximum size of a decompressed record, in bytes.
@@ -418,8 +420,12 @@ struct RecordChecks {
 }
 
 impl RecordChecks {
-    fn of(config: &TopicConfig) -> Self {
-        Self { keys: config.cleanup.compact, bytes_max: config.decompressed_record_max }
+    fn of(shard: &Shard, config: &TopicConfig) -> Self {
+        Self {
+            structure: shard.config.limits.validate_compressed,
+            keys: config.cleanup.compact,
+            bytes_max: config.decompressed_record_max,
+        }
     }
 }
 
@@ -448,22 +454,14 @@ fn validate_batch<'a>(
         let corrupt = |error: DecompressError| ProduceError::new(error.code(), error.to_string());
         // The compression framing must be readable by every consumer.
         check_framing(batch.compression(), compressed).map_err(corrupt)?;
-        let topic_needs_records = checks.keys || checks.bytes_max.is_some();
+        let needs_records = checks.structure || checks.keys || checks.bytes_max.is_some();
         // Older sarama versions leave the max timestamp at -1. A wrong value that is not below
         // the first timestamp could only be detected by decompressing every batch.
         let first_timestamp = batch.header().base_timestamp();
-        if !topic_needs_records && batch.max_timestamp() >= first_timestamp.max(0) {
+        if !needs_records && batch.max_timestamp() >= first_timestamp.max(0) {
             return Ok((batch, None));
         }
-        decompressed = match budget.decompress(&batch) {
-            // The batch may be valid, so store it with the best lower bound.
-            Err(DecompressError::TooLarge { .. } | DecompressError::Unsupported(_))
-                if !topic_needs_records =>
-            {
-                return Ok((batch, Some(first_timestamp)));
-            }
-            decompressed => decompressed.map_err(corrupt)?,
-        };
+        decompressed = budget.decompress(&batch).map_err(corrupt)?;
         let walk = batch.walk_decompressed(&decompressed);
         if walk.is_ok()
             && let Some(max_bytes) = checks.bytes_max

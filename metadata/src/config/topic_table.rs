@@ -40,7 +40,7 @@ keys! {
     "max.compaction.lag.ms": Long = "9223372036854775807", AtLeast(1), Dynamic, Always below ["log.cleaner.max.compaction.lag.ms" * 1]
         => "How long a record of a compacted topic may stay uncompacted, in milliseconds.";
     "max.decompressed.message.bytes": Int = "2147483639", Between(1, 2_147_483_639), Dynamic, Always below ["max.decompressed.message.bytes" * 1]
-        => "The maximum decompressed size of a record in a compressed batch, in bytes. A value below the default makes the broker decompress every batch to check it.";
+        => "The maximum decompressed size of a record in a compressed batch, in bytes.";
     "max.message.bytes": Int = "1048588", AtLeast(0), Dynamic, Always below ["message.max.bytes" * 1]
         => "The maximum size of a record batch in bytes, after compression and including its 61-byte header.";
     "message.timestamp.after.max.ms": Long = "3600000", AtLeast(0), Dynamic, Always below ["log.message.timestamp.after.max.ms" * 1]

@@ -38,9 +38,8 @@ pub const DECOMPRESSED_RATIO_MAX: usize = 100;
 /// The decompressed size allowed regardless of compression ratio, in bytes. Matches Kafka's default
 /// batch size limit.
 pub const DECOMPRESSED_BYTES_FREE: usize = 1024 * 1024;
-/// Log2 of the largest accepted zstd window: 8 MiB, which RFC 8878 recommends that every decoder
-/// support.
-pub const ZSTD_WINDOW_LOG_MAX: u32 = 23;
+/// Log2 of the largest accepted zstd window: 128 MiB, which a stream at level 22 declares.
+pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
 /// Why decompression failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -161,8 +160,8 @@ impl Compression {
     }
 }
 
-/// Returns the [`decompress`] limit for `input_bytes` of compressed data: 1 MiB plus 100 times the
-/// input, capped at 64 MiB.
+/// Returns the [`decompress`] limit for `input_bytes` of old message sets: 1 MiB plus 100 times
+/// the input, capped at 64 MiB.
 pub const fn output_limit(input_bytes: usize) -> usize {
     let limit = input_bytes.saturating_mul(DECOMPRESSED_RATIO_MAX);
     let limit = limit.saturating_add(DECOMPRESSED_BYTES_FREE);
@@ -289,7 +288,7 @@ fn zstd(input: &[u8], limit_bytes: usize, output: &mut Vec<u8>) -> Result<(), De
     read_bounded(decoder, limit_bytes, output, |error| {
         // The zstd library exposes its errors only as text.
         if error.to_string().contains("too much memory") {
-            DecompressError::Unsupported("a zstd window above 8 MiB")
+            DecompressError::Unsupported("a zstd window above 128 MiB")
         } else {
             DecompressError::Corrupt("zstd frame")
         }

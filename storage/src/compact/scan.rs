@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::batch::compress::{decompress, output_limit};
+use protocol::batch::compress::{DECOMPRESSED_BYTES_MAX, decompress};
 use protocol::batch::{CheckedBatch, Compression};
 use runtime::Nanos;
 
@@ -63,12 +63,12 @@ pub(crate) async fn decompress_records(
     let (codec, compressed) = (batch.compression(), batch.record_bytes());
     debug_assert_ne!(codec, Compression::None);
     if compressed.len() < THREAD_FROM_BYTES {
-        return decompress(codec, compressed, output_limit(compressed.len())).ok();
+        return decompress(codec, compressed, DECOMPRESSED_BYTES_MAX).ok();
     }
     let compressed = compressed.to_vec();
     let decompressed = store
         .world
-        .blocking(move || decompress(codec, &compressed, output_limit(compressed.len())).ok())
+        .blocking(move || decompress(codec, &compressed, DECOMPRESSED_BYTES_MAX).ok())
         .await;
     decompressed.ok().flatten()
 }

@@ -206,7 +206,7 @@ impl Log {
         if latest >= 0 && ahead {
             return Err(AppendError::InvalidTimestamp { timestamp: latest });
         }
-        if earliest >= 0 && behind {
+        if earliest != -1 && behind {
             return Err(AppendError::InvalidTimestamp { timestamp: earliest });
         }
         Ok(())

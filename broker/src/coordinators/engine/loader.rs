@@ -1,7 +1,7 @@
 //! Replays a partition of an internal topic from its first record.
 
 use protocol::batch::builder::ControlMarker;
-use protocol::batch::compress::{decompress, output_limit};
+use protocol::batch::compress::{DECOMPRESSED_BYTES_MAX, decompress};
 use protocol::batch::records::Records;
 use protocol::batch::{Compression, RawBatch};
 use protocol::{Offset, TopicId};
@@ -74,9 +74,8 @@ pub(super) async fn load(
                 batch.records()
             } else {
                 let compressed = batch.record_bytes();
-                decompressed =
-                    decompress(batch.compression(), compressed, output_limit(compressed.len()))
-                        .map_err(|error| error.to_string())?;
+                decompressed = decompress(batch.compression(), compressed, DECOMPRESSED_BYTES_MAX)
+                    .map_err(|error| error.to_string())?;
                 Records::new(batch.header(), &decompressed)
             };
             for record in records {

@@ -296,12 +296,12 @@ fn lz4_decoding_matches_the_library() {
 
 #[test]
 fn zstd_rejects_windows_above_the_limit() {
-    // Window log 23 is 8 MiB and 24 is 16 MiB. The frame has a single one-byte raw block.
+    // Window log 27 is 128 MiB. The frame has a single one-byte raw block.
     let frame =
         |window_log: u8| [0x28, 0xb5, 0x2f, 0xfd, 0x00, (window_log - 10) << 3, 0x09, 0, 0, b'x'];
-    assert_eq!(decompress(Compression::Zstd, &frame(23), 100).unwrap(), b"x");
-    for window_log in [24, 27, 31] {
-        let rejected = Err(DecompressError::Unsupported("a zstd window above 8 MiB"));
+    assert_eq!(decompress(Compression::Zstd, &frame(27), 100).unwrap(), b"x");
+    for window_log in [28, 31] {
+        let rejected = Err(DecompressError::Unsupported("a zstd window above 128 MiB"));
         assert_eq!(decompress(Compression::Zstd, &frame(window_log), 100), rejected);
     }
 }
