@@ -132,18 +132,11 @@ pub(crate) async fn look_up(
 /// The offset that means "the high watermark" in [`trim`].
 const ALL: i64 = -1;
 
-/// Advances the log start offset to `offset` (-1 for the high watermark) and returns the new log
-/// start offset; for use with [`crate::partitions::scatter::each`]. The change is durable with the
-/// returned ticket.
+/// Checks the `offset` of a DeleteRecords request, and resolves -1 to the high watermark.
 ///
 /// # Errors
-/// Fails if the topic is internal or compact-only, `offset` is beyond the high watermark, the store
-/// is fenced, or the controller cannot commit a tiered partition's new start.
-pub(crate) async fn trim(
-    shard: Rc<Shard>,
-    partition: Rc<Partition>,
-    offset: i64,
-) -> Result<(i64, Option<Ticket>), ErrorCode> {
+/// Fails if the topic is internal or compact-only, or `offset` is beyond the high watermark.
+pub(crate) fn trim_target(partition: &Partition, offset: i64) -> Result<Offset, ErrorCode> {
     if partition.is_internal {
         return Err(ErrorCode::InvalidTopicException);
     }
@@ -157,9 +150,23 @@ pub(crate) async fn trim(
     }
     let to = if offset == ALL { high_watermark } else { offset };
     let to = Offset::new(to).filter(|to| to.get() <= high_watermark);
-    let to = to.ok_or(ErrorCode::OffsetOutOfRange)?;
-    if partition.save_boundary(&shard).await.is_err() || partition.has_resigned() {
-        return Err(ErrorCode::NotLeaderOrFollower);
+    to.ok_or(ErrorCode::OffsetOutOfRange)
+}
+
+/// Advances the log start offset to `offset` and returns the new log start offset; for use with
+/// [`crate::partitions::scatter::each`]. The change is durable with the returned ticket.
+///
+/// # Errors
+/// Fails like [`trim_target`], if the store is fenced, or if the controller has yet to store a
+/// tiered partition's new start or the offset of the topic's renaming.
+pub(crate) async fn trim(
+    shard: Rc<Shard>,
+    partition: Rc<Partition>,
+    offset: Offset,
+) -> Result<(i64, Option<Ticket>), ErrorCode> {
+    let to = trim_target(&partition, offset.get())?;
+    if partition.is_storing_boundary() {
+        return Err(ErrorCode::LeaderNotAvailable);
     }
     if partition.config().tiering.is_some() && to.get() > tiered::log_start(&shard, &partition.log)
     {

@@ -140,8 +140,8 @@ pub(crate) struct Partition {
     is_isolated: Cell<bool>,
     rejections: RecentRejections,
     verifications: transactions::Verifications,
-    /// The offset at which the topic was renamed, until the metadata has it.
-    unsaved_boundary: Cell<Option<metadata::record::LogBoundary>>,
+    /// The high watermark above which the metadata needs the offset of the topic's renaming.
+    boundary_due_after: Cell<Option<i64>>,
 }
 
 /// A request to append one batch to a partition.
@@ -194,7 +194,7 @@ impl Partition {
             is_isolated: Cell::new(false),
             rejections: RecentRejections::default(),
             verifications: transactions::Verifications::default(),
-            unsaved_boundary: Cell::new(None),
+            boundary_due_after: Cell::new(None),
         })
     }
 

@@ -48,7 +48,9 @@ impl ThrottleScope {
         }
         for (topic, replicas) in &self.topics {
             let list = |replicas: &BTreeSet<String>| {
-                replicas.iter().map(String::as_str).collect::<Vec<_>>().join(",")
+                let list = replicas.iter().map(String::as_str).collect::<Vec<_>>().join(",");
+                // A longer value cannot be sent. `*` also slows other replicas that are catching up.
+                if i16::try_from(list.len()).is_ok() { list } else { "*".to_owned() }
             };
             let changes: Vec<ConfigChange> = REPLICAS
                 .iter()

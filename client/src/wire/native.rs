@@ -270,9 +270,12 @@ impl KafkaTransport for NativeConnection {
         let version = Q::API.version(newest).unwrap_or_else(|| Q::API.newest());
         let mut body = Vec::new();
         request.encode(&mut body, version).map_err(|error| {
+            if let protocol::EncodeError::TooLong(_) = error {
+                return ClientError::Config(error.to_string());
+            }
             tracing::debug!(api = Q::API.name(), %error, "a request cannot be encoded");
             let address = self.channel().address().to_owned();
-            ChannelError::Unsupported { address, api: Q::API.name() }
+            ChannelError::Unsupported { address, api: Q::API.name() }.into()
         })?;
         let call = KafkaCallRequest { api: Q::API.key(), version: version.number };
         let admission = self.channel().admit().await;

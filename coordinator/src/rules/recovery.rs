@@ -82,12 +82,8 @@ impl Draft<'_> {
             reports.iter().find(|it| (it.broker, it.broker_epoch) == (broker.broker, broker.epoch))
         });
         let current: Vec<_> = current.collect::<Option<_>>()?;
-        // A copy of a log whose records were all deleted has no epoch, but is ahead of every log
-        // that ends below its start.
-        let without_epoch = current.iter().filter(|it| it.leader_epoch == LeaderEpoch::ZERO);
-        let deleted_below = without_epoch.filter(|it| it.start == it.end).map(|it| it.start).max();
         // `max_by_key` returns the last maximum; reversed, a tie goes to the preferred replica.
-        let best = current.iter().rev().filter(|it| Some(it.end) >= deleted_below);
+        let best = current.iter().rev();
         let best = best.max_by_key(|it| (it.leader_epoch, it.end, it.is_intact, it.start))?;
         if !self.is_active(best.broker) {
             return None;

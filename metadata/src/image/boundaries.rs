@@ -23,6 +23,17 @@ impl Image {
         self.boundaries_from(id, kind).take_while(move |it| (it.partition, it.kind) == (id, kind))
     }
 
+    /// The offset at which the partition's topic was last renamed, once a leader has stored it.
+    pub fn rename_offset(&self, id: TopicPartition) -> Option<i64> {
+        let stored = self.log_boundaries(id, BoundaryKind::Renamed).next()?;
+        (self.renamed_after(id) == Some(stored.leader_epoch)).then_some(stored.offset)
+    }
+
+    /// The boundaries of all partitions.
+    pub fn all_log_boundaries(&self) -> impl Iterator<Item = &LogBoundary> {
+        self.boundaries.iter().map(|(_, boundary)| boundary)
+    }
+
     fn boundaries_from(
         &self,
         id: TopicPartition,

@@ -56,7 +56,7 @@ impl Image {
             push_topic(&mut records, topic);
         }
         records.extend(self.marker_records());
-        records.extend(self.boundaries.iter().map(|(_, it)| Record::LogBoundary(*it)));
+        records.extend(self.all_log_boundaries().copied().map(Record::LogBoundary));
         records
     }
 

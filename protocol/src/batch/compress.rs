@@ -160,8 +160,8 @@ impl Compression {
     }
 }
 
-/// Returns the [`decompress`] limit for `input_bytes` of old message sets: 1 MiB plus 100 times
-/// the input, capped at 64 MiB.
+/// Returns the [`decompress`] limit for `input_bytes` of compressed data: 1 MiB plus 100 times the
+/// input, capped at 64 MiB. For callers that have no other bound on their total work.
 pub const fn output_limit(input_bytes: usize) -> usize {
     let limit = input_bytes.saturating_mul(DECOMPRESSED_RATIO_MAX);
     let limit = limit.saturating_add(DECOMPRESSED_BYTES_FREE);

@@ -73,7 +73,7 @@ impl Producer {
     }
 
     fn ends_below(&self, offset: i64) -> bool {
-        self.batches().last().is_some_and(|it| it.base < offset)
+        self.batches().last().is_some_and(|it| (0..offset).contains(&it.base))
     }
 
     pub(crate) fn push(&mut self, batch: ProducedBatch) {
@@ -164,7 +164,10 @@ impl Producers {
         if stamp.epoch < producer.epoch {
             return Err(SequenceError::Fenced { current: producer.epoch });
         }
-        let expected = if stamp.epoch > producer.epoch {
+        // A placeholder has no offset, so it may stand for a batch on either side of `from`.
+        let may_restart = || from >= 0 && producer.batches().last().is_some_and(|it| it.base < 0);
+        let expected = if stamp.epoch > producer.epoch || stamp.first_sequence == 0 && may_restart()
+        {
             0
         } else if producer.accepts_any_sequence || producer.ends_below(from) {
             return Ok(SequenceCheck::Append);

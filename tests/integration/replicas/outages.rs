@@ -370,11 +370,28 @@ fn renamed_topic_recognizes_the_retry_of_a_deleted_batch() {
     run(&cluster, "topic restore old --as t");
     let mut producer = Producer::over(connect(&cluster, 1), "a", TxnVersion::V1, 600_000);
     assert_eq!(producer.send("once"), ErrorCode::None);
-    assert_eq!(delete_records(&cluster, 1, 2), Ok(2));
+    until("the records are deleted", || delete_records(&cluster, 1, 2) == Ok(2));
     cluster.brokers[0].kill().unwrap();
     cluster.brokers[0].start().unwrap();
     (producer.client, producer.sequence) = (connect(&cluster, 1), 0);
     assert_eq!(producer.send("once"), ErrorCode::None);
     assert_eq!(records(&cluster), "");
+    finish(cluster);
+}
+
+#[test]
+fn recovery_ranks_an_empty_replica_by_its_epoch() {
+    let Some(mut cluster) = pair("empty-in-recovery", "") else { return };
+    produce(&cluster, "t", "a:1\n");
+    let backup = cluster.dir.join("backup");
+    run(&cluster, &format!("cluster backup {}", backup.display()));
+    cluster.brokers[1].stop().unwrap();
+    produce(&cluster, "t", "b:2\nc:3\n");
+    assert_eq!(delete_records(&cluster, 1, 3), Ok(3));
+    elect_unclean(&mut cluster);
+    produce(&cluster, "t", "x:1\n");
+    cluster.brokers[1].kill().unwrap();
+    recover_from(&mut cluster, &backup);
+    assert_eq!(records(&cluster), "x:1\n");
     finish(cluster);
 }

@@ -8,23 +8,31 @@ use runtime::sync::{Permit, Semaphore};
 const COMMANDS_MAX: u64 = 48;
 /// How many of them may concern the markers of deleted topics, which arrive by the thousand.
 const MARKER_COMMANDS_MAX: u64 = 4;
+/// How many may store the offset of a renaming, of which each partition sends one.
+const RENAME_COMMANDS_MAX: u64 = 8;
 
 pub(super) struct CommandLimits {
     all: Semaphore,
     markers: Semaphore,
+    renames: Semaphore,
 }
 
 impl CommandLimits {
     pub(super) fn new() -> Self {
-        Self { all: Semaphore::new(COMMANDS_MAX), markers: Semaphore::new(MARKER_COMMANDS_MAX) }
+        Self {
+            all: Semaphore::new(COMMANDS_MAX),
+            markers: Semaphore::new(MARKER_COMMANDS_MAX),
+            renames: Semaphore::new(RENAME_COMMANDS_MAX),
+        }
     }
 
     /// Waits until `command` may start. The caller keeps the result through all its attempts.
     pub(super) async fn admit(&self, command: &Command) -> Option<Permit> {
         match command {
-            Command::DeferMarkers(_)
-            | Command::RemoveMarkers(..)
-            | Command::SetRenameOffset(..) => Some(self.markers.acquire(1).await),
+            Command::DeferMarkers(_) | Command::RemoveMarkers(..) => {
+                Some(self.markers.acquire(1).await)
+            }
+            Command::SetRenameOffset(..) => Some(self.renames.acquire(1).await),
             _ => None,
         }
     }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::batch::compress::{DECOMPRESSED_BYTES_MAX, decompress};
+use protocol::batch::compress::{decompress, output_limit};
 use protocol::batch::filter::FilteredBatch;
 use protocol::batch::records::{Record, Records};
 use protocol::batch::{BatchHeader, Compression, HEADER_BYTES, RawBatch};
@@ -37,7 +37,7 @@ impl<'a> DecodedBatch<'a> {
         let payload = checked.record_bytes();
         let decompressed = match checked.compression() {
             Compression::None => None,
-            codec => Some(decompress(codec, payload, DECOMPRESSED_BYTES_MAX).ok()?),
+            codec => Some(decompress(codec, payload, output_limit(payload.len())).ok()?),
         };
         let last = checked.base_offset().get() + i64::from(checked.offset_count()) - 1;
         let size = HEADER_BYTES + payload.len();

@@ -2,7 +2,8 @@
 //!
 //! A quorum recovery can return to metadata from before a marker was stored, and the transaction
 //! coordinator has forgotten the transaction by then. Brokers therefore send their copies to the
-//! new quorum. The same goes for the names of renamed topics, by which markers find their logs.
+//! new quorum. The same goes for the names of renamed topics, by which markers find their logs,
+//! and for the offsets at which they were renamed.
 
 use std::cell::RefCell;
 use std::io;
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use metadata::backup::Backup;
 use metadata::control::Command;
-use metadata::record::Record;
+use metadata::record::{BoundaryKind, LogBoundary, Record};
 use metadata::recovery::{generation, lacks_name, used_names};
 use protocol::Offset;
 use runtime::ShardId;
@@ -53,8 +54,14 @@ impl MarkerFile {
         }
         let image = shard.view.image();
         let markers = image.all_deferred_markers().copied().map(Record::MarkerDeferred);
-        let (version, records) =
-            (image.version(), used_names(&image).chain(markers).collect::<Vec<_>>());
+        let is_own = |it: &&LogBoundary| {
+            let partition = image.partition(it.partition.topic, it.partition.index);
+            it.kind == BoundaryKind::Renamed
+                && partition.is_some_and(|it| it.replicas.contains(&shard.node.broker_id))
+        };
+        let offsets = image.all_log_boundaries().filter(is_own).copied().map(Record::LogBoundary);
+        let records: Vec<_> = used_names(&image).chain(offsets).chain(markers).collect();
+        let version = image.version();
         let is_unchanged = self.saved.borrow().as_ref().is_some_and(|(before, saved)| {
             *saved == records
                 && (saved.is_empty() || generation(before.get()) == generation(version.get()))
@@ -117,6 +124,15 @@ async fn resend(shard: &Rc<Shard>, records: &[Record]) -> Result<(), ChangeError
             {
                 let epoch = leader_epochs.first().copied().unwrap_or_default();
                 shard.decide(Command::RecoverTopicName(topic, name, epoch)).await?;
+            }
+            // Of two offsets, the higher one cannot make a new batch pass for a retry.
+            Record::LogBoundary(it)
+                if image.renamed_after(it.partition) == Some(it.leader_epoch)
+                    && shard.view.image().rename_offset(it.partition) < Some(it.offset) =>
+            {
+                if let Some(now) = image.partition(it.partition.topic, it.partition.index) {
+                    shard.decide(Command::SetRenameOffset(it, now.leader_epoch)).await?;
+                }
             }
             _ => {}
         }

@@ -11,7 +11,6 @@ use runtime::TaskClass;
 use storage::{Log, StoreError};
 
 use super::Partition;
-use crate::controller_client::decide::ChangeError;
 use crate::shard::Shard;
 
 /// The time between attempts to store a boundary.
@@ -39,8 +38,7 @@ impl Partition {
         let image = shard.view.image();
         let Some(leader_epoch) = image.renamed_after(self.id) else { return };
         let Some((_, end)) = self.log.epoch_end(leader_epoch) else { return };
-        let mut stored = image.log_boundaries(self.id, BoundaryKind::Renamed);
-        let stored = stored.find(|it| it.leader_epoch == leader_epoch).map(|it| it.offset);
+        let stored = image.rename_offset(self.id);
         let offset = match stored {
             // An epoch whose records were deleted seems to end at the log start offset.
             Some(stored) if end <= self.log.log_start_offset() => stored.min(end.get()),
@@ -52,33 +50,25 @@ impl Partition {
         }
         let kind = BoundaryKind::Renamed;
         let boundary = LogBoundary { partition: self.id, kind, leader_epoch, offset };
-        self.unsaved_boundary.set(Some(boundary));
+        // Until a later record is committed, another leader may have more or fewer earlier records.
+        // A wrong stored value is corrected at once.
+        let due_after = if stored.is_none() { offset } else { -1 };
+        self.boundary_due_after.set(Some(due_after));
         let (this, task_shard) = (Rc::clone(self), Rc::clone(shard));
         shard.world.spawn(TaskClass::Serve, async move {
-            while this.unsaved_boundary.get().is_some() {
-                this.on_high_watermark(offset).await;
-                if this.has_resigned() || task_shard.is_stopping() {
-                    return;
-                }
-                if let Err(error) = this.save_boundary(&task_shard).await {
-                    tracing::warn!(partition = %this.id, %error, "failed to store the offset at which the topic was renamed; retrying");
+            if stored.is_none() { this.on_high_watermark(offset).await; }
+            while !this.has_resigned() && !task_shard.is_stopping() {
+                match task_shard.decide(Command::SetRenameOffset(boundary, this.epoch())).await {
+                    Ok(_) => return this.boundary_due_after.set(None),
+                    Err(error) => tracing::warn!(partition = %this.id, %error, "failed to store the offset at which the topic was renamed; retrying"),
                 }
                 task_shard.world.sleep(RETRY_BACKOFF).await;
             }
         });
     }
 
-    /// Stores the offset of the topic's renaming once a later record is committed. Until then,
-    /// another leader may have more or fewer earlier records.
-    ///
-    /// # Errors
-    /// Fails if no controller responds.
-    pub(crate) async fn save_boundary(&self, shard: &Rc<Shard>) -> Result<(), ChangeError> {
-        if let Some(it) = self.unsaved_boundary.get().filter(|it| it.offset < self.high_watermark())
-        {
-            shard.decide(Command::SetRenameOffset(it, self.epoch())).await?;
-            self.unsaved_boundary.set(None);
-        }
-        Ok(())
+    /// Whether deleting records now could lose the offset at which the topic was renamed.
+    pub(crate) fn is_storing_boundary(&self) -> bool {
+        self.boundary_due_after.get().is_some_and(|it| it < self.high_watermark())
     }
 }

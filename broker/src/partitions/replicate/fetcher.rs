@@ -79,13 +79,14 @@ impl Shard {
         // This applies even if the log has lost records since: the leader may be about to add this
         // replica to the ISR based on its earlier position. Reporting the loss bumps the leader
         // epoch, which ends that.
-        if known.is_some_and(|known| known.leader() == (leader, epoch) && !known.has_ended()) {
-            return;
+        if let Some(known) = known.filter(|it| it.leader() == (leader, epoch) && !it.has_ended()) {
+            return known.set_in_sync(is_in_sync);
         }
         let must_restart = log.has_lost_data() && !is_in_sync;
         self.unfollow(id);
         let fetcher = self.fetcher(leader);
         let follower_log = FollowerLog::new(log, (leader, epoch), &fetcher);
+        follower_log.set_in_sync(is_in_sync);
         self.replication.follower_logs.borrow_mut().insert(id, Rc::clone(&follower_log));
         fetcher.forgotten.borrow_mut().remove(&id);
         fetcher.follower_logs.borrow_mut().insert(id, Rc::clone(&follower_log));

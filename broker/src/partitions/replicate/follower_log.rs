@@ -50,6 +50,8 @@ pub(crate) struct FollowerLog {
     start_before_trim: Cell<Option<Offset>>,
     /// The log start offset that was last sent to the leader, or is about to be.
     reported_start: Cell<Offset>,
+    /// Whether the metadata has had this replica outside the ISR in this leader epoch.
+    was_out_of_sync: Cell<bool>,
     /// Whether replication of this partition has stopped.
     has_ended: Cell<bool>,
     /// Notified when the high watermark advances or replication stops.
@@ -103,6 +105,7 @@ impl FollowerLog {
             leader_start: Cell::new(Offset::ZERO),
             start_before_trim: Cell::new(None),
             reported_start: Cell::new(Offset::ZERO),
+            was_out_of_sync: Cell::new(false),
             has_ended: Cell::new(false),
             changed: Notify::new(),
             fetcher: Rc::downgrade(fetcher),
@@ -132,6 +135,21 @@ impl FollowerLog {
     /// Marks the position as due at `at`: see [`Fetcher::schedule_position`].
     pub(super) fn set_due(&self, at: Nanos) {
         self.phase.set(Phase::PositionDue(at));
+    }
+
+    /// Notes whether the metadata has this replica in the ISR. A copy of a log whose records were
+    /// all deleted has no epoch, and would lose to any outdated replica in a quorum recovery.
+    /// Joining the ISR proves that it has reached the start of the leader's epoch.
+    pub(super) fn set_in_sync(&self, is_in_sync: bool) {
+        let has_joined = self.was_out_of_sync.replace(!is_in_sync) && is_in_sync;
+        let is_emptied = self.log.is_empty() && self.log.log_end_offset() > Offset::ZERO;
+        if has_joined
+            && is_emptied
+            && !self.is_truncating()
+            && let Err(error) = self.log.start_epoch(self.leader().1)
+        {
+            tracing::warn!(partition = %self.id, %error, "failed to record the leader's epoch");
+        }
     }
 
     /// Returns the position to send to the leader, and starts accepting records from there.

@@ -1,6 +1,8 @@
 //! DeleteRecords (key 21), versions 0 to 2: advances the log start offset, permanently deleting the
 //! records below it.
 
+use std::future::ready;
+use std::rc::Rc;
 use std::time::Duration;
 
 use metadata::acl::Operation;
@@ -11,7 +13,8 @@ use protocol::kafka::delete_records::{
 };
 
 use super::{Request, RequestError};
-use crate::partitions::list_offsets::{await_trim, trim};
+use crate::partitions::list_offsets::{await_trim, trim, trim_target};
+use crate::partitions::partition::Partition;
 use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
 use crate::server::authorizer::Authorizer;
@@ -39,7 +42,16 @@ pub(super) async fn handle(
     let timeout = Duration::from_millis(body.timeout_ms.max(0).unsigned_abs().into());
     let deadline = request.shard.world.now() + timeout.min(TIMEOUT_MAX);
     let ids: Vec<_> = queries.iter().map(|(id, _)| *id).collect();
-    let trimmed = scatter::each(&request.shard, queries, trim).await;
+    // A tiered partition waits for the controller. Records that arrive meanwhile must stay.
+    let resolve = |_, partition: Rc<Partition>, offset| ready(trim_target(&partition, offset));
+    let targets = scatter::each(&request.shard, queries, resolve).await;
+    let trims = ids
+        .iter()
+        .zip(&targets)
+        .map(|(id, to)| (id.filter(|_| to.is_ok()), to.unwrap_or_default()));
+    let trimmed = scatter::each(&request.shard, trims.collect(), trim).await;
+    let trimmed: Vec<_> =
+        targets.into_iter().zip(trimmed).map(|(first, then)| first.and(then)).collect();
     let waits = ids
         .into_iter()
         .zip(&trimmed)

@@ -21,7 +21,7 @@ const MAY_BE_LOST: [&str; 4] = [
     "topics and partitions that were created later; brokers move their logs to .stray",
     "later reassignments; a replica that has moved counts as empty",
     "later changes of configs, ACLs, quotas and passwords; revoked access is granted again",
-    "later deletions; a deleted topic returns without its records",
+    "later deletions; a deleted topic returns without its records, and deleted records of a tiered topic may return",
 ];
 
 /// Arguments of `corelog cluster recover`.

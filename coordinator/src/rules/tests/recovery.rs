@@ -129,9 +129,9 @@ fn recovered_markers_precede_a_new_leader_epoch() {
 }
 
 #[test]
-fn copy_without_records_is_ahead_of_logs_that_end_below_its_start() {
+fn emptied_log_loses_to_a_shorter_log_of_a_later_epoch() {
     let (mut cluster, id) = recovered(&[]);
-    assert_eq!(report(&mut cluster, id, &[(1, 4, 0), (2, 4, 0), (3, 0, 1)]).unwrap().0, 3);
+    assert_eq!(report(&mut cluster, id, &[(1, 4, 0), (2, 4, 0), (3, 0, 1)]).unwrap().0, 1);
 }
 
 #[test]

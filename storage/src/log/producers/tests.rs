@@ -157,3 +157,12 @@ fn truncated_batches_can_be_resent() {
     );
     append(&mut producers, &stamp(2, 0, 0), 5);
 }
+
+#[test]
+fn truncated_producer_of_a_renamed_topic_may_restart_but_not_skip() {
+    let mut producers = Producers::default();
+    append(&mut producers, &stamp(0, 1, 1), 10);
+    producers.truncate(10);
+    let accepts = |first| producers.check_sequence(&stamp(0, first, first), 5).is_ok();
+    assert_eq!([0, 1, 2].map(accepts), [true, true, false]);
+}
