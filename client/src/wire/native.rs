@@ -270,7 +270,7 @@ impl KafkaTransport for NativeConnection {
         let version = Q::API.version(newest).unwrap_or_else(|| Q::API.newest());
         let mut body = Vec::new();
         request.encode(&mut body, version).map_err(|error| {
-            if let protocol::EncodeError::TooLong(_) = error {
+            if let protocol::wire::EncodeError::TooLong(_) = error {
                 return ClientError::Config(error.to_string());
             }
             tracing::debug!(api = Q::API.name(), %error, "a request cannot be encoded");

@@ -102,6 +102,10 @@ impl Schema {
     /// The schema or a reference is malformed, uses an undefined name or exceeds a limit.
     pub fn parse(kind: SchemaType, text: &str, references: &[Reference<'_>]) -> Result<Self> {
         let schema = Self::parse_stored(kind, text, references)?;
+        // Comments are not stored, and an empty text could not be loaded again.
+        if schema.text.trim().is_empty() {
+            return Err(invalid("the schema is empty"));
+        }
         if let Parsed::Avro(avro) = &schema.parsed {
             avro.validate()?;
         }

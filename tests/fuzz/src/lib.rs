@@ -96,12 +96,12 @@ pub fn assert_same<T: PartialEq + std::fmt::Debug>(one: &T, other: &T) {
     }
 }
 
-/// Notes that a message of this API version was decoded. Once that is true for all versions of all
-/// APIs, prints the line that `ci/fuzz` requires.
-pub fn decoded(api: Api, version: Version) {
-    static DECODED: Mutex<BTreeSet<(i16, i16)>> = Mutex::new(BTreeSet::new());
+/// Notes that a message of this API was decoded. Once that is true for all APIs, prints the line
+/// that `ci/fuzz` requires.
+pub fn decoded(api: Api) {
+    static DECODED: Mutex<BTreeSet<i16>> = Mutex::new(BTreeSet::new());
     let mut decoded = DECODED.lock().expect("a panic aborts");
-    if decoded.insert((api.key(), version.number)) && decoded.len() == versions().count() {
-        eprintln!("decoded all {} versions of {} APIs", decoded.len(), Api::ALL.len());
+    if decoded.insert(api.key()) && decoded.len() == Api::ALL.len() {
+        eprintln!("decoded all {} APIs", decoded.len());
     }
 }

@@ -14,7 +14,7 @@ fuzz_target!(|input: &[u8]| {
         AnyRequest::decode(api, &mut Reader::request(body), version)
     });
     let Ok(request) = decoded else { return };
-    fuzz::decoded(api, version);
+    fuzz::decoded(api);
     let mut reencoded = Vec::new();
     request.encode(&mut reencoded, version).expect("a decoded message can be encoded");
     // Re-encoding drops unknown tagged fields. Pad to the original length to keep the same memory

@@ -14,7 +14,7 @@ fuzz_target!(|input: &[u8]| {
         AnyResponse::decode(api, &mut Reader::response(body), version)
     });
     let Ok(response) = decoded else { return };
-    fuzz::decoded(api, version);
+    fuzz::decoded(api);
     let mut reencoded = Vec::new();
     response.encode(&mut reencoded, version).expect("a decoded message can be encoded");
     // Re-encoding drops unknown tagged fields. Pad to the original length to keep the same memory

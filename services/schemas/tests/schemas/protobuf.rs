@@ -171,3 +171,9 @@ fn proto2_records_have_groups_and_required_fields() {
     assert_eq!(body, b"\x00\x10\x01\x33\x0a\x01a\x34");
     assert_eq!(encode_error(&schema, "{}"), "invalid record at /id: the required field is missing");
 }
+
+#[test]
+fn schema_with_only_a_comment_is_rejected() {
+    let error = Schema::parse(SchemaType::Protobuf, "// nothing", &[]).unwrap_err();
+    assert!(error.to_string().contains("the schema is empty"), "{error}");
+}
