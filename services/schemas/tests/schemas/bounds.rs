@@ -153,9 +153,13 @@ fn protobuf_depth_is_limited() {
                 nested("optional group G = 1 {", "", "}", depth)
             ))
         });
-        deepest(|depth| parse_text(format!("option (a) = {};", nested("{a:", "1", "}", depth))));
-        deepest(|depth| parse_text(format!("option (a) = {};", nested("[", "1", "]", depth))));
-        deepest(|depth| parse_text(format!("option (a){} = 1;", ".a".repeat(depth))));
+        deepest(|depth| {
+            parse_text(format!("package p; option (a) = {};", nested("{a:", "1", "}", depth)))
+        });
+        deepest(|depth| {
+            parse_text(format!("package p; option (a) = {};", nested("[", "1", "]", depth)))
+        });
+        deepest(|depth| parse_text(format!("package p; option (a){} = 1;", ".a".repeat(depth))));
         deepest(|length| {
             let files: Vec<_> =
                 (0..length).map(|it| (it.to_string(), format!("import '{}';", it + 1))).collect();
