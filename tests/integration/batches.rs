@@ -244,7 +244,8 @@ fn s14_decompression_bombs_and_corrupt_compressed_data_are_rejected() {
         let (code, _) = wire.produce("t", 0, &malformed).unwrap();
         assert!([CORRUPT, TOO_LARGE, INVALID_RECORD].contains(&code), "{name}: error {code}");
         let grown = fixture.resident().saturating_sub(before);
-        assert!(grown < GROWTH_MAX + (64 << 20), "{name}: grew by {grown} bytes");
+        // The output doubles up to 64 MiB, and the allocator may keep the smaller buffers.
+        assert!(grown < GROWTH_MAX + (128 << 20), "{name}: grew by {grown} bytes");
     }
     assert_eq!(wire.produce("t", 0, &valid_batch()).unwrap(), (0, 3), "a bomb was appended");
     fixture.finish();
