@@ -218,7 +218,6 @@ fn s14_decompression_bombs_and_corrupt_compressed_data_are_rejected() {
     let mut fixture = Fixture::start("s14");
     let mut wire = fixture.topic("t", &[]);
     assert_eq!(wire.produce("t", 0, &valid_batch()).unwrap(), (0, 0));
-    let before = fixture.resident();
     let zstd = zstd::encode_all(std::io::repeat(0).take_some(1 << 30), 3).unwrap();
     let gzip = gzip_of(500 << 20);
     let snappy_claim = [0xFF, 0xFF, 0xFF, 0xFF, 0x0F, 0, 0, 0];
@@ -241,6 +240,7 @@ fn s14_decompression_bombs_and_corrupt_compressed_data_are_rejected() {
     ];
     for (name, codec, section) in rows {
         let malformed = with_header(codec, 1, now_ms(), &section);
+        let before = fixture.resident();
         let (code, _) = wire.produce("t", 0, &malformed).unwrap();
         assert!([CORRUPT, TOO_LARGE, INVALID_RECORD].contains(&code), "{name}: error {code}");
         let grown = fixture.resident().saturating_sub(before);
