@@ -48,7 +48,11 @@ impl Draft<'_> {
         let is_kept = self.image.topic(id).is_some_and(|topic| self.is_restorable(topic));
         self.add_record(if is_kept && retention_ms > 0 {
             let expires_ms = now_ms.saturating_add(retention_ms);
-            Record::TopicSoftDeleted { topic: id, deleted_ms: now_ms, expires_ms }
+            // A restore by name takes the latest deletion, also if the clock has gone back.
+            let name = self.image.topic(id).map(|it| &*it.name);
+            let namesakes = self.image.former_names().filter(|(_, it, _)| Some(*it) == name);
+            let deleted_ms = namesakes.map(|(.., ms)| ms.saturating_add(1)).fold(now_ms, i64::max);
+            Record::TopicSoftDeleted { topic: id, deleted_ms, expires_ms }
         } else {
             Record::TopicDeleted { topic: id }
         });

@@ -63,3 +63,13 @@ fn restart_of_a_sole_broker_raises_the_epochs_of_deleted_topics_to_the_clock() {
     cluster.run(Command::RestoreTopic(marker.partition.topic, "t".into()));
     assert!(cluster.first().1.leader_epoch > clock_epoch(now_ms));
 }
+
+#[test]
+fn deletions_of_one_name_are_ordered_although_the_clock_does_not_advance() {
+    let (mut cluster, marker) = with_deleted_topic();
+    cluster.create(manually_assigned("t", &[(0, &[1])])).unwrap();
+    let id = cluster.first().0.topic;
+    cluster.run(Command::DeleteTopics(vec![DeleteTopic { name: None, id }]));
+    let deleted_ms = |id| cluster.image.deleted_topic(id).unwrap().deleted_ms;
+    assert_eq!(deleted_ms(id), deleted_ms(marker.partition.topic) + 1);
+}
