@@ -98,7 +98,7 @@ pub enum Record {
         /// Each partition's last leader epoch under that name; empty after a later renaming.
         leader_epochs: Vec<LeaderEpoch>,
     },
-    /// An offset was stored for a partition's future leaders.
+    /// The offset below which a partition's records were deleted, or had another topic name.
     LogBoundary(LogBoundary),
     /// The state of a broker's disk changed.
     DiskStateChanged {

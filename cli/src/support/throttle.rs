@@ -49,7 +49,7 @@ impl ThrottleScope {
         for (topic, replicas) in &self.topics {
             let list = |replicas: &BTreeSet<String>| {
                 let list = replicas.iter().map(String::as_str).collect::<Vec<_>>().join(",");
-                // A longer value cannot be sent. `*` also slows other lagging replicas.
+                // A config value has at most 32,767 bytes. `*` throttles all replicas.
                 if i16::try_from(list.len()).is_ok() { list } else { "*".to_owned() }
             };
             let changes: Vec<ConfigChange> = REPLICAS

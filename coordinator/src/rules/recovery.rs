@@ -34,7 +34,7 @@ impl Draft<'_> {
     /// Stores the log start offsets that some replica has not reached, because the most complete
     /// log may have missed a DeleteRecords request.
     fn keep_deletions(&mut self, partition: TopicPartition, reports: &[&LogEnd]) {
-        // The local start of a tiered log also moves when nothing is deleted.
+        // Local retention advances the start of a tiered log, but the records remain readable.
         if self.image.remote_log(partition).is_some()
             || self.image.formats() < formats::REPLICATED_LOG_START
         {

@@ -13,7 +13,7 @@ use storage::{Log, StoreError};
 use super::Partition;
 use crate::shard::Shard;
 
-/// The time between attempts to store a boundary.
+/// The time between attempts to send `SetRenameOffset` to the controller.
 const RETRY_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Deletes the records that another replica had deleted before a quorum recovery.
@@ -56,7 +56,9 @@ impl Partition {
         self.boundary_due_after.set(Some(due_after));
         let (this, task_shard) = (Rc::clone(self), Rc::clone(shard));
         shard.world.spawn(TaskClass::Serve, async move {
-            if stored.is_none() { this.on_high_watermark(offset).await; }
+            if stored.is_none() {
+                this.on_high_watermark(offset).await;
+            }
             while !this.has_resigned() && !task_shard.is_stopping() {
                 match task_shard.decide(Command::SetRenameOffset(boundary, this.epoch())).await {
                     Ok(_) => return this.boundary_due_after.set(None),
