@@ -313,6 +313,7 @@ fn s16_out_of_range_timestamps_are_rejected() {
         ("strict", 30_000, 0),
         ("strict", 120_000, INVALID_TIMESTAMP),
         ("strict", -120_000, INVALID_TIMESTAMP),
+        ("strict", -2 * now_ms(), INVALID_TIMESTAMP),
         ("stamped", 1 << 50, 0),
     ];
     for (topic, ahead, code) in rows {

@@ -159,6 +159,17 @@ fn recompression_corrects_the_max_timestamp() {
 }
 
 #[test]
+fn size_limit_applies_before_recompression() {
+    let server = Server::start(&[]);
+    let mut wire = tests::wire::Wire::connect(server.plan.kafka).unwrap();
+    let configs = [("compression.type", "zstd"), ("max.message.bytes", "1000")];
+    assert_eq!(wire.create_topic("t", 1, &configs).unwrap(), 0);
+    let batch = misstated(Compression::None, NOW, &[NOW], &[b'v'; 2_000]);
+    let (error, _) = wire.produce("t", 0, &batch).unwrap();
+    assert_eq!(error, i64::from(ErrorCode::MessageTooLarge.code()));
+}
+
+#[test]
 fn an_unset_max_timestamp_does_not_bypass_timestamp_validation() {
     let server = Server::start(&[]);
     let mut wire = tests::wire::Wire::connect(server.plan.kafka).unwrap();

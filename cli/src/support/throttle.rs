@@ -47,11 +47,6 @@ impl ThrottleScope {
             admin.alter_cluster_configs(Some(*broker), &rates).await?;
         }
         for (topic, replicas) in &self.topics {
-            let list = |replicas: &BTreeSet<String>| {
-                let list = replicas.iter().map(String::as_str).collect::<Vec<_>>().join(",");
-                // A config value has at most 32,767 bytes. `*` throttles all replicas.
-                if i16::try_from(list.len()).is_ok() { list } else { "*".to_owned() }
-            };
             let changes: Vec<ConfigChange> = REPLICAS
                 .iter()
                 .zip(replicas)
@@ -80,6 +75,13 @@ impl ThrottleScope {
     }
 }
 
+/// Formats the value of a throttled replicas config. A config value has at most 32,767 bytes, so a
+/// longer list becomes `*`, which throttles all replicas.
+fn list(replicas: &BTreeSet<String>) -> String {
+    let list = replicas.iter().map(String::as_str).collect::<Vec<_>>().join(",");
+    if i16::try_from(list.len()).is_ok() { list } else { "*".to_owned() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -93,5 +95,12 @@ mod tests {
         let replicas = [names(&["3:1", "3:2"]), names(&["3:4"])];
         assert_eq!(throttled.topics, [("orders".to_owned(), replicas)].into());
         assert_eq!(throttled.brokers, [1, 2, 4].into());
+    }
+
+    #[test]
+    fn list_that_is_too_long_for_a_config_value_covers_all_replicas() {
+        let replicas = |count| (0..count).map(|partition| format!("{partition}:1")).collect();
+        assert_eq!(list(&replicas(2)), "0:1,1:1");
+        assert_eq!(list(&replicas(10_000)), "*");
     }
 }

@@ -244,6 +244,7 @@ test("a bad request gets a JSON error that says what to change", async () => {
     ["GET", "/topics/json/records?from=yesterday", undefined, 400, /from must be/],
     ["GET", "/topics/json/records?regex=(", undefined, 400, /invalid regex/],
     ["GET", "/topics/json/records?cursor=zz", undefined, 400, /cursor/],
+    ["GET", "/topics/json/records?cursor=63.0.1_", undefined, 404, /no partition 99/],
     ["GET", "/topics?sort=color", undefined, 400, /sort must be one of/],
     ["POST", "/topics/json/records", { records: [{ value: { id: 1 } }] }, 400, /as a string/],
     ["POST", "/topics/missing/records", { records: [{ value: "v" }] }, 404, /does not exist/],
