@@ -21,6 +21,7 @@ use std::io;
 use std::ops::Range;
 use std::rc::Rc;
 
+use protocol::Offset;
 use protocol::batch::filter::FilterResult;
 use protocol::batch::{CheckedBatch, Compression, HEADER_BYTES, RawBatch};
 use protocol::mutation::{self, Bug};
@@ -144,9 +145,8 @@ struct CompactionPass<'a> {
     is_being_copied: bool,
     /// Earlier compaction passes removed all records of aborted transactions below this offset.
     cleaned: i64,
-    /// Whether a batch could not be decoded. Later tombstones must then be kept, because they may
-    /// delete records in that batch.
-    saw_undecodable_batch: bool,
+    /// The first batch that could not be decoded. Later tombstones may delete its records.
+    undecodable_batch: Option<Offset>,
     pace: Throttle,
 }
 
@@ -270,7 +270,7 @@ impl StoreInner {
             removable_markers: emptied.filter(|_| awaited.is_none()),
             is_being_copied: log.is_being_copied(),
             cleaned: cleaned.get(),
-            saw_undecodable_batch: false,
+            undecodable_batch: None,
             pace: Throttle::new(self),
         };
         let upto = pass.build_key_map(&segments, backlog.from..until).await?;
@@ -290,6 +290,10 @@ impl StoreInner {
         for group in plan::groups(segments, config.segment_bytes) {
             let new = pass.write(&group).await?;
             self.swap((log, truncations), &group, new).await?;
+        }
+        if let Some(offset) = pass.undecodable_batch {
+            count(&self.counters.incomplete_compactions, 1);
+            tracing::warn!(partition = %log.partition(), %offset, "a batch is malformed or decompresses to more than 64 MiB; compaction keeps it and all later tombstones");
         }
         let keys = pass.keys;
         // Freeing a large key map takes time per page, so do it off the shard thread.
@@ -559,14 +563,14 @@ impl CompactionPass<'_> {
             Compression::None => batch.record_bytes(),
             Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
                 let Some(bytes) = scan::decompress_records(self.store, batch).await else {
-                    self.saw_undecodable_batch = true;
+                    self.undecodable_batch.get_or_insert(batch.base_offset());
                     return Some(None);
                 };
                 decompressed = bytes;
                 &decompressed
             }
         };
-        let expired = !self.saw_undecodable_batch && self.is_expired(batch);
+        let expired = self.undecodable_batch.is_none() && self.is_expired(batch);
         let filtered = batch.filter(section, self.delete_horizon(), |record| {
             let Some(key) = record.key else { return false };
             let newest = self.keys.get(key).is_none_or(|newest| record.offset >= newest);
@@ -575,7 +579,7 @@ impl CompactionPass<'_> {
         match filtered {
             // Never remove records that cannot be parsed.
             Err(_) => {
-                self.saw_undecodable_batch = true;
+                self.undecodable_batch.get_or_insert(batch.base_offset());
                 Some(None)
             }
             Ok(FilterResult::Untouched) => Some(None),

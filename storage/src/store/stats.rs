@@ -34,6 +34,8 @@ pub struct StoreStats {
     pub read_bytes: u64,
     /// Number of completed compaction passes.
     pub compactions: u64,
+    /// Number of compaction passes that met a batch which they could not decode.
+    pub incomplete_compactions: u64,
     /// Bytes read by compaction. Dirty segments are read twice.
     pub compact_in_bytes: u64,
     /// Bytes written by compaction.
@@ -81,6 +83,7 @@ pub(crate) struct Counters {
     pub(crate) checkpoints: Cell<u64>,
     pub(crate) read_bytes: Cell<u64>,
     pub(crate) compactions: Cell<u64>,
+    pub(crate) incomplete_compactions: Cell<u64>,
     pub(crate) compact_in_bytes: Cell<u64>,
     pub(crate) compact_out_bytes: Cell<u64>,
     pub(crate) group_nanos: Cell<u64>,
@@ -112,6 +115,7 @@ impl StoreInner {
             checkpoints: it.checkpoints.get(),
             read_bytes: it.read_bytes.get(),
             compactions: it.compactions.get(),
+            incomplete_compactions: it.incomplete_compactions.get(),
             compact_in_bytes: it.compact_in_bytes.get(),
             compact_out_bytes: it.compact_out_bytes.get(),
             compact_waiting_bytes: self.compaction.bytes.get(),

@@ -742,6 +742,7 @@ fn tombstone_stays(after_undecodable: bool) -> bool {
         assert!(log.cleaned_offset().get() > tombstone);
         let offsets = offsets_with_records(&log).await;
         assert_eq!(offsets.contains(&0), after_undecodable, "{offsets:?}");
+        assert_eq!(store.stats().incomplete_compactions > 0, after_undecodable);
         offsets.contains(&tombstone)
     })
     .expect("the simulation completes")

@@ -138,6 +138,11 @@ fn sample(shard: &Shard) -> Vec<(&'static str, &'static str, f64)> {
             count(store.compactions),
         ),
         (
+            "corelog_incomplete_compactions_total",
+            "Compaction passes that kept a batch they could not decode, and all later tombstones.",
+            count(store.incomplete_compactions),
+        ),
+        (
             "corelog_compaction_read_bytes_total",
             "Bytes read by compaction.",
             count(store.compact_in_bytes),
