@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::batch::compress::{decompress, output_limit};
+use protocol::batch::compress::{DECOMPRESSED_BYTES_MAX, decompress};
 use protocol::batch::filter::FilteredBatch;
 use protocol::batch::records::{Record, Records};
 use protocol::batch::{BatchHeader, Compression, HEADER_BYTES, RawBatch};
@@ -37,7 +37,7 @@ impl<'a> DecodedBatch<'a> {
         let payload = checked.record_bytes();
         let decompressed = match checked.compression() {
             Compression::None => None,
-            codec => Some(decompress(codec, payload, output_limit(payload.len())).ok()?),
+            codec => Some(decompress(codec, payload, DECOMPRESSED_BYTES_MAX).ok()?),
         };
         let last = checked.base_offset().get() + i64::from(checked.offset_count()) - 1;
         let size = HEADER_BYTES + payload.len();
@@ -143,24 +143,30 @@ pub(super) struct FetchedBatch {
 }
 
 /// Splits batches into single records, with the key and delivery time that the group needs. A batch
-/// is decoded only when the iterator reaches it, and only if it has available records.
+/// is decoded only when the iterator reaches it, and only if it has available records. The
+/// iterator ends once it has decompressed [`DECOMPRESSED_BYTES_MAX`]; a later fetch gets the rest.
 pub(super) fn split_into_records<'a>(
     pieces: &'a [RecordSlice],
     batches: Vec<FetchedBatch>,
     (settings, now): (&'a GroupSettings, Now),
     opened: &mut Vec<InspectedBatch<'a>>,
 ) -> impl Iterator<Item = Batch> {
-    let mut remaining = DECODED_BYTES_MAX;
-    batches.into_iter().flat_map(move |FetchedBatch { position, is_deliverable, free, seen }| {
+    let (mut remaining, mut decompressed) = (DECODED_BYTES_MAX, 0);
+    let split = move |FetchedBatch { position, is_deliverable, free, seen }| {
+        if decompressed >= DECOMPRESSED_BYTES_MAX {
+            return None;
+        }
         if free.is_empty() {
-            return vec![Batch::skipped(position.first, position.last)];
+            return Some(vec![Batch::skipped(position.first, position.last)]);
         }
         let whole = Batch::whole(position.first, position.last, is_deliverable);
         if !is_deliverable {
-            return vec![whole];
+            return Some(vec![whole]);
         }
         let Some(decoded) = DecodedBatch::of(bytes_of(pieces, &position.bytes)) else {
-            return vec![whole];
+            // The attempt may have reached the limit.
+            decompressed = DECOMPRESSED_BYTES_MAX;
+            return Some(vec![whole]);
         };
         let context = (settings, now);
         let known =
@@ -168,12 +174,14 @@ pub(super) fn split_into_records<'a>(
         let (records, free) =
             known.unwrap_or_else(|| split_batch(&decoded, &position, &free, context));
         let bytes = decoded.decompressed.as_ref().map_or(0, Vec::len);
+        decompressed += bytes;
         if let Some(left) = remaining.checked_sub(bytes) {
             remaining = left;
             opened.push(InspectedBatch { at: position.bytes.start, decoded, free });
         }
-        records
-    })
+        Some(records)
+    };
+    batches.into_iter().map_while(split).flatten()
 }
 
 /// Selects the bytes to send: the batches that contain acquired records. A decoded batch of which

@@ -119,3 +119,24 @@ fn records_are_found_again_at_their_noted_ranges() {
     // Compaction has replaced the batch, so the noted ranges are stale.
     assert_eq!(split_known(&second, &positions[1], &seen, (&settings, now)), None);
 }
+
+#[test]
+fn batches_of_any_ratio_are_split_until_the_limit_of_one_fetch() {
+    let mut builder = BatchBuilder::new(Compression::Zstd);
+    builder.append(Some(b"k"), Some(&vec![b' '; 33 << 20]), &[], 0).expect("a valid record");
+    let mut batch = Vec::new();
+    builder.build(&mut batch).expect("a valid batch");
+    let pieces = [0, 1, 2].map(|base| {
+        let base = Offset::new(base).expect("an offset");
+        protocol::batch::stamp(base, LeaderEpoch::ZERO, &mut batch);
+        RecordSlice::Bytes(Bytes::copy_from_slice(&batch))
+    });
+    let batches = BatchIter::new(&pieces).map(|position| {
+        let free = vec![(position.first, position.last)];
+        FetchedBatch { position, is_deliverable: true, free, seen: None }
+    });
+    let (settings, now) = (in_key_order(), Now { at: Nanos::ZERO, wall_ms: 0 });
+    let mut opened = Vec::new();
+    let split = split_into_records(&pieces, batches.collect(), (&settings, now), &mut opened);
+    assert_eq!(split.map(|it| it.key.is_some()).collect::<Vec<_>>(), [true, true]);
+}
