@@ -395,3 +395,27 @@ fn recovery_ranks_an_empty_replica_by_its_epoch() {
     assert_eq!(records(&cluster), "x:1\n");
     finish(cluster);
 }
+
+#[test]
+fn recovery_prefers_the_empty_replica_that_completed_a_reassignment() {
+    let Some(mut cluster) = start("moved-empty-in-recovery", 4) else { return };
+    run(&cluster, "cluster config --set min.insync.replicas=1");
+    run(&cluster, "topic create t -p1 -r3");
+    for replicas in [[2, 1, 3], [1, 2, 3]] {
+        cluster.prefer(TIMEOUT, |_| replicas.into()).unwrap();
+    }
+    produce(&cluster, "t", "a:1\n");
+    cluster.brokers[2].stop().unwrap();
+    produce(&cluster, "t", "b:2\n");
+    assert_eq!(delete_records(&cluster, 1, 2), Ok(2));
+    cluster.prefer(TIMEOUT, |_| vec![1, 4, 3]).unwrap();
+    let backup = cluster.dir.join("backup");
+    run(&cluster, &format!("cluster backup {}", backup.display()));
+    for index in [3, 1, 0] {
+        cluster.brokers[index].stop().unwrap();
+    }
+    fs::remove_dir_all(&cluster.brokers[0].plan.dir).unwrap();
+    recover_from(&mut cluster, &backup);
+    assert_eq!(records(&cluster), "");
+    finish(cluster);
+}

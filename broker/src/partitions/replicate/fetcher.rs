@@ -79,8 +79,12 @@ impl Shard {
         // This applies even if the log has lost records since: the leader may be about to add this
         // replica to the ISR based on its earlier position. Reporting the loss bumps the leader
         // epoch, which ends that.
-        if let Some(known) = known.filter(|it| it.leader() == (leader, epoch) && !it.has_ended()) {
-            return known.set_in_sync(is_in_sync);
+        if let Some(known) = known.filter(|it| !it.has_ended()) {
+            // The ISR change that completes a reassignment also starts a new leader epoch.
+            known.set_in_sync(is_in_sync);
+            if known.leader() == (leader, epoch) {
+                return;
+            }
         }
         let must_restart = log.has_lost_data() && !is_in_sync;
         self.unfollow(id);
