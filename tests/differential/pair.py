@@ -27,6 +27,7 @@ ORDERED = {"Records", "Synonyms"}
 LISTS = {"Metadata": ("Topics", "Name"), "ListGroups": ("Groups", "GroupId"),
          "ListTransactions": ("TransactionStates", "TransactionalId")}
 ABSENT = known.ABSENT
+NOT_LEADER_OR_FOLLOWER = 6
 HANG_SECONDS = 120
 POLL_SECONDS = 0.005
 
@@ -169,7 +170,20 @@ class Pair:
         """Sends a request to both brokers and returns Kafka's response. Raises `Mismatch`."""
         for connection in self.connections:
             self.send(connection, api, version, body)
-        return self.compare(api, version, body, self.kafka.receive(), self.corelog.receive())
+        kafka, corelog = self.kafka.receive(), self.corelog.receive()
+        if api == "Produce":
+            self.retry_first_batches(version, body, corelog)
+        return self.compare(api, version, body, kafka, corelog)
+
+    def retry_first_batches(self, version, body, response):
+        """Corelog accepts an unknown producer's first batch only as a retry, unless its sequence
+        number is 0. Repeats those batches once, and puts their results into `response`."""
+        for topic, results in zip(body["TopicData"], response["Responses"]):
+            for partition, result in zip(topic["PartitionData"], results["PartitionResponses"]):
+                if result["ErrorCode"] == NOT_LEADER_OR_FOLLOWER and partition["Records"][0]["BaseSequence"] > 0:
+                    self.send(self.corelog, "Produce", version, dict(body, TopicData=[dict(topic, PartitionData=[partition])]))
+                    result.clear()
+                    result.update(self.corelog.receive()["Responses"][0]["PartitionResponses"][0])
 
     def fetch(self, version, body):
         """Like `call`, but also compares whether the fetch waits. Returns the response, and whether

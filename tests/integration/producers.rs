@@ -77,26 +77,55 @@ fn topic(server: &Server) -> Client {
 fn unknown_producer_may_start_at_any_sequence() {
     let server = Server::start(&["--shards", "1"]);
     let mut client = topic(&server);
+    assert_eq!(resume(&mut client, (7, 3), 10, 2), (ErrorCode::None, 0));
+    assert_eq!(resume(&mut client, (8, 0), i32::MAX - 1, 2), (ErrorCode::None, 2));
     let mut send = |producer, sequence, count| send(&mut client, producer, sequence, count);
-    assert_eq!(send((7, 3), 10, 2), (ErrorCode::None, 0));
     assert_eq!(
         send((7, 3), 10, 2),
         (ErrorCode::None, 0),
         "a duplicate returns the original offset"
     );
     assert_eq!(send((7, 3), 13, 1).0, ErrorCode::OutOfOrderSequenceNumber);
-    assert_eq!(send((7, 3), 12, 1), (ErrorCode::None, 2));
+    assert_eq!(send((7, 3), 12, 1), (ErrorCode::None, 4));
     assert_eq!(send((7, 2), 0, 1).0, ErrorCode::InvalidProducerEpoch);
     // A new epoch starts at sequence 0.
     assert_eq!(send((7, 4), 13, 1).0, ErrorCode::OutOfOrderSequenceNumber);
-    assert_eq!(send((7, 4), 0, 1), (ErrorCode::None, 3));
+    assert_eq!(send((7, 4), 0, 1), (ErrorCode::None, 5));
     // The sequence also wraps around to 0 after `i32::MAX`.
-    assert_eq!(send((8, 0), i32::MAX - 1, 2), (ErrorCode::None, 4));
     assert_eq!(send((8, 0), 1, 1).0, ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(send((8, 0), 0, 1), (ErrorCode::None, 6));
     if !server.is_kafka() {
         assert_eq!(server.plan.metric(UNKNOWN_PRODUCER_BATCHES).unwrap(), 2.0);
     }
+}
+
+/// KAFKA-15591, which Apache Kafka 4.4 still has.
+#[test]
+fn batch_does_not_overtake_one_that_arrived_before_the_topic() {
+    if is_apache_kafka() {
+        return;
+    }
+    let server = Server::start(&["--shards", "2"]);
+    let mut client = server.connect();
+    assert_eq!(send(&mut client, (1, 0), 0, 2).0, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
+    assert_eq!(send(&mut client, (1, 0), 2, 1).0, ErrorCode::NotLeaderOrFollower);
+    assert_eq!(send(&mut client, (1, 0), 0, 2), (ErrorCode::None, 0));
+    assert_eq!(send(&mut client, (1, 0), 2, 1), (ErrorCode::None, 2));
+}
+
+/// Like [`send`], for the first batch of a producer that the partition has no state for. Corelog
+/// accepts it only as a retry.
+fn resume(
+    client: &mut Client,
+    producer: Producer,
+    sequence: i32,
+    count: usize,
+) -> (ErrorCode, i64) {
+    if !is_apache_kafka() {
+        assert_eq!(send(client, producer, sequence, count).0, ErrorCode::NotLeaderOrFollower);
+    }
+    send(client, producer, sequence, count)
 }
 
 #[test]
@@ -115,7 +144,7 @@ fn expired_producer_can_continue() {
         assert!(Instant::now() < deadline, "the producer never expires");
         std::thread::sleep(Duration::from_millis(20));
     }
-    assert_eq!(send(&mut client, (7, 0), 5, 1), (ErrorCode::None, 5));
+    assert_eq!(resume(&mut client, (7, 0), 5, 1), (ErrorCode::None, 5));
     assert_eq!(server.plan.metric(UNKNOWN_PRODUCER_BATCHES).unwrap(), 1.0);
 }
 
@@ -132,7 +161,7 @@ fn s17_least_recently_active_producer_is_evicted_and_can_continue() {
     let left = known(&mut client);
     assert!(left.len() <= 10 && left.contains(&10) && !left.contains(&0), "{left:?}");
     assert_eq!(server.limit("reached_total", "producers-max"), 1);
-    assert_eq!(send(&mut client, (0, 0), 1, 1), (ErrorCode::None, 11));
+    assert_eq!(resume(&mut client, (0, 0), 1, 1), (ErrorCode::None, 11));
     assert_eq!(
         send(&mut client, (10, 0), 0, 1),
         (ErrorCode::None, 10),
@@ -155,7 +184,7 @@ fn producer_continues_in_recreated_topic() {
     );
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     let deadline = Instant::now() + TIMEOUT;
-    let mut first = send(&mut client, (7, 0), 5, 5);
+    let mut first = resume(&mut client, (7, 0), 5, 5);
     // Apache Kafka makes the topic available slightly later.
     while server.is_kafka() && first.0.retriable() && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(20));
@@ -185,7 +214,7 @@ fn producer_continues_after_restore_of_older_backup() {
     fs::rename(&backup, &fixture.plan.dir).unwrap();
     fixture.launch();
     let mut client = connect(&fixture);
-    assert_eq!(send(&mut client, (8, 0), 5, 5), (ErrorCode::None, 5));
+    assert_eq!(resume(&mut client, (8, 0), 5, 5), (ErrorCode::None, 5));
     assert_eq!(
         send(&mut client, (7, 0), 0, 5),
         (ErrorCode::None, 0),

@@ -218,23 +218,22 @@ impl Partition {
         self.rejections.code(now).map_or_else(|| append_error(error), ProduceError::from)
     }
 
-    /// Rejects a batch that may follow a recently rejected one when its producer is unknown to the
-    /// log, which therefore cannot detect the gap.
+    /// Rejects a batch that may have overtaken another when its producer is unknown to the log,
+    /// which therefore cannot detect the gap.
     fn check_unknown_producer(
         &self,
         shard: &Shard,
         batch: &CheckedBatch<'_>,
-    ) -> Result<(), ErrorCode> {
-        if self.rejections.is_empty() || self.rejections.code(shard.world.now()).is_none() {
-            return Ok(());
-        }
+    ) -> Result<(), ProduceError> {
         let Some(producer) = batch.producer() else { return Ok(()) };
-        let Some(sequence) = producer.base_sequence else { return Ok(()) };
-        if self.log.has_producer(producer.id) {
+        let Some(sequence @ 1..) = producer.base_sequence else { return Ok(()) };
+        if self.log.has_producer(producer.id)
+            || self.rejections.accepts_first_batch(shard.world.now(), producer.id.get(), sequence)
+        {
             return Ok(());
         }
-        let stamp = (producer.id.get(), sequence);
-        self.rejections.code_for_unknown(shard.world.now(), stamp).map_or(Ok(()), Err)
+        let text = "the partition has no state for this producer; retry the earliest batch first";
+        Err(ProduceError::new(ErrorCode::NotLeaderOrFollower, text))
     }
 
     /// The current leader epoch.

@@ -1,5 +1,4 @@
-//! Tracks batches recently rejected with a retriable error, so that the batches sent after them are
-//! rejected in the same way.
+//! Keeps a producer's batches in order when an earlier one was rejected.
 //!
 //! A producer has several requests in flight. If one gets a retriable error (no leader yet, not
 //! enough replicas) and the next arrives after the condition has cleared, the second has a sequence
@@ -8,10 +7,12 @@
 //! librdkafka would bump its producer epoch for all partitions and resend batches that some of them
 //! already have.
 //!
-//! For a producer unknown to the log any sequence number is valid, so gaps cannot be detected. The
-//! lowest rejected sequence number is then accepted as soon as it is retried.
+//! The log cannot detect a gap before a producer's first batch, and would reject every retry of the
+//! missing batch (KAFKA-15591). That batch may have failed anywhere and at any time. Unless it has
+//! sequence number 0, a first batch is therefore accepted only as a retry: clients retry their
+//! earliest batch first.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -21,74 +22,61 @@ use runtime::Nanos;
 /// How long after a rejection the requests that the client sent before receiving it may still
 /// arrive.
 const REJECTION_WINDOW: Duration = Duration::from_secs(3);
-/// Maximum number of unknown producers tracked individually. Further producers are rejected until
-/// the window ends.
+/// After this time without a retry, the client is assumed to have given up on a batch.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of producers whose retry is awaited. Further producers wait for one of them.
 const PRODUCERS_MAX: usize = 100;
 
-/// Retriable rejections of a partition's batches within the last `REJECTION_WINDOW`.
+/// Retriable rejections of a partition's batches.
 #[derive(Debug, Default)]
-pub(super) struct RecentRejections(RefCell<Option<Window>>);
-
-#[derive(Debug)]
-struct Window {
+pub(super) struct RecentRejections {
     /// The time and error code of the last rejection.
-    at: Nanos,
-    code: ErrorCode,
-    /// The lowest rejected sequence number of each producer.
-    lowest: BTreeMap<i64, i32>,
+    last: Cell<Option<(Nanos, ErrorCode)>>,
+    /// By producer id: the lowest rejected sequence number, and when it was rejected.
+    lowest: RefCell<BTreeMap<i64, (i32, Nanos)>>,
 }
 
 impl RecentRejections {
     /// Records a retriable rejection. `batch` is the producer id and base sequence, if the batch
     /// was idempotent.
     pub(super) fn record(&self, now: Nanos, code: ErrorCode, batch: Option<(i64, i32)>) {
-        let mut window = self.0.borrow_mut();
-        let fresh = || Window { at: now, code, lowest: BTreeMap::new() };
-        let window = window.get_or_insert_with(fresh);
-        (window.at, window.code) = (now, code);
+        self.last.set(Some((now, code)));
         if let Some((producer, sequence)) = batch {
-            window.rejects(producer, sequence);
+            self.await_retry(now, producer, sequence);
         }
-    }
-
-    /// Returns true if no rejection is recorded. Does not check the clock, so an expired window
-    /// still counts.
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.borrow().is_none()
     }
 
     /// Returns the error code for a batch after a sequence gap, if the missing batch may still be
     /// retried.
     pub(super) fn code(&self, now: Nanos) -> Option<ErrorCode> {
-        let mut window = self.0.borrow_mut();
-        window.take_if(|window| now.since(window.at) >= REJECTION_WINDOW);
-        window.as_ref().map(|window| window.code)
+        self.last.get().filter(|(at, _)| now.since(*at) < REJECTION_WINDOW).map(|(_, code)| code)
     }
 
-    /// Like [`Self::code`], for a batch of a producer that is unknown to the log.
-    pub(super) fn code_for_unknown(
-        &self,
-        now: Nanos,
-        (producer, sequence): (i64, i32),
-    ) -> Option<ErrorCode> {
-        let code = self.code(now)?;
-        let mut window = self.0.borrow_mut();
-        // A producer starts at sequence 0, so no batch can be missing before it.
-        let is_rejected = sequence != 0 && window.as_mut()?.rejects(producer, sequence);
-        is_rejected.then_some(code)
-    }
-}
-
-impl Window {
-    /// Records a batch and returns true if it must be rejected. Only a retry of the producer's
-    /// lowest rejected sequence is accepted.
-    fn rejects(&mut self, producer: i64, sequence: i32) -> bool {
-        if self.lowest.len() >= PRODUCERS_MAX && !self.lowest.contains_key(&producer) {
-            return true;
+    /// Decides on a batch with a sequence number above 0 from a producer that is unknown to the
+    /// log. Only a retry of the producer's lowest rejected batch is accepted.
+    pub(super) fn accepts_first_batch(&self, now: Nanos, producer: i64, sequence: i32) -> bool {
+        let is_retry = self.lowest.borrow().get(&producer).is_some_and(|it| it.0 == sequence);
+        if is_retry {
+            self.lowest.borrow_mut().remove(&producer);
+        } else {
+            self.await_retry(now, producer, sequence);
         }
-        let before = self.lowest.get(&producer).copied();
-        self.lowest.insert(producer, before.map_or(sequence, |before| before.min(sequence)));
-        before != Some(sequence)
+        is_retry
+    }
+
+    fn await_retry(&self, now: Nanos, producer: i64, sequence: i32) {
+        let mut lowest = self.lowest.borrow_mut();
+        if lowest.len() >= PRODUCERS_MAX && !lowest.contains_key(&producer) {
+            let oldest = lowest.iter().map(|(id, (_, at))| (*at, *id)).min();
+            match oldest.filter(|(at, _)| now.since(*at) >= REJECTION_WINDOW) {
+                Some((_, id)) => lowest.remove(&id),
+                None => return,
+            };
+        }
+        let entry = lowest.entry(producer).or_insert((sequence, now));
+        if sequence <= entry.0 || now.since(entry.1) >= RETRY_TIMEOUT {
+            *entry = (sequence, now);
+        }
     }
 }
 
@@ -103,45 +91,50 @@ mod tests {
     }
 
     #[test]
-    fn later_batches_are_rejected_until_the_rejected_batch_is_retried() {
+    fn gap_gets_the_last_error_within_the_window() {
         let rejections = RecentRejections::default();
-        assert!(rejections.is_empty());
-        assert_eq!(rejections.code_for_unknown(at(1), (1, 5)), None);
-        rejections.record(at(10), CODE, Some((1, 0)));
-        assert!(!rejections.is_empty());
-        assert_eq!(rejections.code(at(20)), Some(CODE));
-        // The following batch arrives twice, then the rejected batch is retried.
-        assert_eq!(rejections.code_for_unknown(at(20), (1, 5)), Some(CODE));
-        assert_eq!(rejections.code_for_unknown(at(30), (1, 5)), Some(CODE));
-        assert_eq!(rejections.code_for_unknown(at(40), (1, 0)), None);
-        // After the window, no request can predate the client's receipt of the rejection.
+        assert_eq!(rejections.code(at(1)), None);
+        rejections.record(at(10), CODE, None);
         assert_eq!(rejections.code(at(3_009)), Some(CODE));
         assert_eq!(rejections.code(at(3_010)), None);
-        assert!(rejections.is_empty());
+    }
+
+    #[test]
+    fn later_batches_are_rejected_until_the_rejected_batch_is_retried_or_given_up() {
+        let rejections = RecentRejections::default();
+        for producer in [1, 2] {
+            rejections.record(at(0), CODE, Some((producer, 3)));
+            assert!(!rejections.accepts_first_batch(at(20), producer, 5));
+            assert!(!rejections.accepts_first_batch(at(29_999), producer, 5));
+        }
+        assert!(rejections.accepts_first_batch(at(30_000), 1, 3));
+        assert!(!rejections.accepts_first_batch(at(30_000), 2, 5));
+        assert!(rejections.accepts_first_batch(at(30_100), 2, 5));
     }
 
     #[test]
     fn unknown_producer_resumes_at_lowest_retried_sequence() {
         let rejections = RecentRejections::default();
-        // The previous leader may have rejected a batch that this broker never saw.
-        rejections.record(at(10), CODE, None);
         for sequence in [25, 20, 30] {
-            assert_eq!(rejections.code_for_unknown(at(20), (1, sequence)), Some(CODE));
+            assert!(!rejections.accepts_first_batch(at(20), 1, sequence));
         }
-        assert_eq!(rejections.code_for_unknown(at(30), (2, 20)), Some(CODE), "another producer");
-        assert_eq!(rejections.code_for_unknown(at(30), (1, 25)), Some(CODE));
-        assert_eq!(rejections.code_for_unknown(at(30), (1, 20)), None);
+        assert!(!rejections.accepts_first_batch(at(30), 2, 20), "another producer");
+        assert!(!rejections.accepts_first_batch(at(30), 1, 25));
+        assert!(rejections.accepts_first_batch(at(600_000), 1, 20));
     }
 
     #[test]
-    fn producers_beyond_the_limit_are_rejected_until_the_window_ends() {
+    fn producers_beyond_the_limit_wait_for_a_retry_or_the_end_of_the_window() {
         let rejections = RecentRejections::default();
-        rejections.record(at(10), CODE, None);
-        for producer in 0..=100 {
-            assert_eq!(rejections.code_for_unknown(at(20), (producer, 7)), Some(CODE));
-        }
-        assert_eq!(rejections.code_for_unknown(at(30), (99, 7)), None);
-        assert_eq!(rejections.code_for_unknown(at(30), (100, 7)), Some(CODE));
-        assert_eq!(rejections.code_for_unknown(at(3_010), (100, 7)), None);
+        let twice = |millis, producer| {
+            [(); 2].map(|()| rejections.accepts_first_batch(at(millis), producer, 7))
+        };
+        (0..100).for_each(|producer| rejections.record(at(0), CODE, Some((producer, 7))));
+        assert_eq!(twice(10, 100), [false, false]);
+        assert!(rejections.accepts_first_batch(at(20), 99, 7));
+        assert_eq!(twice(30, 100), [false, true]);
+        rejections.record(at(40), CODE, Some((101, 7)));
+        assert_eq!(twice(2_999, 102), [false, false]);
+        assert_eq!(twice(3_000, 102), [false, true]);
     }
 }
