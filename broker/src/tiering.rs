@@ -138,7 +138,10 @@ fn refresh(shard: &Shard) {
 
 /// Advances the start of a partition that this shard leads, and then its local start.
 async fn apply_retention(shard: &Rc<Shard>, partition: &Partition) {
-    let Some(tiers) = Tiers::of(shard, partition) else { return };
+    let Some(tiers) = Tiers::of(shard, partition).filter(|_| !partition.is_storing_boundary())
+    else {
+        return;
+    };
     let mut error = None;
     if let Some(start) = tiers.expired_until() {
         error = tiered::commit(shard, partition, start, None).await.err().map(|it| it.message);

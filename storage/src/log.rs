@@ -36,6 +36,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::{Rc, Weak};
 
+use protocol::epoch::LeaderEpoch;
 use protocol::ids::TopicPartition;
 use protocol::offset::Offset;
 use runtime::sync::Notify;
@@ -97,6 +98,8 @@ struct Shared {
     saved_high_watermark: Cell<i64>,
     /// See [`Log::ignore_sequences_below`].
     sequences_from: Cell<i64>,
+    /// See [`Log::retain_after_epoch`].
+    retained_after: Cell<Option<LeaderEpoch>>,
     on_durable: Notify,
     on_append: Notify,
     is_watched: Cell<bool>,
@@ -148,6 +151,7 @@ impl Log {
             committed: Cell::new(None),
             saved_high_watermark: Cell::new(0),
             sequences_from: Cell::new(i64::MIN),
+            retained_after: Cell::new(None),
             on_durable: Notify::new(),
             on_append: Notify::new(),
             is_watched: Cell::new(false),

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::cluster::change_log::LogStarts;
+use crate::partitions::partition::boundaries::retain_rename_offsets;
 use crate::shard::{Shard, settings};
 
 /// Interval between checks for idle connections.
@@ -48,6 +49,7 @@ pub(super) async fn sweep(shard: Rc<Shard>) {
         if now.since(ticked) >= tick_every || shard.store.is_disk_full() {
             ticked = now;
             shard.store.set_producer_expiration(settings::producer_expiration_ms(&shard));
+            retain_rename_offsets(&shard);
             let starts = LogStarts::of(&shard);
             // The store is fenced: it has logged the reason and cannot delete anything more.
             if shard.store.tick(shard.world.wall_ms()).await.is_err() {

@@ -135,7 +135,8 @@ const ALL: i64 = -1;
 /// Checks the `offset` of a DeleteRecords request, and resolves -1 to the high watermark.
 ///
 /// # Errors
-/// Fails if the topic is internal or compact-only, or `offset` is beyond the high watermark.
+/// Fails if the topic is internal or compact-only, if `offset` is beyond the high watermark, or if
+/// the controller has yet to store the offset of the topic's renaming.
 pub(crate) fn trim_target(partition: &Partition, offset: i64) -> Result<Offset, ErrorCode> {
     if partition.is_internal {
         return Err(ErrorCode::InvalidTopicException);
@@ -148,6 +149,9 @@ pub(crate) fn trim_target(partition: &Partition, offset: i64) -> Result<Offset, 
         // The previous leader may have committed more (KIP-207).
         return Err(ErrorCode::LeaderNotAvailable);
     }
+    if partition.is_storing_boundary() {
+        return Err(ErrorCode::LeaderNotAvailable);
+    }
     let to = if offset == ALL { high_watermark } else { offset };
     let to = Offset::new(to).filter(|to| to.get() <= high_watermark);
     to.ok_or(ErrorCode::OffsetOutOfRange)
@@ -158,16 +162,13 @@ pub(crate) fn trim_target(partition: &Partition, offset: i64) -> Result<Offset, 
 ///
 /// # Errors
 /// Fails like [`trim_target`], if the store is fenced, or if the controller has yet to store a
-/// tiered partition's new start or the offset of the topic's renaming.
+/// tiered partition's new start.
 pub(crate) async fn trim(
     shard: Rc<Shard>,
     partition: Rc<Partition>,
     offset: Offset,
 ) -> Result<(i64, Option<Ticket>), ErrorCode> {
     let to = trim_target(&partition, offset.get())?;
-    if partition.is_storing_boundary() {
-        return Err(ErrorCode::LeaderNotAvailable);
-    }
     if partition.config().tiering.is_some() && to.get() > tiered::log_start(&shard, &partition.log)
     {
         let committed = tiered::commit(&shard, &partition, to.get(), None).await;

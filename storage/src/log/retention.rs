@@ -1,6 +1,8 @@
 //! Retention by time, size and log start offset. Only whole segments are deleted, and the active
 //! segment is never deleted by size.
 
+use protocol::LeaderEpoch;
+
 use crate::journal::entry::Entry;
 use crate::log::Log;
 use crate::log::state::SegmentState;
@@ -17,6 +19,13 @@ pub(crate) enum RetentionScope {
 }
 
 impl Log {
+    /// Keeps the records of the leader epochs after `epoch` from `retention.ms` and
+    /// `retention.bytes`, so that [`Log::epoch_end`] stays exact for `epoch`. `None` ends that. The
+    /// setting is not persisted.
+    pub fn retain_after_epoch(&self, epoch: Option<LeaderEpoch>) {
+        self.0.retained_after.set(epoch);
+    }
+
     /// Rolls the active segment if it is too old, advances the log start offset according to
     /// retention, and returns the segments that are now below that offset.
     pub(crate) fn apply_retention(
@@ -46,6 +55,8 @@ impl Log {
             let end = self.0.state.borrow().end;
             self.roll(store, end, now_ms);
         }
+        let retained_from = self.0.retained_after.get().and_then(|it| self.epoch_end(it));
+        let retained_from = retained_from.map_or(i64::MAX, |(_, end)| end.get());
         let start = {
             let state = self.0.state.borrow();
             let mut size = state.size_bytes();
@@ -63,7 +74,7 @@ impl Log {
                     config.retention_ms >= 0 && now_ms.saturating_sub(newest) > config.retention_ms;
                 let left = size - u64::from(segment.length);
                 let by_size = u64::try_from(config.retention_bytes).is_ok_and(|most| left >= most);
-                let beyond = limited && (by_time || by_size);
+                let beyond = limited && (by_time || by_size) && segment.end <= retained_from;
                 if !settled || !(beyond || segment.end <= state.log_start) {
                     break;
                 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use protocol::epoch::LeaderEpoch;
 use runtime::sim::Sim;
-use storage::{CompactionConfig, CompactionLimits, LogConfig};
+use storage::{AppendContext, AppendOrigin, CompactionConfig, CompactionLimits, LogConfig};
 
-use crate::model::{Random, append, batch, open, partition, tiny};
+use crate::model::{Random, Received, append, batch, open, partition, tiny};
 
 /// A time long after all record timestamps.
 const LATER_MS: i64 = 1_800_000_000_000;
@@ -32,6 +32,37 @@ fn retention_is_applied_once_per_interval() {
             }
             let took = world.now().since(opened);
             assert!((interval..interval * 2).contains(&took), "gone after {took:?}, {ticks} ticks");
+            store.close().await.unwrap();
+        })
+        .unwrap();
+}
+
+#[test]
+fn retention_stops_at_the_end_of_a_retained_epoch() {
+    Sim::new(1)
+        .run(async |world| {
+            let mut config = tiny(&mut Random::new(1));
+            config.retention_interval = Duration::ZERO;
+            let (store, _) = open(&world, &config).await.unwrap();
+            let short = LogConfig { retention_ms: 0, ..LogConfig::default() };
+            let log = store.create(partition(0), short, LeaderEpoch::ZERO).await.unwrap();
+            log.retain_after_epoch(Some(LeaderEpoch::ZERO));
+            let expire = async || {
+                for _ in 0..3 {
+                    store.durable(store.newest_ticket()).await.unwrap();
+                    store.tick(LATER_MS).await.unwrap();
+                }
+                log.log_start_offset().get()
+            };
+            append(&log, &batch(1, 3, 100, None)).unwrap();
+            assert_eq!(expire().await, 3);
+            let (epoch, origin) = (LeaderEpoch::new(1).unwrap(), AppendOrigin::Client);
+            let context = AppendContext { epoch, now_ms: 0, origin, max_timestamp: None };
+            log.start_epoch(epoch).unwrap();
+            Received::new(0, [&*batch(2, 2, 100, None)]).append(0, &log, context).unwrap();
+            assert_eq!(expire().await, 3);
+            log.retain_after_epoch(None);
+            assert_eq!(expire().await, 5);
             store.close().await.unwrap();
         })
         .unwrap();

@@ -55,7 +55,8 @@ impl MarkerFile {
         let image = shard.view.image();
         let markers = image.all_deferred_markers().copied().map(Record::MarkerDeferred);
         let is_own = |it: &&LogBoundary| {
-            let partition = image.partition(it.partition.topic, it.partition.index);
+            let topic = image.live_or_deleted_topic(it.partition.topic);
+            let partition = topic.and_then(|topic| topic.partition(it.partition.index));
             it.kind == BoundaryKind::Renamed
                 && partition.is_some_and(|it| it.replicas.contains(&shard.node.broker_id))
         };

@@ -31,6 +31,23 @@ pub(crate) fn repeat_deletions(image: &Image, log: &Log) -> Result<(), StoreErro
     Ok(())
 }
 
+/// Stops retention at the offset of a topic's renaming while only the logs show that offset.
+pub(crate) fn retain_rename_offsets(shard: &Rc<Shard>) {
+    let image = shard.view.image();
+    for log in shard.store.logs() {
+        let id = log.partition();
+        let unstored = image.renamed_after(id).filter(|_| image.rename_offset(id).is_none());
+        log.retain_after_epoch(unstored);
+        // After a quorum recovery, a renaming can reach the metadata in the middle of an epoch.
+        if let Some((renamed_after, partition)) = unstored.zip(shard.partition(id))
+            && renamed_after < partition.epoch()
+            && partition.boundary_due_after.get().is_none()
+        {
+            partition.restart_sequences(shard);
+        }
+    }
+}
+
 impl Partition {
     /// Ignores the sequence numbers from before the topic was renamed. Clients count them per topic
     /// name, so new batches would pass for retries.

@@ -13,6 +13,7 @@ use protocol::kafka::delete_records::{
 };
 
 use super::{Request, RequestError};
+use crate::coordinators::transactions::marker_file;
 use crate::partitions::list_offsets::{await_trim, trim, trim_target};
 use crate::partitions::partition::Partition;
 use crate::partitions::response::EncodedResponse;
@@ -45,6 +46,12 @@ pub(super) async fn handle(
     // A tiered partition waits for the controller. Records that arrive meanwhile must stay.
     let resolve = |_, partition: Rc<Partition>, offset| ready(trim_target(&partition, offset));
     let targets = scatter::each(&request.shard, queries, resolve).await;
+    let image = request.shard.view.image();
+    if ids.iter().flatten().any(|id| image.renamed_after(*id).is_some()) {
+        // After the deletion, only this copy has the offset of the renaming if the quorum is lost.
+        // A failure does not stop the deletion, which may be the remedy for a full disk.
+        marker_file::save(&request.shard).await;
+    }
     let trims = ids
         .iter()
         .zip(&targets)
