@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use client::{
-    Admin, Cluster, ConfigChange, Consumer, ConsumerConfig, Isolation, NewTopic, PartitionView,
-    Peer, PeerConfig, Producer, ProducerConfig, Record, Seek,
+    Admin, Cluster, ConfigChange, Consumer, ConsumerConfig, Isolation, NewTopic, OffsetQuery,
+    PartitionView, Peer, PeerConfig, Producer, ProducerConfig, Record, Seek,
 };
 use protocol::native::cluster::{FollowRequest, FollowResponse};
 use protocol::native::{Frame, offsets};
@@ -12,6 +12,7 @@ use protocol::{PartitionIndex, TopicPartition};
 use runtime::World;
 use runtime::sim::{DiskFaults, Latency, Sim};
 
+use crate::health::admin_at;
 use crate::load::connect;
 use crate::machines::{ClusterNode, Machines, NATIVE, QUORUM, all_nodes, coordinators};
 use crate::replicas;
@@ -232,29 +233,92 @@ fn replica_that_returns_to_another_shard_keeps_its_files() {
     });
 }
 
-/// Checks that a deposed leader never reports its stale end offset after it returns.
-fn assert_no_stale_end_offset(set_absent: impl Fn(&Sim, bool)) {
-    run_scenario(1, async |fixture| {
-        fixture.reassign(0, &[3]).await;
-        fixture.reassign(0, &[3, 1, 2]).await;
-        fixture.write(0, 1).await;
-        let topic = fixture.admin().describe_topic(TOPIC).await.expect("it is there").id();
-        let partition = TopicPartition { topic, index: PartitionIndex::new(0).expect("the first") };
+/// Makes the absent broker lead partition 0 with one record. Returns a function that requests the
+/// end offset from that broker.
+async fn lead_and_connect(fixture: &Fixture) -> impl AsyncFn() -> Option<i64> {
+    fixture.reassign(0, &[3]).await;
+    fixture.reassign(0, &[3, 1, 2]).await;
+    fixture.write(0, 1).await;
+    let topic = fixture.admin().describe_topic(TOPIC).await.expect("it is there").id();
+    let partition = TopicPartition { topic, index: PartitionIndex::new(0).expect("the first") };
+    let peer = fixture.peer(ABSENT_BROKER, NATIVE).await.expect("it serves");
+    let end = async move || {
         let entries =
             [offsets::ListOffsetsEntry { partition, leader_epoch: -1, timestamp: offsets::LATEST }];
         let request = offsets::ListOffsetsRequest { read_committed: false, entries: &entries };
-        let peer = fixture.peer(ABSENT_BROKER, NATIVE).await.expect("it serves");
-        let end = async || {
-            let call = peer.call(TIMEOUT, Vec::new(), |id, encoder| request.encode(id, encoder));
-            let response = call.await.expect("the broker responds");
-            let frame = Frame::parse(&response).expect("a frame");
-            let outcome = offsets::ListOffsetsResponseView::read(&frame)
-                .expect("a response")
-                .outcomes()
-                .next();
-            outcome.filter(|it| !it.error.is_error()).map(|it| it.offset)
-        };
+        let call = peer.call(TIMEOUT, Vec::new(), |id, encoder| request.encode(id, encoder));
+        let response = call.await.expect("the broker responds");
+        let frame = Frame::parse(&response).expect("a frame");
+        let response = offsets::ListOffsetsResponseView::read(&frame).expect("a response");
+        let outcome = response.outcomes().next();
+        outcome.filter(|it| !it.error.is_error()).map(|it| it.offset)
+    };
+    assert_eq!(end().await, Some(1));
+    end
+}
+
+#[test]
+fn leader_stops_reporting_its_end_offset_before_it_is_replaced() {
+    // A follower that the leader still reaches does not help: another one may have been elected.
+    for unreached in [&[1, 2][..], &[1], &[]] {
+        run_scenario(1, async |fixture| {
+            let end = lead_and_connect(fixture).await;
+            let net = fixture.sim.net();
+            for node in coordinators().chain(unreached.iter().copied().map(ClusterNode::broker)) {
+                net.set_cut(node.machine(), ABSENT_BROKER.machine(), true);
+                net.set_cut(ABSENT_BROKER.machine(), node.machine(), true);
+            }
+            let admin = admin_at(&fixture.world, ClusterNode::broker(4)).await;
+            let is_replaced = async || {
+                let topic = admin.describe_topic(TOPIC).await.expect("broker 4 is connected");
+                topic.partition(0).is_some_and(|it| it.leader != Some(3))
+            };
+            while !is_replaced().await {
+                fixture.world.sleep(PAUSE).await;
+            }
+            for round in 0..300 {
+                fixture.world.sleep(PAUSE).await;
+                assert_eq!(end().await, None, "round {round} without {unreached:?}");
+            }
+        });
+    }
+}
+
+#[test]
+fn last_in_sync_replica_stops_serving_when_an_eligible_one_can_replace_it() {
+    run_scenario(1, async |fixture| {
+        let two = [ConfigChange::Set("min.insync.replicas".into(), "2".into())];
+        fixture.admin().alter_configs(TOPIC, &two).await.expect("the setting is valid");
+        let end = lead_and_connect(fixture).await;
+        for id in [1, 2] {
+            fixture.sim.end_process(ClusterNode::broker(id).machine());
+        }
+        fixture.world.sleep(SLOW).await;
         assert_eq!(end().await, Some(1));
+        for coordinator in coordinators() {
+            fixture.sim.net().set_cut(ABSENT_BROKER.machine(), coordinator.machine(), true);
+        }
+        fixture.world.sleep(Duration::from_secs(2)).await;
+        assert_eq!(end().await, None);
+    });
+}
+
+#[test]
+fn leader_reports_its_end_offset_while_only_the_coordinators_are_down() {
+    run_scenario(1, async |fixture| {
+        let end = lead_and_connect(fixture).await;
+        coordinators().for_each(|it| fixture.sim.end_process(it.machine()));
+        for round in 0..400 {
+            fixture.world.sleep(PAUSE).await;
+            assert_eq!(end().await, Some(1), "round {round}");
+        }
+    });
+}
+
+/// Checks that a deposed leader never reports its stale end offset after it returns.
+fn assert_no_stale_end_offset(set_absent: impl Fn(&Sim, bool)) {
+    run_scenario(1, async |fixture| {
+        let end = lead_and_connect(fixture).await;
         // Delay the metadata update until after the broker's other pending input.
         let block_metadata = || {
             coordinators().for_each(|it| {
@@ -288,6 +352,35 @@ fn isolated_and_deposed_leader_reports_no_stale_end_offset() {
 #[test]
 fn paused_and_deposed_leader_reports_no_stale_end_offset() {
     assert_no_stale_end_offset(|sim, is_absent| sim.set_paused(ABSENT_BROKER.machine(), is_absent));
+}
+
+#[test]
+fn retention_of_a_renamed_topic_waits_until_the_controller_has_the_offset_of_the_renaming() {
+    let mut machines = Machines::new(&Sim::new(1), 1);
+    machines.settings.push(("log.retention.check.interval.ms", 1_000));
+    run_scenario_on(machines, async |fixture| {
+        let admin = fixture.admin();
+        fixture.write(0, 1).await;
+        for (name, new_name) in [(TOPIC, "other"), ("other", TOPIC)] {
+            admin.delete_topic(name).await.expect("the topic exists");
+            admin.restore_topic(name, None, Some(new_name)).await.expect("the name is free");
+        }
+        fixture.reassign(0, &[1, 2, 4]).await;
+        let short = [ConfigChange::Set("retention.ms".into(), "1000".into())];
+        admin.alter_configs(TOPIC, &short).await.expect("the setting is valid");
+        let config = ProducerConfig { idempotent: false, ..ProducerConfig::default() };
+        let producer = Producer::new(&fixture.cluster, config).unwrap();
+        let log_start_later = async || {
+            fixture.world.sleep(SLOW).await;
+            admin.list_offset(TOPIC, 0, OffsetQuery::Earliest).await.unwrap().offset
+        };
+        assert_eq!(log_start_later().await, Some(1));
+        coordinators().for_each(|it| fixture.sim.end_process(it.machine()));
+        producer.send(Record::to(TOPIC).partition(0).value("new")).await.unwrap().await.unwrap();
+        assert_eq!(log_start_later().await, Some(1));
+        coordinators().for_each(|it| fixture.machines.start(it));
+        assert_eq!(log_start_later().await, Some(2));
+    });
 }
 
 #[test]

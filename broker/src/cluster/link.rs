@@ -389,7 +389,7 @@ impl ControllerLink {
 
     /// Sends heartbeats until the broker stops.
     async fn heartbeat_loop(&self, shard: &Rc<Shard>) {
-        let mut due = shard.world.now();
+        let (mut due, mut previous) = (shard.world.now(), None);
         while !shard.is_stopping() {
             let sent = shard.world.now();
             match or(self.send_heartbeat(shard), self.extend_lease_while_waiting(shard)).await {
@@ -403,8 +403,12 @@ impl ControllerLink {
                     if self.lease.borrow().is_valid() {
                         shard.replication.followers.extend_lease(sent + FENCED_AFTER);
                     }
-                    if self.applied.get() >= tail::version(response.version) {
-                        shard.replication.followers.confirm_metadata(sent);
+                    // While the metadata keeps changing, only an earlier version may be applied.
+                    let latest = (sent, tail::version(response.version));
+                    for (sent, version) in previous.replace(latest).into_iter().chain([latest]) {
+                        if self.applied.get() >= version {
+                            shard.replication.followers.confirm_metadata(sent);
+                        }
                     }
                 }
                 Err(ClientError::Rejected { code: ErrorCode::StaleBrokerEpoch, .. }) => {

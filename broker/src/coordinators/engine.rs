@@ -369,8 +369,11 @@ where
     let shard_id = shard.view.owner(partition).ok_or(ErrorCode::NotCoordinator)?;
     let index = partition.index;
     let pending = shard.on(shard_id, move |owner_shard: Rc<Shard>| {
-        let context = M::led_partitions(&owner_shard).get(index).and_then(|context| {
+        let context = M::led_partitions(&owner_shard).0.borrow().get(&index).cloned();
+        let context = context.ok_or(ErrorCode::NotCoordinator).and_then(|context| {
+            // First, because an isolated leader cannot finish loading.
             context.check_leadership(&owner_shard)?;
+            context.check_serving()?;
             Ok(context)
         });
         let since = owner_shard.world.now();

@@ -159,7 +159,8 @@ impl View {
     /// Returns true if this broker, `broker`, is isolated while the image lists it as leader of a
     /// replicated partition, which has probably moved by now.
     pub(crate) fn is_outdated(&self, broker: BrokerId) -> bool {
-        let is_replicated_here = |it: &Partition| it.leader == Some(broker) && it.in_sync.len() > 1;
+        let is_replicated_here =
+            |it: &Partition| it.leader == Some(broker) && it.in_sync.len() + it.eligible.len() > 1;
         let image = self.image();
         let mut led = image.topics().flat_map(|topic| &topic.partitions);
         self.is_isolated.get() && led.any(is_replicated_here)

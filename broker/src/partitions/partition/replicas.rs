@@ -264,11 +264,7 @@ impl Partition {
             if !self.serves_clients() {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
-            let mut electable: Vec<BrokerId> = replicas.leader.borrow().maximal_isr().collect();
-            let assignment = image.partition(self.id.topic, self.id.index);
-            electable.extend(assignment.iter().flat_map(|it| &it.eligible));
-            electable.retain(|it| *it != shard.node.broker_id);
-            if electable.iter().all(|it| self.has_trimmed(&image, *it, start)) {
+            if replicas.leader.borrow().successors().all(|it| self.has_trimmed(&image, it, start)) {
                 return Ok(());
             }
             if shard.world.now() >= deadline {
@@ -456,13 +452,13 @@ impl Partition {
         }
     }
 
-    /// Sets whether this broker is isolated from the cluster. An isolated leader with other in-sync
-    /// replicas cannot commit and has been replaced by now, so waiters are woken and their clients
-    /// redirected.
+    /// Sets whether this broker is isolated from the cluster. An isolated leader with another in-sync
+    /// or eligible replica cannot commit and may have been replaced, so waiters are woken and their
+    /// clients redirected.
     pub(crate) fn set_isolated(&self, is_isolated: bool) {
         let Some(replicas) = self.replicas.get() else { return };
-        let has_other_in_sync = replicas.leader.borrow().has_other_in_sync_replicas();
-        self.is_isolated.set(is_isolated && has_other_in_sync);
+        let has_successor = replicas.leader.borrow().successors().next().is_some();
+        self.is_isolated.set(is_isolated && has_successor);
         replicas.changed.notify_all();
         self.log.notify_watchers();
     }
@@ -473,10 +469,21 @@ impl Partition {
     }
 
     /// Returns true if another broker may have become leader without this broker having received
-    /// the change.
+    /// the change. Without a controller, only the possible successors can rule that out.
     pub(crate) fn is_leadership_uncertain(&self, shard: &Shard) -> bool {
-        self.has_other_in_sync_replicas()
-            && shard.replication.followers.is_lease_expired(shard.world.now())
+        let Some(replicas) = self.replicas.get() else { return false };
+        let (now, followers) = (shard.world.now(), &shard.replication.followers);
+        let confirms = |broker| {
+            let feeds = replicas.feeds.borrow();
+            feeds
+                .iter()
+                .filter_map(Weak::upgrade)
+                .any(|it| it.confirms_leader(broker, self.id, now))
+        };
+        replicas.leader.borrow().successors().any(|broker| {
+            followers.is_lease_expired(now)
+                || followers.may_have_stale_metadata(now) && !confirms(broker)
+        })
     }
 
     /// Returns true if this broker leads the partition and is not isolated.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::native::replica::{ReplicaFetchEntry, ReplicaFetchOutcome};
-use protocol::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
+use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use runtime::{Map, Nanos, ShardId, TaskClass};
 use storage::{ReadError, ReadLimit};
 
@@ -27,6 +27,9 @@ use crate::shard::latency::trace::LastFollower;
 const HIGH_WATERMARK_LINGER: Duration = Duration::from_millis(5);
 /// A connected follower sends a request at least every 500 ms.
 const CONNECTED_WITHIN: Duration = Duration::from_millis(1_500);
+/// How long a follower's request shows that the follower has no other leader. The controller can
+/// replace a leader 1.5 s after the leader was isolated.
+const CONFIRMS_LEADER_FOR: Duration = Duration::from_secs(1);
 
 /// A partition and the offset up to which it has been sent to the follower.
 struct Reader {
@@ -91,8 +94,25 @@ impl Feed {
 
     /// Returns true if this feed belongs to `peer`, and that follower is still sending requests.
     pub(crate) fn is_connected_to(&self, peer: &PeerIdentity, now: Nanos) -> bool {
-        let last = Nanos::ZERO + Duration::from_nanos(self.last_request.load(Ordering::Relaxed));
-        self.peer == *peer && now.since(last) <= CONNECTED_WITHIN
+        self.peer == *peer && self.silence(now) <= CONNECTED_WITHIN
+    }
+
+    /// Returns true if this feed belongs to `follower`, and that broker has just fetched
+    /// `partition` over it.
+    pub(crate) fn confirms_leader(
+        &self,
+        follower: BrokerId,
+        partition: TopicPartition,
+        now: Nanos,
+    ) -> bool {
+        self.peer.broker == follower
+            && self.silence(now) <= CONFIRMS_LEADER_FOR
+            && self.readers.borrow().contains_key(&partition)
+    }
+
+    /// The time since the follower's last request.
+    fn silence(&self, now: Nanos) -> Duration {
+        now.since(Nanos::ZERO + Duration::from_nanos(self.last_request.load(Ordering::Relaxed)))
     }
 
     /// Handles a follower's position in a partition. If `wants_records` is set, sending continues

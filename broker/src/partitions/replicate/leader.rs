@@ -124,6 +124,12 @@ impl Leader {
         self.committed_isr.in_sync.len() > 1
     }
 
+    /// The other replicas that a clean election can make the leader (KIP-966). Some appear twice.
+    pub(crate) fn successors(&self) -> impl Iterator<Item = BrokerId> {
+        let electable = self.maximal_isr().chain(self.committed_isr.eligible.iter().copied());
+        electable.filter(|it| *it != self.own_id)
+    }
+
     /// The in-sync follower with the lowest durable offset.
     pub(crate) fn slowest_follower(&self) -> Option<BrokerId> {
         let others = self.committed_isr.in_sync.iter().filter(|member| **member != self.own_id);
