@@ -19,6 +19,7 @@ use crate::fixture::{Fixture, is_apache_kafka, now_ms, port_rng};
 use crate::wait::eventually;
 use crate::wire::{Client, batch, idempotent};
 
+const NOT_LEADER_OR_FOLLOWER: i64 = 6;
 const NOT_ENOUGH_REPLICAS: i64 = 19;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i64 = 45;
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -167,13 +168,15 @@ fn consumer_returns_to_leader_when_preferred_replica_stops() {
 #[test]
 fn batch_after_retriable_rejection_gets_the_same_error() {
     let Some(mut cluster) = two_brokers("retriable-rejection") else { return };
-    let lead = lose_the_follower(&mut cluster);
+    let (lead, _) = leader_and_follower(&cluster);
     let mut wire = Wire::connect(cluster.brokers[lead].plan.kafka).unwrap();
     let producer = (ProducerId::new(4_000).unwrap(), ProducerEpoch::new(0).unwrap());
     let mut send =
         |sequence| wire.produce("t", 0, &idempotent(producer, sequence, &[now_ms()])).unwrap().0;
+    eventually("the first batch is accepted", || send(0) == 0);
 
-    assert_eq!(send(0), NOT_ENOUGH_REPLICAS);
+    assert_eq!(lose_the_follower(&mut cluster), lead);
+    assert_eq!(send(1), NOT_ENOUGH_REPLICAS);
     cluster.corelog(&["topic", "alter", "t", "--set", "min.insync.replicas=1"]).unwrap();
     let mut other = Wire::connect(cluster.brokers[lead].plan.kafka).unwrap();
     let deadline = Instant::now() + TIMEOUT;
@@ -182,8 +185,8 @@ fn batch_after_retriable_rejection_gets_the_same_error() {
     }
     // One replica is now enough, but a batch sent after the rejected one must wait until that one
     // is retried.
-    assert_eq!(send(1), NOT_ENOUGH_REPLICAS);
-    assert_eq!([send(0), send(1)], [0, 0]);
+    assert_eq!(send(2), NOT_ENOUGH_REPLICAS);
+    assert_eq!([send(1), send(2)], [0, 0]);
 
     // For an unknown producer the broker cannot detect a gap, so it takes the retried batch as the
     // first.
@@ -191,14 +194,14 @@ fn batch_after_retriable_rejection_gets_the_same_error() {
     let mut send_other = |sequence| {
         other.produce("t", 0, &idempotent(unknown_producer, sequence, &[now_ms()])).unwrap().0
     };
-    assert_eq!([send_other(7), send_other(8)], [NOT_ENOUGH_REPLICAS; 2]);
+    assert_eq!([send_other(7), send_other(8)], [NOT_LEADER_OR_FOLLOWER; 2]);
     assert_eq!([send_other(7), send_other(8)], [0, 0]);
 
     // A real gap in the sequence is eventually reported.
     let mut code = 0;
     while code != OUT_OF_ORDER_SEQUENCE_NUMBER {
         assert!(Instant::now() < deadline, "a sequence gap keeps returning error {code}");
-        code = send(3);
+        code = send(4);
     }
 
     finish(cluster, lead);
