@@ -380,8 +380,8 @@ impl Cluster {
         layout::fetch(first.kafka())
     }
 
-    /// Waits until every reachable broker reports at least one partition and all partitions satisfy
-    /// `wanted`.
+    /// Waits until the reachable brokers report the same number of partitions, at least one, and
+    /// all partitions satisfy `wanted`.
     ///
     /// # Errors
     /// Fails after `limit`. The error describes what a broker reported instead.
@@ -390,10 +390,10 @@ impl Cluster {
         limit: Duration,
         wanted: impl Fn(&Partition) -> bool,
     ) -> io::Result<()> {
-        let unwanted = |node: &ClusterNode| match layout::fetch(node.kafka()) {
-            // The broker has not received the topics' metadata yet.
-            Ok(partitions) if partitions.is_empty() => {
-                Some(format!("broker {} sees no partition", node.id))
+        let unwanted = |node: &ClusterNode, count: &mut _| match layout::fetch(node.kafka()) {
+            // Only the broker that created a topic is sure to have its metadata.
+            Ok(it) if it.is_empty() || *Option::get_or_insert(count, it.len()) != it.len() => {
+                Some(format!("broker {} sees {} partitions", node.id, it.len()))
             }
             Ok(partitions) => {
                 let found = partitions.iter().find(|it| !wanted(it))?;
@@ -403,7 +403,8 @@ impl Cluster {
         };
         let deadline = Instant::now() + limit;
         loop {
-            match self.reachable_brokers().find_map(unwanted) {
+            let mut count = None;
+            match self.reachable_brokers().find_map(|node| unwanted(node, &mut count)) {
                 None => return Ok(()),
                 Some(what) if Instant::now() > deadline => {
                     return Err(io::Error::other(format!("after {limit:?} {what}")));
@@ -423,6 +424,7 @@ impl Cluster {
         limit: Duration,
         order: impl Fn(&Partition) -> Vec<i64>,
     ) -> io::Result<()> {
+        self.await_layout(limit, |_| true)?;
         let partitions = self.layout()?;
         let moves: Vec<_> = partitions
             .iter()
