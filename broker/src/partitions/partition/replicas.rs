@@ -452,9 +452,9 @@ impl Partition {
         }
     }
 
-    /// Sets whether this broker is isolated from the cluster. An isolated leader with another in-sync
-    /// or eligible replica cannot commit and may have been replaced, so waiters are woken and their
-    /// clients redirected.
+    /// Sets whether this broker is isolated from the cluster. An isolated leader with another
+    /// in-sync or eligible replica cannot commit and may have been replaced, so waiters are woken
+    /// and their clients redirected.
     pub(crate) fn set_isolated(&self, is_isolated: bool) {
         let Some(replicas) = self.replicas.get() else { return };
         let has_successor = replicas.leader.borrow().successors().next().is_some();
