@@ -57,7 +57,7 @@ fn retention_stops_at_the_end_of_a_retained_epoch() {
             append(&log, &batch(1, 3, 100, None)).unwrap();
             assert_eq!(expire().await, 3);
             let (epoch, origin) = (LeaderEpoch::new(1).unwrap(), AppendOrigin::Client);
-            let context = AppendContext { epoch, now_ms: 0, origin, max_timestamp: None };
+            let context = AppendContext { epoch, now_ms: LATER_MS, origin, max_timestamp: None };
             log.start_epoch(epoch).unwrap();
             Received::new(0, [&*batch(2, 2, 100, None)]).append(0, &log, context).unwrap();
             assert_eq!(expire().await, 3);

@@ -238,13 +238,18 @@ test("the newest 50 of a compacted topic", async () => {
   });
 });
 
+test("a cursor's unknown partition is skipped with a warning", async () => {
+  const { records, warnings } = await dev.api("GET", "/topics/json/records?cursor=63.0.1_");
+  assert.deepEqual(records, []);
+  assert.deepEqual(warnings, ["Partition 99 was skipped: the topic has no partition 99"]);
+});
+
 test("a bad request gets a JSON error that says what to change", async () => {
   for (const [method, path, body, status, message] of [
     ["GET", "/topics/missing/records", undefined, 404, /does not exist/],
     ["GET", "/topics/json/records?from=yesterday", undefined, 400, /from must be/],
     ["GET", "/topics/json/records?regex=(", undefined, 400, /invalid regex/],
     ["GET", "/topics/json/records?cursor=zz", undefined, 400, /cursor/],
-    ["GET", "/topics/json/records?cursor=63.0.1_", undefined, 404, /no partition 99/],
     ["GET", "/topics?sort=color", undefined, 400, /sort must be one of/],
     ["POST", "/topics/json/records", { records: [{ value: { id: 1 } }] }, 400, /as a string/],
     ["POST", "/topics/missing/records", { records: [{ value: "v" }] }, 404, /does not exist/],
