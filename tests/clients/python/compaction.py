@@ -171,13 +171,23 @@ def write(bootstrap, topic, model, keys, records, rng):
         raise RuntimeError(f"{acknowledged} of {records} records were acknowledged")
 
 
+def end_offset(consumer, topic, partition):
+    """The broker may still be killed, and librdkafka does not repeat this request."""
+    for attempts_left in reversed(range(100)):
+        try:
+            return consumer.get_watermark_offsets(confluent_kafka.TopicPartition(topic, partition), 30)[1]
+        except confluent_kafka.KafkaException as error:
+            if error.args[0].code() != confluent_kafka.KafkaError._TRANSPORT or not attempts_left:
+                raise
+
+
 def read(bootstrap, topic):
     """Returns all records of the topic, by partition."""
     consumer = confluent_kafka.Consumer(
         {"bootstrap.servers": bootstrap, "group.id": "unused", "enable.auto.commit": False, "check.crcs": True}
     )
     found = [[] for _ in range(PARTITIONS)]
-    ends = [consumer.get_watermark_offsets(confluent_kafka.TopicPartition(topic, it), 30)[1] for it in range(PARTITIONS)]
+    ends = [end_offset(consumer, topic, it) for it in range(PARTITIONS)]
     consumer.assign([confluent_kafka.TopicPartition(topic, it, 0) for it in range(PARTITIONS)])
     # Compaction never removes a partition's last record, so the end offset is reachable.
     left = {partition for partition, end in enumerate(ends) if end > 0}
