@@ -99,7 +99,7 @@ fn unknown_producer_may_start_at_any_sequence() {
     }
 }
 
-/// KAFKA-15591, which Apache Kafka 4.4 still has.
+/// Apache Kafka 4.4 accepts the second batch here and then rejects the first (KAFKA-15591).
 #[test]
 fn batch_does_not_overtake_one_that_arrived_before_the_topic() {
     if is_apache_kafka() {

@@ -259,7 +259,8 @@ async fn lead_and_connect(fixture: &Fixture) -> impl AsyncFn() -> Option<i64> {
 
 #[test]
 fn leader_stops_reporting_its_end_offset_before_it_is_replaced() {
-    // A follower that the leader still reaches does not help: another one may have been elected.
+    // The leader must stop even if some followers still reach it, because the controller may have
+    // elected another.
     for unreached in [&[1, 2][..], &[1], &[]] {
         run_scenario(1, async |fixture| {
             let end = lead_and_connect(fixture).await;

@@ -403,7 +403,8 @@ impl ControllerLink {
                     if self.lease.borrow().is_valid() {
                         shard.replication.followers.extend_lease(sent + FENCED_AFTER);
                     }
-                    // While the metadata keeps changing, only an earlier version may be applied.
+                    // Under frequent metadata changes this broker may never have the latest
+                    // version yet, so also check the version from the previous heartbeat.
                     let latest = (sent, tail::version(response.version));
                     for (sent, version) in previous.replace(latest).into_iter().chain([latest]) {
                         if self.applied.get() >= version {

@@ -371,7 +371,8 @@ where
     let pending = shard.on(shard_id, move |owner_shard: Rc<Shard>| {
         let context = M::led_partitions(&owner_shard).0.borrow().get(&index).cloned();
         let context = context.ok_or(ErrorCode::NotCoordinator).and_then(|context| {
-            // First, because an isolated leader cannot finish loading.
+            // Check leadership first: an isolated leader never finishes loading, and its clients
+            // must look for the new coordinator instead of waiting.
             context.check_leadership(&owner_shard)?;
             context.check_serving()?;
             Ok(context)

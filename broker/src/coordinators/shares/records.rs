@@ -164,7 +164,7 @@ pub(super) fn split_into_records<'a>(
             return Some(vec![whole]);
         }
         let Some(decoded) = DecodedBatch::of(bytes_of(pieces, &position.bytes)) else {
-            // The attempt may have reached the limit.
+            // A failed decompression may have used the whole budget, so end the fetch here.
             decompressed = DECOMPRESSED_BYTES_MAX;
             return Some(vec![whole]);
         };

@@ -38,7 +38,8 @@ pub(crate) fn retain_rename_offsets(shard: &Rc<Shard>) {
         let id = log.partition();
         let unstored = image.renamed_after(id).filter(|_| image.rename_offset(id).is_none());
         log.retain_after_epoch(unstored);
-        // After a quorum recovery, a renaming can reach the metadata in the middle of an epoch.
+        // A leader normally restarts the sequences when it is elected. After a quorum recovery, it
+        // may learn only later that the topic was renamed.
         if let Some((renamed_after, partition)) = unstored.zip(shard.partition(id))
             && renamed_after < partition.epoch()
             && partition.boundary_due_after.get().is_none()

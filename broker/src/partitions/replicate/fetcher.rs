@@ -80,7 +80,8 @@ impl Shard {
         // replica to the ISR based on its earlier position. Reporting the loss bumps the leader
         // epoch, which ends that.
         if let Some(known) = known.filter(|it| !it.has_ended()) {
-            // The ISR change that completes a reassignment also starts a new leader epoch.
+            // Do this even if the leader epoch has changed: completing a reassignment adds this
+            // replica to the ISR and bumps the epoch at once, and joining the ISR must be recorded.
             known.set_in_sync(is_in_sync);
             if known.leader() == (leader, epoch) {
                 return;
