@@ -34,7 +34,7 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(3);
 /// Maximum bytes of records per Raft entry. Only changes to all partitions of a broker exceed this,
 /// and any prefix of those is valid on its own.
 const ENTRY_BYTES: usize = 8 << 20;
-/// How long a broker that has registered but sent no heartbeat yet keeps its advertised addresses.
+/// How long a broker that has registered but sent no heartbeat yet counts as running.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a report of an unreachable broker counts. Brokers repeat it at least every 2.5 s.
 const UNREACHABLE_FOR: Duration = Duration::from_secs(6);
@@ -408,7 +408,8 @@ impl Controller {
     /// The brokers whose state must change now, with their epochs and new states.
     fn due_state_changes(&self, since: Nanos) -> Vec<(BrokerId, i64, BrokerState)> {
         let now = self.node.world.now();
-        let mut sessions = self.sessions.borrow_mut();
+        let (mut sessions, registered_at) =
+            (self.sessions.borrow_mut(), self.registered_at.borrow());
         let state = self.node.state.borrow();
         // A sole broker is not fenced, because no other broker could take over.
         let is_alone = state.image.brokers().nth(1).is_none();
@@ -416,7 +417,10 @@ impl Controller {
             let session = sessions.get_mut(&broker.broker);
             let until = session.as_ref().map_or(since + self.session_timeout, |it| it.expires_at);
             if until <= now {
-                let alive = broker.state != BrokerState::Fenced && !is_alone;
+                // A broker that registered alone is unfenced before it has a session.
+                let registered = registered_at.get(&broker.broker);
+                let is_starting = registered.is_some_and(|at| now.since(*at) < STARTUP_TIMEOUT);
+                let alive = broker.state != BrokerState::Fenced && !is_alone && !is_starting;
                 return alive.then_some((broker.broker, broker.epoch, BrokerState::Fenced));
             }
             let (epoch, state) = session?.pending_state.take()?;

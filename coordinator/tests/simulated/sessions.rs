@@ -87,6 +87,25 @@ fn broker_is_fenced_when_its_heartbeats_stop() {
 }
 
 #[test]
+fn first_broker_has_time_for_its_first_heartbeat() {
+    run_scenario(23, |sim, world| async move {
+        let quorum = Quorum::new(&sim, 1);
+        quorum.start(1);
+        let mut client = ControllerClient::new(&world, 1);
+        // The session timeout that a new controller grants expires before any broker starts.
+        world.sleep(Duration::from_secs(30)).await;
+        client.register(1, 1).await;
+        client.register(2, 2).await;
+        let mut image = metadata::Image::new();
+        for (seconds, expected) in [(5, BrokerState::Serving), (6, BrokerState::Fenced)] {
+            world.sleep(Duration::from_secs(seconds)).await;
+            client.follow(&mut image, 0).await;
+            assert_eq!(image.broker(BrokerId::new(1).unwrap()).unwrap().state, expected);
+        }
+    });
+}
+
+#[test]
 fn controller_failover_does_not_fence_live_brokers() {
     run_scenario(21, |sim, world| async move {
         let quorum = Quorum::new(&sim, 3);
