@@ -8,6 +8,7 @@ import subprocess
 from brokers import Kafka
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
+from kafka_wire import serves
 from launcher import free_port, http_json
 from rig import (PARTITIONS, TIMEOUT_SECONDS, TOOLS, Failure, InputTopic, OutputTopic, Row,
                  await_commits, client_settings, jar_version, printed)
@@ -107,7 +108,7 @@ def mirror(rig, guarantee, is_corelog_source):
     broker, kafka = rig.broker(), Kafka("kafka", rig.work)
     rig.callback(kafka.stop)
     rig.processes["kafka"] = kafka.launch()
-    rig.wait("Kafka was ready", kafka.serves)
+    rig.wait("Kafka was ready", lambda: serves(kafka.bootstrap))
     source, target = (it.bootstrap for it in ((broker, kafka) if is_corelog_source else (kafka, broker)))
     retention = "123456789"
     topic = InputTopic(source, "orders", settings={"retention.ms": retention})

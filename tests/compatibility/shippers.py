@@ -125,6 +125,8 @@ def pmacct(rig, guarantee):
     config = rig.write("nfacctd.conf", "".join(f"{key}: {it}\n" for key, it in settings.items()))
     rig.spawn("nfacctd", program, "-f", config)
     rig.await_log("nfacctd", "waiting for NetFlow")
+    # The Kafka plugin is another process, and misses flows that arrive before it has started.
+    rig.await_log("nfacctd", "Purging cache - END")
     exporter = rig.enter_context(socket.socket(type=socket.SOCK_DGRAM))
 
     def send(numbers):
