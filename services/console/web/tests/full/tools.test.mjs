@@ -10,7 +10,11 @@ const CLASS_PATH = ["classes", "newest/*", "kafka/*"].map((it) => join(JAVA, it)
 const JVM = ["-XX:TieredStopAtLevel=1", "-cp", CLASS_PATH];
 
 test("all four kinds of group have the lag that Kafka's tools print", async () => {
-  const dev = await startDev();
+  // Kafka's tool prints a streams group's lag only until the killed member's session expires.
+  const dev = await startDev(`[defaults]
+"group.streams.max.session.timeout.ms" = 3600000
+"group.streams.session.timeout.ms" = 3600000
+`);
   for (const name of ["words", "counts"]) await dev.api("POST", "/topics", { name, partitions: 2 });
   const produce = (count) =>
     dev.api("POST", "/topics/words/records", {
@@ -70,7 +74,9 @@ test("all four kinds of group have the lag that Kafka's tools print", async () =
       ...flags,
     ]);
     const table = printed.split("\n").map((line) => line.trim().split(/\s+/));
-    const lagColumn = table.find((row) => row[0] === "GROUP").findIndex((it) => it.endsWith("LAG"));
+    const header = table.find((row) => row[0] === "GROUP");
+    assert.ok(header, `no table for the group ${group}: ${printed}`);
+    const lagColumn = header.findIndex((it) => it.endsWith("LAG"));
     const expected = table
       .filter((row) => row[0] === group)
       .map((row) => [row[1], row[2], row[lagColumn]].join())
