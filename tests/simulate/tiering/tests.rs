@@ -36,7 +36,11 @@ struct Fixture {
 }
 
 fn run(replicas: i16, scenario: impl AsyncFnOnce(&Fixture)) {
-    let sim = Sim::new(1);
+    run_with_seed(1, replicas, scenario);
+}
+
+fn run_with_seed(seed: u64, replicas: i16, scenario: impl AsyncFnOnce(&Fixture)) {
+    let sim = Sim::new(seed);
     let (mut machines, objects) = (Machines::new(&sim, 2), SimObjects::default());
     machines.objects = Some(objects.clone());
     let played = sim.run(|world| async move {
@@ -210,15 +214,18 @@ fn an_outage_neither_delays_producers_nor_deletes_local_data() {
 
 #[test]
 fn failed_requests_leave_no_holes_and_in_the_end_no_orphans() {
-    run(3, async |it| {
-        let faults = ObjectFaults { fail: 20, lose_response: 20, ..ObjectFaults::default() };
-        it.objects.set_faults(ObjectFaults { stale_list: 50, ..faults });
-        it.write(15).await;
-        it.objects.set_faults(ObjectFaults::default());
-        let segments = it.settle().await.remote_segments as usize;
-        it.assert_complete(0).await;
-        it.eventually("no orphans", async || it.segment_keys().len() == 2 * segments).await;
-    });
+    // One run uploads too few segments for each step of an upload to fail.
+    for seed in 1..=8 {
+        run_with_seed(seed, 3, async |it| {
+            let faults = ObjectFaults { fail: 20, lose_response: 20, ..ObjectFaults::default() };
+            it.objects.set_faults(ObjectFaults { stale_list: 50, ..faults });
+            it.write(15).await;
+            it.objects.set_faults(ObjectFaults::default());
+            let segments = it.settle().await.remote_segments as usize;
+            it.assert_complete(0).await;
+            it.eventually("no orphans", async || it.segment_keys().len() == 2 * segments).await;
+        });
+    }
 }
 
 #[test]
