@@ -21,15 +21,18 @@ use protocol::kafka::share_state_log::StateBatch;
 use runtime::Nanos;
 
 use keys::Keys;
+use snapshot::{ACCEPTED, ARCHIVED, ARCHIVING, AVAILABLE};
 use spans::{Span, Spans};
 
 mod acknowledge;
 mod acquire;
 mod keys;
+mod snapshot;
 mod spans;
 
 pub use acknowledge::{AcknowledgeError, Acknowledged};
 pub use acquire::{AcquireRequest, AcquiredRecords, Batch};
+pub use snapshot::ShareSnapshot;
 pub use spans::OffsetRange;
 
 /// A share group's settings for delivering records.
@@ -114,36 +117,6 @@ impl ArchivingRange {
         }
     }
 }
-
-/// The persistent state of a share-partition: its start offset and state batches.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub struct ShareSnapshot {
-    pub start: i64,
-    pub batches: Vec<StateBatch>,
-}
-
-impl ShareSnapshot {
-    /// Returns the number of accepted or archived records at or after the start offset.
-    pub fn finished(&self) -> i64 {
-        self.count(|state| matches!(state, ACCEPTED | ARCHIVED))
-    }
-
-    /// Returns the number of records waiting to be copied to the dead-letter queue.
-    pub fn archiving(&self) -> i64 {
-        self.count(|state| state == ARCHIVING)
-    }
-
-    fn count(&self, predicate: impl Fn(i8) -> bool) -> i64 {
-        let matching = self.batches.iter().filter(|batch| predicate(batch.delivery_state));
-        matching.map(|batch| batch.last_offset - batch.first_offset + 1).sum()
-    }
-}
-
-/// The delivery state codes of a persisted state batch.
-const AVAILABLE: i8 = 0;
-const ACCEPTED: i8 = 2;
-const ARCHIVING: i8 = 3;
-const ARCHIVED: i8 = 4;
 
 /// Limits the number of spans, so that a snapshot stays small however record states alternate.
 const SPANS_MAX: usize = 10_000;

@@ -81,11 +81,14 @@ pub(super) async fn consume_shared(mut client: Client) {
             let Some(acquired) = polled else { continue };
             let (topic, index) = (acquired.topic(), acquired.partition());
             load.note_read(&reader, (topic, index), acquired.records().map(|(record, _)| record));
+            let delivered = || acquired.records().map(|(it, count)| (it.offset, count));
+            tracing::debug!(topic, index, records = ?delivered().collect::<Vec<_>>(), "acquired");
             if acquired.records().all(|(_, deliveries)| deliveries == 1) && client.seeded.chance(15)
             {
                 // After a failure, the lock expires instead.
                 drop(member.acknowledge(&acquired, AcknowledgeType::Release).await);
             } else if member.acknowledge(&acquired, AcknowledgeType::Accept).await.is_ok() {
+                tracing::debug!(topic, index, "accepted");
                 let partition = load.mix().topic(topic).partition(index);
                 for (record, _) in acquired.records() {
                     if accepted.insert((partition.clone(), record.offset)) {

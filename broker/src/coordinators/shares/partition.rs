@@ -119,6 +119,7 @@ impl SharePartition {
             this.changed.notify_all();
             // A previous leader may have left records that still need archiving.
             this.archive_any(&task_shard);
+            task_shard.shares.evict_if_idle(&this);
         });
         share
     }
@@ -155,14 +156,18 @@ impl SharePartition {
         let epoch = self.partition.epoch().get();
         let (snapshot, state_epoch) = persister::read(shard, &self.key, epoch).await?;
         self.state_epoch.set(state_epoch);
-        let window = match snapshot {
+        let mut window = match snapshot {
             Some(snapshot) => Window::restore(&snapshot).inherited(self.partition.high_watermark()),
             None => {
                 let start = self.first_offset(&self.settings(shard).reset, shard).await?;
                 Window::restore(&super::window::ShareSnapshot { start, ..Default::default() })
             }
         };
+        // Only this first write may move the state back.
+        let log = &self.partition.log;
+        window.clamp_to_log(tiered::log_start(shard, log), log.log_end_offset().get());
         persister::write(shard, &self.key, (epoch, state_epoch), window.snapshot()).await?;
+        self.written.set(window.changes());
         Ok(window)
     }
 
@@ -379,11 +384,12 @@ impl SharePartition {
         self.archive_soon(shard);
     }
 
-    /// Whether the share-partition has no members and nothing left to write. Redelivery backoffs
-    /// are not persisted, so they also keep it open; otherwise a consumer that crashes on a record
-    /// would get it again immediately.
+    /// Whether the share-partition has no members and nothing left to write; loading ends with a
+    /// write. Redelivery backoffs are not persisted, so they also keep it open; otherwise a
+    /// consumer that crashes on a record would get it again immediately.
     pub(crate) fn is_idle(&self) -> bool {
         self.readers.borrow().is_empty()
+            && !matches!(*self.phase.borrow(), Phase::Loading)
             && !self.is_writing.get()
             && !self.is_archiving.get()
             && self.inspect(Window::has_redelivery_backoff) != Some(true)

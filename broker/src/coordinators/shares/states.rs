@@ -68,6 +68,35 @@ pub(crate) struct StoredShareState {
     created_ms: i64,
     /// The number of uncommitted writes. While it is not zero, `snapshot` may be stale.
     pending_writes: u32,
+    /// Whether a leader has read the state since the last write. Its first write may move the state
+    /// back, because the partition's log may have lost records.
+    was_read: bool,
+}
+
+impl StoredShareState {
+    /// Checks a partition leader's write. The epochs do not order the writes of one leader, and a
+    /// request that has timed out can arrive after later ones.
+    fn check_write(
+        &self,
+        (leader_epoch, epoch): (i32, i32),
+        snapshot: &ShareSnapshot,
+    ) -> Result<(), ErrorCode> {
+        if leader_epoch < self.leader_epoch {
+            return Err(ErrorCode::FencedLeaderEpoch);
+        }
+        // A read's leader epoch is not persisted. If a reload of this partition lost it, the
+        // previous leader may have written since the read.
+        if epoch != self.epoch || leader_epoch > self.leader_epoch {
+            return Err(ErrorCode::FencedStateEpoch);
+        }
+        if self.pending_writes > 0 {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
+        if !self.was_read && self.snapshot.as_ref().is_some_and(|it| snapshot.is_behind(it)) {
+            return Err(ErrorCode::FencedStateEpoch);
+        }
+        Ok(())
+    }
 }
 
 /// Notifies a waiting request of the outcome of a write.
@@ -132,6 +161,7 @@ impl StateMachine for ShareStateMachine {
             snapshot_epoch: value.snapshot_epoch,
             created_ms: value.create_timestamp,
             pending_writes: 0,
+            was_read: false,
         };
         states.insert(key, state);
     }
@@ -203,6 +233,7 @@ impl ShareCoordinatorPartition {
         if state.pending_writes > 0 {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
+        state.was_read = true;
         Ok((state.snapshot.clone(), state.epoch))
     }
 
@@ -212,6 +243,7 @@ impl ShareCoordinatorPartition {
     /// # Errors
     /// `FencedLeaderEpoch` if there is a newer leader, or `FencedStateEpoch` if an administrator
     /// has reset or deleted the state, or the leader must read the state again.
+    /// `CoordinatorLoadInProgress` while another write is pending.
     pub(crate) fn write_snapshot(
         &self,
         shard: &Shard,
@@ -236,12 +268,8 @@ impl ShareCoordinatorPartition {
                     state.epoch = i32::try_from(log_end % (1 << 30)).unwrap_or(0);
                 }
                 state.epoch += 1;
-            } else if leader_epoch < state.leader_epoch {
-                return Err(ErrorCode::FencedLeaderEpoch);
-            } else if epoch != state.epoch || leader_epoch > state.leader_epoch {
-                // A read's leader epoch is not persisted. If a reload of this partition lost it,
-                // the previous leader may have written since the read.
-                return Err(ErrorCode::FencedStateEpoch);
+            } else {
+                state.check_write((leader_epoch, epoch), &snapshot)?;
             }
             if state.created_ms == 0 {
                 state.created_ms = now_ms;
@@ -261,6 +289,7 @@ impl ShareCoordinatorPartition {
             let added = records.add(&RecordKey(key.record()), Some(put));
             added.map_err(|_too_long| ErrorCode::InvalidRequest)?;
             state.pending_writes += 1;
+            state.was_read = false;
         }
         let (done, response) = oneshot();
         self.write(shard, records, Completion::Snapshot(key, snapshot, done));
@@ -306,5 +335,22 @@ impl ShareCoordinatorPartition {
     /// Returns the number of stored states.
     pub(crate) fn len(&self) -> usize {
         self.machine.states.borrow().len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_write_of_the_same_leader_cannot_undo_acknowledgements() {
+        let at = |start| ShareSnapshot { start, batches: Vec::new() };
+        let stored = StoredShareState { snapshot: Some(at(16)), ..StoredShareState::default() };
+        assert_eq!(stored.check_write((0, 0), &at(14)), Err(ErrorCode::FencedStateEpoch));
+        assert_eq!(stored.check_write((0, 0), &at(16)), Ok(()));
+        let writing = StoredShareState { pending_writes: 1, ..stored.clone() };
+        assert_eq!(writing.check_write((0, 0), &at(16)), Err(ErrorCode::CoordinatorLoadInProgress));
+        let read = StoredShareState { was_read: true, ..stored };
+        assert_eq!(read.check_write((0, 0), &at(14)), Ok(()));
     }
 }

@@ -190,6 +190,7 @@ impl Simulation {
     }
 
     fn step(&mut self) {
+        let before = self.window.snapshot();
         let member = ["a", "b", "c"][usize::try_from(self.rng.below(3)).expect("small")];
         match self.rng.below(20) {
             0..8 => drop(self.fetch(member)),
@@ -224,6 +225,7 @@ impl Simulation {
                 dead.chunks(2).for_each(|some| self.window.mark_archived(some));
             }
         }
+        assert!(!self.window.snapshot().is_behind(&before));
         self.check();
     }
 
