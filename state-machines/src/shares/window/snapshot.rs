@@ -22,7 +22,7 @@ impl ShareSnapshot {
         self.count(|state| state == ARCHIVING)
     }
 
-    /// Whether a record that `other` will never deliver again could be delivered from this snapshot.
+    /// Whether this snapshot could deliver a record that `other` will never deliver again.
     /// A window's later snapshots are never behind its earlier ones, unless the log lost records.
     pub fn is_behind(&self, other: &Self) -> bool {
         let own = self.settled();
