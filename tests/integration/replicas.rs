@@ -59,7 +59,7 @@ fn finish(cluster: Cluster) {
     fs::remove_dir_all(dir).unwrap();
 }
 
-fn run(cluster: &Cluster, line: &str) -> String {
+pub(crate) fn run(cluster: &Cluster, line: &str) -> String {
     cluster.corelog(&line.split_whitespace().collect::<Vec<_>>()).unwrap()
 }
 

@@ -35,7 +35,7 @@ use crate::shard::Shard;
 use partition::SharePartition;
 use sessions::Sessions;
 use settings::{GroupSettings, Settings};
-use states::ShareStateMachine;
+use states::{ShareState, ShareStateMachine};
 
 mod dead_letters;
 mod fetch;
@@ -54,7 +54,7 @@ pub(crate) use fetch::{FetchedSharePartition, ShareFetchParams};
 pub(crate) use persister::{delete_local_state, read_local_state, write_local_state};
 pub(crate) use requests::{
     AckOutcome, PartitionAcks, acknowledge, advance_session, close_disconnected_session,
-    release_acquired,
+    release_acquired, verify_states,
 };
 pub(crate) use sessions::{
     FINAL_SESSION_EPOCH, INITIAL_SESSION_EPOCH, SessionChanges, SessionUpdate, ShareMemberKey,
@@ -263,7 +263,7 @@ pub(crate) async fn read(
     partition: TopicPartition,
 ) -> Result<Option<ShareSnapshot>, ErrorCode> {
     let key = SharePartitionKey { group: Arc::from(group), partition };
-    persister::read(shard, &key, ADMIN_LEADER_EPOCH).await.map(|(snapshot, _)| snapshot)
+    persister::read(shard, &key, ADMIN_LEADER_EPOCH).await.map(|state| state.snapshot)
 }
 
 /// Statistics of a share-partition's in-flight records.
@@ -331,15 +331,18 @@ pub(crate) async fn initialize(
     group: &str,
     partition: TopicPartition,
 ) -> Result<(), ErrorCode> {
-    // With the lowest leader epoch this is fenced by every other writer and fences none.
     const FIRST_LEADER_EPOCH: i32 = 0;
+    // Reading as a leader would make a leader in the first epoch load its state again.
+    if read(shard, group, partition).await?.is_some() {
+        return Ok(());
+    }
     let key = SharePartitionKey { group: Arc::from(group), partition };
     match persister::read(shard, &key, FIRST_LEADER_EPOCH).await {
-        Ok((None, state_epoch)) => {
+        Ok(ShareState { snapshot: None, epoch, .. }) => {
             let state = ShareSnapshot { start: 0, batches: Vec::new() };
-            persister::write(shard, &key, (FIRST_LEADER_EPOCH, state_epoch), state).await
+            persister::write(shard, &key, (FIRST_LEADER_EPOCH, epoch), state).await
         }
-        Ok((Some(_), _)) | Err(ErrorCode::FencedLeaderEpoch) => Ok(()),
+        Ok(_) | Err(ErrorCode::FencedLeaderEpoch) => Ok(()),
         Err(code) => Err(code),
     }
 }

@@ -54,11 +54,14 @@ crate::message! {
         error_code: ErrorCode, in 0..;
         /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// The state epoch, incremented when an administrator resets the state.
+        /// The state epoch, which the leader must send with its writes.
         state_epoch: i32, in 0..;
         /// The share-partition start offset; -1 if there is no state yet.
         start_offset: i64, in 0..;
         /// The delivery state of records at or after the start offset.
         state_batches: Vec<StateBatch>, in 0..;
+    } tagged {
+        /// The epoch of the partition leader that wrote the state, or -1 if none did.
+        10_000 => written_in_epoch: i32 = -1, in 0..;
     }
 }

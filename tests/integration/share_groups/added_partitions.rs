@@ -7,7 +7,7 @@ use protocol::kafka::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ShareOffsetsGroup,
 };
 
-use super::offsets::{alter_start_offset, delete_offsets, leave};
+use super::offsets::{alter_start_offset, delete, delete_offsets, leave};
 use super::*;
 
 /// A group without members that has read partition 0 from `latest`, and 3 records in an added one.
@@ -61,4 +61,21 @@ fn the_reset_policy_applies_again_after_the_offsets_of_a_topic_are_deleted() {
     assert_eq!(reader.fetch(10), []);
     write_to(&mut client, 1, &batch(&[now_ms()]));
     assert_eq!(reader.wait_for_some(10), [(3, 3, 1)]);
+}
+
+#[test]
+fn window_of_a_deleted_group_does_not_overwrite_the_state_of_its_successor() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (server, mut client) = with_added_partition();
+    // The delay keeps the window in memory after its last member has left.
+    set(&mut client, &[("share.redelivery.delay.ms", "50000")]);
+    let mut reader = reader_of_added_partition(&server);
+    assert_eq!(reader.wait_for_some(10), [(0, 2, 1)]);
+    assert_eq!(reader.fetch_and(10, &[(0, 1, ACCEPT), (2, 2, RELEASE)]), Ok(Vec::new()));
+    leave(&mut reader);
+    assert_eq!(delete(&mut client), ErrorCode::None);
+    assert_eq!(alter_start_offset(&mut client, 0), ErrorCode::None);
+    assert_eq!(reader_of_added_partition(&server).wait_for_some(10), [(0, 2, 1)]);
 }

@@ -15,6 +15,7 @@ use protocol::kafka::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ShareOffsetsGroup,
 };
 use protocol::kafka::list_groups::{ListGroupsRequest, ListGroupsResponse};
+use protocol::kafka::share_fetch::ShareForgottenTopic;
 
 use super::*;
 
@@ -194,4 +195,33 @@ fn offsets_can_be_changed_despite_leftover_session() {
     assert_eq!(delete_offsets(&mut client), ErrorCode::None);
     assert_eq!(alter_start_offset(&mut client, 4), ErrorCode::None);
     read_from("four", 4);
+}
+
+#[test]
+fn member_that_kept_its_session_sees_an_offset_reset() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (server, mut client) = begin(&[]);
+    produce(&mut client, 10);
+    let mut one = Member::join(&server, "one");
+    assert_eq!(one.fetch(10), [(0, 9, 1)]);
+    assert_eq!(one.acknowledge(&[(0, 9, ACCEPT)]), ErrorCode::None);
+    let forgotten = ShareForgottenTopic { topic_id: one.topic, partitions: vec![0] };
+    let request = ShareFetchRequest {
+        group_id: Some("g"),
+        member_id: Some("one"),
+        share_session_epoch: one.epoch,
+        forgotten_topics_data: vec![forgotten],
+        ..ShareFetchRequest::default()
+    };
+    let pending = one.client.send(Api::ShareFetch, 2, &request);
+    one.epoch += 1;
+    assert_eq!(one.receive_fetch(pending), Ok(Vec::new()));
+    leave_group(&mut one);
+
+    assert_eq!(alter_start_offset(&mut client, 2), ErrorCode::None);
+    join(&mut one.client, "g", "one");
+    // A request names the partition only if it has acknowledgements; these are below the start.
+    assert_eq!(one.fetch_and(10, &[(0, 0, ACCEPT)]), Ok(vec![(2, 9, 1)]));
 }

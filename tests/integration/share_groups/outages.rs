@@ -419,3 +419,33 @@ fn an_outage_of_the_share_coordinator_does_not_stall_other_consumers() {
     cluster.brokers[1].start().unwrap();
     end_cluster(cluster);
 }
+
+#[test]
+fn records_that_replace_accepted_ones_after_an_unclean_election_are_delivered() {
+    let Some((mut cluster, [mut client, _])) = with_brokers(3, "share-unclean", "") else { return };
+    let place = |it: &Partition| if it.topic == "t" { vec![2, 3] } else { vec![1] };
+    crate::replicas::run(&cluster, "topic alter t -smin.insync.replicas=1");
+    crate::replicas::run(&cluster, "topic alter t -sunclean.leader.election.enable=true");
+    cluster.prefer(TIMEOUT, place).unwrap();
+    set(&mut client, &[("share.auto.offset.reset", "earliest")]);
+    let connect = |cluster: &Cluster, at: usize| Client::connect(cluster.brokers[at].plan.kafka);
+    let member = |cluster: &Cluster, at, id| Member {
+        client: connect(cluster, at),
+        ..Member::with(connect(cluster, 0), id)
+    };
+    let (mut old, mut one) = (connect(&cluster, 1), member(&cluster, 1, "one"));
+    produce(&mut old, 10);
+    assert_eq!(one.wait_for_some(100), [(0, 9, 1)]);
+    cluster.brokers[2].stop().unwrap();
+    produce(&mut old, 10);
+    assert_eq!(one.wait_for_some(100), [(10, 19, 1)]);
+    assert_eq!(one.acknowledge(&[(0, 19, ACCEPT)]), ErrorCode::None);
+
+    cluster.brokers[1].kill().unwrap();
+    cluster.brokers[2].start().unwrap();
+    cluster.await_layout(TIMEOUT, |it| it.topic != "t" || it.leader == 3).unwrap();
+    produce(&mut connect(&cluster, 2), 15);
+    assert_eq!(member(&cluster, 2, "two").wait_for_some(100), [(10, 24, 1)]);
+    cluster.brokers[1].start().unwrap();
+    end_cluster(cluster);
+}

@@ -13,14 +13,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::ErrorCode;
 use protocol::kafka::share_fetch::AcknowledgementBatch;
+use protocol::{ErrorCode, LeaderEpoch};
 use runtime::sync::{Notify, Semaphore};
 use runtime::{Nanos, TaskClass};
 
 use super::readers::Readers;
 use super::settings::{GroupSettings, OffsetReset};
-use super::states::SharePartitionKey;
+use super::states::{SharePartitionKey, ShareState};
 use super::window::{AcknowledgeError, Acknowledged, Window};
 use super::{InFlightStats, dead_letters, persister};
 use crate::coordinators::engine::timers::Timer;
@@ -154,8 +154,14 @@ impl SharePartition {
     async fn load(&self, shard: &Rc<Shard>) -> Result<Window, ErrorCode> {
         self.partition.until_current().await;
         let epoch = self.partition.epoch().get();
-        let (snapshot, state_epoch) = persister::read(shard, &self.key, epoch).await?;
+        let ShareState { snapshot, epoch: state_epoch, written_in_epoch } =
+            persister::read(shard, &self.key, epoch).await?;
         self.state_epoch.set(state_epoch);
+        // After an unclean election, the offsets beyond the end of the writer's epoch hold other
+        // records than those that the state describes (KIP-101).
+        let log = &self.partition.log;
+        let written_in = snapshot.as_ref().and(LeaderEpoch::new(written_in_epoch));
+        let same_until = written_in.and_then(|it| log.epoch_end(it)).map(|(_, end)| end);
         let mut window = match snapshot {
             Some(snapshot) => Window::restore(&snapshot).inherited(self.partition.high_watermark()),
             None => {
@@ -164,8 +170,9 @@ impl SharePartition {
             }
         };
         // Only this first write may move the state back.
-        let log = &self.partition.log;
-        window.clamp_to_log(tiered::log_start(shard, log), log.log_end_offset().get());
+        let end = same_until.unwrap_or_else(|| log.log_end_offset());
+        let start = tiered::log_start(shard, log);
+        window.clamp_to_log(start, end.get().max(start));
         persister::write(shard, &self.key, (epoch, state_epoch), window.snapshot()).await?;
         self.written.set(window.changes());
         Ok(window)

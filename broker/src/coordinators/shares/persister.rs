@@ -22,7 +22,7 @@ use protocol::kafka::write_share_group_state::{
 use protocol::{BrokerId, ErrorCode, TopicPartition};
 use runtime::sync::oneshot;
 
-use super::states::{ShareCoordinatorPartition, SharePartitionKey, ShareStateMachine};
+use super::states::{ShareCoordinatorPartition, SharePartitionKey, ShareState, ShareStateMachine};
 use super::window::ShareSnapshot;
 use crate::coordinators::engine;
 use crate::shard::Shard;
@@ -41,9 +41,6 @@ enum StateOperation {
     Delete,
 }
 
-/// The stored snapshot, if any, and its state epoch.
-type StoredState = (Option<ShareSnapshot>, i32);
-
 /// Reads a share-partition's stored state. See [`ShareCoordinatorPartition::read`].
 ///
 /// # Errors
@@ -52,7 +49,7 @@ pub(crate) async fn read(
     shard: &Rc<Shard>,
     key: &SharePartitionKey,
     leader_epoch: i32,
-) -> Result<StoredState, ErrorCode> {
+) -> Result<ShareState, ErrorCode> {
     with_retries(shard, key, StateOperation::Read(leader_epoch)).await
 }
 
@@ -82,7 +79,7 @@ async fn with_retries(
     shard: &Rc<Shard>,
     key: &SharePartitionKey,
     operation: StateOperation,
-) -> Result<StoredState, ErrorCode> {
+) -> Result<ShareState, ErrorCode> {
     let deadline = shard.world.now() + shard.shares.settings.write_timeout;
     let mut backoff = RETRY_BACKOFF;
     loop {
@@ -106,7 +103,7 @@ async fn attempt(
     shard: &Rc<Shard>,
     key: &SharePartitionKey,
     operation: StateOperation,
-) -> Result<StoredState, ErrorCode> {
+) -> Result<ShareState, ErrorCode> {
     super::create_topic(shard).await?;
     let text = key.coordinator_key();
     let state_partition =
@@ -138,7 +135,7 @@ async fn execute_locally(
     shard: &Rc<Shard>,
     key: SharePartitionKey,
     operation: StateOperation,
-) -> Result<StoredState, ErrorCode> {
+) -> Result<ShareState, ErrorCode> {
     let text = key.coordinator_key();
     engine::with_coordinator(
         shard,
@@ -151,7 +148,7 @@ async fn execute_locally(
                     Started::Read(read) => Ok(read),
                     Started::Write(done) => {
                         let written = done.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
-                        written.map(|()| (None, 0))
+                        written.map(|()| ShareState::NONE)
                     }
                 }
             }
@@ -161,7 +158,7 @@ async fn execute_locally(
 }
 
 enum Started {
-    Read(StoredState),
+    Read(ShareState),
     Write(runtime::sync::OneshotReceiver<Result<(), ErrorCode>>),
 }
 
@@ -172,7 +169,9 @@ fn begin(
     operation: StateOperation,
 ) -> Result<Started, ErrorCode> {
     match operation {
-        StateOperation::Read(leader_epoch) => context.read(&key, leader_epoch).map(Started::Read),
+        StateOperation::Read(leader_epoch) => {
+            context.read(shard, &key, leader_epoch).map(Started::Read)
+        }
         StateOperation::Write(leader_epoch, epoch, snapshot) => {
             context.write_snapshot(shard, key, (leader_epoch, epoch), snapshot).map(Started::Write)
         }
@@ -190,10 +189,10 @@ async fn execute_remotely(
     leader: BrokerId,
     key: &SharePartitionKey,
     operation: StateOperation,
-) -> Result<StoredState, ErrorCode> {
+) -> Result<ShareState, ErrorCode> {
     let TopicPartition { topic: topic_id, index } = key.partition;
     let (group_id, partition) = (&*key.group, index.get());
-    let to_result = |code: ErrorCode, read: StoredState| match code {
+    let to_result = |code: ErrorCode, read: ShareState| match code {
         ErrorCode::None => Ok(read),
         code => Err(code),
     };
@@ -208,10 +207,12 @@ async fn execute_remotely(
                 all.last().map_or(empty, |it| {
                     let snapshot =
                         ShareSnapshot { start: it.start_offset, batches: it.state_batches };
-                    to_result(
-                        it.error_code,
-                        (Some(snapshot).filter(|it| it.start >= 0), it.state_epoch),
-                    )
+                    let state = ShareState {
+                        snapshot: Some(snapshot).filter(|it| it.start >= 0),
+                        epoch: it.state_epoch,
+                        written_in_epoch: it.written_in_epoch,
+                    };
+                    to_result(it.error_code, state)
                 })
             });
             read.await?
@@ -229,7 +230,7 @@ async fn execute_remotely(
             let request = WriteShareGroupStateRequest { group_id, topics };
             let written = shard.network.peers.send_request(shard, leader, &request, |response| {
                 let all = response.results.into_iter().flat_map(|topic| topic.partitions);
-                all.last().map_or(empty, |it| to_result(it.error_code, (None, 0)))
+                all.last().map_or(empty, |it| to_result(it.error_code, ShareState::NONE))
             });
             written.await?
         }
@@ -239,7 +240,7 @@ async fn execute_remotely(
             let request = DeleteShareGroupStateRequest { group_id, topics };
             let written = shard.network.peers.send_request(shard, leader, &request, |response| {
                 let all = response.results.into_iter().flat_map(|topic| topic.partitions);
-                all.last().map_or(empty, |it| to_result(it.error_code, (None, 0)))
+                all.last().map_or(empty, |it| to_result(it.error_code, ShareState::NONE))
             });
             written.await?
         }
@@ -255,7 +256,7 @@ pub(crate) async fn read_local_state(
     group: &str,
     partition: TopicPartition,
     leader_epoch: i32,
-) -> Result<(Option<ShareSnapshot>, i32), ErrorCode> {
+) -> Result<ShareState, ErrorCode> {
     execute_locally(
         shard,
         SharePartitionKey { group: Arc::from(group), partition },

@@ -10,7 +10,7 @@ use protocol::{ErrorCode, TopicPartition};
 use super::session_shard;
 use super::sessions::{SessionChanges, SessionUpdate, ShareMemberKey};
 use super::states::SharePartitionKey;
-use super::window::AcknowledgeError;
+use super::window::{AcknowledgeError, Window};
 use crate::shard::limits::{self, Limit};
 use crate::shard::{Shard, ShardGone};
 
@@ -81,6 +81,30 @@ pub(crate) async fn release_acquired(
         });
         // A shard that has stopped holds no records to release.
         let _gone = left.await;
+    }
+}
+
+/// Writes the state of each open share-partition, for a member that returns to `partitions`. If an
+/// operator has reset or deleted the state meanwhile, the write fails and the next fetch loads it.
+pub(crate) async fn verify_states(
+    shard: &Rc<Shard>,
+    group: &Arc<str>,
+    partitions: Vec<TopicPartition>,
+) {
+    let verify = |partition| {
+        let key = SharePartitionKey { group: Arc::clone(group), partition };
+        Some(shard.send(shard.view.owner(partition)?, move |owner: Rc<Shard>| async move {
+            if let Some(share) = owner.shares.get(&key)
+                && share.update(&owner, Window::force_write).is_ok()
+            {
+                let _logged = share.until_written().await;
+            }
+        }))
+    };
+    let replies: Vec<_> = partitions.into_iter().filter_map(verify).collect();
+    for reply in replies {
+        // A shard that has stopped serves no records.
+        let _gone = reply.await;
     }
 }
 

@@ -61,9 +61,13 @@ impl writer::Key for RecordKey<'_> {
 pub(crate) struct StoredShareState {
     /// The last committed snapshot; `None` if a leader has read the state but not written it yet.
     snapshot: Option<ShareSnapshot>,
-    /// The state epoch, incremented when an administrator resets or deletes the state.
+    /// The state epoch. Each read by a leader, reset and deletion replaces it with a random one, so
+    /// that no earlier reader can write, even after the state was deleted or reloaded.
     epoch: i32,
+    /// The highest leader epoch that has read the state.
     leader_epoch: i32,
+    /// See [`ShareState::written_in_epoch`].
+    written_in_epoch: i32,
     snapshot_epoch: i32,
     created_ms: i64,
     /// The number of uncommitted writes. While it is not zero, `snapshot` may be stale.
@@ -73,7 +77,31 @@ pub(crate) struct StoredShareState {
     was_read: bool,
 }
 
+/// The result of reading a share-partition's state.
+#[derive(Debug, Clone)]
+pub(crate) struct ShareState {
+    /// `None` if the group has never consumed the partition.
+    pub(crate) snapshot: Option<ShareSnapshot>,
+    /// The state epoch for the reader's writes.
+    pub(crate) epoch: i32,
+    /// The epoch of the leader that wrote the snapshot, or -1 if an administrator did.
+    pub(crate) written_in_epoch: i32,
+}
+
+impl ShareState {
+    pub(crate) const NONE: Self = Self { snapshot: None, epoch: 0, written_in_epoch: -1 };
+}
+
 impl StoredShareState {
+    fn to_state(&self) -> ShareState {
+        let Self { epoch, written_in_epoch, .. } = *self;
+        ShareState { snapshot: self.snapshot.clone(), epoch, written_in_epoch }
+    }
+
+    fn replace_epoch(&mut self, shard: &Shard) {
+        self.epoch = i32::try_from(shard.world.random() % (1 << 30)).unwrap_or(0) + 1;
+    }
+
     /// Checks a partition leader's write. The epochs do not order the writes of one leader, and a
     /// request that has timed out can arrive after later ones.
     fn check_write(
@@ -84,9 +112,8 @@ impl StoredShareState {
         if leader_epoch < self.leader_epoch {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
-        // A read's leader epoch is not persisted. If a reload of this partition lost it, the
-        // previous leader may have written since the read.
-        if epoch != self.epoch || leader_epoch > self.leader_epoch {
+        // A read is not persisted, so this also rejects a reader that a reload has forgotten.
+        if epoch != self.epoch {
             return Err(ErrorCode::FencedStateEpoch);
         }
         if self.pending_writes > 0 {
@@ -104,8 +131,8 @@ type WriteNotifier = OneshotSender<Result<(), ErrorCode>>;
 
 /// The action to perform once a write has been committed or has failed.
 pub(crate) enum Completion {
-    /// Store this snapshot.
-    Snapshot(SharePartitionKey, ShareSnapshot, WriteNotifier),
+    /// Store this snapshot, which was written in this leader epoch.
+    Snapshot(SharePartitionKey, (ShareSnapshot, i32), WriteNotifier),
     /// Remove the state.
     Deleted(SharePartitionKey, Option<WriteNotifier>),
 }
@@ -158,6 +185,7 @@ impl StateMachine for ShareStateMachine {
             }),
             epoch: value.state_epoch,
             leader_epoch: value.leader_epoch,
+            written_in_epoch: value.leader_epoch,
             snapshot_epoch: value.snapshot_epoch,
             created_ms: value.create_timestamp,
             pending_writes: 0,
@@ -184,9 +212,10 @@ impl StateMachine for ShareStateMachine {
             state.pending_writes = state.pending_writes.saturating_sub(1);
         }
         let done = match completion {
-            Completion::Snapshot(key, snapshot, done) => {
+            Completion::Snapshot(key, (snapshot, leader_epoch), done) => {
                 if outcome.is_ok() {
-                    states.entry(key).or_default().snapshot = Some(snapshot);
+                    let state = states.entry(key).or_default();
+                    (state.snapshot, state.written_in_epoch) = (Some(snapshot), leader_epoch);
                 }
                 Some(done)
             }
@@ -209,21 +238,21 @@ impl StateMachine for ShareStateMachine {
 }
 
 impl ShareCoordinatorPartition {
-    /// Returns the stored snapshot and its state epoch. A read by a partition leader fences all
-    /// earlier leader epochs; a `leader_epoch` of -1 reads without fencing.
+    /// Returns the stored state. A read by a partition leader fences all earlier readers; a
+    /// `leader_epoch` of -1 reads without fencing.
     ///
     /// # Errors
     /// `FencedLeaderEpoch` if there is a newer leader, or `CoordinatorLoadInProgress` while a write
     /// is pending that the reader would overwrite.
     pub(crate) fn read(
         &self,
+        shard: &Shard,
         key: &SharePartitionKey,
         leader_epoch: i32,
-    ) -> Result<(Option<ShareSnapshot>, i32), ErrorCode> {
+    ) -> Result<ShareState, ErrorCode> {
         let mut states = self.machine.states.borrow_mut();
         if leader_epoch < 0 {
-            let known = states.get(key);
-            return Ok(known.map_or((None, 0), |state| (state.snapshot.clone(), state.epoch)));
+            return Ok(states.get(key).map_or(ShareState::NONE, StoredShareState::to_state));
         }
         let state = states.entry(key.clone()).or_default();
         if leader_epoch < state.leader_epoch {
@@ -234,10 +263,11 @@ impl ShareCoordinatorPartition {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         state.was_read = true;
-        Ok((state.snapshot.clone(), state.epoch))
+        state.replace_epoch(shard);
+        Ok(state.to_state())
     }
 
-    /// Writes a snapshot. A `leader_epoch` of -1 marks an administrative write, which increments
+    /// Writes a snapshot. A `leader_epoch` of -1 marks an administrative write, which replaces
     /// the state epoch.
     ///
     /// # Errors
@@ -261,13 +291,7 @@ impl ShareCoordinatorPartition {
             }
             let state = states.entry(key.clone()).or_default();
             if leader_epoch < 0 {
-                if state.created_ms == 0 {
-                    // A leader may still hold the epoch of a deleted state. Each earlier epoch took
-                    // a record in this log, so start from the log end offset.
-                    let log_end = self.partition.log.log_end_offset().get();
-                    state.epoch = i32::try_from(log_end % (1 << 30)).unwrap_or(0);
-                }
-                state.epoch += 1;
+                state.replace_epoch(shard);
             } else {
                 state.check_write((leader_epoch, epoch), &snapshot)?;
             }
@@ -278,7 +302,7 @@ impl ShareCoordinatorPartition {
             let value = ShareSnapshotValue {
                 snapshot_epoch: state.snapshot_epoch,
                 state_epoch: state.epoch,
-                leader_epoch: state.leader_epoch,
+                leader_epoch,
                 start_offset: snapshot.start,
                 create_timestamp: state.created_ms,
                 write_timestamp: now_ms,
@@ -292,7 +316,7 @@ impl ShareCoordinatorPartition {
             state.was_read = false;
         }
         let (done, response) = oneshot();
-        self.write(shard, records, Completion::Snapshot(key, snapshot, done));
+        self.write(shard, records, Completion::Snapshot(key, (snapshot, leader_epoch), done));
         Ok(response)
     }
 
@@ -307,7 +331,7 @@ impl ShareCoordinatorPartition {
         match records.tombstone(&RecordKey(key.record())) {
             Ok(()) => {
                 if let Some(state) = self.machine.states.borrow_mut().get_mut(&key) {
-                    state.epoch += 1;
+                    state.replace_epoch(shard);
                     state.pending_writes += 1;
                 }
                 self.write(shard, records, Completion::Deleted(key, done));

@@ -108,7 +108,7 @@ async fn serve(
         // reached.
         let _either_way = shard.world.timeout(wait, shard.until_stopping()).await;
     }
-    let SessionUpdate { mut partitions, opened, to_release } = turn?;
+    let SessionUpdate { mut partitions, opened, to_release, returned } = turn?;
     if let Some(number) = opened {
         end_with_connection(request, &member_key, number);
     }
@@ -124,6 +124,9 @@ async fn serve(
         return Ok((member_key, result));
     }
     shares::release_acquired(shard, &member_key, to_release).await;
+    if !returned.is_empty() {
+        shares::verify_states(shard, &member_key.group, returned).await;
+    }
     if authorizer.is_enabled() {
         // ACLs may have changed since a partition was added to the session.
         let image = shard.view.image();

@@ -39,12 +39,13 @@ pub(in crate::server) async fn read(
             };
             let partition = requested.partition;
             partitions.push(match read {
-                Ok((state, state_epoch)) => {
+                Ok(state) => {
                     let ShareSnapshot { start, batches } =
-                        state.unwrap_or(ShareSnapshot { start: -1, batches: Vec::new() });
+                        state.snapshot.unwrap_or(ShareSnapshot { start: -1, batches: Vec::new() });
                     ReadStatePartitionResult {
                         partition,
-                        state_epoch,
+                        state_epoch: state.epoch,
+                        written_in_epoch: state.written_in_epoch,
                         start_offset: start,
                         state_batches: batches,
                         ..ReadStatePartitionResult::default()
