@@ -126,8 +126,9 @@ fn burrow_reports_lag() {
     let mut zookeeper = Daemon::start(&mut java, dir.join("zookeeper.log"));
     fixture.topic("t", &[]);
     run_sarama(&sarama, &fixture);
-    // ZooKeeper listens before it serves.
-    zookeeper.wait_for(|| exchange(zookeeper_port, "srvr").filter(|it| it.contains("Mode:")));
+    // ZooKeeper listens before it serves, and logs this line afterwards.
+    let log = || fs::read_to_string(dir.join("zookeeper.log")).ok();
+    zookeeper.wait_for(|| log().filter(|it| it.contains("ContainerManager")));
 
     let config = format!(
         r#"
