@@ -127,8 +127,8 @@ fn burrow_reports_lag() {
     fixture.topic("t", &[]);
     run_sarama(&sarama, &fixture);
     // ZooKeeper listens before it serves, and logs this line afterwards.
-    let log = || fs::read_to_string(dir.join("zookeeper.log")).ok();
-    zookeeper.wait_for(|| log().filter(|it| it.contains("ContainerManager")));
+    let log = || fs::read_to_string(dir.join("zookeeper.log")).unwrap();
+    zookeeper.wait_for(|| log().contains("ContainerManager").then_some(()));
 
     let config = format!(
         r#"
