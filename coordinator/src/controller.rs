@@ -417,7 +417,8 @@ impl Controller {
             let session = sessions.get_mut(&broker.broker);
             let until = session.as_ref().map_or(since + self.session_timeout, |it| it.expires_at);
             if until <= now {
-                // A broker that registered alone is unfenced before it has a session.
+                // The only broker of a cluster is unfenced when it registers. Its session starts
+                // later, with its first heartbeat.
                 let registered = registered_at.get(&broker.broker);
                 let is_starting = registered.is_some_and(|at| now.since(*at) < STARTUP_TIMEOUT);
                 let alive = broker.state != BrokerState::Fenced && !is_alone && !is_starting;

@@ -92,7 +92,7 @@ fn first_broker_has_time_for_its_first_heartbeat() {
         let quorum = Quorum::new(&sim, 1);
         quorum.start(1);
         let mut client = ControllerClient::new(&world, 1);
-        // The session timeout that a new controller grants expires before any broker starts.
+        // A new controller fences no broker for one session timeout. Wait until that has passed.
         world.sleep(Duration::from_secs(30)).await;
         client.register(1, 1).await;
         client.register(2, 2).await;

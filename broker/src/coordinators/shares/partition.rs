@@ -169,7 +169,8 @@ impl SharePartition {
                 Window::restore(&super::window::ShareSnapshot { start, ..Default::default() })
             }
         };
-        // Only this first write may move the state back.
+        // Discard the state of lost records now: the share coordinator lets only the first write
+        // after a read make finished records deliverable again.
         let end = same_until.unwrap_or_else(|| log.log_end_offset());
         let start = tiered::log_start(shard, log);
         window.clamp_to_log(start, end.get().max(start));

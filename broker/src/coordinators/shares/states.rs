@@ -72,8 +72,8 @@ pub(crate) struct StoredShareState {
     created_ms: i64,
     /// The number of uncommitted writes. While it is not zero, `snapshot` may be stale.
     pending_writes: u32,
-    /// Whether a leader has read the state since the last write. Its first write may move the state
-    /// back, because the partition's log may have lost records.
+    /// Whether a leader has read the state since the last write. Only its first write may make
+    /// finished records deliverable again, which it must if the partition's log has lost records.
     was_read: bool,
 }
 
@@ -112,7 +112,8 @@ impl StoredShareState {
         if leader_epoch < self.leader_epoch {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
-        // A read is not persisted, so this also rejects a reader that a reload has forgotten.
+        // The state epoch from a read is persisted only by the next write. If the share coordinator
+        // reloads before that, the epochs differ and the partition leader must read again.
         if epoch != self.epoch {
             return Err(ErrorCode::FencedStateEpoch);
         }
