@@ -187,17 +187,22 @@ fn records_survive_restart_and_verify_detects_corruption() {
             let printed = [40, POSITION_IN_LARGE_BATCH].into_iter().find_map(|at| damage(path, at));
             printed.map(|printed| (path, printed))
         });
-        let exists = all.iter().any(|path| named(&path));
+        let has_data = |path: &PathBuf| fs::metadata(path).is_ok_and(|it| it.len() > 0);
+        let intact: Vec<_> = all.iter().filter(named).filter(|path| has_data(path)).collect();
         match found {
             Some((path, printed)) => {
                 let name = path.file_name().expect("a file").to_string_lossy().into_owned();
                 assert!(printed.contains(&name), "{name}: {printed}");
             }
             // There may be no checkpoint until the journal wraps around, and no index pages while
-            // the journal still has their data.
+            // the journal still has their data. The broker may stop between creating an index file
+            // and writing its first page.
             None => {
                 let may_lack = ["checkpoint-", ".index"].contains(&kind);
-                assert!(!exists && may_lack, "damage to {kind} was not found");
+                assert!(
+                    intact.is_empty() && may_lack,
+                    "damage to {kind} was not found in {intact:?}"
+                );
             }
         }
     }

@@ -62,8 +62,8 @@ pub(crate) use positions::{GroupPositions, for_each, rebalances};
 pub(crate) use settings::MEMBER_BYTES_MAX;
 pub(crate) use share::ShareMemberDescription;
 pub(crate) use share_members::{
-    ShareHeartbeat, describe as describe_share, heartbeat as share_heartbeat,
-    update_initialized_topics,
+    ShareHeartbeat, describe as describe_share, has_members as has_share_members,
+    heartbeat as share_heartbeat, state as share_state, update_initialized_topics,
 };
 
 pub(crate) use streams::{

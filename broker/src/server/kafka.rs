@@ -98,7 +98,7 @@ mod sasl_authenticate;
 mod sasl_handshake;
 mod share_acknowledge;
 mod share_fetch;
-mod share_group_describe;
+pub(in crate::server) mod share_group_describe;
 mod share_group_heartbeat;
 pub(in crate::server) mod share_group_state;
 mod streams_group_describe;

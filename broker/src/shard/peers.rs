@@ -35,10 +35,11 @@ const CALLS_MAX: u64 = 64;
 /// These are fixed, not the newest that this build serves: during a rolling upgrade the receiver
 /// may run an older release. Send a newer version only from a format level on
 /// ([`protocol::formats`]) that implies that every broker serves it.
-const INTER_BROKER_VERSIONS: [(Api, i16); 7] = [
+const INTER_BROKER_VERSIONS: [(Api, i16); 8] = [
     (Api::ListOffsets, 11),
     (Api::AddPartitionsToTxn, 5),
     (Api::WriteTxnMarkers, 2),
+    (Api::ShareGroupDescribe, 1),
     (Api::ReadShareGroupState, 0),
     (Api::WriteShareGroupState, 1),
     (Api::DeleteShareGroupState, 0),
@@ -267,7 +268,10 @@ impl Peers {
             // fail.
             Err(_) => pool.idle.borrow_mut().clear(),
         }
-        response.map_err(|error| failed(error.to_string()))
+        response.map_err(|error| match error {
+            ClientError::Rejected { code: code @ ErrorCode::UnsupportedVersion, .. } => code,
+            error => failed(error.to_string()),
+        })
     }
 }
 
@@ -278,7 +282,8 @@ mod tests {
     #[test]
     fn inter_broker_versions_are_served_by_this_and_the_previous_release() {
         // API key and newest version of the oldest release that can share a cluster with this one.
-        let previous = [(2, 11), (24, 5), (27, 2), (84, 0), (85, 1), (86, 0), (90, 1)];
+        // That release rejects key 77 from a broker, which `has_share_members` allows for.
+        let previous = [(2, 11), (24, 5), (27, 2), (77, 1), (84, 0), (85, 1), (86, 0), (90, 1)];
         let sent =
             Api::ALL.iter().filter_map(|api| Some((api.key(), inter_broker_version(*api)?.number)));
         assert_eq!(sent.collect::<Vec<_>>(), previous);

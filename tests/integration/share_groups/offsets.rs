@@ -70,7 +70,7 @@ pub(super) fn leave(member: &mut Member) {
 }
 
 /// Leaves the group without closing the share session.
-fn leave_group(member: &mut Member) {
+pub(super) fn leave_group(member: &mut Member) {
     let request = ShareGroupHeartbeatRequest {
         group_id: "g",
         member_id: &member.id,

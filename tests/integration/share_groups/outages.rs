@@ -449,3 +449,39 @@ fn records_that_replace_accepted_ones_after_an_unclean_election_are_delivered() 
     cluster.brokers[1].start().unwrap();
     end_cluster(cluster);
 }
+
+#[test]
+fn former_member_does_not_choose_the_start_offset_of_a_later_group() {
+    // The group coordinator is on the partition leader's broker, and then on another one.
+    for (name, remote_topic) in [("former-member", STATES), ("former-member-remote", "t")] {
+        let Some((cluster, [mut client, _])) = two_brokers(name, remote_topic) else { return };
+        let connect = |at: usize| Client::connect(cluster.brokers[at].plan.kafka);
+        let leader = usize::from(remote_topic == "t");
+        let member = |id| Member { client: connect(leader), ..Member::with(connect(0), id) };
+        produce(&mut connect(leader), 10);
+        let mut former = member("one");
+        let mut leaving = Member::with(connect(0), "one");
+        offsets::leave_group(&mut leaving);
+        assert_eq!(former.fetch_and(10, &[]), Err(ErrorCode::NotLeaderOrFollower));
+        assert_eq!(offsets::delete(&mut client), ErrorCode::None);
+        assert_eq!(former.fetch_and(10, &[]), Err(ErrorCode::NotLeaderOrFollower));
+
+        set(&mut connect(leader), &[("share.auto.offset.reset", "earliest")]);
+        assert_eq!(member("two").wait_for_some(10), [(0, 9, 1)]);
+        end_cluster(cluster);
+    }
+}
+
+#[test]
+fn offset_reset_counts_the_pending_dead_letters_that_it_discards() {
+    let Some((mut cluster, [mut client, _])) = two_brokers("dlq-reset", "dlq.t") else { return };
+    let mut one = with_three_records(&cluster, &mut client, &[]);
+    cluster.brokers[1].kill().unwrap();
+    assert_eq!(one.acknowledge(&[(0, 1, REJECT)]), ErrorCode::None);
+    offsets::leave(&mut one);
+    assert_eq!(offsets::alter_start_offset(&mut client, 3), ErrorCode::None);
+    let failed = cluster.brokers[0].plan.metric("corelog_share_dead_letters_failed_total");
+    assert_eq!(failed.unwrap(), 2.0);
+    cluster.brokers[1].start().unwrap();
+    end_cluster(cluster);
+}

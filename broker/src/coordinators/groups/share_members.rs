@@ -3,8 +3,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_lite::future::or;
 use metadata::config::{Layers, group_key};
 use metadata::{Image, Resource};
+use protocol::kafka::share_group_describe::ShareGroupDescribeRequest;
 use protocol::{ErrorCode, TopicPartition};
 use runtime::TaskClass;
 use runtime::sync::{OneshotReceiver, oneshot};
@@ -201,6 +203,56 @@ pub(crate) async fn describe(
         }
     })
     .await
+}
+
+/// Returns the state of a share group, `Empty` or `Stable`.
+///
+/// # Errors
+/// See [`describe`].
+pub(crate) async fn state(shard: &Rc<Shard>, group: &str) -> Result<&'static str, ErrorCode> {
+    let id = group.to_owned();
+    with_coordinator(shard, group, move |_owner_shard, context: Rc<GroupPartition>| async move {
+        match context.machine.groups.borrow().get(id.as_str()).map(|group| &group.kind) {
+            Some(GroupKind::Share(share)) => Ok(share.state()),
+            _ => Err(ErrorCode::GroupIdNotFound),
+        }
+    })
+    .await
+}
+
+/// Asks the group coordinator, on this broker or another, whether a share group has members.
+///
+/// # Errors
+/// The group coordinator is not available.
+pub(crate) async fn has_members(shard: &Rc<Shard>, group: &str) -> Result<bool, ErrorCode> {
+    let Some(partition) = super::partition_of(shard, group) else { return Ok(false) };
+    let coordinator = || shard.view.image().partition(partition.topic, partition.index)?.leader;
+    let leader = coordinator().ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    let has_members = if leader == shard.node.broker_id {
+        state(shard, group).await.map(|it| it != "Empty")
+    } else {
+        let request = ShareGroupDescribeRequest { group_ids: vec![group], ..Default::default() };
+        let described = shard.network.peers.send_request(shard, leader, &request, |response| {
+            match response.groups.first().ok_or(ErrorCode::UnknownServerError)? {
+                it if it.error_code.is_error() => Err(it.error_code),
+                it => Ok(it.group_state != "Empty"),
+            }
+        });
+        // A stalled coordinator is replaced long before the request to it times out.
+        let replaced = async {
+            while coordinator() == Some(leader) {
+                shard.view.until_advanced().await;
+            }
+            Err(ErrorCode::NotCoordinator)
+        };
+        or(described, replaced).await.and_then(|it| it)
+    };
+    match has_members {
+        Err(ErrorCode::GroupIdNotFound) => Ok(false),
+        // During a rolling upgrade the coordinator may run a release that cannot be asked.
+        Err(ErrorCode::UnsupportedVersion) => Ok(true),
+        result => result,
+    }
 }
 
 /// Adds (`Some`) or removes (`None`) initialized topics of a share group, and returns once the

@@ -24,6 +24,7 @@ use super::states::{SharePartitionKey, ShareState};
 use super::window::{AcknowledgeError, Acknowledged, Window};
 use super::{InFlightStats, dead_letters, persister};
 use crate::coordinators::engine::timers::Timer;
+use crate::coordinators::groups;
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered;
 use crate::shard::Shard;
@@ -165,6 +166,16 @@ impl SharePartition {
         let mut window = match snapshot {
             Some(snapshot) => Window::restore(&snapshot).inherited(self.partition.high_watermark()),
             None => {
+                // A former member must not choose the start offset of a later group of this name.
+                // If the group is deleted after this check, the state epoch fences the write.
+                if !persister::retry(shard, || groups::has_share_members(shard, &self.key.group))
+                    .await?
+                {
+                    tracing::debug!(group = self.key.group.to_string(), partition = %self.key.partition,
+                        "share group has no members; its start offset is not initialized");
+                    // Clients retry after this error, and join again with their next heartbeat.
+                    return Err(ErrorCode::NotLeaderOrFollower);
+                }
                 let start = self.first_offset(&self.settings(shard).reset, shard).await?;
                 Window::restore(&super::window::ShareSnapshot { start, ..Default::default() })
             }

@@ -80,10 +80,18 @@ async fn with_retries(
     key: &SharePartitionKey,
     operation: StateOperation,
 ) -> Result<ShareState, ErrorCode> {
+    retry(shard, || attempt(shard, key, operation.clone())).await
+}
+
+/// Repeats a call to a coordinator while that is unavailable, until the write timeout.
+pub(super) async fn retry<T, F: Future<Output = Result<T, ErrorCode>>>(
+    shard: &Shard,
+    call: impl Fn() -> F,
+) -> Result<T, ErrorCode> {
     let deadline = shard.world.now() + shard.shares.settings.write_timeout;
     let mut backoff = RETRY_BACKOFF;
     loop {
-        let done = attempt(shard, key, operation.clone()).await;
+        let done = call().await;
         let is_retriable = matches!(
             done,
             Err(ErrorCode::CoordinatorLoadInProgress

@@ -23,6 +23,7 @@ use super::window::ShareSnapshot;
 use crate::coordinators::engine::writer::{self, Records};
 use crate::coordinators::engine::{self, CoordinatorPartitions, Now, StateMachine, StoredRecord};
 use crate::shard::Shard;
+use crate::shard::metrics::Count;
 
 /// The internal topic that stores share-partition state.
 pub(crate) const TOPIC: &str = "__share_group_state";
@@ -203,7 +204,7 @@ impl StateMachine for ShareStateMachine {
 
     fn complete_write(
         context: &ShareCoordinatorPartition,
-        _shard: &Shard,
+        shard: &Shard,
         completion: Completion,
         outcome: Result<(), ErrorCode>,
     ) {
@@ -211,6 +212,13 @@ impl StateMachine for ShareStateMachine {
         let (Completion::Snapshot(key, ..) | Completion::Deleted(key, _)) = &completion;
         if let Some(state) = states.get_mut(key) {
             state.pending_writes = state.pending_writes.saturating_sub(1);
+            let is_from_leader = matches!(completion, Completion::Snapshot(_, (_, 0..), _));
+            let discarded = state.snapshot.as_ref().filter(|_| outcome.is_ok() && !is_from_leader);
+            if let Ok(count @ 1..) = u64::try_from(discarded.map_or(0, ShareSnapshot::archiving)) {
+                tracing::warn!(group = key.group.to_string(), partition = %key.partition, count,
+                    "share state with pending dead letters was reset or deleted");
+                shard.metrics.add(Count::ShareDeadLettersFailed, count);
+            }
         }
         let done = match completion {
             Completion::Snapshot(key, (snapshot, leader_epoch), done) => {

@@ -1,5 +1,7 @@
 //! ShareGroupDescribe (key 77), version 1: the state and the members of share groups.
 
+use std::rc::Rc;
+
 use metadata::Image;
 use metadata::acl::{Operation, ResourceType};
 use metadata::control::SHARE_VERSION;
@@ -12,6 +14,7 @@ use super::{Request, RequestError};
 use crate::coordinators::groups::{self, ShareMemberDescription};
 use crate::partitions::response::EncodedResponse;
 use crate::server::authorizer::Authorizer;
+use crate::shard::Shard;
 
 /// Describes each group.
 pub(super) async fn handle(
@@ -55,6 +58,24 @@ pub(super) async fn handle(
         groups: groups.collect(),
         ..ShareGroupDescribeResponse::default()
     })
+}
+
+/// Responds to another broker, which needs only the state of each group.
+pub(in crate::server) async fn describe_states<'a>(
+    shard: &Rc<Shard>,
+    body: &ShareGroupDescribeRequest<'a>,
+) -> ShareGroupDescribeResponse<'a> {
+    let mut response = ShareGroupDescribeResponse::default();
+    for group_id in &body.group_ids {
+        let state = groups::share_state(shard, group_id).await;
+        response.groups.push(ShareGroupDescribed {
+            group_id,
+            group_state: state.unwrap_or_default(),
+            error_code: state.err().unwrap_or_default(),
+            ..ShareGroupDescribed::default()
+        });
+    }
+    response
 }
 
 fn member<'a>(image: &'a Image, member: &'a ShareMemberDescription) -> ShareGroupMember<'a> {

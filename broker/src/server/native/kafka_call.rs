@@ -14,6 +14,7 @@ use protocol::kafka::delete_share_group_state::DeleteShareGroupStateRequest;
 use protocol::kafka::describe_share_group_offsets::DescribeShareGroupOffsetsRequest;
 use protocol::kafka::list_offsets::ListOffsetsRequest;
 use protocol::kafka::read_share_group_state::ReadShareGroupStateRequest;
+use protocol::kafka::share_group_describe::ShareGroupDescribeRequest;
 use protocol::kafka::write_share_group_state::WriteShareGroupStateRequest;
 use protocol::kafka::write_txn_markers::WriteTxnMarkersRequest;
 use protocol::native::kafka_call::{KafkaCallRequest, KafkaCallResponse as Head};
@@ -25,7 +26,7 @@ use super::{NativeError, Request};
 use crate::partitions::response::EncodedResponse;
 use crate::server::kafka::{
     RequestError, add_partitions_to_txn, describe_share_group_offsets, is_tunneled, list_offsets,
-    serve_tunneled, share_group_state, write_txn_markers,
+    serve_tunneled, share_group_describe, share_group_state, write_txn_markers,
 };
 use crate::shard::membership;
 use crate::shard::peers::FRESH_CALL_WINDOW;
@@ -80,6 +81,10 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, Nat
                 &list_offsets::respond(shard, &body, version.number, &BTreeSet::new()).await,
                 version,
             )?
+        }
+        Api::ShareGroupDescribe => {
+            let body: ShareGroupDescribeRequest<'_> = decode(body, version)?;
+            encode(&share_group_describe::describe_states(shard, &body).await, version)?
         }
         Api::ReadShareGroupState => {
             let body: ReadShareGroupStateRequest<'_> = decode(body, version)?;
