@@ -282,6 +282,18 @@ impl Cluster {
         Ok(self.peer_at(&self.address_of(broker)?).await?)
     }
 
+    /// Like [`Self::peer`], for a broker that FindCoordinator named. The cached metadata may lack
+    /// that broker or have its former address, and a client without partitions never refreshes it.
+    pub(crate) async fn coordinator(&self, broker: i32) -> Result<Peer, ClientError> {
+        let error = match self.peer(broker).await {
+            Ok(peer) => return Ok(peer),
+            Err(error) => error,
+        };
+        let tried = self.address_of(broker).ok();
+        self.refresh_view().await?;
+        if self.address_of(broker).ok() == tried { Err(error) } else { self.peer(broker).await }
+    }
+
     /// Returns the `host:port` at which this client reaches the broker with id `broker`.
     pub(crate) fn reachable_address_of(&self, broker: i32) -> Result<String, ClientError> {
         let address = self.address_of(broker)?;

@@ -163,7 +163,7 @@ impl TransactionalId {
         let commit = async || {
             let broker =
                 self.cluster.any_peer().await?.find_group_coordinator(&member.group).await?;
-            let coordinator = self.cluster.peer(broker).await?;
+            let coordinator = self.cluster.coordinator(broker).await?;
             coordinator.commit_in_transaction(producer, (member, offsets)).await
         };
         self.with_retries(commit).await.map_err(offset_commit_error)
@@ -189,7 +189,8 @@ impl TransactionalId {
                 }
             };
             self.coordinator.set(Some(coordinator));
-            let outcome = async { attempt(&self.cluster.peer(coordinator).await?).await }.await;
+            let outcome =
+                async { attempt(&self.cluster.coordinator(coordinator).await?).await }.await;
             if outcome.as_ref().is_err_and(|error| !is_concurrent_transactions(error)) {
                 self.coordinator.set(None);
             }

@@ -168,6 +168,28 @@ impl Fixture {
 }
 
 #[test]
+fn client_reaches_a_coordinator_that_was_absent_from_its_metadata() {
+    const OFFSETS: &str = "__consumer_offsets";
+    run_scenario(1, async |fixture| {
+        let (admin, world) = (fixture.admin(), &fixture.world);
+        admin.group_offsets("g").await.unwrap();
+        fixture.sim.isolate(ABSENT_BROKER.machine(), true);
+        world.sleep(TIMEOUT).await;
+        let stale = connect(world, false).await;
+        assert!(stale.view().brokers.iter().all(|it| it.id != 3));
+        fixture.sim.net().heal();
+        world.sleep(TIMEOUT).await;
+        let partitions = &admin.describe_topic(OFFSETS).await.unwrap().partitions;
+        let moves = partitions.iter().map(|it| ((OFFSETS.to_owned(), it.index), Some(vec![3])));
+        admin.reassign(&Vec::from_iter(moves)).await.unwrap();
+        world.sleep(TIMEOUT).await;
+        let partitions = &admin.describe_topic(OFFSETS).await.unwrap().partitions;
+        assert!(partitions.iter().all(|it| it.leader == Some(3)));
+        assert!(Admin::new(&stale).group_offsets("g").await.unwrap().is_empty());
+    });
+}
+
+#[test]
 fn partition_moved_off_an_isolated_broker_can_move_back() {
     run_scenario(1, async |fixture| {
         fixture.reassign(0, &[1, 2, 3]).await;
