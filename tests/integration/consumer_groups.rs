@@ -39,7 +39,7 @@ pub(crate) fn find(client: &mut Client, group: &str) {
     }
 }
 
-fn topic_id(client: &mut Client, name: &str) -> TopicId {
+pub(crate) fn topic_id(client: &mut Client, name: &str) -> TopicId {
     look_up(client, name).0
 }
 

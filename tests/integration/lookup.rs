@@ -23,7 +23,9 @@ use protocol::kafka::produce::ProduceResponse;
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 
 use crate::cli;
+use crate::fixture::{is_apache_kafka, now_ms};
 use crate::requests::produce_request;
+use crate::wait::eventually;
 use crate::wire::{Client, Server, batch, idempotent};
 
 fn produce(client: &mut Client, topic: &str, timestamps: &[i64]) {
@@ -56,6 +58,22 @@ fn offset(
     let body = response.read::<ListOffsetsResponse<'_>>();
     let found = &body.topics[0].partitions[0];
     (found.error_code, found.offset, found.timestamp, found.leader_epoch)
+}
+
+/// Sends OffsetForLeaderEpoch. Returns the error code, leader epoch and end offset.
+fn epoch_end(
+    client: &mut Client,
+    version: i16,
+    partition: i32,
+    (current_leader_epoch, leader_epoch): (i32, i32),
+) -> (ErrorCode, i32, i64) {
+    let partition = OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch };
+    let topics = vec![OffsetForLeaderTopic { topic: "t", partitions: vec![partition] }];
+    let request = OffsetForLeaderEpochRequest { topics, replica_id: -1 };
+    let response = client.call(Api::OffsetForLeaderEpoch, version, &request);
+    let body = response.read::<OffsetForLeaderEpochResponse<'_>>();
+    let end = &body.topics[0].partitions[0];
+    (end.error_code, end.leader_epoch, end.end_offset)
 }
 
 const NOW: i64 = 1_795_000_000_000;
@@ -179,6 +197,49 @@ fn an_unset_max_timestamp_does_not_bypass_timestamp_validation() {
     assert_eq!(error, i64::from(ErrorCode::InvalidTimestamp.code()));
 }
 
+/// Settings with which a broker uploads and deletes the segments of a tiered topic within seconds.
+pub(crate) const FAST_TIERING: &str = "\"remote.log.manager.task.interval.ms\" = 200\n\
+    \"log.retention.check.interval.ms\" = 200\n";
+
+/// The settings that move every record of a topic to the remote tier.
+pub(crate) const REMOTE_ONLY: [&str; 3] =
+    ["-sremote.storage.enable=true", "-slocal.retention.ms=1", "-ssegment.ms=1000"];
+
+/// Waits until the local log of `t` starts at `start`.
+pub(crate) fn await_local_start(client: &mut Client, start: i64) {
+    const EARLIEST_LOCAL: i64 = -4;
+    eventually("the records are only remote", || offset(client, 8, EARLIEST_LOCAL, -1).1 == start);
+}
+
+#[test]
+fn offset_for_leader_epoch_finds_epochs_in_the_remote_tier() {
+    if is_apache_kafka() {
+        return;
+    }
+    let store = tempfile::TempDir::new_in(tests::paths::target()).unwrap();
+    let url = format!("file://{}", store.path().display());
+    let mut server =
+        Server::start_with(&["--object-storage", &url], &format!("[defaults]\n{FAST_TIERING}"));
+    assert_eq!(server.connect().create("t", 1, &[]), ErrorCode::None);
+    // One segment of several blocks. Each restart begins a leader epoch, and one has no records.
+    let (large, mut ends, mut end) = (batch(&vec![now_ms(); 40_000]), Vec::<(i32, _)>::new(), 0);
+    for batches in [1, 12, 0, 25, 3] {
+        let mut client = server.connect();
+        (0..batches).for_each(|_| send(&mut client, "t", &large));
+        end += batches * 40_000;
+        let epoch = offset(&mut client, 7, -1, -1).3;
+        let with_records = if batches == 0 { ends[1].1 } else { (ErrorCode::None, epoch, end) };
+        ends.push((epoch, with_records));
+        server.kill_and_restart();
+    }
+    cli::run(&server.plan, &[&["topic", "alter", "t"][..], &REMOTE_ONLY].concat());
+    let mut client = server.connect();
+    await_local_start(&mut client, end);
+    for (epoch, expected) in ends {
+        assert_eq!(epoch_end(&mut client, 4, 0, (-1, epoch)), expected, "epoch {epoch}");
+    }
+}
+
 #[test]
 fn offset_for_leader_epoch_returns_end_of_epoch() {
     let server = Server::start(&[]);
@@ -186,16 +247,8 @@ fn offset_for_leader_epoch_returns_end_of_epoch() {
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     produce(&mut client, "t", &[NOW, NOW]);
     for version in Api::OffsetForLeaderEpoch.served() {
-        let mut end_of = |partition, current_leader_epoch, leader_epoch| {
-            let partition =
-                OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch };
-            let topics = vec![OffsetForLeaderTopic { topic: "t", partitions: vec![partition] }];
-            let request = OffsetForLeaderEpochRequest { topics, replica_id: -1 };
-            let response = client.call(Api::OffsetForLeaderEpoch, version, &request);
-            let body = response.read::<OffsetForLeaderEpochResponse<'_>>();
-            let end = &body.topics[0].partitions[0];
-            (end.error_code, end.leader_epoch, end.end_offset)
-        };
+        let mut end_of =
+            |index, current, epoch| epoch_end(&mut client, version, index, (current, epoch));
         assert_eq!(end_of(0, -1, 0), (ErrorCode::None, 0, 2));
         assert_eq!(end_of(0, 0, 0), (ErrorCode::None, 0, 2));
         assert_eq!(end_of(0, -1, 7), (ErrorCode::None, -1, -1));

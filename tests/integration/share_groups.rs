@@ -29,6 +29,7 @@ use crate::wire::{Client, PendingRequest, Server, batch};
 mod acknowledgements;
 mod added_partitions;
 mod commands;
+mod elections;
 mod errors;
 mod extras;
 mod log_changes;
@@ -123,6 +124,11 @@ impl Member {
     /// Joins the group over the given connection.
     fn with(mut client: Client, id: &str) -> Self {
         let topic = join(&mut client, "g", id);
+        Self::outside(client, id, topic)
+    }
+
+    /// A client that fetches without having joined the group.
+    fn outside(client: Client, id: &str, topic: TopicId) -> Self {
         Self {
             client,
             id: id.to_owned(),

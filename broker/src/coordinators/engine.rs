@@ -24,8 +24,9 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_lite::future::or;
 use protocol::mutation::{self, Bug};
-use protocol::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
+use protocol::{BrokerId, ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 use runtime::{Nanos, ShardId, TaskClass};
 
 use crate::partitions::partition::Partition;
@@ -346,6 +347,30 @@ pub(crate) fn partition_of<M: StateMachine>(shard: &Shard, key: &str) -> Option<
     let index =
         i32::try_from(protocol::kafka::group_log::coordinator_partition_for(key, count)).ok()?;
     Some(TopicPartition { topic: topic.id, index: PartitionIndex::new(index)? })
+}
+
+/// Returns the broker that leads `partition`, if one does.
+pub(crate) fn leader_of(shard: &Shard, partition: TopicPartition) -> Option<BrokerId> {
+    shard.view.image().partition(partition.topic, partition.index)?.leader
+}
+
+/// Awaits a request to `leader` for as long as that leads `partition`. A stalled leader is replaced
+/// long before the request times out.
+///
+/// # Errors
+/// `NotCoordinator` if the leader was replaced, or the request's error.
+pub(crate) async fn while_leading<T>(
+    shard: &Shard,
+    (leader, partition): (BrokerId, TopicPartition),
+    request: impl Future<Output = Result<T, ErrorCode>>,
+) -> Result<T, ErrorCode> {
+    let replaced = async {
+        while leader_of(shard, partition) == Some(leader) {
+            shard.view.until_advanced().await;
+        }
+        Err(ErrorCode::NotCoordinator)
+    };
+    or(request, replaced).await
 }
 
 /// Runs `work` on the shard that leads the partition for `key`.

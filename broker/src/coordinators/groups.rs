@@ -62,7 +62,7 @@ pub(crate) use positions::{GroupPositions, for_each, rebalances};
 pub(crate) use settings::MEMBER_BYTES_MAX;
 pub(crate) use share::ShareMemberDescription;
 pub(crate) use share_members::{
-    ShareHeartbeat, describe as describe_share, has_members as has_share_members,
+    ShareGroupLock, ShareHeartbeat, describe as describe_share, has_members as has_share_members,
     heartbeat as share_heartbeat, state as share_state, update_initialized_topics,
 };
 

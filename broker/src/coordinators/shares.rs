@@ -29,15 +29,18 @@ use crate::config::BrokerConfig;
 use crate::controller_client::topics::{self, InternalTopic};
 use crate::coordinators::engine::timers::Timers;
 use crate::coordinators::engine::{self, CoordinatorPartitions};
+use crate::coordinators::groups::ShareGroupLock;
 use crate::coordinators::internal_topics::InternalTopicHandler;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
+use epochs::EpochStart;
 use partition::SharePartition;
 use sessions::Sessions;
 use settings::{GroupSettings, Settings};
-use states::{ShareState, ShareStateMachine};
+use states::ShareStateMachine;
 
 mod dead_letters;
+mod epochs;
 mod fetch;
 mod partition;
 mod persister;
@@ -54,13 +57,13 @@ pub(crate) use fetch::{FetchedSharePartition, ShareFetchParams};
 pub(crate) use persister::{delete_local_state, read_local_state, write_local_state};
 pub(crate) use requests::{
     AckOutcome, PartitionAcks, acknowledge, advance_session, close_disconnected_session,
-    release_acquired, verify_states,
+    release_acquired, verify_local_state,
 };
 pub(crate) use sessions::{
     FINAL_SESSION_EPOCH, INITIAL_SESSION_EPOCH, SessionChanges, SessionUpdate, ShareMemberKey,
 };
 pub(crate) use share_fetch::{ShareFetchResult, share_fetch};
-pub(crate) use states::{SharePartitionKey, TOPIC};
+pub(crate) use states::{SharePartitionKey, StateWrite, TOPIC};
 pub(crate) use window::{AcknowledgeError, AcquiredRecords, ShareSnapshot};
 
 /// Maximum number of share-partitions on one shard.
@@ -235,20 +238,21 @@ impl InternalTopicHandler for Shares {
 /// Deletes an empty group's stored state for `partitions`.
 ///
 /// # Errors
-/// The share coordinator is not available or the write fails.
+/// The share coordinator or a partition leader is not available, or the write fails.
 pub(crate) async fn delete_state(
     shard: &Rc<Shard>,
-    group: &str,
+    (group, lock): (&str, &ShareGroupLock),
     partitions: &[TopicPartition],
 ) -> Result<(), ErrorCode> {
     for partition in partitions {
         let key = SharePartitionKey { group: Arc::from(group), partition: *partition };
-        match persister::delete(shard, &key).await {
+        match persister::replace(shard, &key, lock, None).await {
             // The state of a deleted topic is deleted with it.
             Err(ErrorCode::UnknownTopicId)
                 if shard.view.image().topic(partition.topic).is_none() => {}
             forgotten => forgotten?,
         }
+        requests::verify_state(shard, &key).await?;
     }
     Ok(())
 }
@@ -305,46 +309,59 @@ pub(crate) async fn in_flight_stats(
 /// Sets the share-partition start offset of an empty group, discarding its in-flight state.
 ///
 /// # Errors
-/// The share coordinator is not available or the write fails.
+/// The share coordinator or the partition leader is not available, or the write fails.
 pub(crate) async fn set_start(
     shard: &Rc<Shard>,
-    group: &str,
+    (group, lock): (&str, &ShareGroupLock),
     partition: TopicPartition,
     start: i64,
 ) -> Result<(), ErrorCode> {
     let key = SharePartitionKey { group: Arc::from(group), partition };
-    persister::write(
-        shard,
-        &key,
-        (ADMIN_LEADER_EPOCH, 0),
-        ShareSnapshot { start, batches: Vec::new() },
-    )
-    .await
+    // The administrator chose the offset from the log of the current leader.
+    let chosen_in =
+        EpochStart { leader_epoch: leader_epoch(shard, partition)?, start_offset: start };
+    let write = StateWrite {
+        leader_epoch: ADMIN_LEADER_EPOCH,
+        state_epoch: 0,
+        snapshot: ShareSnapshot { start, batches: Vec::new() },
+        epoch_history: vec![chosen_in],
+    };
+    persister::replace(shard, &key, lock, Some(&write)).await?;
+    requests::verify_state(shard, &key).await
 }
 
 /// Starts a group at offset 0 in a partition, unless it has a start offset there already.
 ///
 /// # Errors
-/// The share coordinator is unavailable, or the state changed concurrently.
+/// The share coordinator is unavailable, or the state or the leader changed concurrently.
 pub(crate) async fn initialize(
     shard: &Rc<Shard>,
     group: &str,
     partition: TopicPartition,
 ) -> Result<(), ErrorCode> {
-    const FIRST_LEADER_EPOCH: i32 = 0;
-    // Reading as a leader would make a leader in the first epoch load its state again.
+    // Reading as the leader would make the leader load its state again.
     if read(shard, group, partition).await?.is_some() {
         return Ok(());
     }
     let key = SharePartitionKey { group: Arc::from(group), partition };
-    match persister::read(shard, &key, FIRST_LEADER_EPOCH).await {
-        Ok(ShareState { snapshot: None, epoch, .. }) => {
-            let state = ShareSnapshot { start: 0, batches: Vec::new() };
-            persister::write(shard, &key, (FIRST_LEADER_EPOCH, epoch), state).await
-        }
-        Ok(_) | Err(ErrorCode::FencedLeaderEpoch) => Ok(()),
-        Err(code) => Err(code),
+    let leader_epoch = leader_epoch(shard, partition)?;
+    let state = persister::read(shard, &key, leader_epoch).await?;
+    if state.snapshot.is_some() {
+        return Ok(());
     }
+    let write = StateWrite {
+        leader_epoch,
+        state_epoch: state.epoch,
+        snapshot: ShareSnapshot { start: 0, batches: Vec::new() },
+        epoch_history: Vec::new(),
+    };
+    persister::write(shard, &key, write).await
+}
+
+fn leader_epoch(shard: &Shard, id: TopicPartition) -> Result<i32, ErrorCode> {
+    let image = shard.view.image();
+    let partition = image.partition(id.topic, id.index).ok_or(ErrorCode::UnknownTopicId)?;
+    Ok(partition.leader_epoch.get())
 }
 
 /// The leader epoch used by administrative requests, which do not come from the partition leader.

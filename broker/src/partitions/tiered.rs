@@ -156,6 +156,59 @@ pub(crate) async fn offset_for_time(
         }
         Ok(None)
     };
+    with_lookup_timeout(shard, search).await
+}
+
+/// Finds the largest leader epoch at or below `epoch`, which is older than the local log's epochs,
+/// and its end offset. Returns `None` if the partition was never tiered.
+///
+/// # Errors
+/// See [`offset_for_time`].
+pub(crate) async fn epoch_end(
+    shard: &Shard,
+    log: &Log,
+    epoch: LeaderEpoch,
+) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
+    let (id, tiering) = (log.partition(), &shard.tiering);
+    let Some(remote) = remote_log(shard, id) else { return Ok(None) };
+    let (start, local_start) = (remote.start(), log.log_start_offset().get());
+    let search = async {
+        let (mut floor, mut end) = (None, local_start);
+        for segment in remote.segments_from(start).take_while(|it| it.name.base < local_start) {
+            if segment.last_epoch <= epoch.get() {
+                floor = floor.max(LeaderEpoch::new(segment.last_epoch));
+                continue;
+            }
+            // A binary search for the first batch of a later epoch.
+            let index = load::wait(tiering, || load::index(tiering, id, segment)).await?;
+            let mut blocks = 0..index.blocks.len();
+            while !blocks.is_empty() {
+                let number = blocks.start.midpoint(blocks.end);
+                let block = load::wait(tiering, || load::block(tiering, &index, number)).await?;
+                load::set_drained(tiering, &index, number, true);
+                for batch in batches(&block.bytes, 0) {
+                    if batch.leader_epoch > epoch.get() {
+                        (end, blocks.end) = (end.min(batch.base), number);
+                        break;
+                    }
+                    floor = floor.max(LeaderEpoch::new(batch.leader_epoch));
+                }
+                if blocks.end > number {
+                    blocks.start = number + 1;
+                }
+            }
+            break;
+        }
+        let end = Offset::new(end.max(remote.log_start(local_start)));
+        Ok(end.map(|end| (floor.unwrap_or(epoch), end)))
+    };
+    with_lookup_timeout(shard, search).await
+}
+
+async fn with_lookup_timeout<T>(
+    shard: &Shard,
+    search: impl Future<Output = Result<T, ErrorCode>>,
+) -> Result<T, ErrorCode> {
     let image = shard.view.image();
     let millis = settings::layers(shard, &image).number("remote.list.offsets.request.timeout.ms");
     let timeout = Duration::from_millis(millis.unwrap_or(30_000));

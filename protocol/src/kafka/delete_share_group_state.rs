@@ -27,6 +27,9 @@ crate::message! {
     struct DeleteStatePartition {
         /// The partition index.
         partition: i32, in 0..;
+    } tagged {
+        /// The state epoch that the state must have, or -1 for any. A Corelog extension.
+        10_000 => state_epoch: i32 = -1, in 0..;
     }
 
     /// The DeleteShareGroupState response.

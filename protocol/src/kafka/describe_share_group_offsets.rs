@@ -17,6 +17,9 @@ crate::message! {
     } tagged {
         /// Whether to also report in-flight records.
         10_000 => with_work: bool, in 0..;
+        /// Between brokers only: the stored state was reset or deleted, so the partition leader
+        /// must check the state that it holds in memory.
+        10_001 => verify_state: bool, in 0..;
     }
 
     /// One group in the DescribeShareGroupOffsets request.

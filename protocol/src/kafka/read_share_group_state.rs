@@ -5,7 +5,7 @@
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
-use crate::kafka::share_state_log::StateBatch;
+use crate::kafka::share_state_log::{EpochStart, StateBatch};
 
 crate::message! {
     /// The ReadShareGroupState request.
@@ -61,7 +61,7 @@ crate::message! {
         /// The delivery state of records at or after the start offset.
         state_batches: Vec<StateBatch>, in 0..;
     } tagged {
-        /// The epoch of the partition leader that wrote the state, or -1 if none did.
-        10_000 => written_in_epoch: i32 = -1, in 0..;
+        /// The leader epochs that were written with the state. Tag 10,000 is retired.
+        10_001 => epoch_history: Vec<EpochStart>, in 0..;
     }
 }

@@ -61,7 +61,7 @@ crate::message! {
     struct ShareSnapshotValue {
         /// The number of earlier snapshots.
         snapshot_epoch: i32, in 0..;
-        /// The state epoch, incremented when an administrator resets the state.
+        /// The state epoch, which a partition leader's next write must name.
         state_epoch: i32, in 0..;
         /// The epoch of the partition's leader when this was written.
         leader_epoch: i32, in 0..;
@@ -77,6 +77,17 @@ crate::message! {
     } tagged {
         /// The number of records at or after the start offset whose delivery is complete, or -1.
         0 => delivery_complete_count: i32 = -1, in 0..;
+        /// The latest leader epochs of the log that the state describes, oldest first. A Corelog
+        /// extension.
+        10_000 => epoch_history: Vec<EpochStart>, in 0..;
+    }
+
+    /// A leader epoch of a partition's log.
+    struct EpochStart {
+        /// The leader epoch.
+        leader_epoch: i32, in 0..;
+        /// The offset at which the epoch begins.
+        start_offset: i64, in 0..;
     }
 
     /// A contiguous range of records with the same delivery state.

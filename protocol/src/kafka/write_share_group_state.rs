@@ -6,7 +6,7 @@
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
-use crate::kafka::share_state_log::StateBatch;
+use crate::kafka::share_state_log::{EpochStart, StateBatch};
 
 crate::message! {
     /// The WriteShareGroupState request.
@@ -39,6 +39,9 @@ crate::message! {
         delivery_complete_count: i32 = -1, in 1.., else ignored;
         /// The delivery state of records at or after the start offset.
         state_batches: Vec<StateBatch>, in 0..;
+    } tagged {
+        /// The latest leader epochs of the log that the state describes, oldest first.
+        10_000 => epoch_history: Vec<EpochStart>, in 0..;
     }
 
     /// The WriteShareGroupState response.

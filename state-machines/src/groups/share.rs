@@ -4,7 +4,7 @@
 //! Any number of members may consume a partition, so there is no revocation and an assignment takes
 //! effect immediately. Members are not persisted. After a restart or a coordinator change they are
 //! unknown; they rejoin on their next heartbeat and keep their acquired records. Only the group's
-//! existence and the topics it has consumed are written to the log.
+//! existence, its number of members and the topics it has consumed are written to the log.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -83,6 +83,12 @@ pub struct ShareGroup {
     epoch: i32,
     members: BTreeMap<Rc<str>, Member>,
     joined: u64,
+    /// How many members of the previous coordinator have not joined again.
+    absent: usize,
+    /// When the group was read from the log.
+    loaded_at: Nanos,
+    /// The number of present and absent members in the last record.
+    member_count: usize,
     /// The metadata version for which the assignment was computed.
     metadata_version: Option<i64>,
     /// The name and partition count of each topic that the group has consumed.
@@ -137,6 +143,9 @@ impl ShareGroup {
             epoch: 0,
             members: BTreeMap::new(),
             joined: 0,
+            absent: 0,
+            loaded_at: Nanos::ZERO,
+            member_count: 0,
             metadata_version: None,
             initialized_topics: BTreeMap::new(),
             is_initializing: false,
@@ -156,11 +165,13 @@ impl ShareGroup {
         topics: &dyn TopicCatalog,
         out: &mut Vec<Action>,
     ) {
+        self.expire_absent(now, heartbeat.session_timeout);
         let result = match heartbeat.epoch {
             LEAVE_GROUP_EPOCH => self.leave(&heartbeat.member_id, topics),
             _ => self.join_or_renew(now, heartbeat, topics),
         };
         let result = result.unwrap_or_else(ConsumerHeartbeatResult::error);
+        self.count_members();
         if result.code != ErrorCode::None || !self.dirty && self.waiting.is_empty() {
             out.push(Action::Respond(waiter, Reply::Heartbeat(result)));
             return;
@@ -171,6 +182,32 @@ impl ShareGroup {
             out.push(Action::Write(self.writes, self.encode_records()));
         }
         self.waiting.push((self.writes, waiter, result));
+    }
+
+    fn expire_absent(&mut self, now: Now, session_timeout: Duration) {
+        if now.at >= self.loaded_at + session_timeout {
+            self.absent = 0;
+        }
+    }
+
+    fn count_members(&mut self) {
+        let count = self.members.len() + self.absent;
+        self.dirty |= std::mem::replace(&mut self.member_count, count) != count;
+    }
+
+    /// Checks that no consumer runs, so that the group's offsets may be changed.
+    ///
+    /// # Errors
+    /// `NonEmptyGroup`, or `CoordinatorLoadInProgress` while members of the previous coordinator
+    /// may still join again, which is for one `session_timeout`.
+    pub fn check_empty(&mut self, now: Now, session_timeout: Duration) -> Result<(), ErrorCode> {
+        self.expire_absent(now, session_timeout);
+        self.count_members();
+        match (self.is_idle(), self.absent) {
+            (false, _) => Err(ErrorCode::NonEmptyGroup),
+            (true, 0) => Ok(()),
+            (true, _) => Err(ErrorCode::CoordinatorLoadInProgress),
+        }
     }
 
     fn leave(
@@ -204,21 +241,21 @@ impl ShareGroup {
                 message: "The share group has reached its maximum capacity.",
             });
         }
-        if joins {
+        if joins && !self.members.contains_key(&id) {
+            self.absent = self.absent.saturating_sub(1);
             self.joined += 1;
-            let joined = self.joined;
-            let new_member = || Member {
+            let member = Member {
                 rack_id: None,
                 client_id: Rc::clone(&heartbeat.client_id),
                 client_host: Rc::clone(&heartbeat.client_host),
                 topic_names: Vec::new(),
-                joined,
+                joined: self.joined,
                 epoch: 0,
                 previous_epoch: 0,
                 assigned: Partitions::new(),
                 deadline: Nanos::MAX,
             };
-            self.members.entry(Rc::clone(&id)).or_insert_with(new_member);
+            self.members.insert(Rc::clone(&id), member);
         }
         let member = self.members.get_mut(&id).ok_or(ErrorCode::UnknownMemberId)?;
         if !joins && heartbeat.epoch != member.epoch && heartbeat.epoch != member.previous_epoch {
@@ -422,7 +459,8 @@ impl ShareGroup {
 
     fn encode_records(&self) -> Records {
         let mut records = Records::default();
-        let value = ShareGroupMetadataValue { epoch: self.epoch, metadata_hash: 0 };
+        let member_count = i32::try_from(self.member_count).unwrap_or(i32::MAX);
+        let value = ShareGroupMetadataValue { epoch: self.epoch, metadata_hash: 0, member_count };
         let initialized =
             self.initialized_topics.iter().map(|(id, (name, partitions))| ShareTopicPartitions {
                 topic_id: *id,
@@ -462,7 +500,9 @@ impl ShareGroup {
     pub fn replay(&mut self, key: GroupKey<'_>, value: &[u8]) -> Result<(), DecodeError> {
         self.dirty = false;
         if matches!(key, GroupKey::ShareGroup { .. }) {
-            self.epoch = ShareGroupMetadataValue::read(value)?.epoch;
+            let value = ShareGroupMetadataValue::read(value)?;
+            self.epoch = value.epoch;
+            self.member_count = usize::try_from(value.member_count).unwrap_or(0);
             return Ok(());
         }
         let read = ShareGroupStatePartitionMetadataValue::read(value)?;
@@ -474,6 +514,11 @@ impl ShareGroup {
             })
             .collect();
         Ok(())
+    }
+
+    /// Must be called after the last [`Self::replay`].
+    pub const fn finish_replay(&mut self, now: Now) {
+        (self.absent, self.loaded_at) = (self.member_count, now.at);
     }
 }
 

@@ -19,6 +19,13 @@ impl Log {
         LeaderEpoch::new(self.0.state.borrow().epochs.pairs().first()?.0)
     }
 
+    /// The latest `count` leader epochs with their start offsets, oldest first.
+    pub fn latest_epochs(&self, count: usize) -> Vec<(i32, i64)> {
+        let state = self.0.state.borrow();
+        let pairs = state.epochs.pairs();
+        pairs[pairs.len().saturating_sub(count)..].to_vec()
+    }
+
     /// The leader epoch of the last record; `None` if there is no record.
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
         let state = self.0.state.borrow();

@@ -47,6 +47,20 @@ fn records_of_an_added_partition_count_as_lag_and_are_delivered_after_a_restart(
 }
 
 #[test]
+fn rejected_fetch_of_a_former_member_does_not_skip_an_added_partition() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (mut server, mut client) = with_added_partition();
+    let topic = crate::consumer_groups::topic_id(&mut client, "t");
+    // The restart raises the partition's leader epoch.
+    server.kill_and_restart();
+    let mut former = Member { partition: 1, ..Member::outside(server.connect(), "first", topic) };
+    assert_eq!(former.fetch_and(10, &[]), Err(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(reader_of_added_partition(&server).wait_for_some(10), [(0, 2, 1)]);
+}
+
+#[test]
 fn resetting_another_partition_does_not_skip_an_added_one() {
     let (server, mut client) = with_added_partition();
     assert_eq!(alter_start_offset(&mut client, 0), ErrorCode::None);

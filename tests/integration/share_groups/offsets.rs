@@ -1,5 +1,6 @@
 //! Tests describing, altering and deleting share group offsets, and deleting records under a group.
 
+use protocol::kafka::Request;
 use protocol::kafka::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterSharePartition,
     AlterShareTopic,
@@ -11,13 +12,24 @@ use protocol::kafka::delete_records::{
 use protocol::kafka::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeleteShareTopic,
 };
+use protocol::kafka::delete_share_group_state::{
+    DeleteShareGroupStateRequest, DeleteStatePartition, DeleteStateTopic,
+};
 use protocol::kafka::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ShareOffsetsGroup,
 };
 use protocol::kafka::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use protocol::kafka::share_fetch::ShareForgottenTopic;
+use protocol::kafka::share_state_log::EpochStart;
+use protocol::kafka::write_share_group_state::{
+    WriteShareGroupStateRequest, WriteStatePartition, WriteStateTopic,
+};
+use protocol::native::Frame;
+use protocol::native::kafka_call::KafkaCallResponse;
+use protocol::wire::Wire;
 
 use super::*;
+use crate::acls::members::Peer;
 
 /// The start offset and lag reported for a group that does not exist or has never consumed.
 const NOTHING: (i64, i64) = (-1, -1);
@@ -79,6 +91,60 @@ pub(super) fn leave_group(member: &mut Member) {
     };
     let response = member.client.call(Api::ShareGroupHeartbeat, 1, &request);
     assert_eq!(response.read::<ShareGroupHeartbeatResponse<'_>>().error_code, ErrorCode::None);
+}
+
+#[test]
+fn offsets_cannot_be_changed_before_the_members_return_after_a_restart() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (mut server, _) = begin(&[]);
+    Member::join(&server, "one");
+    server.kill_and_restart();
+    let mut client = server.connect();
+    crate::wait::until("the group is loaded", || progress(&mut client).is_ok());
+    let codes =
+        [alter_start_offset(&mut client, 0), delete_offsets(&mut client), delete(&mut client)];
+    assert_eq!(codes, [ErrorCode::CoordinatorLoadInProgress; 3]);
+    leave_group(&mut Member::join(&server, "one"));
+    assert_eq!(delete(&mut client), ErrorCode::None);
+}
+
+#[test]
+fn late_reset_or_deletion_does_not_change_a_group_that_has_started_since() {
+    fn send<'q, Q: Request + Wire<'q>>(server: &Server, request: &Q) {
+        let (version, mut body) = (Q::API.newest(), Vec::new());
+        request.encode(&mut body, version).unwrap();
+        let response = Peer::connect(server.plan.native).call(Q::API.key(), version.number, &body);
+        KafkaCallResponse::read(&Frame::parse(&response).unwrap()).unwrap();
+    }
+    if is_apache_kafka() {
+        return;
+    }
+    let (server, mut client) = begin(&[]);
+    produce(&mut client, 10);
+    let mut one = Member::join(&server, "one");
+    assert_eq!(one.wait_for_some(10), [(0, 9, 1)]);
+    assert_eq!(one.acknowledge(&[(0, 3, ACCEPT)]), ErrorCode::None);
+    let delete = |state_epoch| {
+        let partitions = vec![DeleteStatePartition { partition: 0, state_epoch }];
+        let topics = vec![DeleteStateTopic { topic_id: one.topic, partitions }];
+        send(&server, &DeleteShareGroupStateRequest { group_id: "g", topics });
+    };
+    let reset = |epoch_history| {
+        let write = WriteStatePartition { leader_epoch: -1, epoch_history, ..Default::default() };
+        let topics = vec![WriteStateTopic { topic_id: one.topic, partitions: vec![write] }];
+        send(&server, &WriteShareGroupStateRequest { group_id: "g", topics });
+    };
+    // These name the state epoch of a group without state.
+    delete(0);
+    reset(vec![EpochStart::default()]);
+    assert_eq!(progress(&mut client), Ok((4, 6)));
+    // The requests of earlier releases name none.
+    reset(Vec::new());
+    assert_eq!(progress(&mut client), Ok((0, 10)));
+    delete(-1);
+    assert_eq!(progress(&mut client), Ok(NOTHING));
 }
 
 #[test]

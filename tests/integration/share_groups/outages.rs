@@ -11,10 +11,11 @@ use super::extras::await_records;
 use super::offsets::{self, progress};
 use super::*;
 use crate::fixture::{end_cluster, start_cluster};
+use crate::wait::eventually;
 
 /// One partition and one replica per internal topic, so that tests can place each on a chosen
 /// broker.
-const SETTINGS: &str = "[defaults]\n\
+pub(super) const SETTINGS: &str = "[defaults]\n\
     \"offsets.topic.num.partitions\" = 1\n\
     \"offsets.topic.replication.factor\" = 1\n\
     \"share.coordinator.state.topic.num.partitions\" = 1\n\
@@ -32,17 +33,17 @@ fn two_brokers(name: &str, remote_topic: &str) -> Option<(Cluster, [Client; 2])>
 
 /// Like `two_brokers`, with the given number of brokers.
 fn with_brokers(brokers: u8, name: &str, remote_topic: &str) -> Option<(Cluster, [Client; 2])> {
-    configured(brokers, name, remote_topic, "")
+    configured(brokers, name, remote_topic, SETTINGS)
 }
 
-/// Like `with_brokers`, with additional lines for the configuration file.
-fn configured(
+/// Like `with_brokers`, with the given configuration file.
+pub(super) fn configured(
     brokers: u8,
     name: &str,
     remote_topic: &str,
-    more: &str,
+    config: &str,
 ) -> Option<(Cluster, [Client; 2])> {
-    let cluster = start_cluster(name, brokers, &format!("{SETTINGS}{more}"))?;
+    let cluster = start_cluster(name, brokers, config)?;
     let mut clients = [0, 1].map(|at| Client::connect(cluster.brokers[at].plan.kafka));
     let allowed = [("errors.deadletterqueue.group.enable", "true")];
     assert_eq!(clients[0].create("t", 1, &[]), ErrorCode::None);
@@ -398,7 +399,9 @@ fn an_outage_of_the_share_coordinator_does_not_stall_other_consumers() {
     // Every fetch needs all fetch memory, and share fetches outwait the consumer's timeout.
     let more = "\"share.coordinator.write.timeout.ms\" = 60000\n\
                 [limits]\nfetch-memory-bytes = 65536\n";
-    let Some((mut cluster, [mut client, _])) = configured(2, "state-outage", STATES, more) else {
+    let config = format!("{SETTINGS}{more}");
+    let Some((mut cluster, [mut client, _])) = configured(2, "state-outage", STATES, &config)
+    else {
         return;
     };
     let plan = cluster.brokers[0].plan.clone();
@@ -420,34 +423,89 @@ fn an_outage_of_the_share_coordinator_does_not_stall_other_consumers() {
     end_cluster(cluster);
 }
 
-#[test]
-fn records_that_replace_accepted_ones_after_an_unclean_election_are_delivered() {
-    let Some((mut cluster, [mut client, _])) = with_brokers(3, "share-unclean", "") else { return };
-    let place = |it: &Partition| if it.topic == "t" { vec![2, 3] } else { vec![1] };
-    crate::replicas::run(&cluster, "topic alter t -smin.insync.replicas=1");
-    crate::replicas::run(&cluster, "topic alter t -sunclean.leader.election.enable=true");
-    cluster.prefer(TIMEOUT, place).unwrap();
-    set(&mut client, &[("share.auto.offset.reset", "earliest")]);
-    let connect = |cluster: &Cluster, at: usize| Client::connect(cluster.brokers[at].plan.kafka);
-    let member = |cluster: &Cluster, at, id| Member {
-        client: connect(cluster, at),
-        ..Member::with(connect(cluster, 0), id)
-    };
-    let (mut old, mut one) = (connect(&cluster, 1), member(&cluster, 1, "one"));
-    produce(&mut old, 10);
-    assert_eq!(one.wait_for_some(100), [(0, 9, 1)]);
-    cluster.brokers[2].stop().unwrap();
-    produce(&mut old, 10);
-    assert_eq!(one.wait_for_some(100), [(10, 19, 1)]);
-    assert_eq!(one.acknowledge(&[(0, 19, ACCEPT)]), ErrorCode::None);
+pub(super) fn connect(cluster: &Cluster, at: usize) -> Client {
+    Client::connect(cluster.brokers[at].plan.kafka)
+}
 
+/// Joins the group on the first broker, and fetches from the broker at index `at`.
+pub(super) fn member(cluster: &Cluster, at: usize, id: &str) -> Member {
+    Member { client: connect(cluster, at), ..Member::with(connect(cluster, 0), id) }
+}
+
+#[test]
+fn member_cannot_join_while_the_offsets_are_deleted_or_reset() {
+    let operations: [fn(&mut Client) -> ErrorCode; 3] =
+        [offsets::delete, offsets::delete_offsets, |it| offsets::alter_start_offset(it, 0)];
+    let config = format!("{SETTINGS}\"share.coordinator.write.timeout.ms\" = 60000\n");
+    let Some((mut cluster, [mut client, _])) = configured(2, "share-lock", STATES, &config) else {
+        return;
+    };
+    set(&mut client, &[("share.auto.offset.reset", "earliest")]);
+    produce(&mut client, 10);
+    for operation in operations {
+        let mut one = member(&cluster, 0, "one");
+        assert_eq!(one.wait_for_some(10), [(0, 9, 1)]);
+        assert_eq!(one.acknowledge(&[(0, 9, ACCEPT)]), ErrorCode::None);
+        offsets::leave(&mut one);
+        // The request waits for the share coordinator. It is repeated if a join came first.
+        cluster.brokers[1].pause().unwrap();
+        let mut admin = connect(&cluster, 0);
+        let request = std::thread::spawn(move || {
+            eventually("the operation succeeds", || operation(&mut admin) == ErrorCode::None);
+        });
+        let join = ShareGroupHeartbeatRequest {
+            group_id: "g",
+            member_id: "one",
+            subscribed_topic_names: Some(vec!["t"]),
+            ..ShareGroupHeartbeatRequest::default()
+        };
+        eventually("a join is refused", || {
+            let response = client.call(Api::ShareGroupHeartbeat, 1, &join);
+            let code = response.read::<ShareGroupHeartbeatResponse<'_>>().error_code;
+            if code == ErrorCode::None {
+                offsets::leave_group(&mut one);
+            }
+            code == ErrorCode::CoordinatorLoadInProgress
+        });
+        cluster.brokers[1].resume().unwrap();
+        request.join().unwrap();
+    }
+    assert_eq!(member(&cluster, 0, "two").wait_for_some(10), [(0, 9, 1)]);
+    end_cluster(cluster);
+}
+
+#[test]
+fn fetch_without_a_share_coordinator_gets_an_error_that_consumers_retry() {
+    let Some((mut cluster, _)) = two_brokers("state-unread", STATES) else { return };
+    let mut one = member(&cluster, 0, "one");
     cluster.brokers[1].kill().unwrap();
-    cluster.brokers[2].start().unwrap();
-    cluster.await_layout(TIMEOUT, |it| it.topic != "t" || it.leader == 3).unwrap();
-    produce(&mut connect(&cluster, 2), 15);
-    assert_eq!(member(&cluster, 2, "two").wait_for_some(100), [(10, 24, 1)]);
+    assert_eq!(one.fetch_and(1, &[]), Err(ErrorCode::NotLeaderOrFollower));
     cluster.brokers[1].start().unwrap();
     end_cluster(cluster);
+}
+
+#[test]
+fn member_that_kept_its_partition_sees_a_reset_and_a_deletion() {
+    // The group coordinator is on the partition leader's broker, and then on another one.
+    for (name, remote_topic) in [("kept-partition", STATES), ("kept-partition-remote", "t")] {
+        let Some((cluster, [mut client, _])) = two_brokers(name, remote_topic) else { return };
+        let leader = usize::from(remote_topic == "t");
+        set(&mut connect(&cluster, leader), &[("share.auto.offset.reset", "earliest")]);
+        produce(&mut connect(&cluster, leader), 10);
+        let mut one = member(&cluster, leader, "one");
+        let mut read_and_leave = |start| {
+            let mut heartbeats = member(&cluster, 0, "one");
+            assert_eq!(one.wait_for_some(10), [(start, 9, 1)], "{name}");
+            assert_eq!(one.acknowledge(&[(start, 9, ACCEPT)]), ErrorCode::None);
+            offsets::leave_group(&mut heartbeats);
+        };
+        read_and_leave(0);
+        assert_eq!(offsets::alter_start_offset(&mut client, 2), ErrorCode::None);
+        read_and_leave(2);
+        assert_eq!(offsets::delete(&mut client), ErrorCode::None);
+        read_and_leave(0);
+        end_cluster(cluster);
+    }
 }
 
 #[test]
@@ -455,9 +513,9 @@ fn former_member_does_not_choose_the_start_offset_of_a_later_group() {
     // The group coordinator is on the partition leader's broker, and then on another one.
     for (name, remote_topic) in [("former-member", STATES), ("former-member-remote", "t")] {
         let Some((cluster, [mut client, _])) = two_brokers(name, remote_topic) else { return };
-        let connect = |at: usize| Client::connect(cluster.brokers[at].plan.kafka);
+        let connect = |at| connect(&cluster, at);
         let leader = usize::from(remote_topic == "t");
-        let member = |id| Member { client: connect(leader), ..Member::with(connect(0), id) };
+        let member = |id| member(&cluster, leader, id);
         produce(&mut connect(leader), 10);
         let mut former = member("one");
         let mut leaving = Member::with(connect(0), "one");

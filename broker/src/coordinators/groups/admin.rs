@@ -8,7 +8,7 @@ use runtime::sync::oneshot;
 use super::classic::ClassicMemberDescription;
 use super::consumer;
 use super::state::{GroupKind, GroupPartition};
-use super::{expire, share_members};
+use super::{ShareGroupLock, expire};
 use crate::coordinators::engine::{with_all_coordinators, with_coordinator};
 use crate::coordinators::shares;
 use crate::shard::Shard;
@@ -105,18 +105,21 @@ pub(crate) async fn describe(
 /// The group does not exist or has members, or its group coordinator is not available on this
 /// broker.
 pub(crate) async fn delete(shard: &Rc<Shard>, group: &str) -> Result<(), ErrorCode> {
-    if let Ok(share) = share_members::describe(shard, group).await {
-        if !share.members.is_empty() {
-            return Err(ErrorCode::NonEmptyGroup);
+    let lock = match ShareGroupLock::acquire(shard, group).await {
+        Ok((lock, partitions)) => {
+            shares::delete_state(shard, (group, &lock), &partitions).await?;
+            Some(lock)
         }
-        shares::delete_state(shard, group, &share.partitions).await?;
-    }
+        Err(ErrorCode::GroupIdNotFound) => None,
+        Err(code) => return Err(code),
+    };
+    let is_share = lock.is_some();
     let id: String = group.to_owned();
     with_coordinator(shard, group, move |owner_shard, context: Rc<GroupPartition>| async move {
         let idle = {
             let groups = context.machine.groups.borrow();
             let group = groups.get(id.as_str()).ok_or(ErrorCode::GroupIdNotFound)?;
-            group.kind.is_idle()
+            group.kind.is_idle() && matches!(group.kind, GroupKind::Share(_)) == is_share
         };
         if !idle {
             return Err(ErrorCode::NonEmptyGroup);

@@ -31,7 +31,11 @@ pub(crate) fn finish(groups: &mut Groups, settings: &Settings, now: Now) {
                 true
             }
             GroupKind::Consumer(_) | GroupKind::Streams(_) => false,
-            GroupKind::Classic(_) | GroupKind::Share(_) => continue,
+            GroupKind::Share(share) => {
+                share.finish_replay(now);
+                continue;
+            }
+            GroupKind::Classic(_) => continue,
         };
         if exists {
             group.recorded = true;

@@ -1,11 +1,11 @@
 //! Routes ShareGroupHeartbeat requests and administrative requests to their share group.
 
 use std::rc::Rc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_lite::future::or;
+use metadata::Resource;
 use metadata::config::{Layers, group_key};
-use metadata::{Image, Resource};
 use protocol::kafka::share_group_describe::ShareGroupDescribeRequest;
 use protocol::{ErrorCode, TopicPartition};
 use runtime::TaskClass;
@@ -15,7 +15,7 @@ use super::consumer::{ConsumerHeartbeatResult, GroupError};
 use super::share::{ShareGroup, ShareHeartbeatParams, ShareMemberDescription};
 use super::state::{Completion, GroupKind, GroupPartition};
 use super::{Group, ensure_group};
-use crate::coordinators::engine::with_coordinator;
+use crate::coordinators::engine::{self, with_coordinator};
 use crate::coordinators::shares;
 use crate::shard::Shard;
 
@@ -72,6 +72,9 @@ fn initialize_added(
     context: &Rc<GroupPartition>,
     group: &str,
 ) -> Option<OneshotReceiver<()>> {
+    if is_locked(context, group) {
+        return None;
+    }
     let image = shard.view.image();
     let added =
         context.with_share(shard, group, |share, _, _| share.begin_initializing(image.as_ref()));
@@ -104,6 +107,12 @@ fn submit_heartbeat(
     let group = request.group.clone();
     if request.epoch == 0 {
         ensure_share_group(shard, context, &group)?;
+        if is_locked(context, &group) {
+            return Err(GroupError {
+                code: ErrorCode::CoordinatorLoadInProgress,
+                message: "The group's offsets are being reset or deleted.",
+            });
+        }
     }
     let heartbeat = to_heartbeat(shard, request);
     let image = shard.view.image();
@@ -136,16 +145,16 @@ fn ensure_share_group(shard: &Shard, context: &GroupPartition, id: &str) -> Resu
     }
 }
 
+/// Returns a group setting whose unit is milliseconds.
+fn duration(shard: &Shard, group: &str, name: &str) -> Duration {
+    let (image, config) = (shard.view.image(), &shard.config);
+    let layers = Layers::new(&image, config.broker_id, &config.kafka_settings);
+    let overrides = image.configs(&Resource::Group(group.to_owned()));
+    let value = layers.group_value(overrides, group_key(name).expect("a known group setting")).0;
+    Duration::from_millis(value.trim().parse().unwrap_or(5_000))
+}
+
 fn to_heartbeat(shard: &Shard, request: ShareHeartbeat) -> ShareHeartbeatParams {
-    let image: &Image = &shard.view.image();
-    let config = &shard.config;
-    let layers = Layers::new(image, config.broker_id, &config.kafka_settings);
-    let overrides = image.configs(&Resource::Group(request.group));
-    let millis = |name: &str| {
-        let key = group_key(name).expect("a known group setting");
-        let value = layers.group_value(overrides, key).0;
-        Duration::from_millis(value.trim().parse().unwrap_or(5_000))
-    };
     ShareHeartbeatParams {
         member_id: Rc::from(request.member_id),
         epoch: request.epoch,
@@ -155,8 +164,8 @@ fn to_heartbeat(shard: &Shard, request: ShareHeartbeat) -> ShareHeartbeatParams 
         topic_names: request
             .topic_names
             .map(|topic_names| topic_names.into_iter().map(Rc::from).collect()),
-        session_timeout: millis("share.session.timeout.ms"),
-        heartbeat_interval: millis("share.heartbeat.interval.ms"),
+        session_timeout: duration(shard, &request.group, "share.session.timeout.ms"),
+        heartbeat_interval: duration(shard, &request.group, "share.heartbeat.interval.ms"),
         size_max: shard.shares.settings.size_max,
     }
 }
@@ -226,8 +235,7 @@ pub(crate) async fn state(shard: &Rc<Shard>, group: &str) -> Result<&'static str
 /// The group coordinator is not available.
 pub(crate) async fn has_members(shard: &Rc<Shard>, group: &str) -> Result<bool, ErrorCode> {
     let Some(partition) = super::partition_of(shard, group) else { return Ok(false) };
-    let coordinator = || shard.view.image().partition(partition.topic, partition.index)?.leader;
-    let leader = coordinator().ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    let leader = engine::leader_of(shard, partition).ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let has_members = if leader == shard.node.broker_id {
         state(shard, group).await.map(|it| it != "Empty")
     } else {
@@ -238,14 +246,7 @@ pub(crate) async fn has_members(shard: &Rc<Shard>, group: &str) -> Result<bool, 
                 it => Ok(it.group_state != "Empty"),
             }
         });
-        // A stalled coordinator is replaced long before the request to it times out.
-        let replaced = async {
-            while coordinator() == Some(leader) {
-                shard.view.until_advanced().await;
-            }
-            Err(ErrorCode::NotCoordinator)
-        };
-        or(described, replaced).await.and_then(|it| it)
+        engine::while_leading(shard, (leader, partition), described).await.and_then(|it| it)
     };
     match has_members {
         Err(ErrorCode::GroupIdNotFound) => Ok(false),
@@ -255,32 +256,92 @@ pub(crate) async fn has_members(shard: &Rc<Shard>, group: &str) -> Result<bool, 
     }
 }
 
+/// Keeps a share group empty while an administrative request changes its state on other brokers.
+/// Until it is dropped, joins and other such requests get `CoordinatorLoadInProgress`.
+#[derive(Debug, Default)]
+pub(crate) struct ShareGroupLock(Arc<()>);
+
+impl ShareGroupLock {
+    /// Locks an empty share group. Also returns the partitions for which it may have state.
+    ///
+    /// # Errors
+    /// The group does not exist, has another type or may have members, another request holds its
+    /// lock, or its group coordinator is not available on this broker.
+    pub(crate) async fn acquire(
+        shard: &Rc<Shard>,
+        group: &str,
+    ) -> Result<(Self, Vec<TopicPartition>), ErrorCode> {
+        let this = Self::default();
+        let (id, lock) = (group.to_owned(), Arc::downgrade(&this.0));
+        with_coordinator(shard, group, move |owner, context: Rc<GroupPartition>| async move {
+            lock_empty(&owner, &context, &id, lock)
+        })
+        .await?;
+        Ok((this, describe(shard, group).await?.partitions))
+    }
+
+    /// Checks that this lock still holds the group.
+    ///
+    /// # Errors
+    /// `NotCoordinator` if the group coordinator has moved since, even if it has moved back.
+    pub(crate) async fn confirm(&self, shard: &Rc<Shard>, group: &str) -> Result<(), ErrorCode> {
+        let (id, lock) = (group.to_owned(), Arc::downgrade(&self.0));
+        with_coordinator(shard, group, move |_owner, context: Rc<GroupPartition>| async move {
+            match context.machine.groups.borrow().get(&*id) {
+                Some(group) if group.lock.ptr_eq(&lock) => Ok(()),
+                _ => Err(ErrorCode::NotCoordinator),
+            }
+        })
+        .await
+    }
+}
+
+fn is_locked(context: &GroupPartition, id: &str) -> bool {
+    context.machine.groups.borrow().get(id).is_some_and(|it| it.lock.strong_count() > 0)
+}
+
+fn lock_empty(
+    shard: &Shard,
+    context: &GroupPartition,
+    id: &str,
+    wanted: Weak<()>,
+) -> Result<(), ErrorCode> {
+    let mut groups = context.machine.groups.borrow_mut();
+    let Some(Group { kind: GroupKind::Share(share), lock, .. }) = groups.get_mut(id) else {
+        return Err(ErrorCode::GroupIdNotFound);
+    };
+    share.check_empty(shard.now(), duration(shard, id, "share.session.timeout.ms"))?;
+    if lock.strong_count() > 0 && !lock.ptr_eq(&wanted) {
+        return Err(ErrorCode::CoordinatorLoadInProgress);
+    }
+    *lock = wanted;
+    Ok(())
+}
+
 /// Adds (`Some`) or removes (`None`) initialized topics of a share group, and returns once the
-/// change is committed. Adding a topic creates the group if necessary.
+/// change is committed. Adding a topic creates the group if necessary. `lock` then holds the group.
 ///
 /// # Errors
-/// The group has members or another type, or its group coordinator is not available on this broker.
+/// See [`ShareGroupLock::acquire`].
 pub(crate) async fn update_initialized_topics(
     shard: &Rc<Shard>,
-    group: &str,
+    (group, lock): (&str, &ShareGroupLock),
     topics: Vec<(protocol::TopicId, Option<(String, u32)>)>,
 ) -> Result<(), ErrorCode> {
-    let id = group.to_owned();
+    let (id, lock) = (group.to_owned(), Arc::downgrade(&lock.0));
     with_coordinator(shard, group, move |owner_shard, context: Rc<GroupPartition>| async move {
         let (done, response) = oneshot();
         {
             if topics.iter().any(|(_, topic)| topic.is_some()) {
                 ensure_share_group(&owner_shard, &context, &id).map_err(|error| error.code)?;
+            } else if topics.is_empty() && !context.machine.groups.borrow().contains_key(&*id) {
+                return Ok(());
             }
+            lock_empty(&owner_shard, &context, &id, lock)?;
             let mut groups = context.machine.groups.borrow_mut();
-            let share = match groups.get_mut(id.as_str()).map(|group| &mut group.kind) {
-                Some(GroupKind::Share(share)) => share,
-                None if topics.is_empty() => return Ok(()),
-                _ => return Err(ErrorCode::GroupIdNotFound),
+            let Some(Group { kind: GroupKind::Share(share), .. }) = groups.get_mut(&*id) else {
+                return Err(ErrorCode::GroupIdNotFound);
             };
-            if !share.is_idle() {
-                return Err(ErrorCode::NonEmptyGroup);
-            }
             let mut records = None;
             for (topic, metadata) in topics {
                 let metadata = metadata.map(|(name, partitions)| (Rc::from(name), partitions));

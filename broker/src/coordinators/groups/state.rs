@@ -7,6 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Weak;
 use std::time::Duration;
 
 use protocol::ErrorCode;
@@ -68,6 +69,8 @@ pub(crate) struct Group {
     /// The group's offset commit rate quota, created at the first commit.
     pub(crate) commit_quota: Option<Quota>,
     pub(super) rebalances: RebalanceLog,
+    /// The [`super::ShareGroupLock`] that an administrative request holds, if one does.
+    pub(super) lock: Weak<()>,
 }
 
 impl Group {
@@ -80,6 +83,7 @@ impl Group {
             timer: Timer::NONE,
             commit_quota: None,
             rebalances: RebalanceLog::default(),
+            lock: Weak::new(),
         }
     }
 

@@ -18,10 +18,11 @@ use protocol::{ErrorCode, LeaderEpoch};
 use runtime::sync::{Notify, Semaphore};
 use runtime::{Nanos, TaskClass};
 
+use super::epochs::{self, EpochStart};
 use super::readers::Readers;
 use super::settings::{GroupSettings, OffsetReset};
-use super::states::{SharePartitionKey, ShareState};
-use super::window::{AcknowledgeError, Acknowledged, Window};
+use super::states::{SharePartitionKey, ShareState, StateWrite};
+use super::window::{AcknowledgeError, Acknowledged, ShareSnapshot, Window};
 use super::{InFlightStats, dead_letters, persister};
 use crate::coordinators::engine::timers::Timer;
 use crate::coordinators::groups;
@@ -32,6 +33,9 @@ use crate::shard::metrics::Count;
 
 /// Maximum delay before writing a change that no request is waiting for.
 const LINGER: Duration = Duration::from_millis(5);
+/// How long loading waits for followers or for the object store, whose download goes on. A member's
+/// other partitions wait too.
+const LOG_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The lifecycle phase of a share-partition.
 enum Phase {
@@ -50,6 +54,8 @@ pub(crate) struct SharePartition {
     phase: RefCell<Phase>,
     /// The state epoch of the loaded state.
     state_epoch: Cell<i32>,
+    /// The log's latest epochs, read when this was opened: a former leader's log changes.
+    epoch_history: Vec<EpochStart>,
     pub(super) readers: RefCell<Readers>,
     /// The queue of members waiting for records, in arrival order. A new record wakes only the
     /// first.
@@ -92,7 +98,10 @@ impl SharePartition {
         key: SharePartitionKey,
         partition: Rc<Partition>,
     ) -> Rc<Self> {
+        let start = |(leader_epoch, start_offset)| EpochStart { leader_epoch, start_offset };
+        let epochs = partition.log.latest_epochs(epochs::HISTORY_MAX);
         let share = Rc::new(Self {
+            epoch_history: epochs.into_iter().map(start).collect(),
             applied_settings: RefCell::new(shard.shares.settings_of(shard, &key.group)),
             key,
             partition,
@@ -153,16 +162,12 @@ impl SharePartition {
     /// writes it back, which fences earlier leaders and makes a new group's start offset survive a
     /// crash.
     async fn load(&self, shard: &Rc<Shard>) -> Result<Window, ErrorCode> {
-        self.partition.until_current().await;
+        let current = shard.world.timeout(LOG_WAIT_MAX, self.partition.until_current()).await;
+        current.map_err(|_elapsed| ErrorCode::NotLeaderOrFollower)?;
         let epoch = self.partition.epoch().get();
-        let ShareState { snapshot, epoch: state_epoch, written_in_epoch } =
+        let ShareState { snapshot, epoch: state_epoch, epoch_history } =
             persister::read(shard, &self.key, epoch).await?;
         self.state_epoch.set(state_epoch);
-        // After an unclean election, the offsets beyond the end of the writer's epoch hold other
-        // records than those that the state describes (KIP-101).
-        let log = &self.partition.log;
-        let written_in = snapshot.as_ref().and(LeaderEpoch::new(written_in_epoch));
-        let same_until = written_in.and_then(|it| log.epoch_end(it)).map(|(_, end)| end);
         let mut window = match snapshot {
             Some(snapshot) => Window::restore(&snapshot).inherited(self.partition.high_watermark()),
             None => {
@@ -177,17 +182,39 @@ impl SharePartition {
                     return Err(ErrorCode::NotLeaderOrFollower);
                 }
                 let start = self.first_offset(&self.settings(shard).reset, shard).await?;
-                Window::restore(&super::window::ShareSnapshot { start, ..Default::default() })
+                Window::restore(&ShareSnapshot { start, ..Default::default() })
             }
         };
+        let epoch_end = async |epoch| {
+            let Some(epoch) = LeaderEpoch::new(epoch) else { return Ok(None) };
+            let found = self.partition.epoch_end_in_any_tier(shard, epoch).await?;
+            Ok(found.map(|(epoch, end)| (epoch.get(), end.get())))
+        };
+        let end = epochs::divergence_offset(&epoch_history, epoch_end);
+        let end = shard.world.timeout(LOG_WAIT_MAX, end).await;
+        let end = end.map_err(|_elapsed| ErrorCode::NotLeaderOrFollower)??;
+        if self.partition.has_resigned() {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         // Discard the state of lost records now: the share coordinator lets only the first write
         // after a read make finished records deliverable again.
-        let end = same_until.unwrap_or_else(|| log.log_end_offset());
+        let log = &self.partition.log;
+        let end = end.unwrap_or_else(|| log.log_end_offset().get());
         let start = tiered::log_start(shard, log);
-        window.clamp_to_log(start, end.get().max(start));
-        persister::write(shard, &self.key, (epoch, state_epoch), window.snapshot()).await?;
+        window.clamp_to_log(start, end.max(start));
+        self.write(shard, window.snapshot()).await?;
         self.written.set(window.changes());
         Ok(window)
+    }
+
+    async fn write(&self, shard: &Rc<Shard>, snapshot: ShareSnapshot) -> Result<(), ErrorCode> {
+        let write = StateWrite {
+            leader_epoch: self.partition.epoch().get(),
+            state_epoch: self.state_epoch.get(),
+            snapshot,
+            epoch_history: self.epoch_history.clone(),
+        };
+        persister::write(shard, &self.key, write).await
     }
 
     /// Returns the start offset for a group that has never consumed the partition.
@@ -302,7 +329,6 @@ impl SharePartition {
 
     /// Writes snapshots until every change is persisted.
     async fn write_changes(self: &Rc<Self>, shard: &Rc<Shard>) {
-        let epoch = self.partition.epoch().get();
         while self.changes() > self.written.get() {
             if self.flush_target.get() <= self.written.get() {
                 let flush_wanted = async {
@@ -316,9 +342,7 @@ impl SharePartition {
                 break;
             };
             shard.metrics.add(Count::ShareStateWrites, 1);
-            match persister::write(shard, &self.key, (epoch, self.state_epoch.get()), snapshot)
-                .await
-            {
+            match self.write(shard, snapshot).await {
                 Ok(()) => self.written.set(changes),
                 Err(code) => {
                     tracing::warn!(group = self.key.group.to_string(), partition = %self.key.partition, %code,

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_lite::future::or;
 use protocol::kafka::delete_share_group_state::{
     DeleteShareGroupStateRequest, DeleteStatePartition, DeleteStateTopic,
 };
@@ -22,9 +21,12 @@ use protocol::kafka::write_share_group_state::{
 use protocol::{BrokerId, ErrorCode, TopicPartition};
 use runtime::sync::oneshot;
 
-use super::states::{ShareCoordinatorPartition, SharePartitionKey, ShareState, ShareStateMachine};
+use super::states::{
+    ShareCoordinatorPartition, SharePartitionKey, ShareState, ShareStateMachine, StateWrite,
+};
 use super::window::ShareSnapshot;
 use crate::coordinators::engine;
+use crate::coordinators::groups::ShareGroupLock;
 use crate::shard::Shard;
 
 /// The initial retry backoff. It doubles with each retry.
@@ -36,9 +38,9 @@ const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(500);
 enum StateOperation {
     /// Read the state as the partition leader with this leader epoch.
     Read(i32),
-    /// Write the state with this leader epoch and state epoch.
-    Write(i32, i32, ShareSnapshot),
-    Delete,
+    Write(StateWrite),
+    /// Delete the state if it has this state epoch, or in any case if that is -1.
+    Delete(i32),
 }
 
 /// Reads a share-partition's stored state. See [`ShareCoordinatorPartition::read`].
@@ -61,18 +63,38 @@ pub(crate) async fn read(
 pub(crate) async fn write(
     shard: &Rc<Shard>,
     key: &SharePartitionKey,
-    (leader_epoch, epoch): (i32, i32),
-    snapshot: ShareSnapshot,
+    write: StateWrite,
 ) -> Result<(), ErrorCode> {
-    with_retries(shard, key, StateOperation::Write(leader_epoch, epoch, snapshot)).await.map(drop)
+    with_retries(shard, key, StateOperation::Write(write)).await.map(drop)
 }
 
-/// Deletes a share-partition's stored state.
+/// Replaces the state of a locked group's share-partition, or deletes it if `write` is `None`. The
+/// request names the state epoch from before the lock was last confirmed. If it arrives late, the
+/// share coordinator therefore rejects it once a partition leader has loaded the state again.
 ///
 /// # Errors
-/// The write keeps failing until the timeout.
-pub(crate) async fn delete(shard: &Rc<Shard>, key: &SharePartitionKey) -> Result<(), ErrorCode> {
-    with_retries(shard, key, StateOperation::Delete).await.map(drop)
+/// The lock was lost, or the write keeps failing until the timeout.
+pub(super) async fn replace(
+    shard: &Rc<Shard>,
+    key: &SharePartitionKey,
+    lock: &ShareGroupLock,
+    write: Option<&StateWrite>,
+) -> Result<(), ErrorCode> {
+    retry(shard, || async {
+        let state_epoch =
+            attempt(shard, key, StateOperation::Read(super::ADMIN_LEADER_EPOCH)).await?.epoch;
+        lock.confirm(shard, &key.group).await?;
+        let operation = match write {
+            Some(write) => StateOperation::Write(StateWrite { state_epoch, ..write.clone() }),
+            None => StateOperation::Delete(state_epoch),
+        };
+        match attempt(shard, key, operation).await {
+            // A former member that is still fetching made the partition leader read the state.
+            Err(ErrorCode::FencedStateEpoch) => Err(ErrorCode::CoordinatorLoadInProgress),
+            result => result.map(drop),
+        }
+    })
+    .await
 }
 
 async fn with_retries(
@@ -116,23 +138,11 @@ async fn attempt(
     let text = key.coordinator_key();
     let state_partition =
         engine::partition_of::<ShareStateMachine>(shard, &text).ok_or(ErrorCode::NotCoordinator)?;
-    let leader = || {
-        let image = shard.view.image();
-        image
-            .partition(state_partition.topic, state_partition.index)
-            .and_then(|assignment| assignment.leader)
-    };
-    match leader() {
+    match engine::leader_of(shard, state_partition) {
         None => Err(ErrorCode::CoordinatorNotAvailable),
-        Some(broker_id) if broker_id != shard.node.broker_id => {
-            // A stalled share coordinator is replaced long before the request to it times out.
-            let replaced = async {
-                while leader() == Some(broker_id) {
-                    shard.view.until_advanced().await;
-                }
-                Err(ErrorCode::NotCoordinator)
-            };
-            or(execute_remotely(shard, broker_id, key, operation), replaced).await
+        Some(leader) if leader != shard.node.broker_id => {
+            let request = execute_remotely(shard, leader, key, operation);
+            engine::while_leading(shard, (leader, state_partition), request).await
         }
         Some(_) => execute_locally(shard, key.clone(), operation).await,
     }
@@ -156,7 +166,7 @@ async fn execute_locally(
                     Started::Read(read) => Ok(read),
                     Started::Write(done) => {
                         let written = done.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
-                        written.map(|()| ShareState::NONE)
+                        written.map(|()| ShareState::default())
                     }
                 }
             }
@@ -180,10 +190,17 @@ fn begin(
         StateOperation::Read(leader_epoch) => {
             context.read(shard, &key, leader_epoch).map(Started::Read)
         }
-        StateOperation::Write(leader_epoch, epoch, snapshot) => {
-            context.write_snapshot(shard, key, (leader_epoch, epoch), snapshot).map(Started::Write)
+        StateOperation::Write(write) => {
+            // The resets of earlier releases have no epoch history, and name no state epoch.
+            if write.leader_epoch < 0 && !write.epoch_history.is_empty() {
+                context.check_state_epoch(&key, write.state_epoch)?;
+            }
+            context.write_snapshot(shard, key, write).map(Started::Write)
         }
-        StateOperation::Delete => {
+        StateOperation::Delete(state_epoch) => {
+            if state_epoch >= 0 {
+                context.check_state_epoch(&key, state_epoch)?;
+            }
             let (done, response) = oneshot();
             context.delete(shard, key, Some(done));
             Ok(Started::Write(response))
@@ -218,14 +235,19 @@ async fn execute_remotely(
                     let state = ShareState {
                         snapshot: Some(snapshot).filter(|it| it.start >= 0),
                         epoch: it.state_epoch,
-                        written_in_epoch: it.written_in_epoch,
+                        epoch_history: it.epoch_history,
                     };
                     to_result(it.error_code, state)
                 })
             });
             read.await?
         }
-        StateOperation::Write(leader_epoch, state_epoch, snapshot) => {
+        StateOperation::Write(StateWrite {
+            leader_epoch,
+            state_epoch,
+            snapshot,
+            epoch_history,
+        }) => {
             let partitions = vec![WriteStatePartition {
                 partition,
                 state_epoch,
@@ -233,22 +255,23 @@ async fn execute_remotely(
                 start_offset: snapshot.start,
                 delivery_complete_count: i32::try_from(snapshot.finished()).unwrap_or(i32::MAX),
                 state_batches: snapshot.batches,
+                epoch_history,
             }];
             let topics = vec![WriteStateTopic { topic_id, partitions }];
             let request = WriteShareGroupStateRequest { group_id, topics };
             let written = shard.network.peers.send_request(shard, leader, &request, |response| {
                 let all = response.results.into_iter().flat_map(|topic| topic.partitions);
-                all.last().map_or(empty, |it| to_result(it.error_code, ShareState::NONE))
+                all.last().map_or(empty, |it| to_result(it.error_code, ShareState::default()))
             });
             written.await?
         }
-        StateOperation::Delete => {
-            let partitions = vec![DeleteStatePartition { partition }];
+        StateOperation::Delete(state_epoch) => {
+            let partitions = vec![DeleteStatePartition { partition, state_epoch }];
             let topics = vec![DeleteStateTopic { topic_id, partitions }];
             let request = DeleteShareGroupStateRequest { group_id, topics };
             let written = shard.network.peers.send_request(shard, leader, &request, |response| {
                 let all = response.results.into_iter().flat_map(|topic| topic.partitions);
-                all.last().map_or(empty, |it| to_result(it.error_code, ShareState::NONE))
+                all.last().map_or(empty, |it| to_result(it.error_code, ShareState::default()))
             });
             written.await?
         }
@@ -281,28 +304,26 @@ pub(crate) async fn write_local_state(
     shard: &Rc<Shard>,
     group: &str,
     partition: TopicPartition,
-    (leader_epoch, epoch): (i32, i32),
-    snapshot: ShareSnapshot,
+    write: StateWrite,
 ) -> Result<(), ErrorCode> {
     let key = SharePartitionKey { group: Arc::from(group), partition };
-    execute_locally(shard, key, StateOperation::Write(leader_epoch, epoch, snapshot))
-        .await
-        .map(drop)
+    execute_locally(shard, key, StateOperation::Write(write)).await.map(drop)
 }
 
 /// Serves another broker's DeleteShareGroupState request.
 ///
 /// # Errors
-/// This broker is not the share coordinator, or the write fails.
+/// The state epoch is fenced, this broker is not the share coordinator, or the write fails.
 pub(crate) async fn delete_local_state(
     shard: &Rc<Shard>,
     group: &str,
     partition: TopicPartition,
+    state_epoch: i32,
 ) -> Result<(), ErrorCode> {
     execute_locally(
         shard,
         SharePartitionKey { group: Arc::from(group), partition },
-        StateOperation::Delete,
+        StateOperation::Delete(state_epoch),
     )
     .await
     .map(drop)

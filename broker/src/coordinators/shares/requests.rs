@@ -4,13 +4,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use protocol::kafka::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, ShareOffsetsGroup, ShareOffsetsTopic,
+};
 use protocol::kafka::share_fetch::AcknowledgementBatch;
 use protocol::{ErrorCode, TopicPartition};
 
-use super::session_shard;
 use super::sessions::{SessionChanges, SessionUpdate, ShareMemberKey};
 use super::states::SharePartitionKey;
 use super::window::{AcknowledgeError, Window};
+use super::{persister, session_shard};
+use crate::coordinators::engine;
 use crate::shard::limits::{self, Limit};
 use crate::shard::{Shard, ShardGone};
 
@@ -84,28 +88,48 @@ pub(crate) async fn release_acquired(
     }
 }
 
-/// Writes the state of each open share-partition, for a member that returns to `partitions`. If an
-/// operator has reset or deleted the state meanwhile, the write fails and the next fetch loads it.
-pub(crate) async fn verify_states(
+/// Has the partition leader check its state after the stored one was reset or deleted. A member
+/// that has left the group but kept its session would otherwise go on from the old state.
+///
+/// # Errors
+/// The leader cannot be reached and is not replaced within the write timeout.
+pub(super) async fn verify_state(
     shard: &Rc<Shard>,
-    group: &Arc<str>,
-    partitions: Vec<TopicPartition>,
-) {
-    let verify = |partition| {
-        let key = SharePartitionKey { group: Arc::clone(group), partition };
-        Some(shard.send(shard.view.owner(partition)?, move |owner: Rc<Shard>| async move {
-            if let Some(share) = owner.shares.get(&key)
-                && share.update(&owner, Window::force_write).is_ok()
-            {
-                let _logged = share.until_written().await;
-            }
-        }))
+    key: &SharePartitionKey,
+) -> Result<(), ErrorCode> {
+    let id = key.partition;
+    let attempt = || async {
+        let name = shard.view.image().topic(id.topic).map(|topic| topic.name.to_string());
+        let Some((leader, name)) = engine::leader_of(shard, id).zip(name) else { return Ok(()) };
+        if leader == shard.node.broker_id {
+            verify_local_state(shard, &key.group, id).await;
+            return Ok(());
+        }
+        let topic = ShareOffsetsTopic { topic_name: &name, partitions: vec![id.index.get()] };
+        let groups = vec![ShareOffsetsGroup { group_id: &key.group, topics: Some(vec![topic]) }];
+        let request =
+            DescribeShareGroupOffsetsRequest { groups, with_work: false, verify_state: true };
+        let verified = shard.network.peers.send_request(shard, leader, &request, |_response| ());
+        engine::while_leading(shard, (leader, id), verified).await
     };
-    let replies: Vec<_> = partitions.into_iter().filter_map(verify).collect();
-    for reply in replies {
-        // A shard that has stopped serves no records.
-        let _gone = reply.await;
-    }
+    persister::retry(shard, attempt).await
+}
+
+/// Writes the state of a share-partition, if it is open on this broker. After a reset or deletion
+/// the write fails, and the next fetch loads the state again.
+pub(crate) async fn verify_local_state(shard: &Rc<Shard>, group: &str, partition: TopicPartition) {
+    let Some(shard_id) = shard.view.owner(partition) else { return };
+    let key = SharePartitionKey { group: Arc::from(group), partition };
+    let verified = shard.on(shard_id, move |owner_shard: Rc<Shard>| async move {
+        if let Some(share) = owner_shard.shares.get(&key)
+            && share.until_loaded().await.is_ok()
+            && share.update(&owner_shard, Window::force_write).is_ok()
+        {
+            let _logged = share.until_written().await;
+        }
+    });
+    // A shard that has stopped serves no records.
+    let _gone = verified.await;
 }
 
 /// A partition and the result of its acknowledgements.

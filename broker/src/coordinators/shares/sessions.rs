@@ -35,8 +35,6 @@ pub(crate) struct SessionUpdate {
     /// If a session was closed or replaced, the partitions in which the member may still hold
     /// records.
     pub(crate) to_release: Vec<TopicPartition>,
-    /// The partitions that had left the session and that this request adds again.
-    pub(crate) returned: Vec<TopicPartition>,
 }
 
 #[derive(Debug)]
@@ -106,22 +104,17 @@ impl Sessions {
         };
         let forgotten = BTreeSet::from_iter(changes.forgotten);
         session.partitions.retain(|id| !forgotten.contains(id));
-        let mut returned = Vec::new();
         if !changes.added.is_empty() {
             let mut known: BTreeSet<_> = session.partitions.iter().copied().collect();
-            for id in changes.added.into_iter().filter(|id| known.insert(*id)) {
-                session.partitions.push(id);
-                if !session.touched.insert(id) {
-                    returned.push(id);
-                }
-            }
+            session.touched.extend(&changes.added);
+            session.partitions.extend(changes.added.into_iter().filter(|id| known.insert(*id)));
         }
         let partitions = session.partitions.clone();
         if !partitions.is_empty() {
             session.partitions.rotate_left(1);
         }
         let opened = (epoch == INITIAL_SESSION_EPOCH).then_some(session.id);
-        Ok(SessionUpdate { partitions, opened, to_release, returned })
+        Ok(SessionUpdate { partitions, opened, to_release })
     }
 
     /// Closes session `id` because its connection was lost. Returns the partitions in which the

@@ -19,6 +19,7 @@ use protocol::wire::EncodeError;
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use runtime::sync::{OneshotReceiver, OneshotSender, oneshot};
 
+use super::epochs::EpochStart;
 use super::window::ShareSnapshot;
 use crate::coordinators::engine::writer::{self, Records};
 use crate::coordinators::engine::{self, CoordinatorPartitions, Now, StateMachine, StoredRecord};
@@ -67,8 +68,8 @@ pub(crate) struct StoredShareState {
     epoch: i32,
     /// The highest leader epoch that has read the state.
     leader_epoch: i32,
-    /// See [`ShareState::written_in_epoch`].
-    written_in_epoch: i32,
+    /// See [`StateWrite::epoch_history`].
+    epoch_history: Vec<EpochStart>,
     snapshot_epoch: i32,
     created_ms: i64,
     /// The number of uncommitted writes. While it is not zero, `snapshot` may be stale.
@@ -79,24 +80,32 @@ pub(crate) struct StoredShareState {
 }
 
 /// The result of reading a share-partition's state.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct ShareState {
     /// `None` if the group has never consumed the partition.
     pub(crate) snapshot: Option<ShareSnapshot>,
     /// The state epoch for the reader's writes.
     pub(crate) epoch: i32,
-    /// The epoch of the leader that wrote the snapshot, or -1 if an administrator did.
-    pub(crate) written_in_epoch: i32,
+    /// See [`StateWrite::epoch_history`].
+    pub(crate) epoch_history: Vec<EpochStart>,
 }
 
-impl ShareState {
-    pub(crate) const NONE: Self = Self { snapshot: None, epoch: 0, written_in_epoch: -1 };
+/// A request to replace a share-partition's state.
+#[derive(Debug, Clone)]
+pub(crate) struct StateWrite {
+    /// The writer's leader epoch, or -1 for an administrator.
+    pub(crate) leader_epoch: i32,
+    /// The state epoch that the writer's read returned.
+    pub(crate) state_epoch: i32,
+    pub(crate) snapshot: ShareSnapshot,
+    /// The latest leader epochs of the log that the snapshot describes. See [`super::epochs`].
+    pub(crate) epoch_history: Vec<EpochStart>,
 }
 
 impl StoredShareState {
     fn to_state(&self) -> ShareState {
-        let Self { epoch, written_in_epoch, .. } = *self;
-        ShareState { snapshot: self.snapshot.clone(), epoch, written_in_epoch }
+        let (snapshot, epoch_history) = (self.snapshot.clone(), self.epoch_history.clone());
+        ShareState { snapshot, epoch: self.epoch, epoch_history }
     }
 
     fn replace_epoch(&mut self, shard: &Shard) {
@@ -133,8 +142,8 @@ type WriteNotifier = OneshotSender<Result<(), ErrorCode>>;
 
 /// The action to perform once a write has been committed or has failed.
 pub(crate) enum Completion {
-    /// Store this snapshot, which was written in this leader epoch.
-    Snapshot(SharePartitionKey, (ShareSnapshot, i32), WriteNotifier),
+    /// Store this snapshot.
+    Snapshot(SharePartitionKey, StateWrite, WriteNotifier),
     /// Remove the state.
     Deleted(SharePartitionKey, Option<WriteNotifier>),
 }
@@ -187,7 +196,7 @@ impl StateMachine for ShareStateMachine {
             }),
             epoch: value.state_epoch,
             leader_epoch: value.leader_epoch,
-            written_in_epoch: value.leader_epoch,
+            epoch_history: value.epoch_history,
             snapshot_epoch: value.snapshot_epoch,
             created_ms: value.create_timestamp,
             pending_writes: 0,
@@ -212,7 +221,8 @@ impl StateMachine for ShareStateMachine {
         let (Completion::Snapshot(key, ..) | Completion::Deleted(key, _)) = &completion;
         if let Some(state) = states.get_mut(key) {
             state.pending_writes = state.pending_writes.saturating_sub(1);
-            let is_from_leader = matches!(completion, Completion::Snapshot(_, (_, 0..), _));
+            let is_from_leader =
+                matches!(&completion, Completion::Snapshot(_, it, _) if it.leader_epoch >= 0);
             let discarded = state.snapshot.as_ref().filter(|_| outcome.is_ok() && !is_from_leader);
             if let Ok(count @ 1..) = u64::try_from(discarded.map_or(0, ShareSnapshot::archiving)) {
                 tracing::warn!(group = key.group.to_string(), partition = %key.partition, count,
@@ -221,10 +231,10 @@ impl StateMachine for ShareStateMachine {
             }
         }
         let done = match completion {
-            Completion::Snapshot(key, (snapshot, leader_epoch), done) => {
+            Completion::Snapshot(key, StateWrite { snapshot, epoch_history, .. }, done) => {
                 if outcome.is_ok() {
                     let state = states.entry(key).or_default();
-                    (state.snapshot, state.written_in_epoch) = (Some(snapshot), leader_epoch);
+                    (state.snapshot, state.epoch_history) = (Some(snapshot), epoch_history);
                 }
                 Some(done)
             }
@@ -261,7 +271,7 @@ impl ShareCoordinatorPartition {
     ) -> Result<ShareState, ErrorCode> {
         let mut states = self.machine.states.borrow_mut();
         if leader_epoch < 0 {
-            return Ok(states.get(key).map_or(ShareState::NONE, StoredShareState::to_state));
+            return Ok(states.get(key).map(StoredShareState::to_state).unwrap_or_default());
         }
         let state = states.entry(key.clone()).or_default();
         if leader_epoch < state.leader_epoch {
@@ -276,6 +286,19 @@ impl ShareCoordinatorPartition {
         Ok(state.to_state())
     }
 
+    /// Checks that no partition leader has read the state since an administrator did.
+    ///
+    /// # Errors
+    /// `FencedStateEpoch` if its state epoch, which is 0 without a state, is not `expected`.
+    pub(crate) fn check_state_epoch(
+        &self,
+        key: &SharePartitionKey,
+        expected: i32,
+    ) -> Result<(), ErrorCode> {
+        let epoch = self.machine.states.borrow().get(key).map_or(0, |it| it.epoch);
+        if epoch == expected { Ok(()) } else { Err(ErrorCode::FencedStateEpoch) }
+    }
+
     /// Writes a snapshot. A `leader_epoch` of -1 marks an administrative write, which replaces
     /// the state epoch.
     ///
@@ -287,9 +310,9 @@ impl ShareCoordinatorPartition {
         &self,
         shard: &Shard,
         key: SharePartitionKey,
-        (leader_epoch, epoch): (i32, i32),
-        snapshot: ShareSnapshot,
+        write: StateWrite,
     ) -> Result<OneshotReceiver<Result<(), ErrorCode>>, ErrorCode> {
+        let (leader_epoch, snapshot) = (write.leader_epoch, &write.snapshot);
         let now_ms = shard.world.wall_ms();
         let mut records = Records::default();
         {
@@ -302,7 +325,7 @@ impl ShareCoordinatorPartition {
             if leader_epoch < 0 {
                 state.replace_epoch(shard);
             } else {
-                state.check_write((leader_epoch, epoch), &snapshot)?;
+                state.check_write((leader_epoch, write.state_epoch), snapshot)?;
             }
             if state.created_ms == 0 {
                 state.created_ms = now_ms;
@@ -317,6 +340,7 @@ impl ShareCoordinatorPartition {
                 write_timestamp: now_ms,
                 state_batches: snapshot.batches.clone(),
                 delivery_complete_count: i32::try_from(snapshot.finished()).unwrap_or(i32::MAX),
+                epoch_history: write.epoch_history.clone(),
             };
             let put = |into: &mut Vec<u8>| value.write(into);
             let added = records.add(&RecordKey(key.record()), Some(put));
@@ -325,7 +349,7 @@ impl ShareCoordinatorPartition {
             state.was_read = false;
         }
         let (done, response) = oneshot();
-        self.write(shard, records, Completion::Snapshot(key, (snapshot, leader_epoch), done));
+        self.write(shard, records, Completion::Snapshot(key, write, done));
         Ok(response)
     }
 

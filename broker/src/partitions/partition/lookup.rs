@@ -75,4 +75,22 @@ impl Partition {
         }
         self.log.epoch_end(epoch)
     }
+
+    /// Like [`Self::epoch_end`], to which an epoch that only the remote tier holds seems to end at
+    /// the local start offset.
+    ///
+    /// # Errors
+    /// Fails if an object cannot be read.
+    pub(crate) async fn epoch_end_in_any_tier(
+        &self,
+        shard: &Shard,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
+        if Some(epoch) < self.log.first_epoch()
+            && let Some(found) = tiered::epoch_end(shard, &self.log, epoch).await?
+        {
+            return Ok(Some(found));
+        }
+        Ok(self.epoch_end(epoch))
+    }
 }

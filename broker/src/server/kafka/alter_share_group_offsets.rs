@@ -37,9 +37,10 @@ pub(super) async fn handle(
         let partitions = u32::try_from((0..).take_while(|it| valid.contains(it)).count()).ok()?;
         Some((known.id, Some((topic.topic_name.to_owned(), partitions))))
     });
+    let lock = groups::ShareGroupLock::default();
     let allowed = match authorizer.authorize(Operation::Read, ResourceType::Group, group) {
         true if group.is_empty() => Err(ErrorCode::InvalidGroupId),
-        true => groups::update_initialized_topics(shard, group, noted.collect()).await,
+        true => groups::update_initialized_topics(shard, (group, &lock), noted.collect()).await,
         false => Err(ErrorCode::GroupAuthorizationFailed),
     };
     if let Err(error_code) = allowed {
@@ -60,7 +61,9 @@ pub(super) async fn handle(
                 }
                 None => Err(ErrorCode::UnknownTopicOrPartition),
                 Some(_) if requested.start_offset < 0 => Err(ErrorCode::InvalidRequest),
-                Some(id) => shares::set_start(shard, group, id, requested.start_offset).await,
+                Some(id) => {
+                    shares::set_start(shard, (group, &lock), id, requested.start_offset).await
+                }
             };
             partitions.push(AlteredSharePartition {
                 partition_index: requested.partition_index,

@@ -21,18 +21,13 @@ pub(super) async fn handle(
     let (shard, group) = (&request.shard, body.group_id);
     let image = shard.view.image();
     let known = match authorizer.authorize(Operation::Delete, ResourceType::Group, group) {
-        true => groups::describe_share(shard, group).await,
+        true => groups::ShareGroupLock::acquire(shard, group).await,
         false => Err(ErrorCode::GroupAuthorizationFailed),
     };
     let names = body.topics.iter().map(|topic| topic.topic_name);
     let rejected = authorizer.unauthorized_topics(Operation::Read, &image, names);
-    let partitions = match known {
-        Ok(known) if known.members.is_empty() => Ok(known.partitions),
-        Ok(_) => Err(ErrorCode::NonEmptyGroup),
-        Err(code) => Err(code),
-    };
-    let partitions = match partitions {
-        Ok(partitions) => partitions,
+    let (lock, partitions) = match known {
+        Ok(known) => known,
         Err(error_code) => {
             request.audit_codes(std::iter::once((group, error_code)));
             return request.encode_response(&DeleteShareGroupOffsetsResponse {
@@ -50,8 +45,10 @@ pub(super) async fn handle(
             _ if rejected.contains(topic.topic_name) => Err(ErrorCode::TopicAuthorizationFailed),
             None => Err(ErrorCode::UnknownTopicOrPartition),
             Some(_) if read.is_empty() => Ok(()),
-            Some(id) => match shares::delete_state(shard, group, &read).await {
-                Ok(()) => groups::update_initialized_topics(shard, group, vec![(id, None)]).await,
+            Some(id) => match shares::delete_state(shard, (group, &lock), &read).await {
+                Ok(()) => {
+                    groups::update_initialized_topics(shard, (group, &lock), vec![(id, None)]).await
+                }
                 Err(code) => Err(code),
             },
         };

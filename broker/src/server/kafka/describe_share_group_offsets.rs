@@ -178,7 +178,8 @@ async fn add_in_flight(
     }
     for (leader, topics) in leaders {
         let groups = vec![ShareOffsetsGroup { group_id: group.group_id, topics: Some(topics) }];
-        let request = DescribeShareGroupOffsetsRequest { groups, with_work: true };
+        let request =
+            DescribeShareGroupOffsetsRequest { groups, with_work: true, verify_state: false };
         let in_flight = if leader == shard.node.broker_id {
             in_flight_by_partition(&describe_in_flight(shard, &request).await)
         } else {
@@ -217,7 +218,7 @@ fn in_flight_by_partition(
 }
 
 /// Serves the group coordinator's broker: returns only the in-flight counts, for the partitions
-/// that this broker leads.
+/// that this broker leads. With `verify_state`, checks their state instead.
 pub(in crate::server) async fn describe_in_flight<'a>(
     shard: &Rc<Shard>,
     body: &DescribeShareGroupOffsetsRequest<'a>,
@@ -230,6 +231,10 @@ pub(in crate::server) async fn describe_in_flight<'a>(
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for &partition_index in &topic.partitions {
                 let work = match scatter::find(&image, topic.topic_name, partition_index) {
+                    Some(id) if body.verify_state => {
+                        shares::verify_local_state(shard, group.group_id, id).await;
+                        Ok(InFlightStats::default())
+                    }
                     Some(id) => shares::in_flight_stats(shard, group.group_id, id).await,
                     None => Err(ErrorCode::UnknownTopicOrPartition),
                 };

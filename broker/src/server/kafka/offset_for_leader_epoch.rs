@@ -65,11 +65,12 @@ pub(super) async fn handle(
 /// Returns the largest epoch that is at most the requested one, and its end offset; `(-1, -1)` if
 /// there is none.
 async fn end_of(
-    _shard: Rc<Shard>,
+    shard: Rc<Shard>,
     partition: Rc<Partition>,
     (current, requested): (i32, i32),
 ) -> Result<(i32, i64), ErrorCode> {
     partition.check_epoch(current)?;
     let Some(requested) = LeaderEpoch::new(requested) else { return Ok((-1, -1)) };
-    Ok(partition.epoch_end(requested).map_or((-1, -1), |(epoch, end)| (epoch.get(), end.get())))
+    let found = partition.epoch_end_in_any_tier(&shard, requested).await?;
+    Ok(found.map_or((-1, -1), |(epoch, end)| (epoch.get(), end.get())))
 }

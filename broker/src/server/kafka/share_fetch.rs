@@ -108,7 +108,7 @@ async fn serve(
         // reached.
         let _either_way = shard.world.timeout(wait, shard.until_stopping()).await;
     }
-    let SessionUpdate { mut partitions, opened, to_release, returned } = turn?;
+    let SessionUpdate { mut partitions, opened, to_release } = turn?;
     if let Some(number) = opened {
         end_with_connection(request, &member_key, number);
     }
@@ -124,9 +124,6 @@ async fn serve(
         return Ok((member_key, result));
     }
     shares::release_acquired(shard, &member_key, to_release).await;
-    if !returned.is_empty() {
-        shares::verify_states(shard, &member_key.group, returned).await;
-    }
     if authorizer.is_enabled() {
         // ACLs may have changed since a partition was added to the session.
         let image = shard.view.image();
@@ -246,7 +243,7 @@ fn respond(
         let code = if part.error == ErrorCode::None { ack_code } else { part.error };
         let data = SharePartitionData {
             partition_index: id.index.get(),
-            error_code: part.error,
+            error_code: fetch_error(part.error),
             acknowledge_error_code: ack_code,
             acknowledge_error_message: ack_message,
             current_leader: share_acknowledge::leader(shard, &mut hints, id, code),
@@ -305,6 +302,17 @@ fn respond(
     let spliced = cuts.zip(pieces).flat_map(|(cut, all)| all.into_iter().map(move |it| (cut, it)));
     let spliced = spliced.collect();
     Ok(EncodedResponse::with_pieces(with_length(bytes, more_bytes), spliced, result.permit))
+}
+
+/// The Java consumer throws from `poll` if a partition's error is a coordinator's or a timeout.
+const fn fetch_error(code: ErrorCode) -> ErrorCode {
+    match code {
+        ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::CoordinatorLoadInProgress
+        | ErrorCode::NotCoordinator
+        | ErrorCode::RequestTimedOut => ErrorCode::NotLeaderOrFollower,
+        code => code,
+    }
 }
 
 fn ack_error(outcome: Option<Result<(), AcknowledgeError>>) -> (ErrorCode, Option<&'static str>) {

@@ -19,7 +19,7 @@ use protocol::kafka::write_share_group_state::{
 };
 
 use super::share_acknowledge::find;
-use crate::coordinators::shares::{self, ShareSnapshot};
+use crate::coordinators::shares::{self, ShareSnapshot, StateWrite};
 use crate::shard::Shard;
 
 /// Returns the persisted state of share partitions.
@@ -45,7 +45,7 @@ pub(in crate::server) async fn read(
                     ReadStatePartitionResult {
                         partition,
                         state_epoch: state.epoch,
-                        written_in_epoch: state.written_in_epoch,
+                        epoch_history: state.epoch_history,
                         start_offset: start,
                         state_batches: batches,
                         ..ReadStatePartitionResult::default()
@@ -72,11 +72,16 @@ pub(in crate::server) async fn write(
     for topic in &body.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for update in &topic.partitions {
-            let state =
+            let snapshot =
                 ShareSnapshot { start: update.start_offset, batches: update.state_batches.clone() };
-            let epochs = (update.leader_epoch, update.state_epoch);
+            let write = StateWrite {
+                leader_epoch: update.leader_epoch,
+                state_epoch: update.state_epoch,
+                snapshot,
+                epoch_history: update.epoch_history.clone(),
+            };
             let written = match find(&shard.view.image(), topic.topic_id, update.partition) {
-                Ok(id) => shares::write_local_state(shard, body.group_id, id, epochs, state).await,
+                Ok(id) => shares::write_local_state(shard, body.group_id, id, write).await,
                 Err(code) => Err(code),
             };
             partitions.push(WriteStatePartitionResult {
@@ -100,7 +105,9 @@ pub(in crate::server) async fn delete(
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for named in &topic.partitions {
             let deleted = match find(&shard.view.image(), topic.topic_id, named.partition) {
-                Ok(id) => shares::delete_local_state(shard, body.group_id, id).await,
+                Ok(id) => {
+                    shares::delete_local_state(shard, body.group_id, id, named.state_epoch).await
+                }
                 Err(code) => Err(code),
             };
             partitions.push(DeleteStatePartitionResult {

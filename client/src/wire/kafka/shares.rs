@@ -67,7 +67,8 @@ impl KafkaConnection {
     pub(crate) async fn share_offsets(&self, group: &str) -> Result<Vec<ShareOffset>, ClientError> {
         let groups = vec![ShareOffsetsGroup { group_id: group, topics: None }];
         // `with_work` is a Corelog extension that other brokers ignore.
-        let request = DescribeShareGroupOffsetsRequest { groups, with_work: true };
+        let request =
+            DescribeShareGroupOffsetsRequest { groups, with_work: true, verify_state: false };
         let reply = self.shared.call(&request).await?;
         let body = self.shared.read(&reply, Reply::body)?;
         let found = body.groups.first();

@@ -10,6 +10,9 @@ crate::message! {
         epoch: i32, in 0..;
         /// A hash of the subscribed topics' metadata; 0 if unknown.
         metadata_hash: i64, in 0..;
+    } tagged {
+        /// The number of members. A Corelog extension: Kafka writes a record for each member.
+        10_000 => member_count: i32, in 0..;
     }
 
     /// The partitions for which a share group has state.

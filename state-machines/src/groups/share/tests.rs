@@ -148,6 +148,34 @@ fn replay_restores_group_and_its_topics() {
 }
 
 #[test]
+fn replayed_group_is_empty_only_when_its_members_have_left_or_timed_out() {
+    let replayed = |group: &ShareGroup| {
+        let mut runner = ScenarioRunner::new(vec![("t", 2)]);
+        for (key, value) in group.encode_records().each() {
+            runner.group.replay(GroupKey::decode(key).unwrap(), value.unwrap()).unwrap();
+        }
+        runner.group.finish_replay(at(100));
+        ScenarioRunner { now: at(100), ..runner }
+    };
+    let mut first = ScenarioRunner::new(vec![("t", 2)]);
+    first.heartbeat("a", 0, Some(&["t"]));
+    first.heartbeat("b", 0, Some(&["t"]));
+
+    let mut silent = replayed(&first.group).group;
+    assert_eq!(silent.check_empty(at(144), SESSION), Err(ErrorCode::CoordinatorLoadInProgress));
+    assert_eq!(silent.check_empty(at(145), SESSION), Ok(()));
+
+    let mut second = replayed(&first.group);
+    for (member, then) in [("a", Err(ErrorCode::CoordinatorLoadInProgress)), ("b", Ok(()))] {
+        second.heartbeat(member, 0, Some(&["t"]));
+        assert_eq!(second.group.check_empty(at(100), SESSION), Err(ErrorCode::NonEmptyGroup));
+        second.heartbeat(member, LEAVE_GROUP_EPOCH, None);
+        assert_eq!(second.group.check_empty(at(100), SESSION), then);
+        assert_eq!(replayed(&second.group).group.check_empty(at(100), SESSION), then);
+    }
+}
+
+#[test]
 fn an_added_partition_is_assigned_only_after_its_start_offset_is_written() {
     let mut runner = ScenarioRunner::new(vec![("t", 1)]);
     assert_eq!(runner.heartbeat("a", 0, Some(&["t"])), "1 1/0");

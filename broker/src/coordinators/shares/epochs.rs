@@ -1,0 +1,62 @@
+//! Finds how much of a stored share state still describes the partition's log. After an unclean
+//! election, other records may have the offsets that the state calls finished. The state therefore
+//! carries the latest leader epochs of its writer's log, and a new leader compares them with its
+//! own, as a follower does before it truncates (KIP-101, KIP-279).
+
+use protocol::ErrorCode;
+pub(crate) use protocol::kafka::share_state_log::EpochStart;
+
+/// How many leader epochs are stored with a state.
+pub(super) const HISTORY_MAX: usize = 8;
+
+/// Returns the offset below which this log has the same records as a log with the epochs
+/// `history`, oldest first. `epoch_end` is the lookup of OffsetForLeaderEpoch in this log. The
+/// result is `None` if the epochs set no limit.
+///
+/// # Errors
+/// Those of `epoch_end`.
+pub(super) async fn divergence_offset(
+    history: &[EpochStart],
+    epoch_end: impl AsyncFn(i32) -> Result<Option<(i32, i64)>, ErrorCode>,
+) -> Result<Option<i64>, ErrorCode> {
+    let mut limit = None;
+    for written in history.iter().rev() {
+        let Some((epoch, end)) = epoch_end(written.leader_epoch).await? else { break };
+        let end = limit.map_or(end, |it: i64| it.min(end));
+        if epoch == written.leader_epoch {
+            return Ok(Some(end));
+        }
+        limit = Some(end.min(written.start_offset));
+    }
+    Ok(limit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Compares the writer's epochs with those of a log that ends at 30.
+    fn compare(written: &[(i32, i64)], log: &[(i32, i64)]) -> Option<i64> {
+        let start = |&(leader_epoch, start_offset)| EpochStart { leader_epoch, start_offset };
+        let epoch_end = async |epoch| {
+            let above = log.partition_point(|it| it.0 <= epoch);
+            Ok(Some((log[above - 1].0, log.get(above).map_or(30, |it| it.1))))
+        };
+        let written = Vec::from_iter(written.iter().map(start));
+        futures_lite::future::block_on(divergence_offset(&written, epoch_end)).unwrap()
+    }
+
+    #[test]
+    fn state_holds_up_to_the_end_of_the_last_common_epoch() {
+        assert_eq!(compare(&[], &[(0, 0), (1, 5)]), None);
+        assert_eq!(compare(&[(0, 0), (1, 10)], &[(0, 0), (1, 10)]), Some(30));
+        assert_eq!(compare(&[(0, 0), (1, 10)], &[(0, 0), (1, 10), (2, 20)]), Some(20));
+        // The writer's epoch had no records.
+        assert_eq!(compare(&[(0, 0), (1, 10)], &[(0, 0), (2, 10)]), Some(10));
+        // One unclean election.
+        assert_eq!(compare(&[(0, 0), (1, 10)], &[(0, 0), (2, 5)]), Some(5));
+        // The replicas led in turns, and neither has the other's epochs.
+        assert_eq!(compare(&[(0, 0), (2, 10)], &[(0, 0), (1, 5), (3, 15)]), Some(5));
+        assert_eq!(compare(&[(0, 0), (2, 5)], &[(0, 0), (1, 10), (3, 15)]), Some(5));
+    }
+}
