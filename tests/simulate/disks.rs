@@ -103,15 +103,25 @@ pub(crate) async fn harm_one_disk(injector: &mut FaultInjector, fault: Fault, br
         _ => injector.fail_disk(broker, DiskFaults { sync_error: 1.0, ..DiskFaults::default() }),
     }
     let end = probe.world().now() + CHECKED_FOR;
+    let mut has_freed_space = false;
     probe.write_all(LARGE, limit).await;
     while probe.world().now() < end {
         probe.write_all(SMALL, limit).await;
         probe.world().sleep(PAUSE).await;
+        has_freed_space |= disk.faults().capacity_bytes.is_some_and(|it| disk.used_bytes() < it);
     }
     let ClusterNode::Broker(id) = broker else { return };
     let has_left = |it: &PartitionView| !it.in_sync.contains(&id.into());
     let partitions = probe.partitions().await;
-    assert!(partitions.iter().all(has_left), "{broker:?} is still in sync: {partitions:#?}");
+    if !partitions.iter().all(has_left) {
+        // Retention can free enough space for the broker to rejoin.
+        assert!(has_freed_space, "{broker:?} is still in sync: {partitions:#?}");
+        let leaves = async || {
+            fill(&disk);
+            probe.partitions().await.iter().all(has_left)
+        };
+        probe.until("the broker leaves while its disk is kept full", leaves).await;
+    }
     if fault == Fault::FillOnlyDisk && injector.seeded.chance(50) {
         injector.machines.sim.end_process(broker.machine());
         injector.machines.start(broker);
