@@ -159,7 +159,7 @@ def several_producers_and_an_unknown_topic(_, kafka, corelog):
 
 @accepts(r"Produce\..*RecordErrors")
 def timestamps_of_a_batch(exchange, kafka, corelog):
-    """Corelog checks the limits for timestamps against a batch's first and largest timestamp.
+    """Corelog checks the limits for timestamps against a batch's oldest and newest timestamp.
     `INVALID_TIMESTAMP` therefore lists no single records."""
     return exchange.parents[1]["ErrorCode"] == 32 and corelog is ABSENT
 

@@ -321,5 +321,14 @@ fn s16_out_of_range_timestamps_are_rejected() {
         let response = wire.produce(topic, 0, &batch).unwrap();
         assert_eq!(response.0, code, "{ahead} ms ahead to {topic}");
     }
+    // The batch header has only the first and the largest timestamp.
+    let mut older = vec![0];
+    // The timestamp and offset deltas, a null key, a null value and no headers.
+    for field in [-hour, 1, -1, -1, 0] {
+        varint(field, &mut older);
+    }
+    let batch = batch::batch(&[record(0, b"k", b"v"), sized(&older)], now_ms());
+    assert_eq!(wire.produce("timed", 0, &batch).unwrap().0, 0);
+    assert_eq!(wire.produce("strict", 0, &batch).unwrap().0, INVALID_TIMESTAMP);
     fixture.finish();
 }

@@ -8,7 +8,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use metadata::config::TopicConfig;
+use metadata::config::{TimestampType, TopicConfig};
 use protocol::batch::compress::{DecompressError, check_framing};
 use protocol::batch::records::{Records, largest_record};
 use protocol::batch::{
@@ -227,7 +227,7 @@ impl Partition {
     ) -> Result<(), ProduceError> {
         let Some(producer) = batch.producer() else { return Ok(()) };
         let Some(sequence @ 1..) = producer.base_sequence else { return Ok(()) };
-        if self.log.has_producer(producer.id)
+        if self.log.detects_sequence_gap(producer.id, producer.epoch)
             || self.rejections.accepts_first_batch(shard.world.now(), producer.id.get(), sequence)
         {
             return Ok(());
@@ -416,14 +416,22 @@ struct RecordChecks {
     keys: bool,
     /// Maximum size of a decompressed record, in bytes.
     bytes_max: Option<u32>,
+    /// The oldest accepted timestamp, in milliseconds since the Unix epoch. The log checks only the
+    /// timestamps in the batch header.
+    timestamp_min: Option<i64>,
 }
 
 impl RecordChecks {
     fn of(shard: &Shard, config: &TopicConfig) -> Self {
+        let limits_age = config.timestamp_type == TimestampType::CreateTime
+            && config.timestamp_before_max_ms < i64::MAX.unsigned_abs();
         Self {
             structure: shard.config.limits.validate_compressed,
             keys: config.cleanup.compact,
             bytes_max: config.decompressed_record_max,
+            timestamp_min: limits_age.then(|| {
+                shard.world.wall_ms().saturating_sub_unsigned(config.timestamp_before_max_ms)
+            }),
         }
     }
 }
@@ -453,7 +461,10 @@ fn validate_batch<'a>(
         let corrupt = |error: DecompressError| ProduceError::new(error.code(), error.to_string());
         // The compression framing must be readable by every consumer.
         check_framing(batch.compression(), compressed).map_err(corrupt)?;
-        let needs_records = checks.structure || checks.keys || checks.bytes_max.is_some();
+        let needs_records = checks.structure
+            || checks.keys
+            || checks.bytes_max.is_some()
+            || checks.timestamp_min.is_some();
         // Older sarama versions leave the max timestamp at -1. A wrong value that is not below
         // the first timestamp could only be detected by decompressing every batch.
         let first_timestamp = batch.header().base_timestamp();
@@ -474,6 +485,10 @@ fn validate_batch<'a>(
     let walk = walk.map_err(|error| ProduceError::of_records(&[error]))?;
     if checks.keys && walk.first_null_key.is_some() {
         return Err(null_key_error(Records::new(batch.header(), section)));
+    }
+    let timestamp = walk.min_timestamp;
+    if timestamp != -1 && checks.timestamp_min.is_some_and(|oldest| timestamp < oldest) {
+        return Err(append_error(&AppendError::InvalidTimestamp { timestamp }));
     }
     let corrected = (walk.max_timestamp != batch.max_timestamp()).then_some(walk.max_timestamp);
     Ok((batch, corrected))

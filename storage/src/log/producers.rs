@@ -7,8 +7,8 @@ pub(crate) mod codec;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use protocol::ids::ProducerId;
 use protocol::offset::Offset;
+use protocol::{ProducerEpoch, ProducerId};
 
 use crate::limits::{PRODUCER_BATCHES, PRODUCERS_COPIED_BYTES};
 use crate::log::Log;
@@ -308,14 +308,14 @@ impl Log {
         })
     }
 
-    /// Whether the log has state for the producer.
-    pub fn has_producer(&self, id: ProducerId) -> bool {
+    /// Whether the log can detect a sequence gap before the producer's next batch in `epoch`. It
+    /// cannot if it has no state for the producer, or only a transaction marker of that epoch.
+    pub fn detects_sequence_gap(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         self.with_state(|state| {
-            state
-                .producers
-                .0
-                .get(&id.get())
-                .is_some_and(|it| !it.ends_below(self.0.sequences_from.get()))
+            state.producers.0.get(&id.get()).is_some_and(|it| {
+                let has_only_marker = it.accepts_any_sequence && it.epoch == epoch.get();
+                !has_only_marker && !it.ends_below(self.0.sequences_from.get())
+            })
         })
     }
 

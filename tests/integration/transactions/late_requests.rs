@@ -85,3 +85,19 @@ fn native_end_txn_on_old_connection_closes_it_and_succeeds_on_a_new_one() {
     Peer::connect(server.plan.native).call(Api::EndTxn.key(), 1, &body);
     assert_eq!(settled(&mut server.connect()).values, ["1"]);
 }
+
+/// KAFKA-15591, for a producer of which the partition has only a marker.
+#[test]
+fn batch_does_not_overtake_a_delayed_one_after_an_empty_transaction() {
+    if is_apache_kafka() {
+        return;
+    }
+    let server = server();
+    let mut producer = Producer::begin(&server, "a", TxnVersion::V1, 60_000);
+    assert_eq!(with_retries(|| producer.add()), ErrorCode::None);
+    assert_eq!(producer.end(false), ErrorCode::None);
+    producer.sequence = 1;
+    assert_eq!(producer.send("second"), ErrorCode::NotLeaderOrFollower);
+    producer.sequence = 0;
+    assert_eq!(["first", "second"].map(|it| producer.send(it)), [ErrorCode::None; 2]);
+}

@@ -25,7 +25,7 @@ const REJECTION_WINDOW: Duration = Duration::from_secs(3);
 /// After this time without a retry, the client is assumed to have given up on a batch.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of producers whose retry is awaited. Further producers wait for one of them.
-const PRODUCERS_MAX: usize = 100;
+const PRODUCERS_MAX: usize = 1_000;
 
 /// Retriable rejections of a partition's batches.
 #[derive(Debug, Default)]
@@ -68,7 +68,7 @@ impl RecentRejections {
         let mut lowest = self.lowest.borrow_mut();
         if lowest.len() >= PRODUCERS_MAX && !lowest.contains_key(&producer) {
             let oldest = lowest.iter().map(|(id, (_, at))| (*at, *id)).min();
-            match oldest.filter(|(at, _)| now.since(*at) >= REJECTION_WINDOW) {
+            match oldest.filter(|(at, _)| now.since(*at) >= RETRY_TIMEOUT) {
                 Some((_, id)) => lowest.remove(&id),
                 None => return,
             };
@@ -124,17 +124,17 @@ mod tests {
     }
 
     #[test]
-    fn producers_beyond_the_limit_wait_for_a_retry_or_the_end_of_the_window() {
+    fn producers_beyond_the_limit_wait_for_a_retry_or_its_timeout() {
         let rejections = RecentRejections::default();
         let twice = |millis, producer| {
             [(); 2].map(|()| rejections.accepts_first_batch(at(millis), producer, 7))
         };
-        (0..100).for_each(|producer| rejections.record(at(0), CODE, Some((producer, 7))));
-        assert_eq!(twice(10, 100), [false, false]);
+        (0..1_000).for_each(|producer| rejections.record(at(0), CODE, Some((producer, 7))));
+        assert_eq!(twice(10, 1_000), [false, false]);
         assert!(rejections.accepts_first_batch(at(20), 99, 7));
-        assert_eq!(twice(30, 100), [false, true]);
-        rejections.record(at(40), CODE, Some((101, 7)));
-        assert_eq!(twice(2_999, 102), [false, false]);
-        assert_eq!(twice(3_000, 102), [false, true]);
+        assert_eq!(twice(30, 1_000), [false, true]);
+        rejections.record(at(40), CODE, Some((1_001, 7)));
+        assert_eq!(twice(29_999, 1_002), [false, false]);
+        assert_eq!(twice(30_000, 1_002), [false, true]);
     }
 }
