@@ -399,11 +399,11 @@ impl Shard {
         let action: fn(&Self) = match is_isolated {
             true => |shard| {
                 shard.view.set_isolated(true);
-                shard.partitions().iter().for_each(|it| it.set_isolated(true));
+                shard.partitions().iter().for_each(|it| it.set_isolated(shard, true));
             },
             false => |shard| {
                 shard.view.set_isolated(false);
-                shard.partitions().iter().for_each(|it| it.set_isolated(false));
+                shard.partitions().iter().for_each(|it| it.set_isolated(shard, false));
             },
         };
         action(self);

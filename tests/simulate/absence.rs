@@ -7,8 +7,8 @@ use client::{
     PartitionView, Peer, PeerConfig, Producer, ProducerConfig, Record, Seek,
 };
 use protocol::native::cluster::{FollowRequest, FollowResponse};
-use protocol::native::{Frame, offsets};
-use protocol::{PartitionIndex, TopicPartition};
+use protocol::native::{Frame, fetch, offsets};
+use protocol::{ErrorCode, PartitionIndex, TopicPartition};
 use runtime::World;
 use runtime::sim::{DiskFaults, Latency, Sim};
 
@@ -255,6 +255,23 @@ fn replica_that_returns_to_another_shard_keeps_its_files() {
     });
 }
 
+async fn fetch_error(peer: &Peer, partition: TopicPartition, offset: i64) -> ErrorCode {
+    let entries = [fetch::FetchEntry { partition, leader_epoch: -1, offset, bytes_max: 1 }];
+    let request = fetch::FetchRequest {
+        wait_ms_max: 0,
+        bytes_min: 0,
+        bytes_max: 1,
+        read_committed: false,
+        rack: "",
+        entries: &entries,
+    };
+    let call = peer.call(TIMEOUT, Vec::new(), |id, encoder| request.encode(id, encoder));
+    let response = call.await.expect("the broker responds");
+    let frame = Frame::parse(&response).expect("a frame");
+    let response = fetch::FetchResponseView::read(&frame).expect("a response");
+    response.outcomes().next().expect("one outcome per entry").0.error
+}
+
 /// Makes the absent broker lead partition 0 with one record. Returns a function that requests the
 /// end offset from that broker.
 async fn lead_and_connect(fixture: &Fixture) -> impl AsyncFn() -> Option<i64> {
@@ -273,7 +290,10 @@ async fn lead_and_connect(fixture: &Fixture) -> impl AsyncFn() -> Option<i64> {
         let frame = Frame::parse(&response).expect("a frame");
         let response = offsets::ListOffsetsResponseView::read(&frame).expect("a response");
         let outcome = response.outcomes().next();
-        outcome.filter(|it| !it.error.is_error()).map(|it| it.offset)
+        let end = outcome.filter(|it| !it.error.is_error()).map(|it| it.offset);
+        // Rejecting an offset as out of range reports an end offset, too.
+        let is_out_of_range = fetch_error(&peer, partition, 2).await == ErrorCode::OffsetOutOfRange;
+        end.or(is_out_of_range.then_some(-1))
     };
     assert_eq!(end().await, Some(1));
     end
@@ -324,6 +344,29 @@ fn last_in_sync_replica_stops_serving_when_an_eligible_one_can_replace_it() {
         fixture.world.sleep(Duration::from_secs(2)).await;
         assert_eq!(end().await, None);
     });
+}
+
+#[test]
+fn isolated_last_in_sync_replica_stops_serving_if_an_unclean_election_can_replace_it() {
+    for (unclean, expected) in [("true", None), ("false", Some(1))] {
+        run_scenario(1, async |fixture| {
+            let changes =
+                [("min.insync.replicas", "1"), ("unclean.leader.election.enable", unclean)]
+                    .map(|(name, value)| ConfigChange::Set(name.into(), value.into()));
+            fixture.admin().alter_configs(TOPIC, &changes).await.expect("the settings are valid");
+            let end = lead_and_connect(fixture).await;
+            for id in [1, 2, 4] {
+                fixture.sim.end_process(ClusterNode::broker(id).machine());
+            }
+            fixture.world.sleep(SLOW).await;
+            assert_eq!(end().await, Some(1));
+            for coordinator in coordinators() {
+                fixture.sim.net().set_cut(ABSENT_BROKER.machine(), coordinator.machine(), true);
+            }
+            fixture.world.sleep(SLOW).await;
+            assert_eq!(end().await, expected);
+        });
+    }
 }
 
 #[test]

@@ -6,14 +6,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use metadata::acl::Acls;
+use metadata::config::topic_key;
 use metadata::image::{ApplyError, Partition};
 use metadata::record::{BrokerState, Endpoint};
-use metadata::{Changes, Image, Record};
+use metadata::{Changes, Image, Record, Topic};
 use protocol::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::sync::Notify;
 use runtime::{Map, Nanos, ShardId};
 
 use crate::shard::schema_ids::SchemaIds;
+use crate::shard::{Shard, settings};
 
 /// This broker's identity as advertised to clients.
 #[derive(Debug, Clone)]
@@ -70,6 +72,31 @@ pub(crate) struct View {
     pub(crate) described_settings: RefCell<Option<metadata::image::ConfigMap>>,
     /// The topics with schema validation, and the schema ids that they accept.
     pub(crate) schema_ids: SchemaIds,
+}
+
+impl Shard {
+    /// Returns true if the controller elects another replica of `partition` when its leader fails.
+    pub(crate) fn has_successor(&self, topic: &Topic, partition: &Partition) -> bool {
+        let allows_unclean = || {
+            let key = topic_key("unclean.leader.election.enable").expect("a known topic setting");
+            let image = self.view.image();
+            let (value, _) = settings::layers(self, &image).topic_value(Some(&topic.configs), key);
+            value.trim().eq_ignore_ascii_case("true")
+        };
+        partition.in_sync.len() + partition.eligible.len() > 1
+            || partition.replicas.len() > 1 && allows_unclean()
+    }
+
+    /// Returns true if this broker is isolated while its metadata lists it as the leader of a
+    /// partition that has probably moved by now.
+    pub(crate) fn has_outdated_leaders(&self) -> bool {
+        let has_moved = |topic: &Rc<Topic>| {
+            let mut led =
+                topic.partitions.iter().filter(|it| it.leader == Some(self.node.broker_id));
+            led.any(|it| self.has_successor(topic, it))
+        };
+        self.view.is_isolated() && self.view.image().topics().any(has_moved)
+    }
 }
 
 impl View {
@@ -154,16 +181,6 @@ impl View {
     /// Returns true if this broker is isolated from the cluster.
     pub(crate) fn is_isolated(&self) -> bool {
         self.is_isolated.get()
-    }
-
-    /// Returns true if this broker, `broker`, is isolated while the image lists it as leader of a
-    /// replicated partition, which has probably moved by now.
-    pub(crate) fn is_outdated(&self, broker: BrokerId) -> bool {
-        let is_replicated_here =
-            |it: &Partition| it.leader == Some(broker) && it.in_sync.len() + it.eligible.len() > 1;
-        let image = self.image();
-        let mut led = image.topics().flat_map(|topic| &topic.partitions);
-        self.is_isolated.get() && led.any(is_replicated_here)
     }
 
     /// Returns the shard that owns one of this broker's partitions.

@@ -452,12 +452,17 @@ impl Partition {
         }
     }
 
-    /// Sets whether this broker is isolated from the cluster. An isolated leader with another
-    /// in-sync or eligible replica cannot commit and may have been replaced, so waiters are woken
-    /// and their clients redirected.
-    pub(crate) fn set_isolated(&self, is_isolated: bool) {
+    /// Sets whether this broker is isolated from the cluster. If the controller can elect another
+    /// replica, an isolated leader may have been replaced, so waiters are woken and their clients
+    /// redirected.
+    pub(crate) fn set_isolated(&self, shard: &Shard, is_isolated: bool) {
         let Some(replicas) = self.replicas.get() else { return };
-        let has_successor = replicas.leader.borrow().successors().next().is_some();
+        let image = shard.view.image();
+        let assigned =
+            image.topic(self.id.topic).zip(image.partition(self.id.topic, self.id.index));
+        // The leader also counts the replicas that it has only proposed for the ISR.
+        let has_successor = replicas.leader.borrow().successors().next().is_some()
+            || assigned.is_some_and(|(topic, it)| shard.has_successor(topic, it));
         self.is_isolated.set(is_isolated && has_successor);
         replicas.changed.notify_all();
         self.log.notify_watchers();
@@ -480,10 +485,11 @@ impl Partition {
                 .filter_map(Weak::upgrade)
                 .any(|it| it.confirms_leader(broker, self.id, now))
         };
-        replicas.leader.borrow().successors().any(|broker| {
-            followers.is_lease_expired(now)
-                || followers.may_have_stale_metadata(now) && !confirms(broker)
-        })
+        self.is_isolated.get()
+            || replicas.leader.borrow().successors().any(|broker| {
+                followers.is_lease_expired(now)
+                    || followers.may_have_stale_metadata(now) && !confirms(broker)
+            })
     }
 
     /// Returns true if this broker leads the partition and is not isolated.

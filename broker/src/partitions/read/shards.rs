@@ -224,9 +224,19 @@ async fn read_partition(
     if fetch.last_fetched_epoch >= 0
         && let Some(result) = visible.check_divergence(shard, fetch, |it| partition.epoch_end(it))
     {
+        if partition.is_leadership_uncertain(shard) {
+            return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);
+        }
         return PartitionFetchResult { is_watched, ..result };
     }
     let mut result = visible.read(shard, fetch.offset, max_bytes, first).await;
+    // A successor may have the offset, and the consumer must not reset its position.
+    if result.error == ErrorCode::OffsetOutOfRange
+        && fetch.offset > result.log_start_offset
+        && partition.is_leadership_uncertain(shard)
+    {
+        return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);
+    }
     partition.traffic.read(result.bytes);
     result.preferred = preferred.filter(|_| result.error == ErrorCode::None);
     result.is_watched = is_watched;

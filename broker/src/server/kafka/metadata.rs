@@ -34,7 +34,7 @@ pub(super) async fn handle(
     authorizer: &Authorizer,
 ) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<MetadataRequest<'_>>()?;
-    if request.shard.view.is_outdated(request.shard.node.broker_id) {
+    if request.shard.has_outdated_leaders() {
         // Some clients refresh metadata only over an existing connection. Closing it makes them try
         // other brokers.
         return Err(RequestError::Isolated);
