@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use metadata::Topic;
 use protocol::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 use runtime::sync::Semaphore;
@@ -68,6 +69,9 @@ pub(crate) use window::{AcknowledgeError, AcquiredRecords, ShareSnapshot};
 
 /// Maximum number of share-partitions on one shard.
 const PARTITIONS_MAX: usize = 100_000;
+
+/// The number of partitions that an administrative request works on at a time.
+pub(crate) const ADMIN_CONCURRENCY: usize = 32;
 
 /// Maximum number of groups whose settings are cached.
 const CACHED_GROUPS_MAX: usize = 10_000;
@@ -244,15 +248,18 @@ pub(crate) async fn delete_state(
     (group, lock): (&str, &ShareGroupLock),
     partitions: &[TopicPartition],
 ) -> Result<(), ErrorCode> {
-    for partition in partitions {
-        let key = SharePartitionKey { group: Arc::from(group), partition: *partition };
+    let delete = |partition: TopicPartition| async move {
+        let key = SharePartitionKey { group: Arc::from(group), partition };
         match persister::replace(shard, &key, lock, None).await {
             // The state of a deleted topic is deleted with it.
             Err(ErrorCode::UnknownTopicId)
                 if shard.view.image().topic(partition.topic).is_none() => {}
             forgotten => forgotten?,
         }
-        requests::verify_state(shard, &key).await?;
+        requests::verify_state(shard, &key).await
+    };
+    for chunk in partitions.chunks(ADMIN_CONCURRENCY) {
+        join_all(chunk.iter().copied().map(delete)).await.into_iter().try_for_each(|it| it)?;
     }
     Ok(())
 }

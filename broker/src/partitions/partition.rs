@@ -139,6 +139,7 @@ pub(crate) struct Partition {
     /// See [`Partition::set_isolated`].
     is_isolated: Cell<bool>,
     rejections: RecentRejections,
+    remote_epochs: lookup::RemoteEpochs,
     verifications: transactions::Verifications,
     /// The high watermark above which the metadata needs the offset of the topic's renaming.
     boundary_due_after: Cell<Option<i64>>,
@@ -193,6 +194,7 @@ impl Partition {
             resigning: Notify::new(),
             is_isolated: Cell::new(false),
             rejections: RecentRejections::default(),
+            remote_epochs: lookup::RemoteEpochs::default(),
             verifications: transactions::Verifications::default(),
             boundary_due_after: Cell::new(None),
         })

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::TopicPartition;
+use runtime::sync::Semaphore;
 use runtime::{Nanos, ObjectError, ObjectInfo, ObjectStore, World};
 
 pub(crate) mod cache;
@@ -96,6 +97,8 @@ pub(crate) struct Tiering {
     pub(crate) cache: RemoteCache,
     pub(crate) upload_limit: RateLimit,
     pub(crate) download_limit: RateLimit,
+    /// Limits the epoch lookups that run in the background, so that each ends within its timeout.
+    pub(crate) epoch_lookups: Semaphore,
     /// The logs that are being restarted at the end of their remote tier.
     pub(crate) restarting: RefCell<BTreeSet<TopicPartition>>,
     /// By partition and leader epoch.
@@ -117,6 +120,7 @@ impl Tiering {
             cache: RemoteCache::new(cache_bytes),
             upload_limit: RateLimit::default(),
             download_limit: RateLimit::default(),
+            epoch_lookups: Semaphore::new(4),
             restarting: RefCell::default(),
             progress: RefCell::default(),
             errors: RefCell::default(),

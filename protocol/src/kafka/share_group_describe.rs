@@ -3,6 +3,7 @@
 //! Supports version 1, which is flexible. Version 0 was early access.
 
 use crate::error_code::ErrorCode;
+use crate::ids::TopicId;
 use crate::kafka::consumer_group_describe::MemberAssignment;
 
 crate::message! {
@@ -12,6 +13,10 @@ crate::message! {
         group_ids: Vec<&'a str>, in 0.., capped Groups;
         /// Whether to include the client's authorized operations for each group.
         include_authorized_operations: bool, in 0..;
+    } tagged {
+        /// Between brokers only: a group that does not consume this topic is reported as `Empty`.
+        /// Zero for any topic. A Corelog extension.
+        10_000 => consumed_topic: TopicId, in 0..;
     }
 
     /// The ShareGroupDescribe response.

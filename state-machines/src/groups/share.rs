@@ -6,7 +6,7 @@
 //! unknown; they rejoin on their next heartbeat and keep their acquired records. Only the group's
 //! existence, its number of members and the topics it has consumed are written to the log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -85,6 +85,8 @@ pub struct ShareGroup {
     joined: u64,
     /// How many members of the previous coordinator have not joined again.
     absent: usize,
+    /// The absent members that have identified themselves by a heartbeat with a member epoch.
+    rejoining: BTreeSet<Rc<str>>,
     /// When the group was read from the log.
     loaded_at: Nanos,
     /// The number of present and absent members in the last record.
@@ -144,6 +146,7 @@ impl ShareGroup {
             members: BTreeMap::new(),
             joined: 0,
             absent: 0,
+            rejoining: BTreeSet::new(),
             loaded_at: Nanos::ZERO,
             member_count: 0,
             metadata_version: None,
@@ -177,22 +180,33 @@ impl ShareGroup {
             return;
         }
         if self.dirty {
-            self.dirty = false;
-            self.writes += 1;
-            out.push(Action::Write(self.writes, self.encode_records()));
+            self.write(out);
         }
         self.waiting.push((self.writes, waiter, result));
+    }
+
+    fn write(&mut self, out: &mut Vec<Action>) {
+        self.dirty = false;
+        self.writes += 1;
+        out.push(Action::Write(self.writes, self.encode_records()));
     }
 
     fn expire_absent(&mut self, now: Now, session_timeout: Duration) {
         if now.at >= self.loaded_at + session_timeout {
             self.absent = 0;
+            self.rejoining.clear();
         }
     }
 
     fn count_members(&mut self) {
         let count = self.members.len() + self.absent;
         self.dirty |= std::mem::replace(&mut self.member_count, count) != count;
+    }
+
+    /// Whether the group has members, including those of the previous group coordinator, which may
+    /// join again for one `session_timeout`.
+    pub fn has_members(&self, now: Now, session_timeout: Duration) -> bool {
+        !self.members.is_empty() || self.absent > 0 && now.at < self.loaded_at + session_timeout
     }
 
     /// Checks that no consumer runs, so that the group's offsets may be changed.
@@ -241,8 +255,11 @@ impl ShareGroup {
                 message: "The share group has reached its maximum capacity.",
             });
         }
+        if !joins && !self.members.contains_key(&id) && self.rejoining.len() < self.absent {
+            self.rejoining.insert(Rc::clone(&id));
+        }
         if joins && !self.members.contains_key(&id) {
-            self.absent = self.absent.saturating_sub(1);
+            self.absent = self.absent.saturating_sub(usize::from(self.rejoining.remove(&id)));
             self.joined += 1;
             let member = Member {
                 rack_id: None,
@@ -316,23 +333,38 @@ impl ShareGroup {
             if let Some((id, partitions)) = topics.find(name)
                 && !self.initialized_topics.contains_key(&id)
             {
-                // A deleted topic of the same name would stay in the group's record for ever.
-                self.initialized_topics.retain(|_, (known, _)| known != name);
+                // A deleted topic of the same name would stay in the group's record for ever. One
+                // that was restored under another name must stay.
+                self.initialized_topics
+                    .retain(|id, (known, _)| known != name || topics.name(*id).is_some());
                 self.initialized_topics.insert(id, (Rc::clone(name), partitions));
                 self.dirty = true;
             }
         }
     }
 
-    /// Removes members whose session has expired.
-    pub fn tick(&mut self, now: Now, topics: &dyn TopicCatalog) {
+    /// Removes members whose session has expired, and writes the lower count, so that the next
+    /// group coordinator does not wait for them.
+    pub fn tick(
+        &mut self,
+        now: Now,
+        session_timeout: Duration,
+        topics: &dyn TopicCatalog,
+        out: &mut Vec<Action>,
+    ) {
         let before = self.members.len();
         self.members.retain(|_, member| member.deadline > now.at);
         if self.members.len() < before {
             self.rebalance(topics);
         }
+        self.expire_absent(now, session_timeout);
+        if self.members.len() + self.absent < self.member_count {
+            self.count_members();
+            self.write(out);
+        }
         let deadlines = self.members.values().map(|member| member.deadline);
-        self.wake_at = deadlines.min().unwrap_or(Nanos::MAX);
+        let absent_until = (self.absent > 0).then(|| self.loaded_at + session_timeout);
+        self.wake_at = deadlines.chain(absent_until).min().unwrap_or(Nanos::MAX);
     }
 
     /// Handles the outcome of an [`Action::Write`] and sends the responses that waited for it.
@@ -398,6 +430,11 @@ impl ShareGroup {
         self.members.values().any(|member| member.topic_names.iter().any(|name| **name == *topic))
     }
 
+    /// Whether the group lists `topic`, so that deleting the group deletes the topic's share state.
+    pub fn has_topic(&self, topic: TopicId) -> bool {
+        self.initialized_topics.contains_key(&topic)
+    }
+
     /// Returns all partitions of the topics that the group has consumed.
     pub fn partitions(&self) -> Vec<TopicPartition> {
         self.initialized_topics
@@ -409,8 +446,9 @@ impl ShareGroup {
     /// Partitions of the group's topics that it has not initialized, in ascending order. They start
     /// at offset 0, whatever `share.auto.offset.reset` says (KAFKA-20742).
     pub fn added_partitions(&self, topics: &dyn TopicCatalog) -> Vec<TopicPartition> {
-        let added = self.initialized_topics.iter().filter_map(|(topic, (name, known))| {
-            let (_, partitions) = topics.find(name).filter(|(id, _)| id == topic)?;
+        let added = self.initialized_topics.iter().filter_map(|(topic, (_, known))| {
+            // The stored name is outdated if the topic was restored under another one.
+            let (_, partitions) = topics.find(&topics.name(*topic)?)?;
             Some(partitions_of(*topic, *known..partitions))
         });
         added.flatten().collect()
@@ -519,6 +557,9 @@ impl ShareGroup {
     /// Must be called after the last [`Self::replay`].
     pub const fn finish_replay(&mut self, now: Now) {
         (self.absent, self.loaded_at) = (self.member_count, now.at);
+        if self.absent > 0 {
+            self.wake_at = now.at;
+        }
     }
 }
 

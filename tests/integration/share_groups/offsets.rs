@@ -83,14 +83,20 @@ pub(super) fn leave(member: &mut Member) {
 
 /// Leaves the group without closing the share session.
 pub(super) fn leave_group(member: &mut Member) {
+    assert_eq!(heartbeat(member, -1, None), ErrorCode::None);
+}
+
+/// Sends a heartbeat, which subscribes the member to `topic` if that is set.
+pub(super) fn heartbeat(member: &mut Member, member_epoch: i32, topic: Option<&str>) -> ErrorCode {
     let request = ShareGroupHeartbeatRequest {
         group_id: "g",
         member_id: &member.id,
-        member_epoch: -1,
+        member_epoch,
+        subscribed_topic_names: topic.map(|it| vec![it]),
         ..ShareGroupHeartbeatRequest::default()
     };
     let response = member.client.call(Api::ShareGroupHeartbeat, 1, &request);
-    assert_eq!(response.read::<ShareGroupHeartbeatResponse<'_>>().error_code, ErrorCode::None);
+    response.read::<ShareGroupHeartbeatResponse<'_>>().error_code
 }
 
 #[test]
@@ -99,13 +105,19 @@ fn offsets_cannot_be_changed_before_the_members_return_after_a_restart() {
         return;
     }
     let (mut server, _) = begin(&[]);
-    Member::join(&server, "one");
+    let mut one = Member::join(&server, "one");
     server.kill_and_restart();
     let mut client = server.connect();
     crate::wait::until("the group is loaded", || progress(&mut client).is_ok());
     let codes =
         [alter_start_offset(&mut client, 0), delete_offsets(&mut client), delete(&mut client)];
     assert_eq!(codes, [ErrorCode::CoordinatorLoadInProgress; 3]);
+    leave_group(&mut Member::join(&server, "new"));
+    assert_eq!(delete(&mut client), ErrorCode::CoordinatorLoadInProgress);
+    // The absent member's first fetch sets the group's start offset.
+    one.client = server.connect();
+    assert_eq!(one.fetch_and(10, &[]), Ok(Vec::new()));
+    assert_eq!(heartbeat(&mut one, 1, None), ErrorCode::UnknownMemberId);
     leave_group(&mut Member::join(&server, "one"));
     assert_eq!(delete(&mut client), ErrorCode::None);
 }

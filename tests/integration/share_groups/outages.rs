@@ -523,6 +523,9 @@ fn former_member_does_not_choose_the_start_offset_of_a_later_group() {
         assert_eq!(former.fetch_and(10, &[]), Err(ErrorCode::NotLeaderOrFollower));
         assert_eq!(offsets::delete(&mut client), ErrorCode::None);
         assert_eq!(former.fetch_and(10, &[]), Err(ErrorCode::NotLeaderOrFollower));
+        // A member that consumes only another topic does not count.
+        assert_eq!(offsets::heartbeat(&mut leaving, 0, Some("other")), ErrorCode::None);
+        assert_eq!(former.fetch_and(10, &[]), Err(ErrorCode::NotLeaderOrFollower));
 
         set(&mut connect(leader), &[("share.auto.offset.reset", "earliest")]);
         assert_eq!(member("two").wait_for_some(10), [(0, 9, 1)]);

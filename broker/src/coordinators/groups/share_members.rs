@@ -7,7 +7,7 @@ use std::time::Duration;
 use metadata::Resource;
 use metadata::config::{Layers, group_key};
 use protocol::kafka::share_group_describe::ShareGroupDescribeRequest;
-use protocol::{ErrorCode, TopicPartition};
+use protocol::{ErrorCode, TopicId, TopicPartition};
 use runtime::TaskClass;
 use runtime::sync::{OneshotReceiver, oneshot};
 
@@ -154,6 +154,10 @@ fn duration(shard: &Shard, group: &str, name: &str) -> Duration {
     Duration::from_millis(value.trim().parse().unwrap_or(5_000))
 }
 
+pub(super) fn session_timeout(shard: &Shard, group: &str) -> Duration {
+    duration(shard, group, "share.session.timeout.ms")
+}
+
 fn to_heartbeat(shard: &Shard, request: ShareHeartbeat) -> ShareHeartbeatParams {
     ShareHeartbeatParams {
         member_id: Rc::from(request.member_id),
@@ -164,7 +168,7 @@ fn to_heartbeat(shard: &Shard, request: ShareHeartbeat) -> ShareHeartbeatParams 
         topic_names: request
             .topic_names
             .map(|topic_names| topic_names.into_iter().map(Rc::from).collect()),
-        session_timeout: duration(shard, &request.group, "share.session.timeout.ms"),
+        session_timeout: session_timeout(shard, &request.group),
         heartbeat_interval: duration(shard, &request.group, "share.heartbeat.interval.ms"),
         size_max: shard.shares.settings.size_max,
     }
@@ -214,32 +218,52 @@ pub(crate) async fn describe(
     .await
 }
 
-/// Returns the state of a share group, `Empty` or `Stable`.
+/// Returns the state of a share group for a partition leader: `Stable` if it consumes `topic` (zero
+/// for any) and has members, including those that have yet to join a new group coordinator.
+/// Otherwise the state is `Empty`.
 ///
 /// # Errors
 /// See [`describe`].
-pub(crate) async fn state(shard: &Rc<Shard>, group: &str) -> Result<&'static str, ErrorCode> {
+pub(crate) async fn state(
+    shard: &Rc<Shard>,
+    group: &str,
+    topic: TopicId,
+) -> Result<&'static str, ErrorCode> {
     let id = group.to_owned();
-    with_coordinator(shard, group, move |_owner_shard, context: Rc<GroupPartition>| async move {
+    with_coordinator(shard, group, move |owner, context: Rc<GroupPartition>| async move {
+        let timeout = session_timeout(&owner, &id);
         match context.machine.groups.borrow().get(id.as_str()).map(|group| &group.kind) {
-            Some(GroupKind::Share(share)) => Ok(share.state()),
+            Some(GroupKind::Share(share)) => {
+                let has_topic = topic == TopicId::default() || share.has_topic(topic);
+                let is_consuming = has_topic && share.has_members(owner.now(), timeout);
+                Ok(if is_consuming { "Stable" } else { "Empty" })
+            }
             _ => Err(ErrorCode::GroupIdNotFound),
         }
     })
     .await
 }
 
-/// Asks the group coordinator, on this broker or another, whether a share group has members.
+/// Asks the group coordinator, on this broker or another, whether a share group has members and
+/// consumes `topic`.
 ///
 /// # Errors
 /// The group coordinator is not available.
-pub(crate) async fn has_members(shard: &Rc<Shard>, group: &str) -> Result<bool, ErrorCode> {
+pub(crate) async fn has_members(
+    shard: &Rc<Shard>,
+    group: &str,
+    topic: TopicId,
+) -> Result<bool, ErrorCode> {
     let Some(partition) = super::partition_of(shard, group) else { return Ok(false) };
     let leader = engine::leader_of(shard, partition).ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let has_members = if leader == shard.node.broker_id {
-        state(shard, group).await.map(|it| it != "Empty")
+        state(shard, group, topic).await.map(|it| it != "Empty")
     } else {
-        let request = ShareGroupDescribeRequest { group_ids: vec![group], ..Default::default() };
+        let request = ShareGroupDescribeRequest {
+            group_ids: vec![group],
+            consumed_topic: topic,
+            ..Default::default()
+        };
         let described = shard.network.peers.send_request(shard, leader, &request, |response| {
             match response.groups.first().ok_or(ErrorCode::UnknownServerError)? {
                 it if it.error_code.is_error() => Err(it.error_code),
@@ -310,7 +334,7 @@ fn lock_empty(
     let Some(Group { kind: GroupKind::Share(share), lock, .. }) = groups.get_mut(id) else {
         return Err(ErrorCode::GroupIdNotFound);
     };
-    share.check_empty(shard.now(), duration(shard, id, "share.session.timeout.ms"))?;
+    share.check_empty(shard.now(), session_timeout(shard, id))?;
     if lock.strong_count() > 0 && !lock.ptr_eq(&wanted) {
         return Err(ErrorCode::CoordinatorLoadInProgress);
     }
@@ -326,7 +350,7 @@ fn lock_empty(
 pub(crate) async fn update_initialized_topics(
     shard: &Rc<Shard>,
     (group, lock): (&str, &ShareGroupLock),
-    topics: Vec<(protocol::TopicId, Option<(String, u32)>)>,
+    topics: Vec<(TopicId, Option<(String, u32)>)>,
 ) -> Result<(), ErrorCode> {
     let (id, lock) = (group.to_owned(), Arc::downgrade(&lock.0));
     with_coordinator(shard, group, move |owner_shard, context: Rc<GroupPartition>| async move {

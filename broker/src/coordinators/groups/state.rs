@@ -24,7 +24,7 @@ use super::rebalances::RebalanceLog;
 use super::settings::Settings;
 use super::share::ShareGroup;
 use super::streams::{self, StreamsGroup};
-use super::{expire, load, migration};
+use super::{expire, load, migration, share_members};
 use crate::coordinators::engine::timers::Timer;
 use crate::coordinators::engine::writer::Records;
 use crate::coordinators::engine::writer::WriteKind as Author;
@@ -190,7 +190,8 @@ impl StateMachine for GroupMetadataManager {
         let ticked = ticked.or_else(|_other| context.with_streams(shard, id, StreamsGroup::tick));
         let image = shard.view.image();
         let _gone = ticked.or_else(|_other| {
-            context.with_share(shard, id, |share, now, _out| share.tick(now, image.as_ref()))
+            let timeout = share_members::session_timeout(shard, id);
+            context.with_share(shard, id, |share, now, out| share.tick(now, timeout, &*image, out))
         });
     }
 

@@ -21,14 +21,16 @@ pub(super) async fn divergence_offset(
 ) -> Result<Option<i64>, ErrorCode> {
     let mut limit = None;
     for written in history.iter().rev() {
-        let Some((epoch, end)) = epoch_end(written.leader_epoch).await? else { break };
+        let Some((epoch, end)) = epoch_end(written.leader_epoch).await? else { return Ok(limit) };
         let end = limit.map_or(end, |it: i64| it.min(end));
         if epoch == written.leader_epoch {
             return Ok(Some(end));
         }
         limit = Some(end.min(written.start_offset));
     }
-    Ok(limit)
+    // Only the latest epoch can be empty. A log that lacks an earlier one too has diverged at an
+    // unknown offset before the history begins, so no record counts as delivered.
+    Ok(if history.len() > 1 { Some(0) } else { limit })
 }
 
 #[cfg(test)]
@@ -58,5 +60,12 @@ mod tests {
         // The replicas led in turns, and neither has the other's epochs.
         assert_eq!(compare(&[(0, 0), (2, 10)], &[(0, 0), (1, 5), (3, 15)]), Some(5));
         assert_eq!(compare(&[(0, 0), (2, 5)], &[(0, 0), (1, 10), (3, 15)]), Some(5));
+    }
+
+    #[test]
+    fn state_is_discarded_if_the_logs_diverged_before_its_history() {
+        assert_eq!(compare(&[(4, 15), (5, 20)], &[(0, 0), (1, 5), (6, 25)]), Some(0));
+        // A reset in an epoch without records.
+        assert_eq!(compare(&[(5, 20)], &[(0, 0), (6, 25)]), Some(20));
     }
 }

@@ -33,7 +33,7 @@ use crate::shard::metrics::Count;
 
 /// Maximum delay before writing a change that no request is waiting for.
 const LINGER: Duration = Duration::from_millis(5);
-/// How long loading waits for followers or for the object store, whose download goes on. A member's
+/// How long loading waits for followers or for the object store, whose search continues. A member's
 /// other partitions wait too.
 const LOG_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -173,11 +173,11 @@ impl SharePartition {
             None => {
                 // A former member must not choose the start offset of a later group of this name.
                 // If the group is deleted after this check, the state epoch fences the write.
-                if !persister::retry(shard, || groups::has_share_members(shard, &self.key.group))
-                    .await?
-                {
+                let SharePartitionKey { group, partition } = &self.key;
+                let has_members = || groups::has_share_members(shard, group, partition.topic);
+                if !persister::retry(shard, has_members).await? {
                     tracing::debug!(group = self.key.group.to_string(), partition = %self.key.partition,
-                        "share group has no members; its start offset is not initialized");
+                        "share group has no members for the topic; its start offset is not initialized");
                     // Clients retry after this error, and join again with their next heartbeat.
                     return Err(ErrorCode::NotLeaderOrFollower);
                 }
@@ -187,7 +187,7 @@ impl SharePartition {
         };
         let epoch_end = async |epoch| {
             let Some(epoch) = LeaderEpoch::new(epoch) else { return Ok(None) };
-            let found = self.partition.epoch_end_in_any_tier(shard, epoch).await?;
+            let found = self.partition.cached_epoch_end(shard, epoch).await?;
             Ok(found.map(|(epoch, end)| (epoch.get(), end.get())))
         };
         let end = epochs::divergence_offset(&epoch_history, epoch_end);

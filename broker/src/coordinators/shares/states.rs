@@ -12,6 +12,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use protocol::kafka::group_log::GroupValue;
 use protocol::kafka::share_state_log::{ShareKey, ShareSnapshotValue};
@@ -28,6 +29,9 @@ use crate::shard::metrics::Count;
 
 /// The internal topic that stores share-partition state.
 pub(crate) const TOPIC: &str = "__share_group_state";
+
+/// How often the states that were read but never written are dropped.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Identifies a share-partition: a group and a partition that it consumes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,6 +114,13 @@ impl StoredShareState {
 
     fn replace_epoch(&mut self, shard: &Shard) {
         self.epoch = i32::try_from(shard.world.random() % (1 << 30)).unwrap_or(0) + 1;
+    }
+
+    /// Whether the leader of `leader_epoch` has been replaced. A reset is not written by a leader,
+    /// and names the leader epoch of its time only in the history.
+    fn fences(&self, leader_epoch: i32) -> bool {
+        leader_epoch < self.leader_epoch
+            || self.epoch_history.last().is_some_and(|it| leader_epoch < it.leader_epoch)
     }
 
     /// Checks a partition leader's write. The epochs do not order the writes of one leader, and a
@@ -251,7 +262,16 @@ impl StateMachine for ShareStateMachine {
 
     fn on_timer(_context: &Rc<ShareCoordinatorPartition>, _shard: &Rc<Shard>, _key: &()) {}
 
-    async fn run_maintenance(_context: &Rc<ShareCoordinatorPartition>, _shard: &Rc<Shard>) {}
+    /// A fetch for a deleted group leaves an entry that no write follows. A leader that was about
+    /// to write a dropped entry is fenced, and reads the state again.
+    async fn run_maintenance(context: &Rc<ShareCoordinatorPartition>, shard: &Rc<Shard>) {
+        while !context.is_closed()
+            && shard.world.timeout(CLEANUP_INTERVAL, shard.world.stopping()).await.is_err()
+        {
+            let mut states = context.machine.states.borrow_mut();
+            states.retain(|_, it| it.snapshot.is_some() || it.pending_writes > 0);
+        }
+    }
 
     fn close(&self) {}
 }
@@ -274,7 +294,7 @@ impl ShareCoordinatorPartition {
             return Ok(states.get(key).map(StoredShareState::to_state).unwrap_or_default());
         }
         let state = states.entry(key.clone()).or_default();
-        if leader_epoch < state.leader_epoch {
+        if state.fences(leader_epoch) {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
         state.leader_epoch = leader_epoch;
@@ -398,6 +418,13 @@ impl ShareCoordinatorPartition {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reset_fences_the_leaders_before_it() {
+        let epoch_history = vec![EpochStart { leader_epoch: 5, start_offset: 30 }];
+        let reset = StoredShareState { leader_epoch: -1, epoch_history, ..Default::default() };
+        assert_eq!([4, 5, 6].map(|epoch| reset.fences(epoch)), [true, false, false]);
+    }
 
     #[test]
     fn late_write_of_the_same_leader_cannot_undo_acknowledgements() {

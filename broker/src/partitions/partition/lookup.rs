@@ -1,12 +1,31 @@
 //! Lookups in a partition's log, by timestamp and by leader epoch.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
 use protocol::{ErrorCode, LeaderEpoch, Offset};
+use runtime::TaskClass;
+use runtime::sync::Notify;
 use storage::ReadError;
 
 use super::Partition;
 use crate::partitions::read::visible::read_code;
 use crate::partitions::tiered;
 use crate::shard::Shard;
+
+/// The number of results in [`RemoteEpochs`] at which the finished ones are dropped.
+const REMOTE_EPOCHS_MAX: usize = 256;
+
+type EpochEnd = Result<Option<(LeaderEpoch, Offset)>, ErrorCode>;
+
+/// The lookups of [`Partition::cached_epoch_end`].
+#[derive(Default)]
+pub(super) struct RemoteEpochs {
+    /// `None` while the lookup runs.
+    results: RefCell<BTreeMap<LeaderEpoch, Option<EpochEnd>>>,
+    finished: Notify,
+}
 
 impl Partition {
     /// Returns the offset and timestamp of the first record with a timestamp at or after
@@ -85,12 +104,62 @@ impl Partition {
         &self,
         shard: &Shard,
         epoch: LeaderEpoch,
-    ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
+    ) -> EpochEnd {
         if Some(epoch) < self.log.first_epoch()
             && let Some(found) = tiered::epoch_end(shard, &self.log, epoch).await?
         {
             return Ok(Some(found));
         }
         Ok(self.epoch_end(epoch))
+    }
+
+    /// Like [`Self::epoch_end_in_any_tier`], but a search of the remote tier continues if the
+    /// caller times out, and later calls get its result. That offset may be deleted by then.
+    ///
+    /// # Errors
+    /// Fails if an object cannot be read. The next call searches again.
+    pub(crate) async fn cached_epoch_end(
+        self: &Rc<Self>,
+        shard: &Rc<Shard>,
+        epoch: LeaderEpoch,
+    ) -> EpochEnd {
+        if Some(epoch) >= self.log.first_epoch() || shard.view.image().remote_log(self.id).is_none()
+        {
+            return Ok(self.epoch_end(epoch));
+        }
+        let RemoteEpochs { results, finished } = &self.remote_epochs;
+        loop {
+            let finished = finished.notified();
+            let known = results.borrow().get(&epoch).copied();
+            match known {
+                None => self.start_epoch_lookup(shard, epoch),
+                Some(None) => {}
+                Some(Some(Ok(found))) => return Ok(found),
+                Some(Some(Err(code))) => {
+                    results.borrow_mut().remove(&epoch);
+                    return Err(code);
+                }
+            }
+            finished.await;
+        }
+    }
+
+    fn start_epoch_lookup(self: &Rc<Self>, shard: &Rc<Shard>, epoch: LeaderEpoch) {
+        let mut results = self.remote_epochs.results.borrow_mut();
+        if results.len() >= REMOTE_EPOCHS_MAX {
+            results.retain(|_, result| result.is_none());
+        }
+        results.insert(epoch, None);
+        drop(results);
+        let (this, task_shard) = (Rc::clone(self), Rc::clone(shard));
+        shard.world.spawn(TaskClass::Serve, async move {
+            let _permit = task_shard.tiering.epoch_lookups.acquire(1).await;
+            let result = match this.has_resigned() {
+                true => Err(ErrorCode::NotLeaderOrFollower),
+                false => this.epoch_end_in_any_tier(&task_shard, epoch).await,
+            };
+            this.remote_epochs.results.borrow_mut().insert(epoch, Some(result));
+            this.remote_epochs.finished.notify_all();
+        });
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::{StreamExt, stream};
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::alter_share_group_offsets::{
@@ -50,21 +51,22 @@ pub(super) async fn handle(
             ..AlterShareGroupOffsetsResponse::default()
         });
     }
+    let set_start = async |name: &str, index, start| match scatter::find(&image, name, index) {
+        _ if rejected.contains(name) => Err(ErrorCode::TopicAuthorizationFailed),
+        None => Err(ErrorCode::UnknownTopicOrPartition),
+        Some(_) if start < 0 => Err(ErrorCode::InvalidRequest),
+        Some(id) => shares::set_start(shard, (group, &lock), id, start).await,
+    };
+    let resets = body.topics.iter().flat_map(|topic| {
+        let requested = topic.partitions.iter();
+        requested.map(|it| set_start(topic.topic_name, it.partition_index, it.start_offset))
+    });
+    let results: Vec<_> = stream::iter(resets).buffered(shares::ADMIN_CONCURRENCY).collect().await;
+    let mut results = results.into_iter();
     let mut responses = Vec::with_capacity(body.topics.len());
     for topic in &body.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for requested in &topic.partitions {
-            let id = scatter::find(&image, topic.topic_name, requested.partition_index);
-            let set = match id {
-                _ if rejected.contains(topic.topic_name) => {
-                    Err(ErrorCode::TopicAuthorizationFailed)
-                }
-                None => Err(ErrorCode::UnknownTopicOrPartition),
-                Some(_) if requested.start_offset < 0 => Err(ErrorCode::InvalidRequest),
-                Some(id) => {
-                    shares::set_start(shard, (group, &lock), id, requested.start_offset).await
-                }
-            };
+        for (requested, set) in topic.partitions.iter().zip(&mut results) {
             partitions.push(AlteredSharePartition {
                 partition_index: requested.partition_index,
                 error_code: set.err().unwrap_or(ErrorCode::None),

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use futures_util::{StreamExt, stream};
 use metadata::Image;
 use metadata::acl::{Operation, ResourceType};
 use protocol::kafka::describe_share_group_offsets::{
@@ -99,17 +100,20 @@ async fn describe<'a>(
         image,
         indexes_by_topic.keys().copied(),
     );
+    let read = async |name: &str, index| match scatter::find(image, name, index) {
+        _ if rejected.contains(name) => Err(ErrorCode::TopicAuthorizationFailed),
+        Some(id) => progress(shard, image, group_id, id, added.binary_search(&id).is_ok()).await,
+        None => Err(ErrorCode::UnknownTopicOrPartition),
+    };
+    let reads = indexes_by_topic
+        .iter()
+        .flat_map(|(name, indexes)| indexes.iter().map(|it| read(name, *it)));
+    let results: Vec<_> = stream::iter(reads).buffered(shares::ADMIN_CONCURRENCY).collect().await;
+    let mut results = results.into_iter();
     let mut topics = Vec::with_capacity(indexes_by_topic.len());
     for (topic_name, indexes) in indexes_by_topic {
         let mut partitions = Vec::with_capacity(indexes.len());
-        for partition_index in indexes {
-            let progress = match scatter::find(image, topic_name, partition_index) {
-                _ if rejected.contains(topic_name) => Err(ErrorCode::TopicAuthorizationFailed),
-                Some(id) => {
-                    progress(shard, image, group_id, id, added.binary_search(&id).is_ok()).await
-                }
-                None => Err(ErrorCode::UnknownTopicOrPartition),
-            };
+        for (partition_index, progress) in indexes.into_iter().zip(&mut results) {
             partitions.push(match progress {
                 Ok(Progress { start, lag, leader_epoch }) => Partition {
                     partition_index,

@@ -67,7 +67,7 @@ pub(in crate::server) async fn describe_states<'a>(
 ) -> ShareGroupDescribeResponse<'a> {
     let mut response = ShareGroupDescribeResponse::default();
     for group_id in &body.group_ids {
-        let state = groups::share_state(shard, group_id).await;
+        let state = groups::share_state(shard, group_id, body.consumed_topic).await;
         response.groups.push(ShareGroupDescribed {
             group_id,
             group_state: state.unwrap_or_default(),

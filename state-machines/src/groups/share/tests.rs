@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Topic names and their partition counts.
+/// Topic names and their partition counts. The position is the id; a deleted topic has no name.
 struct TestTopics(Vec<(&'static str, u32)>);
 
 impl TopicCatalog for TestTopics {
@@ -15,8 +15,9 @@ impl TopicCatalog for TestTopics {
         Some((TopicId::new([u8::try_from(at).ok()? + 1; 16]), self.0[at].1))
     }
 
-    fn name(&self, _id: TopicId) -> Option<Rc<str>> {
-        None
+    fn name(&self, id: TopicId) -> Option<Rc<str>> {
+        let (name, _) = self.0.get(usize::from(id.get()[0]) - 1)?;
+        (!name.is_empty()).then(|| Rc::from(*name))
     }
 
     fn for_each_name(&self, _visit: &mut dyn FnMut(&Rc<str>)) {}
@@ -128,7 +129,7 @@ fn inactive_members_expire_and_full_group_rejects_joins() {
     runner.now = at(40);
     assert!(runner.heartbeat("a", 1, None).ends_with("1/0") || runner.group.members.len() == 3);
     runner.now = at(46);
-    runner.group.tick(runner.now, &runner.topics);
+    runner.group.tick(runner.now, SESSION, &runner.topics, &mut Vec::new());
     assert_eq!(runner.group.members.len(), 1);
     assert_eq!(runner.group.wake_at(), runner.group.members["a"].deadline);
 }
@@ -162,16 +163,31 @@ fn replayed_group_is_empty_only_when_its_members_have_left_or_timed_out() {
     first.heartbeat("b", 0, Some(&["t"]));
 
     let mut silent = replayed(&first.group).group;
+    assert_eq!([144, 145].map(|it| silent.has_members(at(it), SESSION)), [true, false]);
     assert_eq!(silent.check_empty(at(144), SESSION), Err(ErrorCode::CoordinatorLoadInProgress));
     assert_eq!(silent.check_empty(at(145), SESSION), Ok(()));
 
     let mut second = replayed(&first.group);
+    // A new member does not stand for an absent one.
+    second.heartbeat("new", 0, Some(&["t"]));
+    second.heartbeat("new", LEAVE_GROUP_EPOCH, None);
     for (member, then) in [("a", Err(ErrorCode::CoordinatorLoadInProgress)), ("b", Ok(()))] {
+        assert_eq!(second.heartbeat(member, 2, None), "UnknownMemberId");
         second.heartbeat(member, 0, Some(&["t"]));
         assert_eq!(second.group.check_empty(at(100), SESSION), Err(ErrorCode::NonEmptyGroup));
         second.heartbeat(member, LEAVE_GROUP_EPOCH, None);
         assert_eq!(second.group.check_empty(at(100), SESSION), then);
         assert_eq!(replayed(&second.group).group.check_empty(at(100), SESSION), then);
+    }
+
+    // Members that time out, absent or present, do not delay the next group coordinator.
+    for ScenarioRunner { mut group, topics, .. } in [replayed(&first.group), first] {
+        let mut out = Vec::new();
+        while group.wake_at() < Nanos::MAX {
+            group.tick(Now { at: group.wake_at(), wall_ms: 0 }, SESSION, &topics, &mut out);
+        }
+        assert!(matches!(out[..], [Action::Write(..)]), "{out:?}");
+        assert_eq!(replayed(&group).group.check_empty(at(100), SESSION), Ok(()));
     }
 }
 
@@ -196,8 +212,20 @@ fn an_added_partition_is_assigned_only_after_its_start_offset_is_written() {
 fn a_recreated_topic_replaces_the_deleted_one_and_has_no_added_partitions() {
     let mut runner = ScenarioRunner::new(vec![("t", 1)]);
     runner.heartbeat("a", 0, Some(&["t"]));
-    runner.topics = TestTopics(vec![("other", 1), ("t", 2)]);
+    runner.topics = TestTopics(vec![("", 1), ("t", 2)]);
     assert_eq!(runner.group.begin_initializing(&runner.topics), []);
     assert_eq!(runner.heartbeat("a", 1, None), "2 2/0 2/1");
     assert_eq!(runner.group.partitions().len(), 2);
+}
+
+#[test]
+fn a_renamed_topic_gets_its_added_partitions_and_outlives_the_reuse_of_its_name() {
+    let mut runner = ScenarioRunner::new(vec![("t", 1)]);
+    runner.heartbeat("a", 0, Some(&["t"]));
+    runner.topics = TestTopics(vec![("renamed", 2), ("t", 1)]);
+    let added = runner.group.begin_initializing(&runner.topics);
+    assert_eq!(added.len(), 1);
+    runner.group.end_initializing(&added);
+    assert_eq!(runner.heartbeat("a", 1, None), "2 2/0");
+    assert_eq!(runner.group.partitions().len(), 3);
 }
