@@ -7,7 +7,7 @@ use protocol::kafka::delete_records::{
 };
 
 use super::limits::await_states;
-use super::{Producer, TXN_VERSIONS, server, settled};
+use super::{Producer, TXN_VERSIONS, TxnVersion, server, settled};
 use crate::cli;
 use crate::fixture::is_apache_kafka;
 use crate::wire::{Client, Server};
@@ -85,6 +85,10 @@ fn transaction_ends_in_a_topic_whose_name_has_passed_to_another() {
             topic(&server, "restore t --as old");
         }
         complete(&mut producer, true);
+        if version == TxnVersion::V1 {
+            // The new topic lacks the producer's first batch, and accepts a later one as a retry.
+            assert_eq!(producer.send("second"), ErrorCode::NotLeaderOrFollower);
+        }
         assert_eq!(producer.send("second"), ErrorCode::None);
         complete(&mut producer, false);
         if is_deleted {
