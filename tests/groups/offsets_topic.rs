@@ -30,7 +30,11 @@ pub(crate) fn run(plan: &LaunchPlan) -> io::Result<Result<String, String>> {
         .output()?;
     let output = String::from_utf8_lossy(&done.stdout);
     let errors = String::from_utf8_lossy(&done.stderr);
-    let last_line =
-        output.lines().last().or(errors.lines().last()).unwrap_or("no output").to_owned();
+    let last_line = output
+        .lines()
+        .last()
+        .or(errors.trim_end().lines().last())
+        .unwrap_or("no output")
+        .to_owned();
     Ok(if done.status.success() { Ok(last_line) } else { Err(last_line) })
 }

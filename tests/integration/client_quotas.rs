@@ -241,9 +241,9 @@ fn request_quota_throttles_only_the_offending_client() {
     );
 
     // The throttle time must also be set where it is not the first field of the response, and where
-    // the response waits for the disk. The quota is now so low that every request is still
-    // throttled by the previous one.
-    let set = alter_for(&mut other, ("client-id", Some("greedy")), key, Some(0.01));
+    // the response waits for the disk. The quota is now so low that every request exceeds the
+    // burst allowance, however long the client has paused.
+    let set = alter_for(&mut other, ("client-id", Some("greedy")), key, Some(1e-6));
     assert_eq!(set, ErrorCode::None);
     while describe_all(&mut greedy) < Duration::from_millis(500) {}
     let throttle_time =

@@ -10,6 +10,7 @@ OffsetsMessageFormatter must report the same offsets. The last line is "passed: 
 """
 
 import base64
+import contextlib
 import copy
 import json
 import subprocess
@@ -220,12 +221,12 @@ def partition_for(group, partitions):
 
 
 def read(bootstrap, partitions):
-    """Returns the newest value of each key and the partition that contains it."""
+    """Returns the newest value of each key with its partition, and the number of offset records."""
     consumer = confluent_kafka.Consumer({"bootstrap.servers": bootstrap, "group.id": "reader", "enable.auto.commit": False})
     ends = [consumer.get_watermark_offsets(TopicPartition(OFFSETS, it), TIMEOUT_S)[1] for it in range(partitions)]
     left = {partition for partition, end in enumerate(ends) if end > 0}
     consumer.assign([TopicPartition(OFFSETS, partition, 0) for partition in left])
-    found, deadline = {}, time.monotonic() + TIMEOUT_S
+    found, offset_records, deadline = {}, 0, time.monotonic() + TIMEOUT_S
     while left:
         if time.monotonic() > deadline:
             raise RuntimeError(f"timed out reading partitions {left}")
@@ -233,6 +234,7 @@ def read(bootstrap, partitions):
             if message.error():
                 raise RuntimeError(str(message.error()))
             key = decode_key(message.key())
+            offset_records += key[0] == "offset"
             value = message.value()
             if key[0] == "metadata" and value is not None:
                 raise ValueError("Kafka 4.1 and later write no such record")
@@ -243,29 +245,34 @@ def read(bootstrap, partitions):
             if message.offset() + 1 >= ends[message.partition()]:
                 left.discard(message.partition())
     consumer.close()
-    return found
+    return found, offset_records
 
 
-def read_by_kafka(bootstrap, class_path):
-    """Returns the newest committed offset of each partition, according to Kafka's formatter."""
+def read_by_kafka(bootstrap, class_path, count):
+    """Returns the newest committed offset of each partition, from `count` records of Kafka's formatter."""
     command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-cp", class_path, "org.apache.kafka.tools.consumer.ConsoleConsumer"]
-    command += ["--bootstrap-server", bootstrap, "--topic", OFFSETS, "--from-beginning", "--timeout-ms", "8000"]
+    command += ["--bootstrap-server", bootstrap, "--topic", OFFSETS, "--from-beginning", "--timeout-ms", str(TIMEOUT_S * 1000)]
     command += ["--formatter", "org.apache.kafka.tools.consumer.OffsetsMessageFormatter"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S * 2)
-    # The formatter prints JSON objects without separators.
-    found, decoder, text, at = {}, json.JSONDecoder(), done.stdout.strip(), 0
-    while at < len(text):
-        record, at = decoder.raw_decode(text, at)
-        while text[at:at + 1].isspace():
-            at += 1
+    records, unparsed = [], b""
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as formatter:
+        # The formatter prints JSON objects without separators.
+        while len(records) < count and (byte := formatter.stdout.read(1)):
+            unparsed += byte
+            if byte == b"}":
+                with contextlib.suppress(json.JSONDecodeError):
+                    records.append(json.loads(unparsed))
+                    unparsed = b""
+        formatter.kill()
+    if len(records) < count:
+        raise RuntimeError(f"Kafka's formatter printed {len(records)} of {count} records, and then {unparsed[:200]}")
+    found = {}
+    for record in records:
         about = record["key"]["data"]
         key = (about["group"], about["topic"], about["partition"])
         if record["value"] is None:
             found.pop(key, None)
         else:
             found[key] = record["value"]["data"]["offset"]
-    if not found:
-        raise RuntimeError(f"Kafka's formatter printed nothing: {done.stderr[-500:]}")
     return found
 
 
@@ -368,7 +375,7 @@ def main():
             if time.monotonic() > deadline:
                 raise RuntimeError(f"members hold {[member.held for member in members]}")
             time.sleep(0.05)
-        found = read(bootstrap, partitions)
+        found, offset_records = read(bootstrap, partitions)
         wrong = compare(found, expected, members, ids, partitions)
         # Check that the comparison detects a wrong offset.
         planted = copy.deepcopy(found)
@@ -382,7 +389,7 @@ def main():
             reported = {(group, one.topic, one.partition): one.offset for one in fetched.topic_partitions}
             if reported != {key: offset for key, offset in decoded.items() if key[0] == group}:
                 wrong.append(f"{group}: OffsetFetch returned {reported}")
-        by_kafka = read_by_kafka(bootstrap, class_path)
+        by_kafka = read_by_kafka(bootstrap, class_path, offset_records)
         if by_kafka != decoded:
             differing = sorted(set(by_kafka.items()) ^ set(decoded.items()))
             wrong.append(f"Kafka's formatter differs: {differing[:4]}")
