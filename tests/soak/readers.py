@@ -136,10 +136,13 @@ class Readers(Workload):
             auto_offset_reset="earliest", isolation_level="read_committed",
             session_timeout_ms=10_000, request_timeout_ms=12_000, metadata_max_age_ms=10_000,
             reconnect_backoff_max_ms=1000, fetch_min_bytes=8192)
-        with closing(member):
+        try:
             while not self.stopping.is_set():
                 for it in itertools.chain(*member.poll(500).values()):
                     self.observe("sessions", (it.topic, it.partition), it.offset, it.value)
+        finally:
+            # A poll that raises may have moved the position past records that it never returned.
+            member.close(autocommit=False)
 
     def share(self):
         settings = {**SETTINGS, "group.id": "share", "share.acknowledgement.mode": "explicit"}
