@@ -323,7 +323,7 @@ fn s16_out_of_range_timestamps_are_rejected() {
     }
     // The batch header has only the first and the largest timestamp.
     let mut older = vec![0];
-    // The timestamp and offset deltas, a null key, a null value and no headers.
+    // The record's fields: timestamp delta, offset delta, key length, value length, header count.
     for field in [-hour, 1, -1, -1, 0] {
         varint(field, &mut older);
     }

@@ -291,7 +291,7 @@ async fn lead_and_connect(fixture: &Fixture) -> impl AsyncFn() -> Option<i64> {
         let response = offsets::ListOffsetsResponseView::read(&frame).expect("a response");
         let outcome = response.outcomes().next();
         let end = outcome.filter(|it| !it.error.is_error()).map(|it| it.offset);
-        // Rejecting an offset as out of range reports an end offset, too.
+        // `OffsetOutOfRange` also relies on the broker's end offset, so it counts as a report (-1).
         let is_out_of_range = fetch_error(&peer, partition, 2).await == ErrorCode::OffsetOutOfRange;
         end.or(is_out_of_range.then_some(-1))
     };

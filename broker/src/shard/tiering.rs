@@ -97,7 +97,8 @@ pub(crate) struct Tiering {
     pub(crate) cache: RemoteCache,
     pub(crate) upload_limit: RateLimit,
     pub(crate) download_limit: RateLimit,
-    /// Limits the epoch lookups that run in the background, so that each ends within its timeout.
+    /// Limits concurrent leader epoch lookups in the remote tier. Too many would share the download
+    /// bandwidth and all time out.
     pub(crate) epoch_lookups: Semaphore,
     /// The logs that are being restarted at the end of their remote tier.
     pub(crate) restarting: RefCell<BTreeSet<TopicPartition>>,

@@ -14,8 +14,8 @@ crate::message! {
         /// Whether to include the client's authorized operations for each group.
         include_authorized_operations: bool, in 0..;
     } tagged {
-        /// Between brokers only: a group that does not consume this topic is reported as `Empty`.
-        /// Zero for any topic. A Corelog extension.
+        /// A Corelog extension for inter-broker requests: a group that does not consume this topic
+        /// is reported as `Empty`. The all-zero id disables the check.
         10_000 => consumed_topic: TopicId, in 0..;
     }
 

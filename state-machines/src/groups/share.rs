@@ -85,7 +85,8 @@ pub struct ShareGroup {
     joined: u64,
     /// How many members of the previous coordinator have not joined again.
     absent: usize,
-    /// The absent members that have identified themselves by a heartbeat with a member epoch.
+    /// Members of the previous group coordinator that got `UnknownMemberId` and have not rejoined
+    /// yet. Only their joins decrease `absent`.
     rejoining: BTreeSet<Rc<str>>,
     /// When the group was read from the log.
     loaded_at: Nanos,
@@ -430,7 +431,8 @@ impl ShareGroup {
         self.members.values().any(|member| member.topic_names.iter().any(|name| **name == *topic))
     }
 
-    /// Whether the group lists `topic`, so that deleting the group deletes the topic's share state.
+    /// Whether `topic` is one of the group's initialized topics. Deleting the group deletes the
+    /// share state of those topics only.
     pub fn has_topic(&self, topic: TopicId) -> bool {
         self.initialized_topics.contains_key(&topic)
     }
@@ -447,7 +449,7 @@ impl ShareGroup {
     /// at offset 0, whatever `share.auto.offset.reset` says (KAFKA-20742).
     pub fn added_partitions(&self, topics: &dyn TopicCatalog) -> Vec<TopicPartition> {
         let added = self.initialized_topics.iter().filter_map(|(topic, (_, known))| {
-            // The stored name is outdated if the topic was restored under another one.
+            // Look up the current name by id, because `topic restore --as` can rename a topic.
             let (_, partitions) = topics.find(&topics.name(*topic)?)?;
             Some(partitions_of(*topic, *known..partitions))
         });

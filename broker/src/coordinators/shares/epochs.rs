@@ -28,8 +28,8 @@ pub(super) async fn divergence_offset(
         }
         limit = Some(end.min(written.start_offset));
     }
-    // Only the latest epoch can be empty. A log that lacks an earlier one too has diverged at an
-    // unknown offset before the history begins, so no record counts as delivered.
+    // This log has none of the stored epochs. The latest one may have had no records, but every
+    // earlier one had some. The logs then diverged at an unknown offset, so redeliver all records.
     Ok(if history.len() > 1 { Some(0) } else { limit })
 }
 
@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn state_is_discarded_if_the_logs_diverged_before_its_history() {
         assert_eq!(compare(&[(4, 15), (5, 20)], &[(0, 0), (1, 5), (6, 25)]), Some(0));
-        // A reset in an epoch without records.
+        // The group was reset to offset 20 in leader epoch 5. That epoch had no records, so the new
+        // leader lacks it, but the reset must still apply.
         assert_eq!(compare(&[(5, 20)], &[(0, 0), (6, 25)]), Some(20));
     }
 }

@@ -33,8 +33,8 @@ use crate::shard::metrics::Count;
 
 /// Maximum delay before writing a change that no request is waiting for.
 const LINGER: Duration = Duration::from_millis(5);
-/// How long loading waits for followers or for the object store, whose search continues. A member's
-/// other partitions wait too.
+/// How long loading waits for followers or for an epoch lookup in the remote tier. It is short
+/// because the other partitions of the ShareFetch request wait too.
 const LOG_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The lifecycle phase of a share-partition.

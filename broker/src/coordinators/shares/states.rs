@@ -30,7 +30,7 @@ use crate::shard::metrics::Count;
 /// The internal topic that stores share-partition state.
 pub(crate) const TOPIC: &str = "__share_group_state";
 
-/// How often the states that were read but never written are dropped.
+/// How often the share coordinator removes in-memory entries that have no snapshot.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Identifies a share-partition: a group and a partition that it consumes.
@@ -116,8 +116,8 @@ impl StoredShareState {
         self.epoch = i32::try_from(shard.world.random() % (1 << 30)).unwrap_or(0) + 1;
     }
 
-    /// Whether the leader of `leader_epoch` has been replaced. A reset is not written by a leader,
-    /// and names the leader epoch of its time only in the history.
+    /// Whether `leader_epoch` is stale. An offset reset is stored with leader epoch -1, and records
+    /// the partition's actual leader epoch in `epoch_history`, so both fields are checked.
     fn fences(&self, leader_epoch: i32) -> bool {
         leader_epoch < self.leader_epoch
             || self.epoch_history.last().is_some_and(|it| leader_epoch < it.leader_epoch)
@@ -262,8 +262,8 @@ impl StateMachine for ShareStateMachine {
 
     fn on_timer(_context: &Rc<ShareCoordinatorPartition>, _shard: &Rc<Shard>, _key: &()) {}
 
-    /// A fetch for a deleted group leaves an entry that no write follows. A leader that was about
-    /// to write a dropped entry is fenced, and reads the state again.
+    /// Removes entries without a snapshot, such as those that a fetch for a deleted group creates.
+    /// A partition leader that was still loading one gets `FencedStateEpoch` and loads it again.
     async fn run_maintenance(context: &Rc<ShareCoordinatorPartition>, shard: &Rc<Shard>) {
         while !context.is_closed()
             && shard.world.timeout(CLEANUP_INTERVAL, shard.world.stopping()).await.is_err()

@@ -460,7 +460,7 @@ impl Partition {
         let image = shard.view.image();
         let assigned =
             image.topic(self.id.topic).zip(image.partition(self.id.topic, self.id.index));
-        // The leader also counts the replicas that it has only proposed for the ISR.
+        // The first check covers pending ISR expansions, and the second covers unclean elections.
         let has_successor = replicas.leader.borrow().successors().next().is_some()
             || assigned.is_some_and(|(topic, it)| shard.has_successor(topic, it));
         self.is_isolated.set(is_isolated && has_successor);

@@ -230,7 +230,8 @@ async fn read_partition(
         return PartitionFetchResult { is_watched, ..result };
     }
     let mut result = visible.read(shard, fetch.offset, max_bytes, first).await;
-    // A successor may have the offset, and the consumer must not reset its position.
+    // A newer leader may have this offset. `OffsetOutOfRange` would make the consumer apply
+    // `auto.offset.reset`, so make it look up the leader instead.
     if result.error == ErrorCode::OffsetOutOfRange
         && fetch.offset > result.log_start_offset
         && partition.is_leadership_uncertain(shard)

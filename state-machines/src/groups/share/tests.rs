@@ -168,7 +168,7 @@ fn replayed_group_is_empty_only_when_its_members_have_left_or_timed_out() {
     assert_eq!(silent.check_empty(at(145), SESSION), Ok(()));
 
     let mut second = replayed(&first.group);
-    // A new member does not stand for an absent one.
+    // A new member joins and leaves. The group must still wait for "a" and "b" to rejoin.
     second.heartbeat("new", 0, Some(&["t"]));
     second.heartbeat("new", LEAVE_GROUP_EPOCH, None);
     for (member, then) in [("a", Err(ErrorCode::CoordinatorLoadInProgress)), ("b", Ok(()))] {
@@ -180,7 +180,7 @@ fn replayed_group_is_empty_only_when_its_members_have_left_or_timed_out() {
         assert_eq!(replayed(&second.group).group.check_empty(at(100), SESSION), then);
     }
 
-    // Members that time out, absent or present, do not delay the next group coordinator.
+    // After the sessions have expired, the next group coordinator must not wait for those members.
     for ScenarioRunner { mut group, topics, .. } in [replayed(&first.group), first] {
         let mut out = Vec::new();
         while group.wake_at() < Nanos::MAX {
