@@ -51,7 +51,13 @@ pub(super) fn progress(client: &mut Client) -> Result<(i64, i64), ErrorCode> {
 }
 
 pub(super) fn alter_start_offset(client: &mut Client, start_offset: i64) -> ErrorCode {
-    let partitions = vec![AlterSharePartition { partition_index: 0, start_offset }];
+    alter_start_offsets(client, &[start_offset])
+}
+
+/// Sends one request that names partition 0 once per offset, and returns the first error code.
+fn alter_start_offsets(client: &mut Client, offsets: &[i64]) -> ErrorCode {
+    let entry = |&start_offset| AlterSharePartition { partition_index: 0, start_offset };
+    let partitions = offsets.iter().map(entry).collect();
     let topics = vec![AlterShareTopic { topic_name: "t", partitions }];
     let request = AlterShareGroupOffsetsRequest { group_id: "g", topics };
     let response = client.call(Api::AlterShareGroupOffsets, 0, &request);
@@ -97,6 +103,19 @@ pub(super) fn heartbeat(member: &mut Member, member_epoch: i32, topic: Option<&s
     };
     let response = member.client.call(Api::ShareGroupHeartbeat, 1, &request);
     response.read::<ShareGroupHeartbeatResponse<'_>>().error_code
+}
+
+#[test]
+fn partition_named_several_times_is_reset_to_its_last_offset() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (server, _) = begin(&[]);
+    leave_group(&mut Member::join(&server, "one"));
+    let mut client = server.connect();
+    let offsets: Vec<i64> = (0..40).rev().collect();
+    assert_eq!(alter_start_offsets(&mut client, &offsets), ErrorCode::None);
+    assert_eq!(progress(&mut client).map(|(start, _lag)| start), Ok(0));
 }
 
 #[test]

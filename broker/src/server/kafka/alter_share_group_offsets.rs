@@ -1,7 +1,7 @@
 //! AlterShareGroupOffsets (key 91), version 0: resets the start offsets of an empty share group. A
 //! group that does not exist is created, so that it starts at the given offsets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
 use metadata::acl::{Operation, ResourceType};
@@ -51,18 +51,24 @@ pub(super) async fn handle(
             ..AlterShareGroupOffsetsResponse::default()
         });
     }
-    let set_start = async |name: &str, index, start| match scatter::find(&image, name, index) {
+    let validate = |name: &str, index, start| match scatter::find(&image, name, index) {
         _ if rejected.contains(name) => Err(ErrorCode::TopicAuthorizationFailed),
         None => Err(ErrorCode::UnknownTopicOrPartition),
         Some(_) if start < 0 => Err(ErrorCode::InvalidRequest),
-        Some(id) => shares::set_start(shard, (group, &lock), id, start).await,
+        Some(id) => Ok((id, start)),
     };
-    let resets = body.topics.iter().flat_map(|topic| {
+    let entries = body.topics.iter().flat_map(|topic| {
         let requested = topic.partitions.iter();
-        requested.map(|it| set_start(topic.topic_name, it.partition_index, it.start_offset))
+        requested.map(|it| validate(topic.topic_name, it.partition_index, it.start_offset))
     });
-    let results: Vec<_> = stream::iter(resets).buffered(shares::ADMIN_CONCURRENCY).collect().await;
-    let mut results = results.into_iter();
+    let entries: Vec<_> = entries.collect();
+    // The resets run concurrently, so a partition that is named twice gets only its last offset.
+    let mut starts = BTreeMap::new();
+    starts.extend(entries.iter().flatten().copied());
+    let resets = stream::iter(starts)
+        .map(async |(id, start)| (id, shares::set_start(shard, (group, &lock), id, start).await));
+    let outcomes: BTreeMap<_, _> = resets.buffered(shares::ADMIN_CONCURRENCY).collect().await;
+    let mut results = entries.into_iter().map(|entry| entry.and_then(|(id, _)| outcomes[&id]));
     let mut responses = Vec::with_capacity(body.topics.len());
     for topic in &body.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());

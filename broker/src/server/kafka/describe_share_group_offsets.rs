@@ -232,8 +232,7 @@ pub(in crate::server) async fn describe_in_flight<'a>(
     for group in &body.groups {
         let mut topics = Vec::new();
         for topic in group.topics.iter().flatten() {
-            let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for &partition_index in &topic.partitions {
+            let reads = stream::iter(&topic.partitions).map(async |&partition_index| {
                 let work = match scatter::find(&image, topic.topic_name, partition_index) {
                     Some(id) if body.verify_state => {
                         shares::verify_local_state(shard, group.group_id, id).await;
@@ -245,15 +244,16 @@ pub(in crate::server) async fn describe_in_flight<'a>(
                 let error_code = work.err().unwrap_or(ErrorCode::None);
                 let InFlightStats { acquired, acquired_for_ms, archiving } =
                     work.unwrap_or_default();
-                partitions.push(Partition {
+                Partition {
                     partition_index,
                     error_code,
                     acquired,
                     acquired_for_ms,
                     archiving,
                     ..Partition::default()
-                });
-            }
+                }
+            });
+            let partitions = reads.buffered(shares::ADMIN_CONCURRENCY).collect().await;
             let topic_id = image.topic_id(topic.topic_name).unwrap_or_default();
             let topic_name = topic.topic_name;
             topics.push(ShareOffsetsTopicResponse { topic_name, topic_id, partitions });
