@@ -457,15 +457,29 @@ impl Partition {
     /// redirected.
     pub(crate) fn set_isolated(&self, shard: &Shard, is_isolated: bool) {
         let Some(replicas) = self.replicas.get() else { return };
-        let image = shard.view.image();
-        let assigned =
-            image.topic(self.id.topic).zip(image.partition(self.id.topic, self.id.index));
         // The first check covers pending ISR expansions, and the second covers unclean elections.
         let has_successor = replicas.leader.borrow().successors().next().is_some()
-            || assigned.is_some_and(|(topic, it)| shard.has_successor(topic, it));
+            || self.has_successor_in_metadata(shard);
         self.is_isolated.set(is_isolated && has_successor);
         replicas.changed.notify_all();
         self.log.notify_watchers();
+    }
+
+    fn has_successor_in_metadata(&self, shard: &Shard) -> bool {
+        let image = shard.view.image();
+        let assigned =
+            image.topic(self.id.topic).zip(image.partition(self.id.topic, self.id.index));
+        assigned.is_some_and(|(topic, it)| shard.has_successor(topic, it))
+    }
+
+    /// Like [`Self::is_leadership_uncertain`], but also true if a replica outside the ISR may have
+    /// been elected. Only the controller can rule that out, so use this only to withhold responses
+    /// that make a consumer reset its position.
+    #[cold]
+    pub(crate) fn may_have_been_replaced(&self, shard: &Shard) -> bool {
+        self.is_leadership_uncertain(shard)
+            || shard.replication.followers.may_have_stale_metadata(shard.world.now())
+                && self.has_successor_in_metadata(shard)
     }
 
     /// Returns true if other replicas must acknowledge commits and could take over as leader.

@@ -224,7 +224,7 @@ async fn read_partition(
     if fetch.last_fetched_epoch >= 0
         && let Some(result) = visible.check_divergence(shard, fetch, |it| partition.epoch_end(it))
     {
-        if partition.is_leadership_uncertain(shard) {
+        if partition.may_have_been_replaced(shard) {
             return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);
         }
         return PartitionFetchResult { is_watched, ..result };
@@ -234,7 +234,7 @@ async fn read_partition(
     // `auto.offset.reset`, so make it look up the leader instead.
     if result.error == ErrorCode::OffsetOutOfRange
         && fetch.offset > result.log_start_offset
-        && partition.is_leadership_uncertain(shard)
+        && partition.may_have_been_replaced(shard)
     {
         return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);
     }

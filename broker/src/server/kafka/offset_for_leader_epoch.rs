@@ -71,6 +71,11 @@ async fn end_of(
 ) -> Result<(i32, i64), ErrorCode> {
     partition.check_epoch(current)?;
     let Some(requested) = LeaderEpoch::new(requested) else { return Ok((-1, -1)) };
+    // The epoch may be that of a newer leader. Consumers take `(-1, -1)` for a truncation, and
+    // apply `auto.offset.reset`.
+    if requested > partition.epoch() && partition.may_have_been_replaced(&shard) {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
     let found = partition.epoch_end_in_any_tier(&shard, requested).await?;
     Ok(found.map_or((-1, -1), |(epoch, end)| (epoch.get(), end.get())))
 }
