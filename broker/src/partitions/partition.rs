@@ -380,6 +380,7 @@ impl Partition {
                 _ => append_error(&error),
             })?;
         if !appended.duplicate {
+            self.rejections.forget(batch.header().producer_id());
             shard.metrics.add(Count::ProduceBatches, 1);
             shard.metrics.add(Count::ProduceRecords, u64::from(batch.record_count()));
             shard.metrics.add(Count::ProduceBytes, batch.bytes().len() as u64);

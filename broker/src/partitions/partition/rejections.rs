@@ -64,6 +64,14 @@ impl RecentRejections {
         is_retry
     }
 
+    /// Stops waiting for a retry of `producer`, one of whose batches was appended. From now on the
+    /// log detects its sequence gaps.
+    pub(super) fn forget(&self, producer: i64) {
+        if producer >= 0 {
+            self.lowest.borrow_mut().remove(&producer);
+        }
+    }
+
     fn await_retry(&self, now: Nanos, producer: i64, sequence: i32) {
         let mut lowest = self.lowest.borrow_mut();
         if lowest.len() >= PRODUCERS_MAX && !lowest.contains_key(&producer) {
@@ -136,5 +144,14 @@ mod tests {
         rejections.record(at(40), CODE, Some((1_001, 7)));
         assert_eq!(twice(29_999, 1_002), [false, false]);
         assert_eq!(twice(30_000, 1_002), [false, true]);
+    }
+
+    #[test]
+    fn producer_with_an_appended_batch_does_not_count_towards_the_limit() {
+        let rejections = RecentRejections::default();
+        (0..1_000).for_each(|producer| rejections.record(at(0), CODE, Some((producer, 0))));
+        rejections.forget(5);
+        assert!(!rejections.accepts_first_batch(at(10), 1_000, 7));
+        assert!(rejections.accepts_first_batch(at(20), 1_000, 7));
     }
 }
