@@ -45,6 +45,28 @@ fn s5_connections_over_the_limit_are_closed() {
 }
 
 #[test]
+fn s5_connections_and_flushes_stay_within_a_low_open_file_limit() {
+    if is_apache_kafka() {
+        return;
+    }
+    let config = "[limits]\nconnections-per-ip-max = 1000\nconnections-per-second = 100000\n";
+    let mut fixture = Fixture::prepare("s5-files", config);
+    fixture.plan.wrapper = vec!["prlimit".into(), "--nofile=1024:1024".into()];
+    fixture.launch();
+    let mut wire = fixture.connect();
+    assert_eq!(wire.create_topic("wide", 600, &[]).unwrap(), 0);
+    let idle: Vec<Wire> = (0..700).map(|_| fixture.connect()).collect();
+    // 90 MB exceed the broker's memory, so it must flush the partitions to their segment files.
+    let batch = crate::disk::one(&vec![7; 50_000]);
+    for partition in (0..600).cycle().take(1_800) {
+        assert_eq!(wire.produce("wide", partition, &batch).unwrap().0, 0, "{}", fixture.log());
+    }
+    drop(idle);
+    await_capacity(&fixture);
+    fixture.finish();
+}
+
+#[test]
 fn s5_clients_leave_connections_for_followers() {
     if is_apache_kafka() {
         return;

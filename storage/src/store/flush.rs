@@ -92,6 +92,12 @@ impl StoreInner {
         (full || self.health.disk_full.get()).then_some(FlushReason::MemoryPressure)
     }
 
+    /// Maximum number of logs in a flush round. The round's sync duplicates the descriptors of each
+    /// log's segment and index, and the file cache and the connections leave few descriptors free.
+    fn round_logs(&self) -> usize {
+        (self.config.open_files_max / 16).clamp(4, ROUND_LOGS)
+    }
+
     /// Number of logs with unflushed data. These logs share the memory and the journal space.
     pub(crate) fn busy_logs(&self) -> usize {
         self.memory.dirty.borrow().len()
@@ -185,7 +191,7 @@ impl StoreInner {
         };
         candidates
             .iter()
-            .take(ROUND_LOGS)
+            .take(self.round_logs())
             .take_while(enough)
             .map(|(_, log)| (*log).clone())
             .collect()
@@ -237,7 +243,7 @@ impl StoreInner {
                 bytes = log.unsubmitted_bytes().saturating_add(bytes);
                 fits
             };
-            let count = logs.iter().take(ROUND_LOGS).take_while(fits).count();
+            let count = logs.iter().take(self.round_logs()).take_while(fits).count();
             let round: Vec<Log> = logs.drain(..count).collect();
             self.flush_logs(&round, depth).await?;
             if self.is_stopped() {

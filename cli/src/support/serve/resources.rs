@@ -73,7 +73,8 @@ pub(super) fn memory_advice(bytes: u64, allowance: &ResourceLimits) -> Option<St
 /// Requests and responses under way get an eighth each at most, so that they fit beside the caches.
 /// Fetch sessions get a quarter of that.
 /// Counts that Kafka does not limit grow with the memory, and never fall below their defaults.
-/// Connections take at most half of `open_files`, because logs need file descriptors too.
+/// However, connections take at most a third of `open_files` (0 if unknown): the logs keep up to
+/// half open, and a store that cannot open a file is fenced.
 pub(super) fn limits(
     mut limits: Limits,
     explicit: &BTreeSet<String>,
@@ -95,7 +96,7 @@ pub(super) fn limits(
         let limit = &mut limits.fetch_session_memory_bytes;
         *limit = (eighth / 4 / shards).min(*limit);
     }
-    let connections = (eighth / 2 / CONNECTION_BYTES).min(open_files / 2);
+    let connections = (eighth / 2 / CONNECTION_BYTES).min(open_files / 3);
     let ids = eighth / TRANSACTIONAL_ID_BYTES;
     // A tenth of the ids may be open or be created in a minute, as with the fixed defaults.
     let open = ids / 10 / shards;
@@ -114,6 +115,12 @@ pub(super) fn limits(
     ] {
         if !explicit.contains(key) {
             *limit = derived.max(*limit);
+        }
+    }
+    if open_files > 0 && !explicit.contains("connections-max") {
+        limits.connections_max = limits.connections_max.min(open_files / 3);
+        if !explicit.contains("connections-per-ip-max") {
+            limits.connections_per_ip_max = limits.connections_max / 2;
         }
     }
     limits
@@ -150,8 +157,17 @@ mod tests {
         assert_eq!(counts("", 256 << 20), [100_000, 10_000, 10_000, 5_000]);
         // A week of a Flink sink with two subtasks and a checkpoint every 10 s takes 120,960 ids.
         assert_eq!(counts("", 1 << 30), [174_762, 16_384, 10_000, 5_000]);
-        assert_eq!(counts("", 64 << 30), [11_184_810, 1_048_576, 32_768, 16_384]);
+        assert_eq!(counts("", 64 << 30), [11_184_810, 1_048_576, 21_845, 10_922]);
         assert_eq!(counts("transactional-ids-max = 100000", 64 << 30)[0], 100_000);
+    }
+
+    #[test]
+    fn connections_leave_file_descriptors_for_the_logs() {
+        let connections = |open_files| {
+            let allowance = allowance(None, 1 << 30);
+            limits(Limits::default(), &BTreeSet::new(), &allowance, 2, open_files).connections_max
+        };
+        assert_eq!([1_024, 65_536, 0].map(connections), [341, 10_000, 10_000]);
     }
 
     #[test]
