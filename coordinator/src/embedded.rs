@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::mpsc::channel;
 use std::sync::{Arc, OnceLock};
 
-use runtime::{RunningShards, ShardsConfig, block_on, start_shards};
+use runtime::{OpenOptions, RunningShards, ShardsConfig, World, block_on, start_shards};
 
 use crate::ballot::{BallotFile, StoredBallot};
 use crate::config::{CoordinatorConfig, Quorum, StartError};
@@ -28,7 +28,8 @@ pub struct EmbeddedCoordinator {
 
 impl EmbeddedCoordinator {
     /// Starts the coordinator and blocks until it has joined or created its cluster. If it fails
-    /// after that, it sends SIGTERM to the process, and [`Self::stop`] returns the error.
+    /// after that, it sends SIGTERM to the process, and [`Self::stop`] returns the error. The
+    /// exception is a failure of the broker's disk, after which the broker decides when to exit.
     ///
     /// On success, SIGTERM and SIGINT remain blocked in the calling thread, and the caller must
     /// receive them with [`runtime::run_shards`]. If they were not blocked, a coordinator failure
@@ -54,10 +55,15 @@ impl EmbeddedCoordinator {
                     // Later events are dropped, because the receiver is gone by then.
                     drop(sender.send(event));
                 };
-                let outcome = serve(context.world, config, on_event).await;
+                let (world, dir) = (context.world, config.dir.clone());
+                let outcome = serve(world.clone(), config, on_event).await;
                 if let Err(error) = &outcome
                     && has_joined.get()
                 {
+                    if has_broker_disk_failed(&world, &dir).await {
+                        tracing::error!(%error, "the coordinator has stopped because the disk failed");
+                        return outcome;
+                    }
                     tracing::error!(%error, "the coordinator failed; stopping the process");
                     blocked.wait();
                     runtime::send_stop_signal();
@@ -95,6 +101,14 @@ impl EmbeddedCoordinator {
         self.running.stop();
         self.running.join().map_err(StartError::Machine)?.into_iter().collect()
     }
+}
+
+/// Whether a failed sync has fenced the broker whose data directory contains `coordinator_dir`.
+/// That broker keeps serving reads if it has the only replica of a partition.
+async fn has_broker_disk_failed(world: &World, coordinator_dir: &Path) -> bool {
+    let manifest = coordinator_dir.with_file_name("manifest");
+    let file = world.disk().open(manifest, OpenOptions::default()).await;
+    file.is_ok_and(|it| it.check_device().is_err())
 }
 
 /// Whether the coordinator data directory `dir` already belongs to a cluster. Can be called before

@@ -1,5 +1,7 @@
 //! File access with direct I/O, on a real or a simulated disk.
 
+pub(crate) mod flushes;
+
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -39,7 +41,8 @@ pub struct OpenOptions {
     pub create: bool,
     /// Open for writing as well as reading.
     pub write: bool,
-    /// A write returns once it is on disk (O_DSYNC).
+    /// A write returns once it is on disk (O_DSYNC). Meant for overwriting blocks that were written
+    /// and synced before, see [`File::zero`]; use [`File::write_durable`] for other blocks.
     pub synchronous: bool,
 }
 
@@ -348,12 +351,24 @@ impl File {
     ///
     /// # Errors
     /// If the sync fails, data may be lost. Do not retry: a second sync can succeed without having
-    /// written it.
+    /// written it. On a device with a volatile write cache, the failure also fails all overlapping
+    /// and later syncs and synchronous writes of this process.
     pub async fn sync(&self) -> io::Result<()> {
         let _io = IoInFlight::begin(&self.1, IoKind::Sync, 0);
         match &self.0 {
             FileKind::Real(file) => file.sync().await,
             FileKind::Sim(file) => uncounted(file.sync()).await,
+        }
+    }
+
+    /// Checks the file's device, without any I/O.
+    ///
+    /// # Errors
+    /// Fails if the device has a volatile write cache, and a sync of any file on it has failed.
+    pub fn check_device(&self) -> io::Result<()> {
+        match &self.0 {
+            FileKind::Real(file) => file.check_device(),
+            FileKind::Sim(file) => file.check_device(),
         }
     }
 

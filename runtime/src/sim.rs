@@ -28,7 +28,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 pub use cpu::{CpuCosts, PauseReason};
-pub use disk::{CrashPlan, DiskBudget, DiskFaults, DiskOp, Latency, Refill, SimDisk};
+pub use disk::{CrashPlan, DiskBudget, DiskFaults, DiskOp, Latency, Refill, SimDisk, WriteCache};
 pub use net::{LinkFaults, PortFault, SimNet};
 pub use objects::{ObjectFaults, SimObjects};
 

@@ -353,6 +353,15 @@ impl Store {
         self.0.health.fence.borrow().clone()
     }
 
+    /// Fences the store if a failed sync elsewhere in the process has made its device unusable.
+    /// Without this call, the store notices that only at its next write.
+    pub fn check_device(&self) {
+        let file = self.0.journal.ring.borrow().files.iter().flatten().next().cloned();
+        if let Some(Err(error)) = file.map(|file| file.check_device()) {
+            self.0.fence("use the device", error);
+        }
+    }
+
     /// Waits until the store is fenced by a disk failure.
     pub async fn until_fenced(&self) -> FenceReason {
         loop {

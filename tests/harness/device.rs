@@ -224,6 +224,15 @@ impl Device {
         self.medium()?.cut(seeded)
     }
 
+    /// Postpones ext4's periodic journal commit by an hour, so that every flush comes from a system
+    /// call. No process is notified when one of the kernel's own flushes fails.
+    ///
+    /// # Errors
+    /// Fails if the file system cannot be remounted.
+    pub fn postpone_commits(&self) -> io::Result<()> {
+        run("mount", |command| command.args(["-o", "remount,commit=3600"]).arg(&self.mount))
+    }
+
     /// Makes the next flush fail and drop all unflushed data. Later flushes succeed.
     ///
     /// # Errors

@@ -194,6 +194,7 @@ fn check_failed_sync_fences(io: &str) {
     let on_disk = on_disk(&format!("disk-sync-{io}"), 512);
     let Some(OnDisk { mut fixture, device, image }) = on_disk else { return };
     fixture.plan.environment.push(("CORELOG_IO".into(), io.into()));
+    device.postpone_commits().unwrap();
     fixture.launch();
     let mut wire = fixture.topic("synced", &[]);
     let mut acknowledged = Vec::new();
@@ -214,8 +215,8 @@ fn check_failed_sync_fences(io: &str) {
         }
         assert!(Instant::now() < deadline, "nothing was flushed");
     }
-    // The broker learns of the failure from the thread that waited for that flush. Records
-    // acknowledged until then were made durable by a later flush.
+    // The error may have gone to another shard or to the embedded coordinator. The flush of this
+    // partition's journal then succeeds, although its write was dropped from the device's cache.
     while fixture.plan.metric("corelog_store_fenced").is_ok_and(|fenced| fenced == 0.0) {
         if let Ok((0, offset)) = wire.produce("synced", 0, &one(b"during")) {
             acknowledged.push(offset);
@@ -240,6 +241,52 @@ fn check_failed_sync_fences(io: &str) {
     fixture.launch();
     let stored = offsets(&mut fixture.connect(), "synced");
     assert!(stored.starts_with(&acknowledged), "acknowledged {acknowledged:?}, found {stored:?}");
+    fixture.kill();
+    drop(device);
+    fixture.clean_up();
+}
+
+/// The kernel reports a failed flush only to the shards that waited for that flush, but the device
+/// also drops the cached writes of the others.
+#[test]
+fn failed_sync_of_one_shard_loses_nothing_that_another_acknowledged() {
+    let Some(OnDisk { mut fixture, device, image }) = on_disk("disk-shards", 1024) else { return };
+    fixture.plan.arguments = ["--shards", "4", "--memory", "256MiB"].map(String::from).into();
+    device.postpone_commits().unwrap();
+    fixture.launch();
+    let topics: Vec<String> = (0..8).map(|index| format!("topic-{index}")).collect();
+    let wires: Vec<Wire> = topics.iter().map(|topic| fixture.topic(topic, &[])).collect();
+    let deadline = Instant::now() + RECOVERY_TIMEOUT;
+    let produce = |topic: &str, mut wire: Wire| {
+        let mut acknowledged = Vec::new();
+        while let Ok((0, offset)) = wire.produce(topic, 0, &one(b"record")) {
+            acknowledged.push(offset);
+            if topic == topics[0] && offset == 50 {
+                device.fail_next_flush().unwrap();
+            }
+            assert!(Instant::now() < deadline, "{topic} still accepts records");
+        }
+        acknowledged
+    };
+    let acknowledged: Vec<Vec<i64>> = std::thread::scope(|scope| {
+        let producers = topics.iter().zip(wires);
+        let producers: Vec<_> =
+            producers.map(|(topic, wire)| scope.spawn(|| produce(topic, wire))).collect();
+        producers.into_iter().map(|it| it.join().unwrap()).collect()
+    });
+    assert!(acknowledged[0].len() > 50 && device.flush_has_failed().unwrap());
+    // A standalone broker keeps serving reads, although its coordinator shares the disk.
+    fixture.await_log("the coordinator has stopped");
+    assert_eq!(offsets(&mut fixture.connect(), &topics[0]), acknowledged[0]);
+    fixture.kill();
+    drop(device);
+
+    let device = Device::mount(&image, &fixture.dir).unwrap();
+    fixture.launch();
+    for (topic, acknowledged) in topics.iter().zip(acknowledged) {
+        let stored = offsets(&mut fixture.connect(), topic);
+        assert!(stored.starts_with(&acknowledged), "{topic}: {acknowledged:?}, found {stored:?}");
+    }
     fixture.kill();
     drop(device);
     fixture.clean_up();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::Admin;
-use runtime::sim::{DiskFaults, DiskOp, Latency, LinkFaults};
+use runtime::sim::{DiskFaults, DiskOp, Latency, LinkFaults, WriteCache};
 use runtime::{Nanos, World};
 use tests::seeded::SeededRng;
 
@@ -150,6 +150,11 @@ impl FaultInjector {
             Fault::CutPower => self.cut_power(broker),
             Fault::CutCoordinatorsPower => self.cut_power(coordinator),
             Fault::CutAllPower => all_nodes().for_each(|it| self.cut_power(it)),
+            // Most flushes succeed, so the other shards get no error from the device itself.
+            Fault::FailSync if self.machines.write_cache == WriteCache::Volatile => {
+                self.mark("", "a failed flush drops the write cache of all shards");
+                self.fail_disk(broker, DiskFaults { sync_error: 0.1, ..DiskFaults::default() });
+            }
             Fault::FailSync => {
                 let faults = DiskFaults { sync_error: 1.0, ..DiskFaults::default() };
                 self.fail_disk(broker, faults);

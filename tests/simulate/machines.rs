@@ -12,7 +12,7 @@ use metadata::Record;
 use protocol::formats::{DISK_STATES, FORMATS};
 use protocol::{BrokerId, Offset};
 use runtime::TaskClass;
-use runtime::sim::{NodeId, Sim, SimObjects};
+use runtime::sim::{NodeId, Sim, SimObjects, WriteCache};
 use runtime::sync::Notify;
 
 pub(crate) const COORDINATORS: u8 = 3;
@@ -87,6 +87,8 @@ pub(crate) struct Machines {
     pub(crate) is_before_disk_states: bool,
     /// Whether the brokers have stated disk budgets and evict records as soon as they are flushed.
     pub(crate) is_paced: bool,
+    /// The write cache of every node's disk.
+    pub(crate) write_cache: WriteCache,
     /// The brokers' object store, if they have one.
     pub(crate) objects: Option<SimObjects>,
     /// Whether every second start of a broker changes its number of shards.
@@ -112,6 +114,7 @@ impl Machines {
             without_capacity: None,
             is_before_disk_states: false,
             is_paced: false,
+            write_cache: WriteCache::None,
             objects: None,
             changes_shards: true,
             ring_file_bytes: tiny().ring_file_bytes,
@@ -146,6 +149,7 @@ impl Machines {
         let ended = Rc::clone(&self.ended);
         ended.borrow_mut().remove(&member);
         let world = self.sim.world(member.machine());
+        self.sim.disk(member.machine()).set_write_cache(self.write_cache);
         let machines = self.clone();
         world.clone().spawn(TaskClass::Serve, async move {
             let outcome = match member {

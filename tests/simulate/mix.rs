@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use runtime::sim::WriteCache;
 use tests::checker::model::Partition;
 use tests::seeded::SeededRng;
 
@@ -121,6 +122,10 @@ impl Mix {
     pub(crate) fn draw(machines: &mut Machines, seeded: &mut SeededRng) -> Self {
         machines.is_before_disk_states = seeded.chance(8);
         machines.is_paced = seeded.chance(9);
+        // Not drawn from `seeded`, which would change the schedules in `seeds.txt`.
+        if machines.sim.seed().is_multiple_of(5) {
+            machines.write_cache = WriteCache::Volatile;
+        }
         machines.changes_shards = seeded.chance(30);
         // Larger journal files keep old entries for replay; smaller ones are reused sooner.
         machines.ring_file_bytes = pick(seeded, &[256 << 10, 1 << 20]);

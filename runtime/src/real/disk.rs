@@ -1,7 +1,8 @@
 //! File system operations. System calls that may wait for the device run on the blocking pool.
-#![expect(unsafe_code, reason = "statfs, flock, fcntl and fdatasync on raw descriptors")]
+#![expect(unsafe_code, reason = "statfs, flock and fcntl on raw descriptors")]
 
 mod file;
+mod write_cache;
 
 pub(crate) use file::{Descriptor, File};
 
@@ -13,9 +14,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use self::file::Handle;
+use self::write_cache::WriteCache;
 use super::World;
 use crate::{FileSystem, OpenOptions};
 
@@ -30,13 +32,13 @@ impl Disk {
     }
 
     pub(crate) async fn open(&self, path: &Path, options: OpenOptions) -> io::Result<File> {
-        let file = self.blocking(path.to_owned(), move |path| open(path, options)).await?;
+        let (file, cache) = self.blocking(path.to_owned(), move |path| open(path, options)).await?;
         #[cfg(feature = "glommio")]
         if let Some(engine) = self.world.0.kernel.glommio() {
             let file = engine.reopen(file, options).await.map_err(|it| with_path(path, &it))?;
-            return Ok(File::new(Handle::Glommio(Box::new(file)), &self.world));
+            return Ok(File::new(Handle::Glommio(Box::new(file)), &self.world, options, cache));
         }
-        Ok(File::new(Handle::Plain(file), &self.world))
+        Ok(File::new(Handle::Plain(file), &self.world, options, cache))
     }
 
     pub(crate) async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -47,7 +49,7 @@ impl Disk {
         self.blocking(first, move |_| paths.iter().try_for_each(fs::create_dir_all)).await
     }
     pub(crate) async fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.blocking(path.to_owned(), sync_dir).await
+        confirm(self.blocking(path.to_owned(), sync_dir).await?).await
     }
     /// Issues all syncs concurrently. The kernel merges pending flushes of a device, so hundreds of
     /// files take little longer than one. Uses dedicated threads, because io_uring would pass each
@@ -58,8 +60,8 @@ impl Disk {
         dirs: Vec<PathBuf>,
     ) -> io::Result<()> {
         // Duplicate the descriptors: the work may outlive the files if the future is dropped.
-        let files = files.map(File::duplicate).collect::<io::Result<Vec<OwnedFd>>>()?;
-        self.world.run_blocking(move || sync_concurrently(&files, &dirs)).await?
+        let files = files.map(File::duplicate).collect::<io::Result<Vec<fs::File>>>()?;
+        confirm(self.world.run_blocking(move || sync_concurrently(&files, &dirs)).await??).await
     }
 
     pub(crate) async fn list(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -124,14 +126,17 @@ impl Disk {
         bytes: Vec<u8>,
     ) -> io::Result<()> {
         let temporary = temporary.to_owned();
-        self.blocking(path.to_owned(), move |path| {
-            let mut file = fs::File::create(&temporary)?;
+        let write = self.blocking(temporary.clone(), move |temporary| {
+            let mut file = fs::File::create(temporary)?;
             file.write_all(&bytes)?;
-            file.sync_data()?;
+            sync(&file, fs::File::sync_data)
+        });
+        confirm(write.await?).await?;
+        let rename = self.blocking(path.to_owned(), move |path| {
             fs::rename(&temporary, path)?;
             sync_dir(path.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new(".")))
-        })
-        .await
+        });
+        confirm(rename.await?).await
     }
     pub(crate) async fn lock(&self, path: &Path) -> io::Result<fs::File> {
         self.blocking(path.to_owned(), |path| {
@@ -163,7 +168,7 @@ fn with_path(path: &Path, error: &io::Error) -> io::Error {
 }
 
 /// Opens a file with O_DIRECT if the file system supports it (tmpfs did not before Linux 6.6).
-fn open(path: &Path, options: OpenOptions) -> io::Result<OwnedFd> {
+fn open(path: &Path, options: OpenOptions) -> io::Result<(OwnedFd, Option<Arc<WriteCache>>)> {
     let mut open = fs::File::options();
     open.read(true).write(options.write).create(options.create && options.write).mode(0o644);
     if options.synchronous {
@@ -175,33 +180,62 @@ fn open(path: &Path, options: OpenOptions) -> io::Result<OwnedFd> {
         let flags = libc::fcntl(file.as_raw_fd(), libc::F_GETFL);
         libc::fcntl(file.as_raw_fd(), libc::F_SETFL, flags | libc::O_DIRECT);
     }
-    Ok(file.into())
+    let cache = WriteCache::of(&file)?;
+    Ok((file.into(), cache))
 }
 
-fn sync_dir(path: &Path) -> io::Result<()> {
-    fs::File::open(path)?.sync_all()
+/// Calls fsync or fdatasync. Returns the write cache that it flushed, to be passed to [`confirm`].
+fn sync(
+    file: &fs::File,
+    call: fn(&fs::File) -> io::Result<()>,
+) -> io::Result<Option<Arc<WriteCache>>> {
+    match WriteCache::of(file)? {
+        Some(cache) => cache.flushes.run_blocking(|| call(file)).map(|()| Some(cache)),
+        None => call(file).map(|()| None),
+    }
+}
+
+fn sync_dir(path: &Path) -> io::Result<Option<Arc<WriteCache>>> {
+    sync(&fs::File::open(path)?, fs::File::sync_all)
+}
+
+/// Waits until no overlapping flush can have dropped the synced data from `caches`. This must not
+/// occupy a thread of the blocking pool, because the awaited writes may need one.
+async fn confirm(caches: impl IntoIterator<Item = Arc<WriteCache>>) -> io::Result<()> {
+    for cache in caches {
+        cache.flushes.confirm().await?;
+    }
+    Ok(())
 }
 
 /// Maximum number of concurrent syncs.
 const SYNC_WIDTH: usize = 32;
 
-/// Syncs files and directories on several threads and returns the first error.
-fn sync_concurrently(files: &[OwnedFd], dirs: &[PathBuf]) -> io::Result<()> {
+/// Syncs files and directories on several threads. Returns the write caches that it flushed, or the
+/// first error.
+fn sync_concurrently(files: &[fs::File], dirs: &[PathBuf]) -> io::Result<Vec<Arc<WriteCache>>> {
     let count = files.len() + dirs.len();
     let next = AtomicUsize::new(0);
-    let failure = Mutex::new(None);
+    let result = Mutex::new(Ok(Vec::new()));
     let work = || {
         loop {
             let at = next.fetch_add(1, Ordering::Relaxed);
             let outcome = match (files.get(at), at.checked_sub(files.len())) {
-                (Some(file), _) => fdatasync(file),
+                (Some(file), _) => sync(file, fs::File::sync_data),
                 (None, Some(dir)) if at < count => sync_dir(&dirs[dir]),
                 _ => return,
             };
-            if let Err(error) = outcome {
-                let mut failure = failure.lock().unwrap_or_else(PoisonError::into_inner);
-                failure.get_or_insert(error);
-                return;
+            let mut result = result.lock().unwrap_or_else(PoisonError::into_inner);
+            let Ok(caches) = &mut *result else { return };
+            match outcome {
+                Ok(Some(cache)) if !caches.iter().any(|it| Arc::ptr_eq(it, &cache)) => {
+                    caches.push(cache);
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    *result = Err(error);
+                    return;
+                }
             }
         }
     };
@@ -216,15 +250,7 @@ fn sync_concurrently(files: &[OwnedFd], dirs: &[PathBuf]) -> io::Result<()> {
         }
         work();
     });
-    failure.into_inner().unwrap_or_else(PoisonError::into_inner).map_or(Ok(()), Err)
-}
-
-fn fdatasync(file: &OwnedFd) -> io::Result<()> {
-    // SAFETY: `file` keeps the descriptor open for the duration of the call.
-    match unsafe { libc::fdatasync(file.as_raw_fd()) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
+    result.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn statfs(path: &Path) -> io::Result<libc::statfs> {

@@ -19,15 +19,17 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-pub use faults::{CrashPlan, DiskBudget, DiskFaults, DiskOp, Latency, Refill};
+pub use faults::{CrashPlan, DiskBudget, DiskFaults, DiskOp, Latency, Refill, WriteCache};
 pub(crate) use file::File;
 use image::Image;
 
 use super::{World, salt};
 use crate::chunk::BLOCK_BYTES;
+use crate::disk::flushes::{FlushTracker, is_device_error};
 use crate::random::Rng;
 use crate::sync::Notify;
 use crate::{DiskSpace, Nanos, OpenOptions};
@@ -54,6 +56,10 @@ struct State {
     is_stalled: Cell<bool>,
     resumed: Notify,
     fail_next: RefCell<BTreeMap<DiskOp, VecDeque<Option<ErrorKind>>>>,
+    write_cache: Cell<WriteCache>,
+    /// How often a failed flush has dropped the write cache.
+    cache_losses: Cell<u64>,
+    flushes: FlushTracker,
     /// Lock files that are held. They are released when the process exits.
     locks: RefCell<BTreeSet<PathBuf>>,
 }
@@ -78,6 +84,9 @@ impl SimDisk {
             is_stalled: Cell::new(false),
             resumed: Notify::new(),
             fail_next: RefCell::default(),
+            write_cache: Cell::default(),
+            cache_losses: Cell::new(0),
+            flushes: FlushTracker::default(),
             locks: RefCell::default(),
         }))
     }
@@ -89,6 +98,11 @@ impl SimDisk {
     /// The current fault configuration.
     pub fn faults(&self) -> DiskFaults {
         self.0.faults.borrow().clone()
+    }
+
+    /// Sets the kind of write cache. Call it before each start of the process that uses the disk.
+    pub fn set_write_cache(&self, cache: WriteCache) {
+        self.0.write_cache.set(cache);
     }
 
     /// Clears all random and scheduled faults.
@@ -295,6 +309,30 @@ impl SimDisk {
         Ok(())
     }
 
+    /// Runs a sync or a synchronous write, which flushes the write cache if there is one. It is
+    /// boxed so that the simulator does not enlarge the futures of real I/O.
+    async fn flush(
+        &self,
+        world: &World,
+        operation: Pin<Box<impl Future<Output = io::Result<()>>>>,
+    ) -> io::Result<()> {
+        let cache = self.0.write_cache.get();
+        let on_device = async {
+            let result = operation.await;
+            if cache != WriteCache::None && result.as_ref().is_err_and(is_device_error) {
+                self.0.cache_losses.update(|count| count + 1);
+                self.0.image.borrow_mut().lose_unsynced_writes();
+                // The caller's thread may learn of the failure after later syncs have completed.
+                world.sleep(self.time_of(DiskOp::Sync)).await;
+            }
+            result
+        };
+        match cache {
+            WriteCache::Volatile => self.0.flushes.run(on_device).await,
+            WriteCache::None | WriteCache::Unreported => on_device.await,
+        }
+    }
+
     fn time_of(&self, op: DiskOp) -> Duration {
         let faults = self.0.faults.borrow();
         let latency = match op {
@@ -363,6 +401,10 @@ impl SimDisk {
     }
 
     pub(crate) async fn sync_dir(&self, world: &World, path: &Path) -> io::Result<()> {
+        self.flush(world, Box::pin(self.sync_names(world, path))).await
+    }
+
+    async fn sync_names(&self, world: &World, path: &Path) -> io::Result<()> {
         self.begin(world, DiskOp::Sync, path).await?;
         let fails = self.fault_occurs(path, |faults| faults.sync_error);
         let mut image = self.0.image.borrow_mut();

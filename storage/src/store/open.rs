@@ -343,6 +343,12 @@ async fn repair_ring_markers(inner: &StoreInner, blank: &[u32], is_wiped: bool) 
     for (slot, file) in files.iter().enumerate() {
         let Some(file) = file else { continue };
         let is_blank = blank.contains(&(slot as u32));
+        if is_blank && counted > 0 && slot >= counted {
+            // The file was being added and may be only preallocated. Journal writes must overwrite
+            // written blocks, see `OpenOptions::synchronous`.
+            let file_bytes = inner.journal.ring.borrow().file_bytes;
+            file.zero(0..file_bytes).await?;
+        }
         if is_blank {
             init::mark_unused(&inner.world, file).await?;
         }

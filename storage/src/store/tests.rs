@@ -27,6 +27,7 @@ mod read_ahead;
 mod recreate;
 mod reshard;
 mod transactions;
+mod write_cache;
 
 const RING: &str = "/data/shards/0/ring-0";
 

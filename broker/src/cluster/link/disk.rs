@@ -106,6 +106,7 @@ impl Checker {
 }
 
 fn sample(shard: &Shard) -> ShardSample {
+    shard.store.check_device();
     ShardSample {
         is_fenced: shard.store.fenced().is_some(),
         is_flush_out_of_space: shard.store.is_flush_out_of_space(),

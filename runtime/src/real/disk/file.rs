@@ -2,12 +2,16 @@
 //! blocking pool.
 #![expect(unsafe_code, reason = "calls on raw descriptors, and memory that the kernel has filled")]
 
+use std::fs;
 use std::io;
 use std::mem::MaybeUninit;
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, IntoRawFd, OwnedFd, RawFd};
 use std::rc::Rc;
+use std::sync::Arc;
 
+use super::{WriteCache, confirm, sync};
+use crate::OpenOptions;
 use crate::chunk::{BLOCK_BYTES, Chunk, ReadBlock, round_up_to_block};
 use crate::real::World;
 #[cfg(feature = "glommio")]
@@ -22,6 +26,8 @@ const PARTS_MAX: usize = 1024;
 pub(crate) struct File {
     descriptor: Rc<Descriptor>,
     world: World,
+    is_synchronous: bool,
+    cache: Option<Arc<WriteCache>>,
 }
 
 /// A file descriptor shared by a `File` and its operations in flight. It is closed on the blocking
@@ -76,9 +82,19 @@ impl Drop for Descriptor {
 }
 
 impl File {
-    pub(super) fn new(file: Handle, world: &World) -> Self {
+    pub(super) fn new(
+        file: Handle,
+        world: &World,
+        options: OpenOptions,
+        cache: Option<Arc<WriteCache>>,
+    ) -> Self {
         let descriptor = Descriptor { file: Some(file), world: world.clone() };
-        Self { descriptor: Rc::new(descriptor), world: world.clone() }
+        Self {
+            descriptor: Rc::new(descriptor),
+            world: world.clone(),
+            is_synchronous: options.synchronous,
+            cache,
+        }
     }
 
     /// Reads the blocks that cover the range into a chunk and returns just the range.
@@ -137,13 +153,40 @@ impl File {
         range: Range<usize>,
         position: u64,
     ) -> io::Result<()> {
+        let write = self.write(chunk, range, position);
+        match self.cache.as_ref().filter(|_| self.is_synchronous) {
+            None => write.await,
+            // An overwrite with FUA never depends on the cache, so it waits for no other shard.
+            Some(cache) if cache.has_fua => {
+                cache.flushes.check()?;
+                cache.flushes.record(write.await)
+            }
+            Some(cache) => cache.flushes.run(write).await,
+        }
+    }
+
+    async fn write(&self, chunk: &Chunk, range: Range<usize>, position: u64) -> io::Result<()> {
         let count = range.len();
         let written = self.world.0.kernel.write(&self.descriptor, chunk, range, position).await?;
         check_full_write(written, count, position)
     }
 
-    /// Uses one vectored write per `PARTS_MAX` parts.
+    /// FUA makes no difference here: a write to a new block also syncs file system metadata, which
+    /// flushes the cache.
     pub(crate) async fn write_durable(
+        &self,
+        parts: Vec<(Chunk, Range<usize>)>,
+        position: u64,
+    ) -> io::Result<()> {
+        let write = self.write_parts(parts, position);
+        match &self.cache {
+            Some(cache) => cache.flushes.run(write).await,
+            None => write.await,
+        }
+    }
+
+    /// Uses one synchronous vectored write per `PARTS_MAX` parts.
+    async fn write_parts(
         &self,
         mut parts: Vec<(Chunk, Range<usize>)>,
         mut position: u64,
@@ -160,11 +203,12 @@ impl File {
     }
 
     pub(crate) async fn sync(&self) -> io::Result<()> {
-        self.call(|file| {
-            // SAFETY: the call takes no pointers, and `call` keeps the descriptor open.
-            unsafe { libc::fdatasync(file) }
-        })
-        .await
+        let file = self.duplicate()?;
+        confirm(self.world.run_blocking(move || sync(&file, fs::File::sync_data)).await??).await
+    }
+
+    pub(crate) fn check_device(&self) -> io::Result<()> {
+        self.cache.as_ref().map_or(Ok(()), |cache| cache.flushes.check())
     }
 
     pub(crate) async fn allocate(&self, count: u64) -> io::Result<()> {
@@ -217,7 +261,11 @@ impl File {
         let mut at = range.start;
         while at < range.end {
             let len = (range.end - at).min(bytes as u64) as usize;
-            self.write_chunk(&zeros, 0..len, at).await?;
+            let write = self.write(&zeros, 0..len, at);
+            match self.cache.as_ref().filter(|_| self.is_synchronous) {
+                Some(cache) => cache.flushes.run(write).await?,
+                None => write.await?,
+            }
             at += len as u64;
         }
         Ok(())
@@ -254,8 +302,8 @@ impl File {
         closed.await?
     }
 
-    pub(super) fn duplicate(&self) -> io::Result<OwnedFd> {
-        self.descriptor.as_fd().try_clone_to_owned()
+    pub(super) fn duplicate(&self) -> io::Result<fs::File> {
+        self.descriptor.as_fd().try_clone_to_owned().map(fs::File::from)
     }
 }
 

@@ -17,6 +17,19 @@ pub enum DiskOp {
     Name,
 }
 
+/// The write cache of a simulated device, which decides what a failed sync loses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum WriteCache {
+    /// A failed sync loses only writes to its own file.
+    #[default]
+    None,
+    /// A volatile cache without FUA. A failed sync loses the unsynced writes of all files, and
+    /// other syncs may succeed on the device before the failure is reported.
+    Volatile,
+    /// Like `Volatile`, but not reported to the runtime. For the controls of tests.
+    Unreported,
+}
+
 /// How long operations take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Latency {

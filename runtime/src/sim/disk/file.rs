@@ -103,6 +103,15 @@ impl File {
 
     async fn write_with(&self, bytes: &[u8], position: u64, synced: bool) -> io::Result<()> {
         self.writable()?;
+        match synced {
+            true => {
+                self.disk.flush(&self.world, Box::pin(self.transfer(bytes, position, true))).await
+            }
+            false => self.transfer(bytes, position, false).await,
+        }
+    }
+
+    async fn transfer(&self, bytes: &[u8], position: u64, synced: bool) -> io::Result<()> {
         let first = position / BLOCK;
         let blocks = bytes.len().div_ceil(BLOCK_BYTES);
         let free_blocks = self.disk.free_now() / BLOCK;
@@ -120,6 +129,7 @@ impl File {
         self.disk.0.writes.update(|count| count + 1);
         self.disk.begin(&self.world, DiskOp::Write, &self.path).await?;
         let sync_is_noop = self.disk.0.faults.borrow().sync_is_noop;
+        let cache_losses = self.disk.0.cache_losses.get();
         let synchronous = synced && !sync_is_noop;
         if synced && self.disk.0.faults.borrow().sync != Latency::NONE {
             let time = self.disk.time_of(DiskOp::Sync);
@@ -154,7 +164,9 @@ impl File {
             if let Some(to) = to {
                 inode.misdirect(number, to);
             }
-            inode.complete(number, written, end, synchronous, keep_old);
+            // Another operation's flush may have failed between this write and its own flush.
+            let kept = if self.disk.0.cache_losses.get() == cache_losses { written } else { 0 };
+            inode.complete(number, kept, end, synchronous, keep_old);
         })?;
         if written < blocks {
             let message = format!("{}: no space left on device", self.path.display());
@@ -163,7 +175,15 @@ impl File {
         Ok(())
     }
 
+    pub(crate) fn check_device(&self) -> io::Result<()> {
+        self.disk.0.flushes.check()
+    }
+
     pub(crate) async fn sync(&self) -> io::Result<()> {
+        self.disk.flush(&self.world, Box::pin(self.sync_writes())).await
+    }
+
+    async fn sync_writes(&self) -> io::Result<()> {
         let covered = self.with(Inode::covered)?;
         let started = self.disk.begin(&self.world, DiskOp::Sync, &self.path).await;
         if started.is_err() || self.disk.fault_occurs(&self.path, |faults| faults.sync_error) {

@@ -57,6 +57,14 @@ impl Image {
         used.sum::<u64>() * BLOCK_BYTES as u64
     }
 
+    /// Drops the completed writes of all files that are not yet durable.
+    pub(super) fn lose_unsynced_writes(&mut self) {
+        for inode in self.inodes.values_mut().filter(|inode| !inode.is_clean()) {
+            let unsynced = inode.covered();
+            Rc::make_mut(inode).lose(&unsynced);
+        }
+    }
+
     fn change(&mut self, change: NameChange) {
         Rc::make_mut(&mut self.visible).apply(&change);
         self.pending.push(change);
