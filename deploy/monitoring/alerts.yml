@@ -127,7 +127,7 @@ groups:
           summary: "The disk of {{ $labels.instance }} does not complete writes."
           runbook_url: docs/user/runbooks/alerts.md#corelogdiskstalled
       - alert: CorelogDiskFailed
-        expr: max by (cluster, instance) (corelog_store_fenced) == 1
+        expr: max by (cluster, instance) (max_over_time(corelog_store_fenced[15m])) == 1
         for: 30s
         labels: {severity: critical}
         annotations:

@@ -279,9 +279,16 @@ impl ClusterHealth {
             let severity = if disk.is_writable { Severity::Warning } else { Severity::Critical };
             let remedy = match disk.state.as_str() {
                 "low" | "full" => "shorten a topic's retention, delete topics, or grow the volume",
+                "failed" => {
+                    "check the device, and read docs/user/disks.md before you restart the node or unmount the disk"
+                }
                 _ => "check the device, and replace it if necessary",
             };
             self.add(severity, "disk", format!("broker {id}: {reason}"), remedy);
+            if disk.state == "failed" {
+                // The failure causes other problems, whose remedies say to start or to wait.
+                self.problems.sort_by_key(|it| (it.severity, it.kind != "disk"));
+            }
         }
         self.disks.insert(id, disk);
     }
