@@ -48,6 +48,8 @@ pub struct CoordinatorConfig {
     pub snapshot_entries: u64,
     /// Maximum size of the Raft log's journal, in bytes.
     pub journal_bytes: u64,
+    /// Maximum number of accepted connections.
+    pub connections_max: usize,
     /// Buffer and file sizes of the storage layer.
     pub tuning: Tuning,
     /// Whether to allow non-durable file systems such as tmpfs.
@@ -91,6 +93,7 @@ impl CoordinatorConfig {
             partitions_max: 200_000,
             snapshot_entries: 10_000,
             journal_bytes: 64 << 20,
+            connections_max: 4_096,
             // Metadata writes are small and rare, so small files suffice and keep startup writes
             // low.
             tuning: Tuning {

@@ -38,7 +38,9 @@ impl EmbeddedCoordinator {
     /// # Errors
     /// Fails if the thread cannot be started, the address cannot be bound, the data directory is
     /// unusable, or the coordinator stops before joining.
-    pub fn start(config: CoordinatorConfig) -> Result<Self, StartError> {
+    pub fn start(mut config: CoordinatorConfig) -> Result<Self, StartError> {
+        // The broker needs most of the process's file descriptors.
+        config.connections_max = config.connections_max.min(runtime::raise_open_files() / 16);
         let name = "coordinator".to_owned();
         let (io, pool_bytes) = (config.io, POOL_BYTES);
         let shards = ShardsConfig { name, io, pool_bytes, ..ShardsConfig::default() };
@@ -62,7 +64,8 @@ impl EmbeddedCoordinator {
                 {
                     if has_broker_disk_failed(&world, &dir).await {
                         tracing::error!(%error, "the coordinator has stopped because the disk failed");
-                        return outcome;
+                        let why = "a sync failed on its disk; see docs/user/disks.md before you restart or unmount";
+                        return Err(StartError::Failed(why.to_owned()));
                     }
                     tracing::error!(%error, "the coordinator failed; stopping the process");
                     blocked.wait();

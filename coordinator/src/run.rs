@@ -158,7 +158,7 @@ async fn serve_disk(
         newest_generation: Cell::new(0),
     });
     let gate = Gate::new();
-    let server = Server::new(world, &me, &gate);
+    let server = Server::new(world, &me, &gate, config.connections_max);
     world.spawn(TaskClass::Serve, Rc::clone(&server).accept_all(Rc::clone(&listener)));
     if let Some(admin) = &admin {
         world.spawn(TaskClass::Serve, crate::admin::serve(Rc::clone(&server), Rc::clone(admin)));

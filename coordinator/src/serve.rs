@@ -33,7 +33,6 @@ const IN_FLIGHT_MAX: u64 = 64;
 const RESPONSES_MAX: usize = 128;
 /// Maximum frame size before the handshake.
 const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
-const CONNECTIONS_MAX: usize = 4_096;
 /// Memory budget, shared by all connections, for requests larger than `HANDSHAKE_BYTES_MAX`.
 const LARGE_BYTES_MAX: u64 = 256 << 20;
 /// Timeout for receiving the rest of a frame once it has started.
@@ -51,6 +50,7 @@ pub(crate) struct Server {
     /// `None` until the coordinator has joined a cluster.
     pub(crate) controller: RefCell<Option<Rc<Controller>>>,
     connections: Cell<usize>,
+    connections_max: usize,
     large: Semaphore,
     /// Serializes the CPU-heavy steps of TLS handshakes.
     handshakes: Semaphore,
@@ -91,16 +91,22 @@ impl From<FrameError> for RequestError {
 }
 
 impl Server {
-    pub(crate) fn new(world: &World, me: &Rc<LocalIdentity>, gate: &Gate) -> Rc<Self> {
+    pub(crate) fn new(
+        world: &World,
+        me: &Rc<LocalIdentity>,
+        gate: &Gate,
+        connections_max: usize,
+    ) -> Rc<Self> {
         Rc::new(Self {
             world: world.clone(),
             me: Rc::clone(me),
             gate: gate.clone(),
             controller: RefCell::default(),
             connections: Cell::new(0),
+            connections_max,
             large: Semaphore::new(LARGE_BYTES_MAX),
             handshakes: Semaphore::new(1),
-            unauthenticated: PreAuthLimiter::new(CONNECTIONS_MAX / 4),
+            unauthenticated: PreAuthLimiter::new(connections_max.div_ceil(4)),
             next_connection: Cell::new(1),
             snapshot: RefCell::default(),
             file: RefCell::default(),
@@ -111,7 +117,7 @@ impl Server {
     pub(crate) async fn accept_all(self: Rc<Self>, listener: Rc<Listener>) {
         loop {
             match listener.accept().await {
-                Ok(stream) if self.connections.get() < CONNECTIONS_MAX => {
+                Ok(stream) if self.connections.get() < self.connections_max => {
                     let server = Rc::clone(&self);
                     self.connections.set(self.connections.get() + 1);
                     self.world.spawn(TaskClass::Serve, async move {

@@ -14,6 +14,8 @@ use crate::world::WorldKind;
 use crate::{World, real, sim};
 
 /// A shard's handle to the file system. Cheap to clone.
+///
+/// If the process is out of file descriptors, operations wait for one instead of failing.
 #[derive(Clone)]
 pub struct Disk(DiskKind, World);
 

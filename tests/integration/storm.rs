@@ -67,6 +67,29 @@ fn s5_connections_and_flushes_stay_within_a_low_open_file_limit() {
 }
 
 #[test]
+fn s5_writes_continue_after_connections_used_up_the_file_descriptors() {
+    if is_apache_kafka() {
+        return;
+    }
+    let config = "[limits]\nconnections-max = 1000\nconnections-per-second = 100000\n";
+    let mut fixture = Fixture::prepare("s5-no-files", config);
+    fixture.plan.wrapper = vec!["prlimit".into(), "--nofile=512:512".into()];
+    fixture.launch();
+    fixture.await_log("connections-max exceeds a third of the open file limit");
+    let mut wire = fixture.topic("t", &[]);
+    let idle: Vec<Wire> = (0..600).map(|_| fixture.connect()).collect();
+    fixture.await_log("Too many open files");
+    // A batch of this size makes the broker create the segment file.
+    let batch = crate::disk::one(&vec![7; 500_000]);
+    assert_eq!(wire.produce("t", 0, &batch).unwrap(), (0, 0));
+    fixture.await_log("waits for a free file descriptor");
+    drop(idle);
+    await_capacity(&fixture);
+    assert_eq!(wire.produce("t", 0, &batch).unwrap(), (0, 1));
+    fixture.finish();
+}
+
+#[test]
 fn s5_clients_leave_connections_for_followers() {
     if is_apache_kafka() {
         return;

@@ -19,7 +19,8 @@ pub struct FileRegistry {
     pub authentication: Option<Vec<HttpScheme>>,
     /// The claim of a bearer token that holds the user name. The default is `sub`.
     pub subject_claim: Option<String>,
-    /// Maximum number of open HTTP connections. The default is 1024.
+    /// Maximum number of open HTTP connections. The default is 1024, or 1/32 of the open file limit
+    /// if that is less.
     pub connections_max: Option<usize>,
     /// Time after which an idle HTTP connection is closed, in milliseconds. The default is 30000.
     pub idle_ms: Option<u32>,

@@ -124,7 +124,7 @@ impl Console {
                 tls: tls.clone(),
                 authentication: AuthenticationConfig::default(),
                 authorization: None,
-                max_connections: MAX_CONNECTIONS,
+                max_connections: MAX_CONNECTIONS.min(runtime::raise_open_files() / 64),
                 idle_timeout: IDLE_TIMEOUT,
                 io: broker.io,
             };

@@ -321,7 +321,7 @@ pub(crate) fn merge(
             &file.explicit_limits,
             &allowance,
             shards,
-            resources::open_files(),
+            runtime::raise_open_files(),
         ),
         disk_limits,
         tuning: Tuning {

@@ -15,11 +15,15 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use self::file::Handle;
 use self::write_cache::WriteCache;
 use super::World;
 use crate::{FileSystem, OpenOptions};
+
+/// The pause between two attempts to get a file descriptor.
+const DESCRIPTOR_BACKOFF: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub(crate) struct Disk {
@@ -32,10 +36,16 @@ impl Disk {
     }
 
     pub(crate) async fn open(&self, path: &Path, options: OpenOptions) -> io::Result<File> {
-        let (file, cache) = self.blocking(path.to_owned(), move |path| open(path, options)).await?;
+        let opened = retry_on_descriptor_limit(&self.world, || self.try_open(path, options));
+        opened.await.map_err(|error| with_path(path, &error))
+    }
+
+    async fn try_open(&self, path: &Path, options: OpenOptions) -> io::Result<File> {
+        let path = path.to_owned();
+        let (file, cache) = self.world.run_blocking(move || open(&path, options)).await??;
         #[cfg(feature = "glommio")]
         if let Some(engine) = self.world.0.kernel.glommio() {
-            let file = engine.reopen(file, options).await.map_err(|it| with_path(path, &it))?;
+            let file = engine.reopen(file, options).await?;
             return Ok(File::new(Handle::Glommio(Box::new(file)), &self.world, options, cache));
         }
         Ok(File::new(Handle::Plain(file), &self.world, options, cache))
@@ -59,9 +69,14 @@ impl Disk {
         files: impl Iterator<Item = &'a File>,
         dirs: Vec<PathBuf>,
     ) -> io::Result<()> {
-        // Duplicate the descriptors: the work may outlive the files if the future is dropped.
-        let files = files.map(File::duplicate).collect::<io::Result<Vec<fs::File>>>()?;
-        confirm(self.world.run_blocking(move || sync_concurrently(&files, &dirs)).await??).await
+        let files: Vec<&File> = files.collect();
+        let synced = retry_on_descriptor_limit(&self.world, || async {
+            // Duplicate the descriptors: the work may outlive the files if the future is dropped.
+            let files = files.iter().map(|it| it.duplicate()).collect::<io::Result<Vec<_>>>()?;
+            let dirs = dirs.clone();
+            self.world.run_blocking(move || sync_concurrently(&files, &dirs)).await?
+        });
+        confirm(synced.await?).await
     }
 
     pub(crate) async fn list(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -80,7 +95,7 @@ impl Disk {
     }
     pub(crate) async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let to = to.to_owned();
-        self.blocking(from.to_owned(), move |from| fs::rename(from, to)).await
+        self.blocking(from.to_owned(), move |from| fs::rename(from, &to)).await
     }
     pub(crate) async fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.blocking(path.to_owned(), |path| fs::remove_file(path)).await
@@ -125,18 +140,15 @@ impl Disk {
         temporary: &Path,
         bytes: Vec<u8>,
     ) -> io::Result<()> {
-        let temporary = temporary.to_owned();
-        let write = self.blocking(temporary.clone(), move |temporary| {
+        let write = self.blocking(temporary.to_owned(), move |temporary| {
             let mut file = fs::File::create(temporary)?;
             file.write_all(&bytes)?;
             sync(&file, fs::File::sync_data)
         });
         confirm(write.await?).await?;
-        let rename = self.blocking(path.to_owned(), move |path| {
-            fs::rename(&temporary, path)?;
-            sync_dir(path.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new(".")))
-        });
-        confirm(rename.await?).await
+        self.rename(temporary, path).await?;
+        let dir = path.parent().filter(|dir| *dir != Path::new(""));
+        self.sync_dir(dir.unwrap_or(Path::new("."))).await
     }
     pub(crate) async fn lock(&self, path: &Path) -> io::Result<fs::File> {
         self.blocking(path.to_owned(), |path| {
@@ -155,12 +167,40 @@ impl Disk {
     async fn blocking<T: Send + 'static>(
         &self,
         path: PathBuf,
-        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+        work: impl Fn(&Path) -> io::Result<T> + Send + Sync + 'static,
     ) -> io::Result<T> {
-        let shown = path.clone();
-        let outcome = self.world.run_blocking(move || work(&path)).await?;
-        outcome.map_err(|error| with_path(&shown, &error))
+        let work = Arc::new(work);
+        let outcome = retry_on_descriptor_limit(&self.world, || async {
+            let (work, path) = (Arc::clone(&work), path.clone());
+            self.world.run_blocking(move || work(&path)).await?
+        });
+        outcome.await.map_err(|error| with_path(&path, &error))
     }
+}
+
+/// Repeats `attempt` while it fails for lack of a file descriptor. Callers would take that error
+/// for a disk failure, although it ends as soon as connections close.
+async fn retry_on_descriptor_limit<T, F: Future<Output = io::Result<T>>>(
+    world: &World,
+    attempt: impl Fn() -> F,
+) -> io::Result<T> {
+    let mut has_warned = false;
+    loop {
+        // Boxed, so that this rare case does not enlarge the futures of all callers.
+        match Box::pin(attempt()).await {
+            Err(error) if lacks_descriptor(&error) => {
+                if !std::mem::replace(&mut has_warned, true) {
+                    tracing::warn!(%error, "disk I/O waits for a free file descriptor; raise the open file limit or lower connections-max");
+                }
+            }
+            outcome => return outcome,
+        }
+        world.sleep(DESCRIPTOR_BACKOFF).await;
+    }
+}
+
+fn lacks_descriptor(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
 
 fn with_path(path: &Path, error: &io::Error) -> io::Error {
@@ -226,16 +266,18 @@ fn sync_concurrently(files: &[fs::File], dirs: &[PathBuf]) -> io::Result<Vec<Arc
                 _ => return,
             };
             let mut result = result.lock().unwrap_or_else(PoisonError::into_inner);
-            let Ok(caches) = &mut *result else { return };
-            match outcome {
-                Ok(Some(cache)) if !caches.iter().any(|it| Arc::ptr_eq(it, &cache)) => {
-                    caches.push(cache);
+            match (&mut *result, outcome) {
+                (Ok(caches), Ok(cache)) => {
+                    let new = cache.filter(|it| !caches.iter().any(|known| Arc::ptr_eq(known, it)));
+                    caches.extend(new);
                 }
-                Ok(_) => {}
-                Err(error) => {
-                    *result = Err(error);
-                    return;
-                }
+                (Ok(_), Err(error)) => *result = Err(error),
+                // A lack of descriptors is retried, so it must not hide a failed sync.
+                (Err(first), Err(error)) if lacks_descriptor(first) => *first = error,
+                (Err(_), _) => {}
+            }
+            if result.is_err() {
+                return;
             }
         }
     };

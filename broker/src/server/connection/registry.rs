@@ -1,7 +1,7 @@
 //! Tracks a shard's connections and closes those that are idle or too slow.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hash;
 use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::rc::Rc;
@@ -35,11 +35,20 @@ const PACE_BYTES_PER_US: usize = 1;
 /// Unauthenticated connections may use at most one in this many of a shard's connection slots.
 const UNAUTHENTICATED_DIVISOR: usize = 4;
 
+/// Chooses the unauthenticated connection to close: the oldest one of the address with the most,
+/// so that a flood from one address does not evict other clients. To bound the work, only
+/// the 32 oldest connections are considered.
+fn connection_to_evict(unauthenticated: &BTreeMap<u64, IpAddr>) -> Option<u64> {
+    let oldest = || unauthenticated.iter().take(32);
+    let count = |ip| oldest().filter(|(_, other)| *other == ip).count();
+    oldest().min_by_key(|(_, ip)| std::cmp::Reverse(count(*ip))).map(|(id, _)| *id)
+}
+
 /// The connections of one shard.
 pub(crate) struct ConnectionRegistry {
     entries: RefCell<Map<u64, Rc<Entry>>>,
-    /// Ids of the connections that still have to authenticate, oldest first.
-    unauthenticated: RefCell<BTreeSet<u64>>,
+    /// Ids and addresses of the connections that still have to authenticate, oldest first.
+    unauthenticated: RefCell<BTreeMap<u64, IpAddr>>,
     next_id: Cell<u64>,
     /// The SCRAM credentials that the sessions were last checked against.
     credentials: RefCell<Rc<ScramCredentials>>,
@@ -90,7 +99,7 @@ impl ConnectionRegistry {
     /// Registers a connection, or returns `None` if a connection limit is reached.
     ///
     /// An unauthenticated connection must reach [`ConnectionHandle::admit_as`] within the
-    /// authentication timeout. Their number is limited: the oldest is closed to admit a new one, so
+    /// authentication timeout. Their number is limited: an old one is closed to admit a new one, so
     /// stalled clients cannot lock others out.
     pub(crate) fn enter(
         &self,
@@ -123,19 +132,20 @@ impl ConnectionRegistry {
             sasl_session: OnceCell::new(),
         });
         if is_unauthenticated {
-            self.track_unauthenticated(shard, id);
+            self.track_unauthenticated(shard, id, ip);
         }
         self.entries.borrow_mut().insert(id, Rc::clone(&entry));
         Some(ConnectionHandle { shard: Rc::clone(shard), id, ip, entry })
     }
 
-    fn track_unauthenticated(&self, shard: &Shard, id: u64) {
+    fn track_unauthenticated(&self, shard: &Shard, id: u64, ip: IpAddr) {
         let mut unauthenticated = self.unauthenticated.borrow_mut();
-        unauthenticated.insert(id);
+        unauthenticated.insert(id, ip);
         let limit =
             (shard.config.limits.connections_max / shard.count() / UNAUTHENTICATED_DIVISOR).max(1);
         if unauthenticated.len() > limit
-            && let Some(slowest) = unauthenticated.pop_first()
+            && let Some(slowest) = connection_to_evict(&unauthenticated)
+            && unauthenticated.remove(&slowest).is_some()
             && let Some(entry) = self.entries.borrow().get(&slowest)
         {
             shard.metrics.add(Count::AuthenticationTimedOut, 1);
@@ -323,5 +333,20 @@ impl Drop for ConnectionHandle {
             closed.truncate(CLOSED_MAX - 1);
             closed.push_front(Rc::clone(&self.entry.stats));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flood_from_one_address_evicts_its_own_connections() {
+        let evicted = |hosts: &[u8]| {
+            let addresses = hosts.iter().map(|host| IpAddr::from([10, 0, 0, *host]));
+            connection_to_evict(&(0..).zip(addresses).collect())
+        };
+        assert_eq!(evicted(&[1, 2, 3]), Some(0));
+        assert_eq!(evicted(&[1, 2, 3, 2]), Some(1));
     }
 }

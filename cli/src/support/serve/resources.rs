@@ -73,8 +73,7 @@ pub(super) fn memory_advice(bytes: u64, allowance: &ResourceLimits) -> Option<St
 /// Requests and responses under way get an eighth each at most, so that they fit beside the caches.
 /// Fetch sessions get a quarter of that.
 /// Counts that Kafka does not limit grow with the memory, and never fall below their defaults.
-/// However, connections take at most a third of `open_files` (0 if unknown): the logs keep up to
-/// half open, and a store that cannot open a file is fenced.
+/// However, connections take at most a third of `open_files`, because logs need descriptors too.
 pub(super) fn limits(
     mut limits: Limits,
     explicit: &BTreeSet<String>,
@@ -117,20 +116,25 @@ pub(super) fn limits(
             *limit = derived.max(*limit);
         }
     }
-    if open_files > 0 && !explicit.contains("connections-max") {
+    if !explicit.contains("connections-max") {
         limits.connections_max = limits.connections_max.min(open_files / 3);
         if !explicit.contains("connections-per-ip-max") {
             limits.connections_per_ip_max = limits.connections_max / 2;
+        } else if limits.connections_per_ip_max >= limits.connections_max {
+            let connections_max = limits.connections_max;
+            tracing::warn!(
+                connections_max,
+                open_files,
+                "connections-per-ip-max lets one address take all connections"
+            );
         }
+    } else if limits.connections_max > open_files / 3 {
+        tracing::warn!(
+            open_files,
+            "connections-max exceeds a third of the open file limit, so connections can stall disk I/O"
+        );
     }
     limits
-}
-
-/// The hard limit of open files, up to which the runtime raises the soft one; 0 if it is unknown.
-pub(super) fn open_files() -> usize {
-    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
-    line.and_then(|line| line.split_whitespace().nth(1)?.parse().ok()).unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -167,7 +171,7 @@ mod tests {
             let allowance = allowance(None, 1 << 30);
             limits(Limits::default(), &BTreeSet::new(), &allowance, 2, open_files).connections_max
         };
-        assert_eq!([1_024, 65_536, 0].map(connections), [341, 10_000, 10_000]);
+        assert_eq!([1_024, 65_536].map(connections), [341, 10_000]);
     }
 
     #[test]

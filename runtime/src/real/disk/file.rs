@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, IntoRawFd, OwnedFd, RawFd};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::{WriteCache, confirm, sync};
+use super::{WriteCache, confirm, retry_on_descriptor_limit, sync};
 use crate::OpenOptions;
 use crate::chunk::{BLOCK_BYTES, Chunk, ReadBlock, round_up_to_block};
 use crate::real::World;
@@ -203,7 +203,7 @@ impl File {
     }
 
     pub(crate) async fn sync(&self) -> io::Result<()> {
-        let file = self.duplicate()?;
+        let file = retry_on_descriptor_limit(&self.world, || async { self.duplicate() }).await?;
         confirm(self.world.run_blocking(move || sync(&file, fs::File::sync_data)).await??).await
     }
 
@@ -235,7 +235,7 @@ impl File {
     /// Runs a system call on the blocking pool. It uses a duplicate descriptor, because the call
     /// may outlive this file if the future is dropped.
     async fn call(&self, call: impl FnOnce(RawFd) -> i32 + Send + 'static) -> io::Result<()> {
-        let file = self.duplicate()?;
+        let file = retry_on_descriptor_limit(&self.world, || async { self.duplicate() }).await?;
         let outcome = self.world.run_blocking(move || match call(file.as_raw_fd()) {
             0 => Ok(()),
             _ => Err(io::Error::last_os_error()),

@@ -83,7 +83,8 @@ impl Engine {
             // If the caller has gone, this closes the file.
             drop(sender.send(opened));
         });
-        Ok(receiver.await.expect("operations run to completion")?)
+        let opened = receiver.await.expect("operations run to completion");
+        opened.map_err(|error| io::Error::from_raw_os_error(errno(&error)))
     }
 
     /// Closes `file`, whether or not the returned future is polled.
