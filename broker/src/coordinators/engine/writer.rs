@@ -174,6 +174,9 @@ async fn append<T>(
 ) -> Result<(), ErrorCode> {
     let began = shard.world.now();
     let mut builder = BatchBuilder::new(Compression::None);
+    // The extra quarter covers each record's lengths and deltas, so the buffer rarely has to grow.
+    let bytes: usize = entries.iter().map(|entry| entry.records.size()).sum();
+    builder.reserve(bytes + bytes / 4);
     if let WriteKind::InTransaction(id, epoch) = kind {
         // The broker writes on behalf of the producer, outside the producer's sequence numbering.
         builder.set_producer(id, epoch, -1).set_transactional();
