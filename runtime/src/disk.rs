@@ -363,7 +363,7 @@ impl File {
         }
     }
 
-    /// Checks the file's device, without any I/O.
+    /// Checks that no earlier sync has failed on the disk that holds this file. Performs no I/O.
     ///
     /// # Errors
     /// Fails if the device has a volatile write cache, and a sync of any file on it has failed.

@@ -150,7 +150,8 @@ impl FaultInjector {
             Fault::CutPower => self.cut_power(broker),
             Fault::CutCoordinatorsPower => self.cut_power(coordinator),
             Fault::CutAllPower => all_nodes().for_each(|it| self.cut_power(it)),
-            // Most flushes succeed, so the other shards get no error from the device itself.
+            // Fail only some syncs, so that one shard gets the error while the syncs of the other
+            // shards succeed, although the disk has dropped their writes too.
             Fault::FailSync if self.machines.write_cache == WriteCache::Volatile => {
                 self.mark("", "a failed flush drops the write cache of all shards");
                 self.fail_disk(broker, DiskFaults { sync_error: 0.1, ..DiskFaults::default() });

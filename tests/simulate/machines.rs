@@ -87,7 +87,7 @@ pub(crate) struct Machines {
     pub(crate) is_before_disk_states: bool,
     /// Whether the brokers have stated disk budgets and evict records as soon as they are flushed.
     pub(crate) is_paced: bool,
-    /// The write cache of every node's disk.
+    /// Whether the nodes' disks have a volatile write cache, which a failed sync discards.
     pub(crate) write_cache: WriteCache,
     /// The brokers' object store, if they have one.
     pub(crate) objects: Option<SimObjects>,

@@ -286,7 +286,8 @@ impl ClusterHealth {
             };
             self.add(severity, "disk", format!("broker {id}: {reason}"), remedy);
             if disk.state == "failed" {
-                // The failure causes other problems, whose remedies say to start or to wait.
+                // List the failed disk first. It causes other problems, such as a stopped
+                // coordinator, whose advice to restart or to wait would mislead the operator.
                 self.problems.sort_by_key(|it| (it.severity, it.kind != "disk"));
             }
         }

@@ -22,7 +22,7 @@ pub(crate) struct FlushTracker {
 #[derive(Debug, Default)]
 struct State {
     next_sequence: u64,
-    /// The sequence numbers of the flushes without a result.
+    /// The flushes that have started but not yet finished, numbered in the order of their start.
     in_flight: BTreeSet<u64>,
     /// The tasks that wait for the results of all flushes below a sequence number.
     waiting: BTreeMap<u64, Vec<Waker>>,

@@ -186,7 +186,7 @@ async fn retry_on_descriptor_limit<T, F: Future<Output = io::Result<T>>>(
 ) -> io::Result<T> {
     let mut has_warned = false;
     loop {
-        // Boxed, so that this rare case does not enlarge the futures of all callers.
+        // Boxed, because the attempt would otherwise enlarge the future of every caller.
         match Box::pin(attempt()).await {
             Err(error) if lacks_descriptor(&error) => {
                 if !std::mem::replace(&mut has_warned, true) {
@@ -272,7 +272,8 @@ fn sync_concurrently(files: &[fs::File], dirs: &[PathBuf]) -> io::Result<Vec<Arc
                     caches.extend(new);
                 }
                 (Ok(_), Err(error)) => *result = Err(error),
-                // A lack of descriptors is retried, so it must not hide a failed sync.
+                // The caller retries after "too many open files", but a failed fsync must never be
+                // retried. If both happen, return the fsync error.
                 (Err(first), Err(error)) if lacks_descriptor(first) => *first = error,
                 (Err(_), _) => {}
             }

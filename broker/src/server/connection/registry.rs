@@ -35,9 +35,9 @@ const PACE_BYTES_PER_US: usize = 1;
 /// Unauthenticated connections may use at most one in this many of a shard's connection slots.
 const UNAUTHENTICATED_DIVISOR: usize = 4;
 
-/// Chooses the unauthenticated connection to close: the oldest one of the address with the most,
-/// so that a flood from one address does not evict other clients. To bound the work, only
-/// the 32 oldest connections are considered.
+/// Chooses the unauthenticated connection to close. Among the 32 oldest, finds the IP address with
+/// the most connections and returns its oldest, so that a flood from one address does not evict
+/// other clients.
 fn connection_to_evict(unauthenticated: &BTreeMap<u64, IpAddr>) -> Option<u64> {
     let oldest = || unauthenticated.iter().take(32);
     let count = |ip| oldest().filter(|(_, other)| *other == ip).count();

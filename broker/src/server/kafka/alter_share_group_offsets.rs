@@ -62,7 +62,8 @@ pub(super) async fn handle(
         requested.map(|it| validate(topic.topic_name, it.partition_index, it.start_offset))
     });
     let entries: Vec<_> = entries.collect();
-    // The resets run concurrently, so a partition that is named twice gets only its last offset.
+    // If the request names a partition twice, keep only the last offset. Two concurrent resets of
+    // one partition could finish in either order.
     let mut starts = BTreeMap::new();
     starts.extend(entries.iter().flatten().copied());
     let resets = stream::iter(starts)

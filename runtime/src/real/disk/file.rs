@@ -156,7 +156,8 @@ impl File {
         let write = self.write(chunk, range, position);
         match self.cache.as_ref().filter(|_| self.is_synchronous) {
             None => write.await,
-            // An overwrite with FUA never depends on the cache, so it waits for no other shard.
+            // With Force Unit Access (FUA), the write goes straight to stable storage. A failed
+            // flush on another shard cannot lose it, so it need not wait for other flushes.
             Some(cache) if cache.has_fua => {
                 cache.flushes.check()?;
                 cache.flushes.record(write.await)
@@ -171,8 +172,8 @@ impl File {
         check_full_write(written, count, position)
     }
 
-    /// FUA makes no difference here: a write to a new block also syncs file system metadata, which
-    /// flushes the cache.
+    /// Waits for overlapping flushes even on a disk with Force Unit Access: a write to a new block
+    /// also changes file system metadata, which only a cache flush makes durable.
     pub(crate) async fn write_durable(
         &self,
         parts: Vec<(Chunk, Range<usize>)>,

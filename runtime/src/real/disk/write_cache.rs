@@ -1,6 +1,7 @@
 //! Finds the volatile write cache of the device that holds a file.
 //!
-//! The attributes are described in the kernel's `Documentation/ABI/stable/sysfs-block`.
+//! Reads `queue/write_cache` and `queue/fua` from sysfs. Both are described in the kernel's
+//! `Documentation/ABI/stable/sysfs-block`.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -26,7 +26,8 @@ pub enum WriteCache {
     /// A volatile cache without FUA. A failed sync loses the unsynced writes of all files, and
     /// other syncs may succeed on the device before the failure is reported.
     Volatile,
-    /// Like `Volatile`, but not reported to the runtime. For the controls of tests.
+    /// Loses writes like `Volatile`, but the runtime does not track flushes. Tests use it to show
+    /// that acknowledged records are lost without that tracking.
     Unreported,
 }
 

@@ -1,4 +1,5 @@
-//! Several stores on a device that drops its write cache when a flush fails.
+//! Tests that no acknowledged batch is lost when several shards share a disk, and one shard's
+//! failed sync makes the disk drop the cached writes of all of them.
 
 use std::cell::Cell;
 use std::time::Duration;
