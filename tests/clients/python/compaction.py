@@ -171,37 +171,33 @@ def write(bootstrap, topic, model, keys, records, rng):
         raise RuntimeError(f"{acknowledged} of {records} records were acknowledged")
 
 
-def end_offset(consumer, topic, partition):
-    """The broker may still be killed, and librdkafka does not repeat this request."""
-    for attempts_left in reversed(range(100)):
-        try:
-            return consumer.get_watermark_offsets(confluent_kafka.TopicPartition(topic, partition), 30)[1]
-        except confluent_kafka.KafkaException as error:
-            if error.args[0].code() != confluent_kafka.KafkaError._TRANSPORT or not attempts_left:
-                raise
-
-
 def read(bootstrap, topic):
     """Returns all records of the topic, by partition."""
     consumer = confluent_kafka.Consumer(
-        {"bootstrap.servers": bootstrap, "group.id": "unused", "enable.auto.commit": False, "check.crcs": True}
+        {
+            "bootstrap.servers": bootstrap,
+            "group.id": "unused",
+            "enable.auto.commit": False,
+            "check.crcs": True,
+            # The broker may still be killed. librdkafka repeats a fetch, but not a query for the
+            # end offset.
+            "enable.partition.eof": True,
+        }
     )
     found = [[] for _ in range(PARTITIONS)]
-    ends = [end_offset(consumer, topic, it) for it in range(PARTITIONS)]
     consumer.assign([confluent_kafka.TopicPartition(topic, it, 0) for it in range(PARTITIONS)])
-    # Compaction never removes a partition's last record, so the end offset is reachable.
-    left = {partition for partition, end in enumerate(ends) if end > 0}
+    left = set(range(PARTITIONS))
     deadline = time.monotonic() + COMPACTION_TIMEOUT_S
     while left:
         if time.monotonic() > deadline:
-            raise RuntimeError(f"timed out reading partitions {left} to their end offsets {ends}")
+            raise RuntimeError(f"timed out reading partitions {left} to their ends")
         for message in consumer.consume(10_000, timeout=1.0):
-            if message.error():
+            if not message.error():
+                found[message.partition()].append((message.offset(), int(message.key()), message.value()))
+            elif message.error().code() == confluent_kafka.KafkaError._PARTITION_EOF:
+                left.discard(message.partition())
+            else:
                 raise RuntimeError(str(message.error()))
-            partition, offset = message.partition(), message.offset()
-            found[partition].append((offset, int(message.key()), message.value()))
-            if offset + 1 >= ends[partition]:
-                left.discard(partition)
     consumer.close()
     return found
 
