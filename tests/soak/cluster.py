@@ -5,11 +5,13 @@ its own group id, by which iptables marks the connections that the node opens.
 """
 
 import json
+import select
 import shutil
 import subprocess
 import sys
 import time
 
+from disk import Disk
 from history import APPEND_ONLY, COMPACTED, OUTPUT
 from launcher import Node
 from report import until
@@ -62,7 +64,8 @@ class Server(Node):
 
     def __init__(self, cluster, node_id):
         super().__init__("setpriv", [], cluster.work / f"node-{node_id}.log")
-        self.cluster, self.id, self.directory = cluster, node_id, cluster.work / f"node-{node_id}"
+        self.disk = Disk(cluster.work / f"node-{node_id}")
+        self.cluster, self.id, self.directory = cluster, node_id, self.disk.mount_point / "data"
         self.shards, self.is_wanted = 2, False
         iptables(f"-t mangle -A OUTPUT -p tcp --syn -m owner "
                  f"--gid-owner {FIRST_GROUP_ID + node_id} -j CONNMARK --set-mark {node_id}")
@@ -82,6 +85,15 @@ class Server(Node):
                           *(f"--{name}={value}" for name, value in flags.items())]
         super().start()
         self.is_wanted = True
+
+    def has_been_ready(self):
+        """Whether the process has printed its ready line, which stays unread in the pipe."""
+        return bool(select.select([self.process.stdout], [], [], 0)[0])
+
+    def prlimit(self, *arguments):
+        """Runs `prlimit` on the process, in its group, and returns the output."""
+        return subprocess.check_output(["prlimit", f"--pid={self.pid}", *arguments],
+                                       group=FIRST_GROUP_ID + self.id)
 
     def kill(self):
         self.is_wanted = False

@@ -9,12 +9,13 @@ import time
 from contextlib import ExitStack, contextmanager
 
 from cluster import ALL_TOPICS, EXTRA_NODE, NATIVE_PORT, address, iptables
+from report import until
 
 # With three replicas, writes must continue during one of these.
 TOLERATED = ("kill", "stop", "pause", "isolate", "cut_link", "drop_incoming", "drop_outgoing",
-             "reject_connections", "close_replication_port")
+             "reject_connections", "close_replication_port", "fail_disk")
 ON_ONE_NODE = (*TOLERATED, "crash_loop", "reshard", "lose_disk", "block_connections",
-               "drop_responses")
+               "drop_responses", "exhaust_descriptors")
 # These involve every node, so they start before a fault on one node and end after it.
 ON_CLUSTER = ("kill_all", "reassign", "lower_replication_factor", "add_or_remove_broker")
 NAMES = ON_ONE_NODE + ON_CLUSTER
@@ -113,6 +114,27 @@ class Faults:
         time.sleep(self.random.choice([0, 4]))
         node.start()
         yield
+
+    @contextmanager
+    def fail_disk(self, node):
+        """Every write and sync fails, so the node may exit. It restarts with what was synced."""
+        node.is_wanted = False
+        node.disk.fail()
+        yield
+        node.kill()
+        node.disk.unmount()
+        node.disk.mount()
+        node.start()
+
+    @contextmanager
+    def exhaust_descriptors(self, node):
+        """The node keeps its open files and connections, but gets no new ones."""
+        # A node that is still starting would exit, because it cannot create its listeners.
+        until(f"node {node.id} to be ready", node.has_been_ready)
+        limit = int(node.prlimit("--nofile", "--output=SOFT", "--noheadings"))
+        node.prlimit("--nofile=8:")
+        yield
+        node.prlimit(f"--nofile={limit}:")
 
     @contextmanager
     def kill_all(self, _node):
