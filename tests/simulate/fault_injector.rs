@@ -167,6 +167,9 @@ impl FaultInjector {
                 self.expect_exit(broker);
             }
             Fault::FailReads => self.fail_reads(broker).await,
+            Fault::Rot | Fault::RotJournal if self.load.mix().loses_writes => {
+                self.lose_writes(broker).await
+            }
             Fault::Rot => self.rot(broker).await,
             Fault::RotSegment
             | Fault::RotJournal
@@ -492,6 +495,24 @@ impl FaultInjector {
                 let position = self.seeded.below(blocks) * 4096 + self.seeded.below(4096);
                 disk.flip(&path, position, self.seeded.below(8) as u8).expect("it is there");
             }
+        }
+    }
+
+    /// Makes a running broker's disk lose writes that it reports as durable, and later stops the
+    /// broker. This happens when another process's flush fails. The other replicas must suffice.
+    async fn lose_writes(&mut self, broker: ClusterNode) {
+        self.prepare_damage().await;
+        self.mark("", "a disk drops its write cache and reports no error");
+        self.expected_failures.insert(broker, ExpectedFailure::Damaged);
+        let disk = self.machines.sim.disk(broker.machine());
+        for _ in 0..self.seeded.below(4_000) {
+            disk.drop_write_cache();
+            self.world.sleep(Duration::from_micros(250)).await;
+        }
+        self.world.sleep(Duration::from_millis(self.seeded.below(2_000))).await;
+        match self.seeded.chance(50) {
+            true => self.stop(broker).await,
+            false => self.kill(broker),
         }
     }
 

@@ -3,6 +3,7 @@
 mod consumer;
 mod groups;
 mod producer;
+mod stale_consumer;
 mod transactions;
 
 use std::cell::{Cell, RefCell, RefMut};
@@ -119,6 +120,9 @@ impl Load {
                 }
                 Role::Consumers => {
                     (0..count).for_each(|it| self.spawn(40 + it, &gate, consumer::run));
+                    if self.mix().has_stale_consumer {
+                        self.spawn(44, &gate, stale_consumer::run);
+                    }
                 }
                 Role::Coordinated => {
                     for id in (0..count).filter(|_| self.mix().has(Feature::TransactionState)) {

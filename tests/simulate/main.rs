@@ -277,12 +277,14 @@ fn report(totals: &Totals, took: Duration, only: &str) -> ExitCode {
 
 /// The binary is built in release mode, so only this test runs whole clusters with debug
 /// assertions. `ci/mutations` sets `CORELOG_SCHEDULES`, or `CORELOG_SEED` for a single schedule.
+/// `CORELOG_ONLY` has the meaning of `--only`.
 #[test]
 fn invariants_hold_in_some_schedules() {
     let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().expect("a number"));
+    let only = std::env::var("CORELOG_ONLY").unwrap_or_default();
     let last = number("CORELOG_SCHEDULES").unwrap_or(4);
     for seed in number("CORELOG_SEED").map_or(1..=last, |seed| seed..=seed) {
-        let Ok(totals) = panic::catch_unwind(|| schedule::run(seed, "")) else {
+        let Ok(totals) = panic::catch_unwind(|| schedule::run(seed, &only)) else {
             eprintln!("failed in schedule {seed}; again: target/release/simulate --seed {seed}");
             panic!("a schedule failed");
         };

@@ -115,6 +115,10 @@ pub(crate) struct Mix {
     pub(crate) pause_max: u64,
     /// `replica.lag.time.max.ms`.
     pub(crate) replica_lag: Duration,
+    /// Whether one consumer sends its requests to all brokers, and not only to the leader.
+    pub(crate) has_stale_consumer: bool,
+    /// Whether disk corruption takes the form of lost writes instead of flipped bits.
+    pub(crate) loses_writes: bool,
 }
 
 impl Mix {
@@ -122,7 +126,9 @@ impl Mix {
     pub(crate) fn draw(machines: &mut Machines, seeded: &mut SeededRng) -> Self {
         machines.is_before_disk_states = seeded.chance(8);
         machines.is_paced = seeded.chance(9);
-        // Not drawn from `seeded`, which would change the schedules in `seeds.txt`.
+        // These three are not drawn from `seeded`, which would change the schedules in `seeds.txt`.
+        let has_stale_consumer = machines.sim.seed() % 4 == 3;
+        let loses_writes = machines.sim.seed().is_multiple_of(3);
         if machines.sim.seed().is_multiple_of(5) {
             machines.write_cache = WriteCache::Volatile;
         }
@@ -170,7 +176,14 @@ impl Mix {
         let internal =
             used.map(|(name, feature, _)| Rc::new(Topic::internal(name, feature))).collect();
         // High and low record rates expose different bugs.
-        Self { topics, internal, pause_max: pick(seeded, &[400, 1_000, 1_000, 3_000]), replica_lag }
+        Self {
+            topics,
+            internal,
+            pause_max: pick(seeded, &[400, 1_000, 1_000, 3_000]),
+            replica_lag,
+            has_stale_consumer,
+            loses_writes,
+        }
     }
 
     /// The clients' topics and the internal ones.

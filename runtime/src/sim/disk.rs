@@ -211,6 +211,12 @@ impl SimDisk {
         Some(bytes)
     }
 
+    /// Loses all unsynced writes, including the synchronous writes in flight. No operation fails.
+    pub fn drop_write_cache(&self) {
+        self.0.cache_losses.update(|count| count + 1);
+        self.0.image.borrow_mut().lose_unsynced_writes();
+    }
+
     /// Durably deletes a file, to simulate its loss.
     pub fn lose(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let mut image = self.0.image.borrow_mut();
@@ -320,8 +326,7 @@ impl SimDisk {
         let on_device = async {
             let result = operation.await;
             if cache != WriteCache::None && result.as_ref().is_err_and(is_device_error) {
-                self.0.cache_losses.update(|count| count + 1);
-                self.0.image.borrow_mut().lose_unsynced_writes();
+                self.drop_write_cache();
                 // The caller's thread may learn of the failure after later syncs have completed.
                 world.sleep(self.time_of(DiskOp::Sync)).await;
             }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use runtime::ShardId;
 use storage::{AbortedTransaction, Log, VisibleEnd};
@@ -235,6 +236,7 @@ async fn read_partition(
     if result.error == ErrorCode::OffsetOutOfRange
         && fetch.offset > result.log_start_offset
         && partition.may_have_been_replaced(shard)
+        && !mutation::on(Bug::ReplacedLeaderRejectsOffset)
     {
         return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);
     }

@@ -8,6 +8,7 @@ use protocol::kafka::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 };
+use protocol::mutation::{self, Bug};
 use protocol::{ErrorCode, LeaderEpoch};
 
 use super::{Request, RequestError};
@@ -73,7 +74,10 @@ async fn end_of(
     let Some(requested) = LeaderEpoch::new(requested) else { return Ok((-1, -1)) };
     // The epoch may be that of a newer leader. Consumers take `(-1, -1)` for a truncation, and
     // apply `auto.offset.reset`.
-    if requested > partition.epoch() && partition.may_have_been_replaced(&shard) {
+    if requested > partition.epoch()
+        && partition.may_have_been_replaced(&shard)
+        && !mutation::on(Bug::ReplacedLeaderRejectsEpoch)
+    {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let found = partition.epoch_end_in_any_tier(&shard, requested).await?;
