@@ -40,7 +40,9 @@ impl EmbeddedCoordinator {
     /// unusable, or the coordinator stops before joining.
     pub fn start(mut config: CoordinatorConfig) -> Result<Self, StartError> {
         // The broker needs most of the process's file descriptors.
-        config.connections_max = config.connections_max.min(runtime::raise_open_files() / 16);
+        config.connections_max = config
+            .connections_max
+            .min(runtime::DescriptorShares::of_process().coordinator_connections);
         let name = "coordinator".to_owned();
         let (io, pool_bytes) = (config.io, POOL_BYTES);
         let shards = ShardsConfig { name, io, pool_bytes, ..ShardsConfig::default() };

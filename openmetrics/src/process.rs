@@ -10,10 +10,17 @@ use crate::Page;
 const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Page {
-    /// Adds `corelog_build_info` and Prometheus' standard `process_*` metrics.
+    /// Adds `corelog_build_info`, `corelog_descriptor_waits_total` and Prometheus' standard
+    /// `process_*` metrics.
     pub async fn add_process(&mut self, world: &World) {
         let version = env!("CARGO_PKG_VERSION");
         self.gauge("corelog_build_info", "The release; always 1.", &[("version", &version)], 1.0);
+        self.counter(
+            "corelog_descriptor_waits_total",
+            "Disk operations that had to wait for a free file descriptor.",
+            &[],
+            runtime::descriptor_waits() as f64,
+        );
         let Ok(Some(usage)) = world.timeout(USAGE_TIMEOUT, world.process_usage()).await else {
             return;
         };

@@ -35,6 +35,7 @@ pub use net::{
 pub use objects::{
     LIST_PAGE_OBJECTS, ObjectBackend, ObjectError, ObjectFuture, ObjectInfo, ObjectStore,
 };
+pub use real::descriptors::{DescriptorShares, descriptor_waits};
 pub use real::machine::raise_open_files;
 pub use real::resource_limits::ResourceLimits;
 pub use real::signal::{block_stop_signals, send_stop_signal};

@@ -5,6 +5,7 @@
 
 pub(crate) mod blocking;
 pub(crate) mod clock;
+pub(crate) mod descriptors;
 pub(crate) mod disk;
 pub(crate) mod engine;
 #[cfg(feature = "glommio")]

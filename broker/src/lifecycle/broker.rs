@@ -164,8 +164,8 @@ fn run_inner(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErr
         },
     };
     // Raise the limit first: resharding opens all the old journals at once, and there may be more
-    // of them than CPUs. `docs/user/limits.md` lists the other shares of the limit.
-    let open_files = runtime::raise_open_files() / 8 * 3;
+    // of them than CPUs.
+    let open_files = runtime::DescriptorShares::of_process().log_files;
     let pool_bytes = config.memory_bytes as usize;
     let io = ShardsConfig { io: config.io, pool_bytes, ..ShardsConfig::default() };
     let taken = block_on_with(&io, |world| async move {

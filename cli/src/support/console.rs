@@ -124,7 +124,8 @@ impl Console {
                 tls: tls.clone(),
                 authentication: AuthenticationConfig::default(),
                 authorization: None,
-                max_connections: MAX_CONNECTIONS.min(runtime::raise_open_files() / 64),
+                max_connections: MAX_CONNECTIONS
+                    .min(runtime::DescriptorShares::of_process().console_connections),
                 idle_timeout: IDLE_TIMEOUT,
                 io: broker.io,
             };

@@ -50,9 +50,10 @@ impl Registry {
                 super_users: it.super_users,
                 allow_everyone_if_no_acl_found: it.allow_everyone_if_no_acl_found,
             }),
-            max_connections: file
-                .connections_max
-                .unwrap_or_else(|| DEFAULT_CONNECTIONS_MAX.min(runtime::raise_open_files() / 32)),
+            max_connections: file.connections_max.unwrap_or_else(|| {
+                DEFAULT_CONNECTIONS_MAX
+                    .min(runtime::DescriptorShares::of_process().registry_connections)
+            }),
             idle_timeout: Duration::from_millis(file.idle_ms.unwrap_or(DEFAULT_IDLE_MS).into()),
             io,
         };

@@ -15,15 +15,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use self::file::Handle;
 use self::write_cache::WriteCache;
 use super::World;
+use super::descriptors::{lacks_descriptor, retry_on_descriptor_limit};
 use crate::{FileSystem, OpenOptions};
-
-/// The pause between two attempts to get a file descriptor.
-const DESCRIPTOR_BACKOFF: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub(crate) struct Disk {
@@ -176,31 +173,6 @@ impl Disk {
         });
         outcome.await.map_err(|error| with_path(&path, &error))
     }
-}
-
-/// Repeats `attempt` while it fails for lack of a file descriptor. Callers would take that error
-/// for a disk failure, although it ends as soon as connections close.
-async fn retry_on_descriptor_limit<T, F: Future<Output = io::Result<T>>>(
-    world: &World,
-    attempt: impl Fn() -> F,
-) -> io::Result<T> {
-    let mut has_warned = false;
-    loop {
-        // Boxed, because the attempt would otherwise enlarge the future of every caller.
-        match Box::pin(attempt()).await {
-            Err(error) if lacks_descriptor(&error) => {
-                if !std::mem::replace(&mut has_warned, true) {
-                    tracing::warn!(%error, "disk I/O waits for a free file descriptor; raise the open file limit or lower connections-max");
-                }
-            }
-            outcome => return outcome,
-        }
-        world.sleep(DESCRIPTOR_BACKOFF).await;
-    }
-}
-
-fn lacks_descriptor(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
 
 fn with_path(path: &Path, error: &io::Error) -> io::Error {

@@ -95,7 +95,8 @@ pub(super) fn limits(
         let limit = &mut limits.fetch_session_memory_bytes;
         *limit = (eighth / 4 / shards).min(*limit);
     }
-    let connections = (eighth / 2 / CONNECTION_BYTES).min(open_files / 3);
+    let descriptors = runtime::DescriptorShares::of(open_files).broker_connections;
+    let connections = (eighth / 2 / CONNECTION_BYTES).min(descriptors);
     let ids = eighth / TRANSACTIONAL_ID_BYTES;
     // A tenth of the ids may be open or be created in a minute, as with the fixed defaults.
     let open = ids / 10 / shards;
@@ -117,7 +118,7 @@ pub(super) fn limits(
         }
     }
     if !explicit.contains("connections-max") {
-        limits.connections_max = limits.connections_max.min(open_files / 3);
+        limits.connections_max = limits.connections_max.min(descriptors);
         if !explicit.contains("connections-per-ip-max") {
             limits.connections_per_ip_max = limits.connections_max / 2;
         } else if limits.connections_per_ip_max >= limits.connections_max {
@@ -128,7 +129,7 @@ pub(super) fn limits(
                 "connections-per-ip-max lets one address take all connections"
             );
         }
-    } else if limits.connections_max > open_files / 3 {
+    } else if limits.connections_max > descriptors {
         tracing::warn!(
             open_files,
             "connections-max exceeds a third of the open file limit, so connections can stall disk I/O"
