@@ -17,6 +17,7 @@ mod rebuild;
 pub(crate) mod retention;
 pub(crate) mod state;
 pub(crate) mod tail;
+mod tails;
 pub(crate) mod transactions;
 mod truncate;
 mod verify;
@@ -417,20 +418,6 @@ impl Log {
         with(&mut self.0.state.borrow_mut())
     }
 
-    pub(crate) fn with_tails<R>(&self, with: impl FnOnce(&mut VecDeque<SegmentTail>) -> R) -> R {
-        with(&mut self.0.tails.borrow_mut())
-    }
-
-    /// Calls `with` on the in-memory write state of the segment at `base`, if that state exists.
-    pub(crate) fn with_tail<R>(
-        &self,
-        base: i64,
-        with: impl FnOnce(&mut SegmentTail) -> R,
-    ) -> Option<R> {
-        let mut tails = self.0.tails.borrow_mut();
-        tails.iter_mut().rev().find(|tail| tail.base == base).map(with)
-    }
-
     /// Records that the log's directory exists.
     pub(crate) fn set_dir_exists(&self) {
         self.0.dir_made.set(true);
@@ -575,19 +562,6 @@ impl Log {
             if !tail.has_no_chunks() {
                 tail.index.extend(written);
             }
-        });
-    }
-
-    /// Drops the in-memory write state (`SegmentTail`) of each sealed segment whose data and index
-    /// are on disk and whose cached data has been evicted.
-    pub(crate) fn drop_finished_tails(&self, _store: &StoreInner) {
-        let state = self.0.state.borrow();
-        self.0.tails.borrow_mut().retain(|tail| {
-            !tail.sealed
-                || !tail.has_no_chunks()
-                || tail.unflushed() > 0
-                || !tail.outstanding.is_empty()
-                || state.segment(tail.base).is_some_and(|it| !it.pending.is_empty())
         });
     }
 }

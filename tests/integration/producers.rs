@@ -114,6 +114,21 @@ fn batch_does_not_overtake_one_that_arrived_before_the_topic() {
     assert_eq!(send(&mut client, (1, 0), 2, 1), (ErrorCode::None, 2));
 }
 
+/// A partition waits for the retries of at most 1,000 producers at a time.
+#[test]
+fn producers_that_have_retried_leave_room_for_other_unknown_producers() {
+    if is_apache_kafka() {
+        return;
+    }
+    let server = Server::start(&["--shards", "1"]);
+    let mut client = topic(&server);
+    for id in 0..1_000 {
+        assert_eq!(send(&mut client, (id, 0), 1, 1).0, ErrorCode::NotLeaderOrFollower);
+    }
+    assert_eq!(send(&mut client, (0, 0), 0, 1), (ErrorCode::None, 0));
+    assert_eq!(resume(&mut client, (1_000, 0), 7, 1), (ErrorCode::None, 1));
+}
+
 /// Like [`send`], for the first batch of a producer that the partition has no state for. Corelog
 /// accepts it only as a retry.
 fn resume(

@@ -67,6 +67,27 @@ fn s5_connections_and_flushes_stay_within_a_low_open_file_limit() {
 }
 
 #[test]
+fn s5_log_with_more_unflushed_segments_than_file_descriptors_is_flushed() {
+    if is_apache_kafka() {
+        return;
+    }
+    let mut fixture = Fixture::prepare("s5-segments", "");
+    fixture.plan.wrapper = vec!["prlimit".into(), "--nofile=512:512".into()];
+    fixture.launch();
+    let mut wire = fixture.topic("t", &[("segment.ms", "1")]);
+    for offset in 0..300 {
+        assert_eq!(wire.produce("t", 0, &crate::disk::one(b"small")).unwrap(), (0, offset));
+        thread::sleep(Duration::from_millis(2));
+    }
+    // 90 MB exceed the broker's memory, so it must flush the segments.
+    let batch = crate::disk::one(&vec![7; 50_000]);
+    for _ in 0..1_800 {
+        assert_eq!(wire.produce("t", 0, &batch).unwrap().0, 0, "{}", fixture.log());
+    }
+    fixture.finish();
+}
+
+#[test]
 fn s5_writes_continue_after_connections_used_up_the_file_descriptors() {
     if is_apache_kafka() {
         return;
@@ -86,6 +107,7 @@ fn s5_writes_continue_after_connections_used_up_the_file_descriptors() {
     drop(idle);
     await_capacity(&fixture);
     assert_eq!(wire.produce("t", 0, &batch).unwrap(), (0, 1));
+    assert!(fixture.plan.metric("corelog_descriptor_waits_total").unwrap() >= 1.0);
     fixture.finish();
 }
 

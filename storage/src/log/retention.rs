@@ -96,23 +96,11 @@ impl Log {
 
     /// Removes a segment that is being deleted from the log state and from memory.
     pub(crate) fn drop_segment(&self, store: &StoreInner, base: i64) {
-        self.0.state.borrow_mut().segments.retain(|it| it.base != base);
-        self.forget_segment(store, base);
-    }
-
-    /// Drops a segment's in-memory write state (`SegmentTail`) and its cached file handles.
-    pub(crate) fn forget_segment(&self, store: &StoreInner, base: i64) {
-        let mut freed = 0;
-        let mut held = 0;
-        self.0.tails.borrow_mut().retain(|tail| {
-            if tail.base == base {
-                freed += tail.unflushed();
-                held += tail.cached_bytes();
-            }
-            tail.base != base
+        self.with_state_mut(|state| {
+            let first = state.segments.partition_point(|it| it.base < base);
+            let next = state.segments.partition_point(|it| it.base <= base);
+            state.segments.drain(first..next);
         });
-        store.sub_unflushed(freed);
-        store.memory.cached.set(store.memory.cached.get().saturating_sub(held as u64));
-        store.files.forget(self.id(), base);
+        self.forget_segment(store, base);
     }
 }

@@ -110,7 +110,11 @@ impl StoreInner {
     }
 
     async fn remove_segments(self: &Rc<Self>, log: &Log, names: &[SegmentName]) {
-        // Skip the log while it is being flushed; the next tick retries.
+        // Skip the log while it is being flushed, or while one of these files is being created and
+        // would outlive its segment. The next tick retries.
+        if names.iter().any(|name| log.with_tail(name.base, |tail| tail.preparing) == Some(true)) {
+            return;
+        }
         let Some(_busy) = log.begin_flush() else { return };
         // Compaction may have replaced some of these segments in the meantime.
         let names: Vec<_> = names.iter().copied().filter(|name| log.owns_segment(*name)).collect();

@@ -55,7 +55,7 @@ impl StoreInner {
             match log.with_tail(base, |tail| tail.evict(start)) {
                 Some(Some(bytes)) => {
                     self.memory.cached.set(self.memory.cached.get().saturating_sub(bytes as u64));
-                    log.drop_finished_tails(self);
+                    log.drop_tail_if_finished(base);
                 }
                 Some(None) => self.memory.cache_order.borrow_mut().push_back(item),
                 None => {}
@@ -79,7 +79,7 @@ impl StoreInner {
             return;
         }
         memory.cached.set(memory.cached.get().saturating_sub(bytes));
-        log.drop_finished_tails(self);
+        log.drop_finished_tails();
         let stale = &memory.cache.stale_entries;
         stale.set(stale.get() + chunks);
         let mut order = memory.cache_order.borrow_mut();

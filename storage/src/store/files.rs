@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use protocol::ids::{TopicId, TopicPartition};
 use runtime::File;
+use runtime::sync::Semaphore;
 
 use crate::segment::SegmentName;
 
@@ -100,10 +101,23 @@ pub(crate) struct FileKey {
     pub(crate) index: bool,
 }
 
-/// An LRU cache of open segment and index files.
+/// Maximum number of segments per flush round.
+const ROUND_SEGMENTS: usize = 256;
+
+/// An LRU cache of open segment and index files, and the limits on files that are being written.
+///
+/// A writer keeps its files open and needs further descriptors to extend or sync them. Without
+/// the limits, writers could hold all descriptors of the process and wait for more for ever.
 pub(crate) struct OpenFiles {
     open: RefCell<Open>,
     files_max: usize,
+    /// Maximum number of segments in one flush round.
+    pub(crate) round_segments: usize,
+    /// One unit per segment in a flush round. There are enough for two rounds, so that a
+    /// truncation need not wait for a paced round of the flusher.
+    pub(crate) flushes: Semaphore,
+    /// One unit per segment that is being preallocated in the background.
+    pub(crate) preallocations: Semaphore,
 }
 
 #[derive(Default)]
@@ -124,7 +138,14 @@ impl Open {
 
 impl OpenFiles {
     pub(crate) fn new(files_max: usize) -> Self {
-        Self { open: RefCell::default(), files_max: files_max.max(1) }
+        let round_segments = (files_max / 16).clamp(4, ROUND_SEGMENTS);
+        Self {
+            open: RefCell::default(),
+            files_max: files_max.max(1),
+            round_segments,
+            flushes: Semaphore::new(2 * round_segments as u64),
+            preallocations: Semaphore::new(round_segments as u64),
+        }
     }
 
     pub(crate) fn get(&self, key: FileKey) -> Option<Rc<File>> {

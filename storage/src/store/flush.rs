@@ -21,8 +21,6 @@ use crate::store::ring::Generation;
 use crate::store::round::{FlushDepth, ROUND_BYTES};
 use crate::store::stats::add;
 
-/// Maximum number of logs per flush round.
-const ROUND_LOGS: usize = 256;
 /// Maximum number of cached chunks that an append tries to evict when the cache is full.
 pub(crate) const EVICT_TRIES: usize = 16;
 
@@ -90,12 +88,6 @@ impl StoreInner {
         }
         let full = self.memory.unflushed.get() > self.flush_threshold();
         (full || self.health.disk_full.get()).then_some(FlushReason::MemoryPressure)
-    }
-
-    /// Maximum number of logs in a flush round. The round's sync duplicates the descriptors of each
-    /// log's segment and index, and the file cache and the connections leave few descriptors free.
-    fn round_logs(&self) -> usize {
-        (self.config.open_files_max / 16).clamp(4, ROUND_LOGS)
     }
 
     /// Number of logs with unflushed data. These logs share the memory and the journal space.
@@ -191,7 +183,7 @@ impl StoreInner {
         };
         candidates
             .iter()
-            .take(self.round_logs())
+            .take(self.files.round_segments)
             .take_while(enough)
             .map(|(_, log)| (*log).clone())
             .collect()
@@ -243,7 +235,7 @@ impl StoreInner {
                 bytes = log.unsubmitted_bytes().saturating_add(bytes);
                 fits
             };
-            let count = logs.iter().take(self.round_logs()).take_while(fits).count();
+            let count = logs.iter().take(self.files.round_segments).take_while(fits).count();
             let round: Vec<Log> = logs.drain(..count).collect();
             self.flush_logs(&round, depth).await?;
             if self.is_stopped() {
@@ -280,8 +272,12 @@ impl StoreInner {
 
     /// Records that a segment write is synced.
     pub(crate) fn on_segment_write_synced(&self, log: &Log, base: i64, range: &Range<u32>) {
-        let advanced = log.mark_flushed(base, range);
-        self.sub_unflushed(advanced);
+        self.sub_unflushed(log.mark_flushed(base, range));
+        self.on_log_flushed(log);
+    }
+
+    /// Frees the journal space and the memory that the log's synced writes no longer need.
+    pub(crate) fn on_log_flushed(&self, log: &Log) {
         self.update_dirty(log);
         self.trim_cache(log);
         self.memory.io_progress.notify_all();

@@ -168,8 +168,11 @@ impl StoreInner {
         if busy || self.health.disk_full.get() {
             return;
         }
+        // Without a permit, the records go through the journal, and a later append tries again.
+        let Some(permit) = self.files.preallocations.try_acquire(1) else { return };
         let (inner, log) = (self.clone(), log.clone());
         self.world.spawn(TaskClass::Serve, async move {
+            let _permit = permit;
             inner.world.recorder().set_purpose(Purpose::Preallocation);
             let upto = upto.saturating_add(inner.config.tuning.direct_bytes);
             match inner.prepare_segment(&log, base, upto).await {

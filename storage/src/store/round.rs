@@ -94,32 +94,57 @@ impl StoreInner {
             segments.extend(log.unflushed_segments().into_iter().rev().map(|base| (log, base)));
         }
         self.make_dirs(logs).await?;
-        let segments = RefCell::new(segments);
+        let mut failure = None;
+        for segments in segments.rchunks(self.files.round_segments) {
+            failure = failure.or(self.flush_round(segments, depth).await?);
+        }
+        for log in logs {
+            self.update_dirty(log);
+            log.drop_finished_tails();
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    /// Writes the segments with these base offsets, from the last to the first, and syncs them.
+    ///
+    /// Returns the first write error as `Ok(Some(_))`, because on a full disk the segments of later
+    /// rounds may still fit. Fails if the sync fails or the store has stopped.
+    async fn flush_round(
+        self: &Rc<Self>,
+        segments: &[(&Log, i64)],
+        depth: FlushDepth,
+    ) -> io::Result<Option<io::Error>> {
+        let permit = self.files.flushes.acquire(segments.len() as u64).await;
+        if self.is_stopped() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        let remaining = RefCell::new(segments.iter());
         let round = RefCell::new(Round::default());
-        let writers = (0..WRITE_WIDTH.min(segments.borrow().len())).map(|_| async {
+        let writers = (0..WRITE_WIDTH.min(segments.len())).map(|_| async {
             loop {
-                let segment = segments.borrow_mut().pop();
-                let Some((log, base)) = segment else { return Ok(()) };
+                let segment = remaining.borrow_mut().next_back();
+                let Some(&(log, base)) = segment else { return Ok(()) };
                 if let Err(error) = self.write_segment(log, base, depth, &round).await {
                     round.borrow_mut().failure.get_or_insert(error);
                 }
             }
         });
         join_all(writers).await?;
-        let round = round.into_inner();
+        let mut round = round.into_inner();
         let synced = self.sync_all(&round.files, round.dirs.into_iter().collect()).await;
-        for written in &round.written {
+        for written in &mut round.written {
             self.finish_segment_write(written, synced.is_ok());
         }
+        // The direct writes that are awaited below may need these descriptors.
+        drop((round.files, permit));
         synced?;
+        for of_one_log in segments.chunk_by(|a, b| a.0.id() == b.0.id()) {
+            self.on_log_flushed(of_one_log[0].0);
+        }
         for written in &round.written {
             self.wait_for_older_writes(written).await?;
         }
-        for log in logs {
-            self.update_dirty(log);
-            log.drop_finished_tails(self);
-        }
-        round.failure.map_or(Ok(()), Err)
+        Ok(round.failure)
     }
 
     /// Creates all missing partition directories with one blocking call.
@@ -188,7 +213,7 @@ impl StoreInner {
         };
         match outcome {
             Ok(()) => round.borrow_mut().written.push(written),
-            Err(_) => self.finish_segment_write(&written, false),
+            Err(_) => self.finish_segment_write(&mut written, false),
         }
         outcome
     }
@@ -258,13 +283,13 @@ impl StoreInner {
 
     /// Completes a segment's write. If the write is not durable, its bytes become unsubmitted
     /// again: a full disk is retried, and any other error fences the store.
-    fn finish_segment_write(&self, written: &SegmentWrite, durable: bool) {
+    fn finish_segment_write(&self, written: &mut SegmentWrite, durable: bool) {
         let SegmentWrite { log, base, range, reservation, .. } = written;
-        if let Some(reservation) = reservation {
-            self.finish_reservation(log, *base, durable.then_some(reservation));
+        if let Some(reservation) = reservation.take() {
+            self.finish_reservation(log, *base, durable.then_some(&reservation));
         }
         match range {
-            Some(range) if durable => self.on_segment_write_synced(log, *base, range),
+            Some(range) if durable => self.sub_unflushed(log.mark_flushed(*base, range)),
             Some(range) => {
                 log.with_tail(*base, |tail| tail.withdraw(range));
             }

@@ -79,3 +79,28 @@ fn replayed_data_is_flushed_and_evicted_when_idle() {
     };
     crash_scenario(fill, |_| (), check);
 }
+
+/// The deletion begins while a slow disk is still creating the segment's file.
+#[test]
+fn segment_that_is_deleted_during_its_preallocation_leaves_no_file() {
+    let sim = Sim::new(1);
+    let disk = sim.disk(NodeId(0));
+    sim.run(async |world| {
+        let (store, _) = open(&world).await;
+        let config = LogConfig { segment_bytes: 100_000, ..LogConfig::default() };
+        let log = store.create(partition(0), config, LeaderEpoch::ZERO).await.unwrap();
+        let name = Latency { min: Duration::from_secs(1), jitter: Duration::ZERO };
+        disk.set_faults(DiskFaults { name, ..DiskFaults::instant() });
+        append(&store, &log, 80_000).await;
+        append(&store, &log, 80_000).await;
+        assert_eq!(log.with_tail(0, |tail| tail.preparing), Some(true));
+        disk.set_faults(DiskFaults::instant());
+        log.trim(Offset::new(1).unwrap()).unwrap();
+        for _ in 0..2 {
+            store.tick(1_700_000_000_000).await.unwrap();
+            world.sleep(Duration::from_secs(5)).await;
+        }
+    })
+    .unwrap();
+    assert!(disk.peek(index_file(0).with_extension("log")).is_none());
+}
