@@ -28,6 +28,9 @@ use crate::state::encode_records;
 
 /// Maximum interval between checks of the broker sessions.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// A longer time without running counts as a pause of the process. Shorter delays cannot expire
+/// the session of a broker that sends its heartbeats.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// Interval between checks for deleted topics to purge. It is long enough for a broker to remove
 /// the previous topic's files and report its new disk state.
 const PURGE_INTERVAL: Duration = Duration::from_secs(3);
@@ -45,8 +48,13 @@ pub(crate) struct Controller {
     rules: Rules,
     /// Serializes commands, so that each one sees the image left by the previous one.
     command_lock: Semaphore,
-    /// The term that the sessions belong to, and when this node became controller in it.
+    /// The term that the sessions belong to, and when this node became controller in it, postponed
+    /// by the length of each later pause.
     leadership: Cell<(u64, Nanos)>,
+    /// When this node was last seen running.
+    last_active: Cell<Nanos>,
+    /// When the last pause of the process ended.
+    resumed_at: Cell<Option<Nanos>>,
     pub(crate) sessions: RefCell<BTreeMap<BrokerId, Session>>,
     /// When each broker that has sent no heartbeat since then requested its registration.
     registered_at: RefCell<BTreeMap<BrokerId, Nanos>>,
@@ -111,6 +119,8 @@ impl Controller {
             rules,
             command_lock: Semaphore::new(1),
             leadership: Cell::new((0, node.world.now())),
+            last_active: Cell::new(node.world.now()),
+            resumed_at: Cell::new(None),
             sessions: RefCell::default(),
             registered_at: RefCell::default(),
             log_ends: RefCell::default(),
@@ -131,6 +141,7 @@ impl Controller {
         let _guard = self.command_lock.acquire(1).await;
         let node = &self.node;
         self.wait_until_applied().await?;
+        self.extend_sessions_after_pause();
         let image = node.state.borrow().image.clone();
         if let Command::RegisterBroker(request) = &command
             && let Err(error) = self.check_duplicate_registration(&image, &request.broker)
@@ -313,9 +324,31 @@ impl Controller {
         }
     }
 
+    /// Extends all sessions by the time for which the process did not run, as during a VM
+    /// migration. No heartbeat could be read in that time, so it says nothing about the brokers.
+    fn extend_sessions_after_pause(&self) {
+        let now = self.node.world.now();
+        let pause = now.since(self.last_active.replace(now));
+        if pause < PAUSE_MIN {
+            return;
+        }
+        tracing::info!(
+            ?pause,
+            "the coordinator did not run for a while; extending the broker sessions"
+        );
+        self.resumed_at.set(Some(now));
+        self.leadership.update(|(term, since)| (term, since + pause));
+        self.sessions
+            .borrow_mut()
+            .values_mut()
+            .for_each(|it| it.expires_at = it.expires_at + pause);
+        self.registered_at.borrow_mut().values_mut().for_each(|at| *at = *at + pause);
+    }
+
     /// The time at which this coordinator became the controller, or `None` if it is not. Clears the
     /// sessions when the term changes.
     fn controller_since(&self) -> Option<Nanos> {
+        self.extend_sessions_after_pause();
         let term = self.node.controller_term()?;
         if self.leadership.get().0 != term {
             self.leadership.set((term, self.node.world.now()));
@@ -362,7 +395,13 @@ impl Controller {
 
     /// Shortens the session of any broker whose last heartbeat arrived on this closed connection.
     pub(crate) fn disconnected(&self, connection: u64) {
-        let soon = self.node.world.now() + self.reconnect_timeout;
+        self.extend_sessions_after_pause();
+        let now = self.node.world.now();
+        // Healthy brokers close the connections on which a paused controller did not respond.
+        if self.resumed_at.get().is_some_and(|at| now.since(at) < self.session_timeout) {
+            return;
+        }
+        let soon = now + self.reconnect_timeout;
         for session in self.sessions.borrow_mut().values_mut() {
             if session.connection == connection {
                 session.expires_at = session.expires_at.min(soon);
@@ -374,8 +413,15 @@ impl Controller {
     /// node stops.
     pub(crate) async fn watch(self: Rc<Self>) {
         let Ok(_pass) = self.node.gate.enter() else { return };
+        // Separate from the periodic tasks, whose waits for a commit are no pause.
+        let detect_pauses = async {
+            loop {
+                self.node.world.sleep(PAUSE_MIN / 2).await;
+                self.extend_sessions_after_pause();
+            }
+        };
         // Cancel even during a command, which could never commit without the other nodes.
-        or(self.node.gate.closing(), self.run_periodic_tasks()).await;
+        or(self.node.gate.closing(), or(detect_pauses, self.run_periodic_tasks())).await;
     }
 
     async fn run_periodic_tasks(&self) {
@@ -389,6 +435,11 @@ impl Controller {
                 continue;
             };
             for (broker, epoch, state) in self.due_state_changes(since) {
+                // A heartbeat may have arrived while the previous change was being committed.
+                let expiry = self.sessions.borrow().get(&broker).map(|it| it.expires_at);
+                if state == BrokerState::Fenced && expiry > Some(world.now()) {
+                    continue;
+                }
                 let result = self.decide(Command::SetBrokerState { broker, epoch, state }).await;
                 if result.is_ok() {
                     tracing::info!(%broker, epoch, %state, "broker state changed");

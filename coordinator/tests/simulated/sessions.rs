@@ -132,6 +132,33 @@ fn controller_failover_does_not_fence_live_brokers() {
 }
 
 #[test]
+fn controller_that_was_paused_fences_only_dead_brokers() {
+    run_scenario(25, |sim, world| async move {
+        let quorum = Quorum::new(&sim, 1);
+        quorum.start(1);
+        let mut client = ControllerClient::new(&world, 1);
+        for id in [1, 2, 3] {
+            let there = sim.world(machine(10 + id));
+            there.spawn(TaskClass::Serve, run_broker(there.clone(), id.cast_signed(), 1));
+        }
+        until_serving(&mut client, &[1, 2, 3]).await;
+        let mut image = metadata::Image::new();
+        client.follow(&mut image, 0).await;
+        let version = image.version();
+        sim.kill(machine(13));
+        for seconds in [3, 6, 20] {
+            sim.set_paused(machine(1), true);
+            world.sleep(Duration::from_secs(seconds)).await;
+            sim.set_paused(machine(1), false);
+            world.sleep(Duration::from_secs(3)).await;
+        }
+        until_serving(&mut client, &[1, 2]).await;
+        client.follow(&mut image, 0).await;
+        assert_eq!(image.version(), version.plus(1), "only the dead broker changed its state");
+    });
+}
+
+#[test]
 fn broker_state_transitions_and_stale_or_duplicate_registrations() {
     run_scenario(22, |sim, _world| async move {
         let quorum = Quorum::new(&sim, 1);
