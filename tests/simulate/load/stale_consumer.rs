@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::{ClientError, ErrorCode, RawConnection};
+use client::{ClientError, ErrorCode, RawConnection, RawResponse};
 use futures_util::future::join_all;
 use protocol::batch::RawBatch;
 use protocol::kafka::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
@@ -52,6 +52,7 @@ pub(super) async fn run(client: Client) {
         loop {
             for index in 0..consumer.topic.partitions.get() {
                 consumer.validate(&connection, broker, index).await?;
+                consumer.fetch_ahead(&connection, broker, index).await?;
                 consumer.fetch(&connection, broker, index).await?;
             }
             world.sleep(POLL_INTERVAL).await;
@@ -108,6 +109,50 @@ impl StaleConsumer<'_> {
         Ok(())
     }
 
+    /// Sends a Fetch that does not wait. A `current_leader_epoch` of -1 is not checked.
+    async fn send_fetch(
+        &self,
+        connection: &RawConnection,
+        partition: i32,
+        fetch_offset: i64,
+        current_leader_epoch: i32,
+    ) -> Result<RawResponse, ClientError> {
+        let partitions = vec![FetchPartition {
+            partition,
+            current_leader_epoch,
+            fetch_offset,
+            partition_max_bytes: 1 << 20,
+            ..FetchPartition::default()
+        }];
+        let topics =
+            vec![FetchTopic { topic: &self.topic.name, partitions, ..FetchTopic::default() }];
+        let request = FetchRequest { topics, ..FetchRequest::default() };
+        Ok(connection.call(&request, FETCH_VERSION, TIMEOUT).await?)
+    }
+
+    /// Panics if a broker rejects a later offset although a leader that it does not know of has
+    /// committed records. That leader could have reached any offset, but seldom gets ahead of its
+    /// predecessor at the low record rates of a schedule.
+    async fn fetch_ahead(
+        &self,
+        connection: &RawConnection,
+        broker: i32,
+        index: i32,
+    ) -> Result<(), ClientError> {
+        let Position { offset, epoch: Some(epoch) } = self.position(index) else { return Ok(()) };
+        let error = async |epoch| -> Result<ErrorCode, ClientError> {
+            let response = self.send_fetch(connection, index, offset + 10_000, epoch).await?;
+            Ok(response.decode::<FetchResponse<'_>>()?.responses[0].partitions[0].error_code)
+        };
+        assert!(
+            error(-1).await? != ErrorCode::OffsetOutOfRange
+                || error(epoch).await? != ErrorCode::UnknownLeaderEpoch,
+            "broker {broker} rejects an offset of {}/{index} that the leader of epoch {epoch} may have",
+            self.topic.name
+        );
+        Ok(())
+    }
+
     /// Advances the position past the broker's records. Panics if it is wrongly out of range.
     async fn fetch(
         &self,
@@ -116,15 +161,7 @@ impl StaleConsumer<'_> {
         index: i32,
     ) -> Result<(), ClientError> {
         let (topic, fetch_offset) = (self.topic.name.as_str(), self.position(index).offset);
-        let partitions = vec![FetchPartition {
-            partition: index,
-            fetch_offset,
-            partition_max_bytes: 1 << 20,
-            ..FetchPartition::default()
-        }];
-        let topics = vec![FetchTopic { topic, partitions, ..FetchTopic::default() }];
-        let request = FetchRequest { topics, ..FetchRequest::default() };
-        let response = connection.call(&request, FETCH_VERSION, TIMEOUT).await?;
+        let response = self.send_fetch(connection, index, fetch_offset, -1).await?;
         let body = response.decode::<FetchResponse<'_>>()?;
         let found = &body.responses[0].partitions[0];
         if found.error_code == ErrorCode::OffsetOutOfRange {
