@@ -331,6 +331,8 @@ impl Log {
             tails.push_back(SegmentTail::new(base, 0));
         }
         let (sealed_base, sealed_bytes) = sealed.unwrap_or((base, 0));
+        // A chunk belongs to one segment. Without this, each small segment would hold a large one.
+        self.0.chunk_bytes.update(|bytes| bytes.min(sealed_bytes as usize));
         store.queue_entry(self, &Entry::Roll { log: self.0.id, sealed_base, sealed_bytes, base });
     }
 

@@ -176,13 +176,22 @@ impl LogState {
         self.segments.back()
     }
 
-    /// The segment with base offset `base`. Searches from the end, since it is usually the last.
+    /// The index of the segment with base offset `base`, which is usually the last.
+    fn position(&self, base: i64) -> Option<usize> {
+        if self.active()?.base == base {
+            return Some(self.segments.len() - 1);
+        }
+        debug_assert!(self.segments.iter().is_sorted_by_key(|it| it.base), "unordered segments");
+        self.segment_of(base).filter(|at| self.segments[*at].base == base)
+    }
+
+    /// The segment with base offset `base`.
     pub(crate) fn segment_mut(&mut self, base: i64) -> Option<&mut SegmentState> {
-        self.segments.iter_mut().rev().find(|it| it.base == base)
+        self.position(base).map(|at| &mut self.segments[at])
     }
 
     pub(crate) fn segment(&self, base: i64) -> Option<&SegmentState> {
-        self.segments.iter().rev().find(|it| it.base == base)
+        self.position(base).map(|at| &self.segments[at])
     }
 
     /// The index of the segment that contains `offset`.

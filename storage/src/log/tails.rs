@@ -1,7 +1,7 @@
 //! The in-memory write states (`SegmentTail`) of a log's segments, ordered by base offset.
 //!
-//! A log with a short `segment.ms` can have thousands of them, so an operation on one segment must
-//! not visit the others.
+//! A log with a short `segment.ms` can have thousands of them, so they are found by binary
+//! search.
 
 use std::collections::VecDeque;
 use std::ops::Range;

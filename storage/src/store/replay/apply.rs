@@ -411,10 +411,7 @@ fn apply_batch(state: &mut LogState, placement: &BatchPlacement<'_>, crc: impl F
 
 /// The end position of a segment's in-memory data.
 pub(super) fn append_at(log: &Log, base: i64, flushed: u32) -> u32 {
-    log.with_tails(|tails| {
-        let tail = tails.iter().find(|tail| tail.base == base);
-        tail.map_or_else(|| round_down(flushed), |tail| tail.append_at)
-    })
+    log.with_tail(base, |tail| tail.append_at).unwrap_or_else(|| round_down(flushed))
 }
 
 /// Calls `with` on a segment's in-memory write state (`SegmentTail`), creating that state if

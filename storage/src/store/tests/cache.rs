@@ -114,3 +114,18 @@ fn a_watcher_counts_as_a_reader_until_it_is_notified_or_closed() {
         });
     }
 }
+
+#[test]
+fn small_segments_hold_no_more_memory_than_they_count_as_unflushed() {
+    let sim = Sim::new(1);
+    sim.run(async |world| {
+        let (store, _) = open(&world).await;
+        let config = LogConfig { segment_bytes: 200, ..LogConfig::default() };
+        let log = store.create(partition(0), config, LeaderEpoch::ZERO).await.unwrap();
+        for _ in 0..20 {
+            append(&store, &log, 100).await;
+        }
+        assert_eq!(store.stats().cached_bytes, 20 * 4096);
+    })
+    .unwrap();
+}
