@@ -165,7 +165,7 @@ fn run_inner(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErr
     };
     // Raise the limit first: resharding opens all the old journals at once, and there may be more
     // of them than CPUs.
-    let open_files = runtime::DescriptorShares::of_process().log_files;
+    let open_files = log_descriptors(runtime::raise_open_files(), config.shards)?;
     let pool_bytes = config.memory_bytes as usize;
     let io = ShardsConfig { io: config.io, pool_bytes, ..ShardsConfig::default() };
     let taken = block_on_with(&io, |world| async move {
@@ -185,6 +185,20 @@ fn run_inner(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErr
     let shared = Arc::new(Shared::new(config, listeners, opened_directory, open_files, on_ready));
     let outcomes = run_shards(&shards, move |context| run_shard(context, Arc::clone(&shared)));
     first_failure(outcomes.map_err(machine)?)
+}
+
+/// The number of file descriptors for the logs of all shards, given the open file `limit`.
+fn log_descriptors(limit: usize, shards: usize) -> Result<usize, StartError> {
+    /// With fewer, the smallest flush rounds of all shards could wait for each other's descriptors.
+    const PER_SHARD_MIN: usize = 64;
+    let needed = shards * PER_SHARD_MIN;
+    if limit < needed {
+        return Err(StartError::Machine(format!(
+            "{shards} shards need an open file limit of at least {needed}, but it is {limit}; \
+             raise it (LimitNOFILE= in systemd, ulimit -n) or lower --shards"
+        )));
+    }
+    Ok(runtime::DescriptorShares::of(limit).log_files)
 }
 
 /// Like [`run`], but on the shards of a simulated machine, where ports need not be claimed.
@@ -551,5 +565,15 @@ async fn accept_all(
         } else {
             shard.world.spawn(TaskClass::Serve, connection::serve(here, stream, listener_state));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn open_file_limit_must_suffice_for_all_shards() {
+        assert_eq!(super::log_descriptors(1_024, 16).unwrap(), 384);
+        let error = super::log_descriptors(1_024, 17).unwrap_err().to_string();
+        assert!(error.contains("at least 1088"), "{error}");
     }
 }
