@@ -139,8 +139,29 @@ impl Controller {
         command: Command,
     ) -> Result<(Reply, Offset), ControllerError> {
         let _guard = self.command_lock.acquire(1).await;
-        let node = &self.node;
         self.wait_until_applied().await?;
+        self.execute(command).await
+    }
+
+    /// Changes a broker's state, except that it does not fence a broker whose heartbeat arrived
+    /// while earlier commands were being committed.
+    async fn set_broker_state(&self, broker: BrokerId, epoch: i64, state: BrokerState) {
+        let _guard = self.command_lock.acquire(1).await;
+        if self.wait_until_applied().await.is_err() {
+            return;
+        }
+        let expiry = self.sessions.borrow().get(&broker).map(|it| it.expires_at);
+        if state == BrokerState::Fenced && expiry > Some(self.node.world.now()) {
+            return;
+        }
+        if self.execute(Command::SetBrokerState { broker, epoch, state }).await.is_ok() {
+            tracing::info!(%broker, epoch, %state, "broker state changed");
+        }
+    }
+
+    /// The caller holds `command_lock`, and the whole log has been applied.
+    async fn execute(&self, command: Command) -> Result<(Reply, Offset), ControllerError> {
+        let node = &self.node;
         self.extend_sessions_after_pause();
         let image = node.state.borrow().image.clone();
         if let Command::RegisterBroker(request) = &command
@@ -328,7 +349,9 @@ impl Controller {
     /// migration. No heartbeat could be read in that time, so it says nothing about the brokers.
     fn extend_sessions_after_pause(&self) {
         let now = self.node.world.now();
-        let pause = now.since(self.last_active.replace(now));
+        // The process may have run for up to one check interval after it was last seen. Counting
+        // that time lets sessions expire even between frequent pauses.
+        let pause = now.since(self.last_active.replace(now) + SESSION_CHECK_INTERVAL);
         if pause < PAUSE_MIN {
             return;
         }
@@ -435,15 +458,7 @@ impl Controller {
                 continue;
             };
             for (broker, epoch, state) in self.due_state_changes(since) {
-                // A heartbeat may have arrived while the previous change was being committed.
-                let expiry = self.sessions.borrow().get(&broker).map(|it| it.expires_at);
-                if state == BrokerState::Fenced && expiry > Some(world.now()) {
-                    continue;
-                }
-                let result = self.decide(Command::SetBrokerState { broker, epoch, state }).await;
-                if result.is_ok() {
-                    tracing::info!(%broker, epoch, %state, "broker state changed");
-                }
+                self.set_broker_state(broker, epoch, state).await;
             }
             if world.now().since(purged) >= PURGE_INTERVAL {
                 self.purge_deleted_topics().await;

@@ -7,7 +7,7 @@
 //!                                └────────────────────────────────────┘
 //! ```
 //! Only the disk jobs are asynchronous, so a leader keeps sending heartbeats while its disk is
-//! slow.
+//! slow. If its disk stalls, it transfers the leadership.
 
 mod liveness;
 
@@ -37,6 +37,8 @@ use crate::state::State;
 /// Ticks without contact after which a node counts as dead, and another disk may take over its
 /// coordinator ID.
 const LIVENESS_TICKS: u32 = 30;
+/// The time after which an unfinished write makes the disk count as stalled, as on a broker.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 /// A running Raft node.
 pub(crate) struct Node {
@@ -60,6 +62,8 @@ pub(crate) struct Node {
     known: RefCell<Quorum>,
     pub(crate) jobs: RefCell<VecDeque<Job>>,
     pub(crate) new_job: Notify,
+    /// When the running job began.
+    pub(crate) job_started_at: Cell<Option<Nanos>>,
     /// The log directory. `formats` is the format level in its manifest, including any queued
     /// write.
     pub(crate) log_dir: PathBuf,
@@ -146,6 +150,7 @@ impl Node {
             known: RefCell::default(),
             jobs: RefCell::default(),
             new_job: Notify::new(),
+            job_started_at: Cell::new(None),
             log_dir: data_dir.path().to_owned(),
             formats: Cell::new(data_dir.manifest.formats),
             last_contact: RefCell::default(),
@@ -230,6 +235,7 @@ impl Node {
             self.consensus.borrow_mut().tick();
             self.process_effects();
             self.advance_membership();
+            self.transfer_if_stalled();
             self.log_peer_outages(&mut down_warnings);
             ticks = ticks.wrapping_add(1);
             if ticks.is_multiple_of(LIVENESS_TICKS)
@@ -456,6 +462,28 @@ impl Node {
             None => return,
         }
         self.process_effects();
+    }
+
+    /// Transfers leadership if this node's disk has stalled and another voter has persisted more.
+    /// A leader applies only entries that are on its own disk, so it could not even fence a broker.
+    fn transfer_if_stalled(&self) {
+        if self.job_started_at.get().is_none_or(|at| self.world.now().since(at) < STALLED_AFTER) {
+            return;
+        }
+        let next = {
+            let consensus = self.consensus.borrow();
+            let voters =
+                consensus.progress().into_iter().filter(|it| it.voter && self.is_alive(it.disk));
+            let furthest = voters.max_by_key(|it| (it.matched, it.disk == consensus.disk()));
+            furthest.filter(|it| consensus.is_leader() && it.disk != consensus.disk())
+        };
+        if let Some(next) = next {
+            tracing::warn!("the controller's disk has stalled; transferring the leadership");
+            // If the transfer fails, try again after the same time.
+            self.job_started_at.set(Some(self.world.now()));
+            self.consensus.borrow_mut().transfer(next.disk);
+            self.process_effects();
+        }
     }
 
     /// Transfers leadership before shutdown. Returns once another node is the leader, or

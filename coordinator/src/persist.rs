@@ -39,9 +39,11 @@ impl Node {
                 self.new_job.notified().await;
                 continue;
             };
+            self.job_started_at.set(Some(self.world.now()));
             if let Err(error) = self.persist(job, &mut ballots, &mut ballot).await {
                 return self.fail(error);
             }
+            self.job_started_at.set(None);
         }
     }
 

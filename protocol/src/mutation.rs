@@ -81,9 +81,9 @@ bugs! {
     UnreachableLeaderKept,
     /// A follower that sends no fetches rejoins the ISR on its last reported offset (KAFKA-19996).
     SilentFollowerJoinsIsr,
-    /// A replaced leader answers a fetch for its successor's offsets with `OFFSET_OUT_OF_RANGE`.
+    /// A replaced leader rejects a fetch for its successor's offsets with `OFFSET_OUT_OF_RANGE`.
     ReplacedLeaderRejectsOffset,
-    /// A replaced leader answers OffsetForLeaderEpoch for its successor's epoch with a truncation.
+    /// A replaced leader reports a truncation in OffsetForLeaderEpoch for its successor's epoch.
     ReplacedLeaderRejectsEpoch,
     /// A leader accepts a returning follower whose log it cannot compare after DeleteRecords.
     TrimmedEpochsTrusted,

@@ -116,7 +116,7 @@ fn batch_does_not_overtake_one_that_arrived_before_the_topic() {
 
 /// A partition waits for the retries of at most 1,000 producers at a time.
 #[test]
-fn producers_that_have_retried_leave_room_for_other_unknown_producers() {
+fn producers_that_have_retried_leave_capacity_for_other_unknown_producers() {
     if is_apache_kafka() {
         return;
     }

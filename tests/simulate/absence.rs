@@ -412,6 +412,39 @@ fn leader_that_an_unclean_election_may_have_replaced_resets_no_consumer() {
     });
 }
 
+/// The coordinator that is the controller.
+async fn controller(fixture: &Fixture) -> ClusterNode {
+    let quorum = fixture.admin().describe_quorum().await.expect("there is a controller");
+    ClusterNode::Coordinator(quorum.iter().find(|it| it.is_leader).expect("one leads").id as u8)
+}
+
+#[test]
+fn successor_of_a_paused_controller_fences_no_broker() {
+    run_scenario(1, async |fixture| {
+        fixture.world.sleep(SLOW).await;
+        let before = fixture.follow(0).await.end;
+        // The rounds differ in how long before the next heartbeats the pause begins.
+        for round in 0..30 {
+            let paused = controller(fixture).await.machine();
+            fixture.sim.set_paused(paused, true);
+            fixture.world.sleep(Duration::from_secs(6)).await;
+            fixture.sim.set_paused(paused, false);
+            fixture.world.sleep(Duration::from_millis(2_000 + 70 * round)).await;
+            assert_eq!(fixture.follow(0).await.end, before, "metadata changed in round {round}");
+        }
+    });
+}
+
+#[test]
+fn dead_broker_is_fenced_although_the_disk_of_the_controller_has_stalled() {
+    run_scenario(1, async |fixture| {
+        fixture.reassign(0, &[3, 1, 2]).await;
+        fixture.sim.disk(controller(fixture).await.machine()).set_stalled(true);
+        fixture.sim.end_process(ABSENT_BROKER.machine());
+        fixture.until(0, |it| it.in_sync.len() == 2).await;
+    });
+}
+
 #[test]
 fn leader_reports_its_end_offset_while_only_the_coordinators_are_down() {
     run_scenario(1, async |fixture| {

@@ -138,6 +138,10 @@ impl FaultInjector {
             Fault::KillCoordinator => self.kill(coordinator),
             Fault::KillCoordinators => coordinators().for_each(|it| self.kill(it)),
             Fault::PauseBroker => self.machines.sim.set_paused(broker.machine(), true),
+            Fault::PauseCoordinator if self.machines.sim.seed().is_multiple_of(3) => {
+                self.mark("", "a coordinator's disk stalls");
+                self.machines.sim.disk(coordinator.machine()).set_stalled(true);
+            }
             Fault::PauseCoordinator => self.machines.sim.set_paused(coordinator.machine(), true),
             Fault::PauseTwo => {
                 self.machines.sim.set_paused(broker.machine(), true);
@@ -168,7 +172,7 @@ impl FaultInjector {
             }
             Fault::FailReads => self.fail_reads(broker).await,
             Fault::Rot | Fault::RotJournal if self.load.mix().loses_writes => {
-                self.lose_writes(broker).await
+                self.lose_writes(broker).await;
             }
             Fault::Rot => self.rot(broker).await,
             Fault::RotSegment

@@ -69,6 +69,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
 const WRITE_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// Delay between two attempts.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// For this long after the last response, a failed heartbeat is repeated after `RETRY_BACKOFF`.
+/// A newly elected controller fences the brokers that do not find it within one session timeout.
+const FAST_RETRY_PERIOD: Duration = Duration::from_secs(5);
 /// Controlled shutdown stops waiting for leadership to move once the controller has not responded
 /// for this long.
 const CONTROLLER_LOST_AFTER: Duration = Duration::from_secs(2);
@@ -391,7 +394,7 @@ impl ControllerLink {
     async fn heartbeat_loop(&self, shard: &Rc<Shard>) {
         let (mut due, mut previous) = (shard.world.now(), None);
         while !shard.is_stopping() {
-            let sent = shard.world.now();
+            let (sent, mut retry_at) = (shard.world.now(), None);
             match or(self.send_heartbeat(shard), self.extend_lease_while_waiting(shard)).await {
                 Ok(response) if self.must_rejoin(shard, response.state) => {
                     self.register_again(shard).await;
@@ -420,11 +423,15 @@ impl ControllerLink {
                 }
                 Err(error) => {
                     self.extend_lease(shard);
-                    self.requests.back_off(&shard.world, &error).await;
+                    let now = shard.world.now();
+                    match now.since(self.last_heartbeat_response.get()) < FAST_RETRY_PERIOD {
+                        true => retry_at = Some(now + RETRY_BACKOFF),
+                        false => self.requests.back_off(&shard.world, &error).await,
+                    }
                 }
             }
             self.check_isolation(shard);
-            due = next_heartbeat(due, shard.world.now());
+            due = retry_at.unwrap_or_else(|| next_heartbeat(due, shard.world.now()));
             shard.world.sleep_until(due).await;
             self.detect_pause(shard, due);
         }

@@ -63,7 +63,7 @@ pub(super) async fn run(client: Client) {
             world.sleep(POLL_INTERVAL).await;
         }
     };
-    let consume = async { drop(join_all((1..=BROKERS.into()).map(|it| poll(it))).await) };
+    let consume = async { drop(join_all((1..=BROKERS.into()).map(&poll)).await) };
     futures_lite::future::or(consume, client.gate.closing()).await;
 }
 

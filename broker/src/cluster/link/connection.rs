@@ -1,13 +1,14 @@
 //! A connection to the active controller that reconnects when it closes or the controller changes.
 
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use client::{ChannelError, ClientError, ErrorCode, Peer, PeerConfig};
 use protocol::formats;
 use protocol::native::{Encoder, FrameError};
-use runtime::World;
+use runtime::{Nanos, World};
 
 use crate::config::{Membership, StartError};
 use crate::shard::Shard;
@@ -16,6 +17,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bounds of the exponential backoff between attempts.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// How long a coordinator that did not respond is tried only if another names it as the controller.
+/// Connecting to a paused one would take `CONNECT_TIMEOUT`, which is half of a session.
+const AVOID_FOR: Duration = Duration::from_secs(2);
 /// Minimum interval between repeats of the same warning.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -28,7 +32,10 @@ pub(super) struct ControllerConnection {
     next: Cell<usize>,
     /// The controller's address, as reported by another coordinator.
     hint: RefCell<Option<String>>,
-    peer: RefCell<Option<Peer>>,
+    /// The open connection and its address.
+    peer: RefCell<Option<(Peer, Rc<str>)>>,
+    /// The last coordinator that did not respond to a request, and when that request failed.
+    unresponsive: RefCell<Option<(Rc<str>, Nanos)>>,
     backoff: Cell<Duration>,
 }
 
@@ -47,6 +54,7 @@ impl ControllerConnection {
             next: Cell::new(0),
             hint: RefCell::default(),
             peer: RefCell::default(),
+            unresponsive: RefCell::default(),
             backoff: Cell::new(BACKOFF_MIN),
         }
     }
@@ -59,7 +67,7 @@ impl ControllerConnection {
         payload: Bytes,
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
     ) -> Result<Bytes, ClientError> {
-        let peer = self.peer().await?;
+        let (peer, address) = self.peer().await?;
         let payload = if payload.is_empty() { Vec::new() } else { vec![payload] };
         let response = peer.call(timeout, payload, encode).await;
         match &response {
@@ -70,25 +78,42 @@ impl ControllerConnection {
                 self.drop_peer();
             }
             Err(ClientError::Rejected { .. }) => {}
-            Err(_) => self.drop_peer(),
+            Err(_) => {
+                self.unresponsive.replace(Some((address, self.world.now())));
+                self.drop_peer();
+            }
         }
         response
     }
 
-    async fn peer(&self) -> Result<Peer, ClientError> {
-        let connected = self.peer.borrow().clone().filter(Peer::is_alive);
+    async fn peer(&self) -> Result<(Peer, Rc<str>), ClientError> {
+        let connected = self.peer.borrow().clone().filter(|(peer, _)| peer.is_alive());
         if let Some(peer) = connected {
             return Ok(peer);
         }
         let hint = self.hint.borrow_mut().take();
-        let address = hint.unwrap_or_else(|| {
-            let next = self.next.get();
-            self.next.set((next + 1) % self.coordinators.len());
-            self.coordinators[next].clone()
-        });
-        let peer = self.connect(&address).await?;
+        let address = hint.as_deref().unwrap_or_else(|| self.next_coordinator());
+        let peer = (self.connect(address).await?, Rc::from(address));
         *self.peer.borrow_mut() = Some(peer.clone());
         Ok(peer)
+    }
+
+    /// Returns the coordinators in turn, and skips one that has just failed to respond.
+    fn next_coordinator(&self) -> &str {
+        let advance = || {
+            let next = self.next.get();
+            self.next.set((next + 1) % self.coordinators.len());
+            self.coordinators[next].as_str()
+        };
+        let address = advance();
+        match &*self.unresponsive.borrow() {
+            Some((avoided, at))
+                if **avoided == *address && self.world.now().since(*at) < AVOID_FOR =>
+            {
+                advance()
+            }
+            _ => address,
+        }
     }
 
     /// Opens a separate connection to the coordinator at `address`.
