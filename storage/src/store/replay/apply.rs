@@ -16,6 +16,7 @@ use crate::log::Log;
 use crate::log::state::{BatchPlacement, Lifecycle, LogState, SegmentState, crc_from_header};
 use crate::log::tail::SegmentTail;
 use crate::log::transactions::Marker;
+use crate::segment::index::IndexEntry;
 use crate::segment::walk::{BatchIter, batch_bytes};
 use crate::store::StoreInner;
 use crate::store::report::RecoveryReport;
@@ -94,23 +95,9 @@ impl Replay {
             Entry::LogStart { log, to } => self.update_state(log, at, |state| {
                 state.trim(to);
             }),
-            Entry::Roll { log, base, .. } => self.update_log(log, at, |log, _| {
-                let rolled = log.with_state_mut(|state| {
-                    let is_new = state.active().is_none_or(|it| it.base < base || it.length > 0);
-                    if is_new {
-                        state.roll(base, at.wall_ms);
-                    }
-                    is_new
-                });
-                if rolled {
-                    log.with_tails(|tails| {
-                        if let Some(tail) = tails.back_mut() {
-                            tail.pad();
-                            tail.sealed = true;
-                        }
-                    });
-                }
-            }),
+            Entry::Roll { log, sealed_base, base, .. } => {
+                self.roll(log, sealed_base..base, at, report);
+            }
             Entry::HighWatermark { log, to } => {
                 self.update_state(log, at, |state| {
                     state.high_watermark = state.high_watermark.max(to);
@@ -164,6 +151,72 @@ impl Replay {
         self.as_of.get(&id).is_some_and(|as_of| at.sequence < *as_of)
     }
 
+    /// Replays a `Roll` journal entry that seals a segment with the offsets `sealed`. After missing
+    /// journal groups, those offsets show whether the groups had appended or truncated records.
+    fn roll(&mut self, id: u32, sealed: Range<i64>, at: GroupContext, report: &mut RecoveryReport) {
+        let Some(log) = self.log(id).filter(|_| !self.is_reflected(id, at)) else { return };
+        let base = sealed.end;
+        if self.outcome.damaged {
+            self.redo_missing_truncation(&log, sealed, at, report);
+            let end = log.with_state(|state| state.end);
+            // A new segment starts at the log end, except after an offset gap beyond `i32::MAX`.
+            if matches!(i32::try_from(base - end), Ok(1..)) {
+                self.mark_lost(&log, end, base, report);
+                log.with_state_mut(|state| state.end = base);
+            }
+        }
+        if log.with_state(|state| state.active().is_none_or(|it| it.base < base || it.length > 0)) {
+            log.with_state_mut(|state| state.roll(base, at.wall_ms));
+            log.with_tails(|tails| {
+                if let Some(tail) = tails.back_mut() {
+                    tail.pad();
+                    tail.sealed = true;
+                }
+            });
+        }
+    }
+
+    /// Truncates the log if a `Truncate` entry must have been in missing journal groups. According
+    /// to the next entry, the active segment had the offsets `active`. A truncation starts a new
+    /// segment, so the log is cut at that segment's base offset.
+    fn redo_missing_truncation(
+        &mut self,
+        log: &Log,
+        active: Range<i64>,
+        at: GroupContext,
+        report: &mut RecoveryReport,
+    ) {
+        let is_contradicted = |state: &LogState| {
+            let overlaps = |it: &SegmentState| it.base != active.start && active.start < it.end;
+            active.end < state.end || state.active().is_some_and(overlaps)
+        };
+        if !log.with_state(is_contradicted) {
+            return;
+        }
+        let to = active.start.min(active.end);
+        tracing::error!(partition = %log.partition(), to, "the missing journal writes had truncated this log; truncating it again");
+        self.forget_replayed_data(log, to);
+        let (emptied, kept) = log.with_state(|state| {
+            let emptied = to <= state.log_start;
+            let cut = state.segments.iter().find(|it| !emptied && it.base < to && to < it.end);
+            (emptied, cut.map(|it| regions_below(it, to)))
+        });
+        let lost_from = kept.as_ref().map_or(to, |it| it.end);
+        truncate_state(log, (to, emptied), kept, at);
+        if lost_from < to {
+            self.mark_lost(log, lost_from, to, report);
+        }
+    }
+
+    /// Drops the data that was replayed into memory before a truncation to offset `to`.
+    fn forget_replayed_data(&mut self, log: &Log, to: i64) {
+        let bases: Vec<i64> = log.with_tails(|tails| tails.iter().map(|it| it.base).collect());
+        for base in bases {
+            log.forget_segment(&self.inner, base);
+        }
+        self.holes.truncated(log.id(), to);
+    }
+
     /// Replays a `Swap` journal entry. The files of the replaced segments may still exist.
     fn swap(&mut self, id: u32, at: GroupContext, bases: Range<i64>, segment: &[u8]) {
         if self.is_reflected(id, at) {
@@ -181,11 +234,7 @@ impl Replay {
     /// checkpoint already reflects the truncation.
     fn truncate(&mut self, id: u32, at: GroupContext, (to, emptied): (i64, bool), kept: &[u8]) {
         let Some(log) = self.log(id) else { return };
-        let bases: Vec<i64> = log.with_tails(|tails| tails.iter().map(|it| it.base).collect());
-        for base in bases {
-            log.forget_segment(&self.inner, base);
-        }
-        self.holes.truncated(id, to);
+        self.forget_replayed_data(&log, to);
         if self.is_reflected(id, at) {
             log.with_state_mut(|state| {
                 for segment in &mut state.segments {
@@ -209,16 +258,7 @@ impl Replay {
                 }
             },
         };
-        let removed = log.with_state_mut(|state| {
-            let removed = match emptied {
-                true => state.start_at(to, at.wall_ms),
-                false => state.truncate(to, kept.clone(), at.wall_ms),
-            };
-            for segment in &mut state.segments {
-                segment.flushed = segment.flushed.max(round_up(segment.length));
-            }
-            removed
-        });
+        let removed = truncate_state(&log, (to, emptied), kept.clone(), at);
         let names = removed.iter().map(SegmentState::name).collect();
         self.outcome.obsolete.push((log.clone(), names));
         self.outcome.shorter.extend(kept.map(|kept| (log, kept)));
@@ -261,6 +301,9 @@ impl Replay {
         at: GroupContext,
         report: &mut RecoveryReport,
     ) -> bool {
+        if self.outcome.damaged {
+            self.redo_missing_truncation(log, run.segment..run.first, at, report);
+        }
         let end = log.with_state(|state| state.end);
         if run.next <= end {
             return false;
@@ -393,6 +436,39 @@ impl Replay {
             }
         });
     }
+}
+
+/// Truncates the log's state to offset `to`, and returns the removed segments. A log is flushed
+/// before it is truncated, so the remaining records are in their segment files.
+fn truncate_state(
+    log: &Log,
+    (to, emptied): (i64, bool),
+    kept: Option<SegmentState>,
+    at: GroupContext,
+) -> Vec<SegmentState> {
+    log.with_state_mut(|state| {
+        let removed = match emptied {
+            true => state.start_at(to, at.wall_ms),
+            false => state.truncate(to, kept, at.wall_ms),
+        };
+        for segment in &mut state.segments {
+            segment.flushed = segment.flushed.max(round_up(segment.length));
+        }
+        removed
+    })
+}
+
+/// `segment` without the index region that contains `offset` and all later ones. It is empty if
+/// that region's entry is only in the index file, which replay does not read.
+fn regions_below(segment: &SegmentState, offset: i64) -> SegmentState {
+    let start = |entry: &IndexEntry| segment.base + i64::from(entry.relative);
+    let mut kept = segment.clone();
+    kept.pending.retain(|it| start(it) <= offset);
+    let Some(cut) = kept.pending.pop() else {
+        return SegmentState::new(segment.base, segment.created_ms);
+    };
+    let length = cut.position - cut.gap;
+    SegmentState { end: start(&cut), length, flushed: round_up(length), ..kept }
 }
 
 /// A segment's flushed position and length; the bytes between them are only in the journal. `None`

@@ -401,3 +401,84 @@ fn group_interval_delays_only_small_consecutive_groups() {
         })
         .unwrap();
 }
+
+/// Damages the journal groups in these blocks. Blocks 0 and 1 hold `Opened` and `Create`.
+fn damage_groups(disk: &SimDisk, blocks: std::ops::Range<u64>) {
+    blocks.for_each(|block| disk.flip(RING, block * 4096 + 20, 3).unwrap());
+}
+
+/// The group after a gap lists the offsets of only the last missing group.
+#[test]
+fn r4_roll_after_missing_groups_reveals_the_lost_offsets() {
+    let write = async |world: World| {
+        let (store, _) = open(&world).await;
+        let (log, other) = (create(&store, 0).await, create(&store, 1).await);
+        for log in [&log, &log, &other] {
+            append(&store, log, 100).await;
+        }
+        log.roll(&store.0, 2, 0);
+        for _ in 0..3 {
+            append(&store, &other, 100).await;
+        }
+    };
+    let check = async |world: World| {
+        let (store, _) = open(&world).await;
+        let log = store.log(partition(0)).unwrap();
+        append(&store, &log, 100).await;
+        assert_eq!(read_all(&log).await, (2, vec![(1, 2)]));
+    };
+    crash_scenario(write, |disk| damage_groups(disk, 4..6), check);
+}
+
+#[test]
+fn r4_missing_truncation_keeps_the_index_regions_below_it() {
+    let write = async |world: World| {
+        let (store, _) = open(&world).await;
+        let log = create(&store, 0).await;
+        // Two batches fill an index region.
+        for _ in 0..6 {
+            append(&store, &log, 3_000).await;
+        }
+        log.truncate(Offset::new(3).unwrap()).await.unwrap();
+        for _ in 0..3 {
+            append(&store, &log, 200).await;
+        }
+    };
+    let check = async |world: World| {
+        let (store, _) = open(&world).await;
+        let log = store.log(partition(0)).unwrap();
+        assert_eq!(read_all(&log).await, (5, vec![(2, 3)]));
+        // This is how a follower repairs its log.
+        log.truncate(Offset::new(2).unwrap()).await.unwrap();
+        append(&store, &log, 200).await;
+        assert_eq!(read_all(&log).await, (3, vec![]));
+    };
+    crash_scenario(write, |disk| damage_groups(disk, 8..9), check);
+}
+
+#[test]
+fn r4_missing_truncation_does_not_bring_records_back() {
+    let write = async |world: World| {
+        let (store, _) = open(&world).await;
+        let log = create(&store, 0).await;
+        for _ in 0..4 {
+            append(&store, &log, 100).await;
+        }
+        log.truncate(Offset::new(2).unwrap()).await.unwrap();
+        for _ in 0..3 {
+            append(&store, &log, 200).await;
+        }
+    };
+    let check = async |world: World| {
+        for _ in 0..2 {
+            let (store, _) = open(&world).await;
+            let log = store.log(partition(0)).unwrap();
+            let limit = ReadLimit { max_bytes: 1, end: log.log_end_offset(), at_least_one: true };
+            let read = log.read(Offset::new(2).unwrap(), limit).await.unwrap();
+            assert_eq!(read.slices.iter().map(|it| it.len()).sum::<usize>(), batch_of(200).len());
+            assert_eq!(read_all(&log).await, (3, vec![(0, 2)]));
+            store.close().await.unwrap();
+        }
+    };
+    crash_scenario(write, |disk| damage_groups(disk, 6..7), check);
+}
