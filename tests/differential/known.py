@@ -338,6 +338,16 @@ def offsets_when_out_of_range(exchange, kafka, corelog):
     return exchange.parents[0]["ErrorCode"] == 1 and kafka == -1
 
 
+@accepts(r"Fetch\..*(HighWatermark|LastStableOffset)")
+def offsets_from_before_an_append(exchange, kafka, corelog):
+    """If a batch is appended during a fetch, Kafka can return that batch with the high watermark
+    from before it. Corelog's high watermark includes the batch."""
+    partition = exchange.parents[0]
+    return partition["HighWatermark"] == kafka and any(
+        (it.get("BaseOffset"), it.get("LastOffsetDelta")) == (kafka, corelog - kafka - 1)
+        for it in partition["Records"] or ())
+
+
 @accepts(r"LastStableOffset|ListOffsets\..*\.Offset")
 def stable_offset_below_the_start(exchange, kafka, corelog):
     """If DeleteRecords removes the beginning of an open transaction, Kafka may report a last stable
