@@ -88,6 +88,8 @@ struct Shared {
 /// A topic's metadata and the accumulator slots of its partitions.
 struct TopicSlots {
     view: Rc<TopicView>,
+    /// May be longer than the view's partitions, if that comes from a lagging broker or belongs to
+    /// a recreated topic.
     slots: Vec<SlotId>,
     /// Partitions with a leader, for the sticky partitioner.
     usable: Vec<i32>,
@@ -328,10 +330,10 @@ impl Shared {
     }
 
     fn slot_of(&self, topic: &TopicSlots, record: &Record<'_>) -> Result<(SlotId, i32), SendError> {
-        let count = topic.slots.len();
+        let slots = &topic.slots[..topic.view.partitions.len()];
         let partition = match (record.partition, record.key) {
             (Some(partition), _) => partition,
-            (None, Some(key)) => partition_for_key(key, count),
+            (None, Some(key)) => partition_for_key(key, slots.len()),
             (None, None) => {
                 let bytes = crate::batch::OpenBatch::record_bytes_max(record);
                 let stick_bytes = self.config.batch_bytes;
@@ -339,7 +341,7 @@ impl Shared {
                 topic.sticky.borrow_mut().choose(&topic.usable, bytes, stick_bytes, random)
             }
         };
-        let slot = usize::try_from(partition).ok().and_then(|index| topic.slots.get(index));
+        let slot = usize::try_from(partition).ok().and_then(|index| slots.get(index));
         let missing = || ClientError::NoSuchPartition { topic: record.topic.to_owned(), partition };
         Ok((*slot.ok_or_else(missing)?, partition))
     }
@@ -361,7 +363,8 @@ impl Shared {
     }
 
     /// Stores a topic's metadata and allocates slots for new partitions. A partition's slot never
-    /// changes.
+    /// changes: a new one would repeat sequence numbers, and the broker would acknowledge its
+    /// batches as duplicates without writing them.
     fn register_topic(&self, view: Rc<TopicView>) -> Rc<TopicSlots> {
         let mut topics = self.topics.borrow_mut();
         let name = Rc::clone(&view.topic.name);
@@ -374,7 +377,6 @@ impl Shared {
             slots.push(accumulator.slot());
             partitions.push(Partition { topic: Rc::clone(&name), index });
         }
-        slots.truncate(view.partitions.len());
         let led = view.partitions.iter().filter(|partition| partition.leader.is_some());
         let mut usable: Vec<i32> = led.map(|partition| partition.index).collect();
         if usable.is_empty() {

@@ -119,6 +119,8 @@ pub(crate) struct Mix {
     pub(crate) has_stale_consumer: bool,
     /// Whether disk corruption takes the form of lost writes instead of flipped bits.
     pub(crate) loses_writes: bool,
+    /// Whether one broker stops receiving metadata before partitions are added.
+    pub(crate) has_lagging_broker: bool,
 }
 
 impl Mix {
@@ -126,9 +128,10 @@ impl Mix {
     pub(crate) fn draw(machines: &mut Machines, seeded: &mut SeededRng) -> Self {
         machines.is_before_disk_states = seeded.chance(8);
         machines.is_paced = seeded.chance(9);
-        // These three are not drawn from `seeded`, which would change the schedules in `seeds.txt`.
+        // These four are not drawn from `seeded`, which would change the schedules in `seeds.txt`.
         let has_stale_consumer = machines.sim.seed() % 4 == 3;
         let loses_writes = machines.sim.seed().is_multiple_of(3);
+        let has_lagging_broker = machines.sim.seed() % 5 == 1;
         if machines.sim.seed().is_multiple_of(5) {
             machines.write_cache = WriteCache::Volatile;
         }
@@ -183,6 +186,7 @@ impl Mix {
             replica_lag,
             has_stale_consumer,
             loses_writes,
+            has_lagging_broker,
         }
     }
 

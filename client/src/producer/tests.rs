@@ -71,6 +71,25 @@ fn receipts_report_correct_offsets() {
 }
 
 #[test]
+fn sequence_numbers_continue_after_metadata_that_lacks_the_partition() {
+    with_fake_broker(1, async |fake, cluster| {
+        fake.add_topic("t", 2);
+        let producer = Producer::new(&cluster, fast_config()).unwrap();
+        let send = async |partition, value: &str| {
+            producer.send(Record::to("t").partition(partition).value(value)).await?.await
+        };
+        send(1, "0").await.unwrap();
+        let added = fake.0.topics.borrow_mut().get_mut("t").unwrap().partitions.pop();
+        // An unknown partition makes the producer load the metadata again.
+        send(2, "rejected").await.unwrap_err();
+        send(1, "rejected").await.unwrap_err();
+        fake.0.topics.borrow_mut().get_mut("t").unwrap().partitions.extend(added);
+        assert_eq!(send(1, "1").await.unwrap().offset, Some(1));
+        assert_eq!(fake.values("t", 1), numbers(2));
+    });
+}
+
+#[test]
 fn records_are_written_once_and_in_order_despite_each_fault() {
     let faults = [
         Fault::Reject(ErrorCode::NotLeaderOrFollower),

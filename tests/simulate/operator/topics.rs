@@ -6,7 +6,7 @@ use super::Operator;
 use crate::coverage::Feature;
 use crate::health::eventually;
 use crate::load::{Role, connect, create_topic};
-use crate::machines::ClusterNode;
+use crate::machines::{ClusterNode, coordinators};
 use crate::mix::pick;
 
 /// Settings that every kind of topic accepts, with the values to choose from.
@@ -101,6 +101,11 @@ impl Operator<'_> {
     }
 
     pub(super) async fn add_partitions(&mut self) {
+        if self.injector.load.mix().has_lagging_broker {
+            self.injector.mark("", "a broker's metadata lacks the newest partitions");
+            self.injector.note_fault();
+            coordinators().for_each(|it| self.injector.cut(it, ClusterNode::broker(self.broker)));
+        }
         for topic in self.topics.clone() {
             let count = topic.partitions.get() + 1;
             let add =
