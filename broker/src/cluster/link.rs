@@ -103,6 +103,8 @@ pub(crate) struct ControllerLink {
     leaving: Cell<bool>,
     /// When the controller last responded to a heartbeat.
     last_heartbeat_response: Cell<Nanos>,
+    /// When the last successful heartbeat was sent, and the controller's metadata version then.
+    reported_version: Cell<Option<(Nanos, Offset)>>,
     /// The value last sent to the shards with [`Shard::set_isolated`].
     is_isolated: Cell<bool>,
     /// Quota on the partitions that this broker's clients create and delete (KIP-599).
@@ -135,6 +137,7 @@ impl ControllerLink {
             state_changed: Notify::new(),
             leaving: Cell::new(false),
             last_heartbeat_response: Cell::new(shard.world.now()),
+            reported_version: Cell::new(None),
             is_isolated: Cell::new(false),
             mutation_quota: Quota::new(changes, quota::BURST),
         });
@@ -239,6 +242,7 @@ impl ControllerLink {
             change_log::log_partition_changes(shard, next.records());
             new_replicas.apply(shard, tail.image(), next, Vec::new()).await?;
             self.set_applied(tail.image().version());
+            self.confirm_metadata(shard);
         }
         Ok(())
     }
@@ -269,6 +273,15 @@ impl ControllerLink {
     fn set_applied(&self, version: Offset) {
         self.applied.set(version);
         self.applied_advanced.notify_all();
+    }
+
+    /// Marks the metadata as recent if it has reached the version of the last heartbeat response.
+    fn confirm_metadata(&self, shard: &Shard) {
+        if let Some((sent, version)) = self.reported_version.get()
+            && self.applied.get() >= version
+        {
+            shard.replication.followers.confirm_metadata(sent);
+        }
     }
 
     async fn until_applied(&self, version: Offset) {
@@ -392,7 +405,7 @@ impl ControllerLink {
 
     /// Sends heartbeats until the broker stops.
     async fn heartbeat_loop(&self, shard: &Rc<Shard>) {
-        let (mut due, mut previous) = (shard.world.now(), None);
+        let mut due = shard.world.now();
         while !shard.is_stopping() {
             let (sent, mut retry_at) = (shard.world.now(), None);
             match or(self.send_heartbeat(shard), self.extend_lease_while_waiting(shard)).await {
@@ -406,14 +419,8 @@ impl ControllerLink {
                     if self.lease.borrow().is_valid() {
                         shard.replication.followers.extend_lease(sent + FENCED_AFTER);
                     }
-                    // Under frequent metadata changes this broker may never have the latest
-                    // version yet, so also check the version from the previous heartbeat.
-                    let latest = (sent, tail::version(response.version));
-                    for (sent, version) in previous.replace(latest).into_iter().chain([latest]) {
-                        if self.applied.get() >= version {
-                            shard.replication.followers.confirm_metadata(sent);
-                        }
-                    }
+                    self.reported_version.set(Some((sent, tail::version(response.version))));
+                    self.confirm_metadata(shard);
                 }
                 Err(ClientError::Rejected { code: ErrorCode::StaleBrokerEpoch, .. }) => {
                     tracing::warn!(

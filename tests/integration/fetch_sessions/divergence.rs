@@ -4,12 +4,22 @@ use protocol::ErrorCode;
 use tests::wire::Wire;
 
 use super::replicas::{RACKS, create_topic, move_leaders, start_cluster};
-use super::{BY_ID, BY_NAME, Key, LONG_WAIT_MS, Session, produce};
+use super::{BY_ID, BY_NAME, Key, LONG_WAIT_MS, Response, Returned, Session, produce};
 use crate::fixture::{end_cluster, is_apache_kafka};
 use crate::wait::until;
 use crate::wire::Client;
 
 const KEY: Key = ("t", 0);
+
+/// Returns the first result that is not NOT_LEADER_OR_FOLLOWER. A broker returns that error while
+/// it lacks recent contact with the controller or the leader, which a slow machine can cause.
+fn once_role_is_confirmed(mut fetch: impl FnMut() -> Response) -> Returned {
+    let mut result = None;
+    until("the broker's role is confirmed", || {
+        result.insert(fetch().partitions[&KEY].clone()).error != ErrorCode::NotLeaderOrFollower
+    });
+    result.unwrap()
+}
 
 #[test]
 fn leader_and_follower_report_a_diverging_epoch_at_once() {
@@ -45,26 +55,30 @@ fn leader_and_follower_report_a_diverging_epoch_at_once() {
         for (epoch, offset) in [(old, 4), (old, 3), (old, 9), (old + 1, 2)] {
             session.last_fetched_epoch = epoch;
             let listed = [(KEY, offset)];
-            for response in
-                [session.sessionless(&listed), session.fetch(&listed, &[]), session.fetch(&[], &[])]
-            {
-                let it = &response.partitions[&KEY];
+            for it in [
+                once_role_is_confirmed(|| session.sessionless(&listed)),
+                once_role_is_confirmed(|| session.fetch(&listed, &[])),
+                once_role_is_confirmed(|| session.fetch(&[], &[])),
+            ] {
                 let found = (it.error, it.diverging, it.records.len(), it.offsets[2]);
                 assert_eq!(found, (ErrorCode::None, Some((old, 2)), 0, 0), "{epoch} at {offset}");
             }
         }
         for (epoch, offset) in [(old, 2), (new, 3)] {
             session.last_fetched_epoch = epoch;
-            assert_eq!(session.fetch(&[(KEY, offset)], &[]).with_records(), [KEY]);
+            let it = once_role_is_confirmed(|| session.fetch(&[(KEY, offset)], &[]));
+            assert!(!it.records.is_empty(), "{it:?}");
         }
         // A follower cannot tell these cases from its own lag, and leaves them to the leader.
         let cases =
             [(new, ErrorCode::None, Some((new, 4))), (new + 1, ErrorCode::OffsetOutOfRange, None)];
         for (epoch, error, diverging) in cases {
             session.last_fetched_epoch = epoch;
-            let it = &session.fetch(&[(KEY, 5)], &[]).partitions[&KEY];
-            let on_follower = (ErrorCode::NotLeaderOrFollower, None);
-            let expected = if broker == leader { (error, diverging) } else { on_follower };
+            let mut fetch = || session.fetch(&[(KEY, 5)], &[]);
+            let (it, expected) = match broker == leader {
+                true => (once_role_is_confirmed(fetch), (error, diverging)),
+                false => (fetch().partitions[&KEY].clone(), (ErrorCode::NotLeaderOrFollower, None)),
+            };
             assert_eq!((it.error, it.diverging), expected);
         }
     }
