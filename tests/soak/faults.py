@@ -3,6 +3,7 @@
 Each fault is a context manager that takes a node: entering injects the fault, leaving heals it.
 """
 
+import re
 import shutil
 import signal
 import time
@@ -214,7 +215,14 @@ class Faults:
             yield
 
     def remove_extra_node(self):
-        self.cluster.insist("cluster", "decommission", EXTRA_NODE)
+        def decommission():
+            done = self.cluster.run("cluster", "decommission", EXTRA_NODE)
+            # A topic may have been deleted while this node was its only in-sync replica.
+            if needed := re.search(r'only copy of records of the deleted topic "(.*?)"', done.stderr):
+                self.cluster.run("topic", "purge", needed[1])
+            return done.returncode == 0
+
+        until("the extra node to be drained", decommission)
         self.cluster.nodes[EXTRA_NODE].stop()
         self.cluster.members.remove(EXTRA_NODE)
-        self.cluster.insist("cluster", "decommission", EXTRA_NODE)
+        until("the extra node to be unregistered", decommission)

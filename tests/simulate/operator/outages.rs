@@ -1,5 +1,7 @@
 //! Restarts, long outages, idle periods, and the two recoveries that an operator must request.
 
+use std::time::Duration;
+
 use client::{NamedPartition, TopicView};
 use coordinator::RecoveryOptions;
 
@@ -158,6 +160,9 @@ impl Operator<'_> {
         let recovered = coordinator::recover(&machine, &config, options).await;
         recovered.unwrap_or_else(|error| panic!("the quorum cannot be recovered: {error}"));
         self.injector.kill(survivor);
+        // Until they exit, the brokers that kept running describe the old, healthy cluster.
+        self.injector.restore();
+        self.injector.supervise(self.world.sleep(Duration::from_secs(4))).await;
         self.injector.recover_fully().await;
     }
 }
