@@ -11,6 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
+use protocol::TopicId;
 use runtime::sync::Notify;
 use runtime::{Nanos, TaskClass, World};
 
@@ -76,6 +77,13 @@ struct Shared {
 struct AssignedPartition {
     topic: Rc<str>,
     partition: i32,
+    /// The topic that the position belongs to.
+    topic_id: TopicId,
+    /// Whether only a group's next assignment may change `topic_id`.
+    is_from_group: bool,
+    /// The previous topic of this name and the position in it, because a lagging broker or a
+    /// restore can bring that topic back.
+    previous: Option<(TopicId, i64)>,
     /// The partition's fetch size, which grows if a single batch does not fit.
     bytes_max: i32,
 }
@@ -127,16 +135,14 @@ impl Consumer {
             let topic = topic.to_owned();
             return Err(ClientError::NoSuchPartition { topic, partition }.into());
         }
-        if let Some(id) = self.shared.find(topic, partition) {
-            self.shared.positions.borrow_mut().seek(id, seek);
-        } else {
-            let topic = Rc::clone(&view.topic.name);
-            let bytes_max = wire_bytes(self.shared.config.partition_bytes_max);
-            self.shared.parts.borrow_mut().push(AssignedPartition { topic, partition, bytes_max });
-            self.shared.positions.borrow_mut().assign(seek);
-        }
-        self.shared.wake.notify_one();
+        self.shared.assign(self.shared.new_partition(topic, (view.id(), partition)), seek);
         Ok(())
+    }
+
+    /// Assigns a partition of a group's assignment. It is fetched while `topic` has this id.
+    pub(crate) fn assign_from_group(&self, topic: &str, id: (TopicId, i32), seek: Seek) {
+        let part = self.shared.new_partition(topic, id);
+        self.shared.assign(AssignedPartition { is_from_group: true, ..part }, seek);
     }
 
     /// Assigns all current partitions of a topic, starting at `seek`, and returns their number.
@@ -196,8 +202,9 @@ impl Consumer {
     /// Partitions are served round-robin, and retriable errors are retried internally.
     ///
     /// # Errors
-    /// - [`ConsumeError::Damaged`] if a batch is corrupt, and [`ConsumeError::OutOfRange`] if an
-    ///   offset is out of range with [`crate::OutOfRange::Fail`]. Other partitions remain readable.
+    /// - [`ConsumeError::Damaged`] if a batch is corrupt, and with [`crate::OutOfRange::Fail`],
+    ///   [`ConsumeError::OutOfRange`] or [`ConsumeError::TopicRecreated`]. Other partitions remain
+    ///   readable.
     /// - [`ConsumeError::Cluster`] if a broker returns a non-retriable error.
     /// - [`ConsumeError::Unassigned`] if no partition is assigned.
     pub async fn poll(&self, timeout: Duration) -> Result<Option<Fetched>, ConsumeError> {
@@ -251,6 +258,28 @@ impl Shared {
         self.cluster.world()
     }
 
+    fn new_partition(&self, topic: &str, id: (TopicId, i32)) -> AssignedPartition {
+        AssignedPartition {
+            topic: topic.into(),
+            partition: id.1,
+            topic_id: id.0,
+            is_from_group: false,
+            previous: None,
+            bytes_max: wire_bytes(self.config.partition_bytes_max),
+        }
+    }
+
+    fn assign(&self, part: AssignedPartition, seek: Seek) {
+        if let Some(id) = self.find(&part.topic, part.partition) {
+            self.parts.borrow_mut()[id.0] = part;
+            self.positions.borrow_mut().seek(id, seek);
+        } else {
+            self.parts.borrow_mut().push(part);
+            self.positions.borrow_mut().assign(seek);
+        }
+        self.wake.notify_one();
+    }
+
     fn find(&self, topic: &str, partition: i32) -> Option<PartId> {
         let parts = self.parts.borrow();
         let same = |part: &AssignedPartition| part.partition == partition && &*part.topic == topic;
@@ -259,7 +288,8 @@ impl Shared {
 
     fn report_error(&self, error: ConsumeError) {
         let mut errors = self.errors.borrow_mut();
-        if errors.len() < ERRORS_MAX {
+        // The other errors stop their partition and are not repeated, so they must not be dropped.
+        if errors.len() < ERRORS_MAX || !matches!(error, ConsumeError::Cluster(_)) {
             errors.push_back(error);
         }
         drop(errors);

@@ -215,6 +215,17 @@ pub enum ConsumeError {
         /// The requested offset.
         offset: i64,
     },
+    /// The topic's name now belongs to a topic with another id, and the reset policy is
+    /// [`crate::OutOfRange::Fail`].
+    #[error(
+        "topic {topic:?} was deleted and created again, so the position in partition {partition} is no longer valid"
+    )]
+    TopicRecreated {
+        /// The topic's name.
+        topic: String,
+        /// The partition index.
+        partition: i32,
+    },
     /// A fetched batch is corrupt.
     #[error("partition {partition} of topic {topic:?}: damaged batch at offset {offset}: {what}")]
     Damaged {

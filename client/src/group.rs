@@ -134,7 +134,9 @@ impl GroupConsumer {
             failure: RefCell::default(),
             is_closed: Cell::new(false),
         });
-        shared.find_names().await?;
+        for topic in topics {
+            shared.find_id(topic).await?;
+        }
         let admin = Admin::new(cluster);
         admin.retry_on_coordinator_errors(async || shared.heartbeat().await.map(drop)).await?;
         world.spawn(TaskClass::Serve, Rc::clone(&shared).heartbeat_loop());
@@ -189,9 +191,16 @@ impl GroupConsumer {
     }
 
     /// Marks a partition's records below `offset` as processed, so that the next commit includes
-    /// them.
+    /// them. Does nothing if the partition is no longer assigned to this member.
     pub fn mark_processed_until(&self, topic: &str, partition: i32, offset: i64) {
-        self.shared.member.borrow_mut().mark_processed(topic, partition, offset);
+        if self.owns(topic, partition) {
+            self.shared.member.borrow_mut().mark_processed(topic, partition, offset);
+        }
+    }
+
+    fn owns(&self, topic: &str, partition: i32) -> bool {
+        let (member, names) = (self.shared.member.borrow(), self.shared.names.borrow());
+        names.iter().any(|(id, name)| name == topic && member.owned().contains(&(*id, partition)))
     }
 
     /// Moves an assigned partition to a new position, for example back to the first record of an
@@ -200,12 +209,7 @@ impl GroupConsumer {
     /// # Errors
     /// [`ConsumeError::Unassigned`] if the partition is not assigned to this member.
     pub fn seek(&self, topic: &str, partition: i32, seek: Seek) -> Result<(), ConsumeError> {
-        let names = self.shared.names.borrow();
-        let member = self.shared.member.borrow();
-        let is_partition = |(id, index): &(TopicId, i32)| {
-            *index == partition && names.get(id).is_some_and(|name| name == topic)
-        };
-        if !member.owned().iter().any(is_partition) {
+        if !self.owns(topic, partition) {
             return Err(ConsumeError::Unassigned);
         }
         self.consumer.seek(topic, partition, seek)
@@ -289,8 +293,13 @@ impl GroupConsumer {
         let shared = &self.shared;
         if parts.iter().any(|(topic, _)| !shared.names.borrow().contains_key(topic)) {
             // An unknown topic id means that the topic was recreated.
-            shared.topics.iter().for_each(|topic| shared.cluster.invalidate_topic(topic));
-            shared.find_names().await?;
+            for topic in &shared.topics {
+                shared.cluster.invalidate_topic(topic);
+                match shared.find_id(topic).await {
+                    Err(ClientError::NoSuchTopic(_)) => {}
+                    found => found?,
+                }
+            }
         }
         let named: BTreeSet<(String, i32)> = {
             let names = shared.names.borrow();
@@ -313,15 +322,8 @@ impl GroupConsumer {
             let is_partition = |it: &&GroupOffset| it.topic == name && it.partition == *partition;
             let seek =
                 offsets.iter().find(is_partition).map_or(self.start, |it| Seek::Offset(it.offset));
-            match self.consumer.assign(&name, *partition, seek).await {
-                Ok(()) => drop(assigned.insert((*topic, *partition))),
-                // The assignment has a new partition that the cached metadata lacks.
-                Err(ConsumeError::Cluster(ClientError::NoSuchPartition { .. })) => {
-                    shared.cluster.invalidate_topic(&name);
-                }
-                Err(ConsumeError::Cluster(error)) => return Err(error),
-                Err(_) => {}
-            }
+            self.consumer.assign_from_group(&name, (*topic, *partition), seek);
+            assigned.insert((*topic, *partition));
         }
         shared.member.borrow_mut().on_assigned(&assigned);
         Ok(())
@@ -329,11 +331,9 @@ impl GroupConsumer {
 }
 
 impl Shared {
-    async fn find_names(&self) -> Result<(), ClientError> {
-        for topic in &self.topics {
-            let view = self.cluster.topic(topic).await?;
-            self.names.borrow_mut().insert(view.id(), topic.clone());
-        }
+    async fn find_id(&self, topic: &str) -> Result<(), ClientError> {
+        let view = self.cluster.topic(topic).await?;
+        self.names.borrow_mut().insert(view.id(), topic.to_owned());
         Ok(())
     }
 
@@ -401,15 +401,18 @@ impl Shared {
     }
 
     async fn commit(&self) -> Result<(), ClientError> {
-        let (id, epoch, offsets) = {
-            let member = self.member.borrow();
-            (member.id.clone(), member.epoch(), member.uncommitted())
+        let (id, epoch, offsets, topic_ids) = {
+            let (member, names) = (self.member.borrow(), self.names.borrow());
+            let owned = member.owned().iter();
+            let topic_ids: BTreeMap<_, _> =
+                owned.filter_map(|(id, _)| Some((names.get(id)?.clone(), *id))).collect();
+            (member.id.clone(), member.epoch(), member.uncommitted(), topic_ids)
         };
         if offsets.is_empty() {
             return Ok(());
         }
         let coordinator = Admin::new(&self.cluster).group_coordinator(&self.group).await?;
-        coordinator.kafka()?.commit((&self.group, &id, epoch), &offsets).await?;
+        coordinator.kafka()?.commit((&self.group, &id, epoch), &offsets, &topic_ids).await?;
         self.member.borrow_mut().committed(&offsets);
         Ok(())
     }

@@ -125,6 +125,8 @@ struct Shared {
     turn: Cell<usize>,
     /// The acquisition lock duration, as last reported by a broker.
     lock_duration: Cell<Duration>,
+    /// Topic names by id. The cluster's cache may lose a topic while its records are acquired.
+    names: RefCell<BTreeMap<TopicId, Rc<str>>>,
     /// Wakes the heartbeat task early.
     wake: Notify,
     /// Signalled after each heartbeat or fetch.
@@ -176,6 +178,7 @@ impl ShareConsumer {
             leaders: RefCell::default(),
             ready: RefCell::default(),
             turn: Cell::new(0),
+            names: RefCell::default(),
             lock_duration: Cell::new(Duration::from_secs(30)),
             wake: Notify::new(),
             updated: Notify::new(),
@@ -396,6 +399,7 @@ impl Shared {
                 Err(ClientError::NoSuchTopic(_)) => continue,
                 Err(error) => return Err(error),
             };
+            self.names.borrow_mut().insert(view.id(), Rc::clone(&view.topic.name));
             for partition in &view.partitions {
                 let partition_id = (view.id(), partition.index);
                 if let Some(leader) = partition.leader
@@ -494,9 +498,7 @@ impl Shared {
     ) -> Option<ShareAcknowledgement> {
         let SharePart { partition_id, records, acquired, .. } = part;
         let first = acquired.first()?.first;
-        let is_topic = |view: &Rc<crate::TopicView>| view.id() == partition_id.0;
-        let mut known = self.topics.iter().filter_map(|it| self.cluster.cached_topic(it));
-        let topic = Rc::clone(&known.find(is_topic)?.topic.name);
+        let topic = Rc::clone(self.names.borrow().get(&partition_id.0)?);
         let parsed = match fetched::parse((&topic, partition_id.1), (&records, &[]), first) {
             Ok(parsed) => parsed,
             Err(what) => {

@@ -119,8 +119,9 @@ pub(crate) struct Mix {
     pub(crate) has_stale_consumer: bool,
     /// Whether disk corruption takes the form of lost writes instead of flipped bits.
     pub(crate) loses_writes: bool,
-    /// Whether one broker stops receiving metadata before partitions are added.
-    pub(crate) has_lagging_broker: bool,
+    /// Whether one broker stops receiving metadata before partitions are added, and one consumer
+    /// keeps running while its topic is recreated.
+    pub(crate) has_stale_metadata: bool,
 }
 
 impl Mix {
@@ -131,7 +132,7 @@ impl Mix {
         // These four are not drawn from `seeded`, which would change the schedules in `seeds.txt`.
         let has_stale_consumer = machines.sim.seed() % 4 == 3;
         let loses_writes = machines.sim.seed().is_multiple_of(3);
-        let has_lagging_broker = machines.sim.seed() % 5 == 1;
+        let has_stale_metadata = machines.sim.seed() % 5 == 1;
         if machines.sim.seed().is_multiple_of(5) {
             machines.write_cache = WriteCache::Volatile;
         }
@@ -186,7 +187,7 @@ impl Mix {
             replica_lag,
             has_stale_consumer,
             loses_writes,
-            has_lagging_broker,
+            has_stale_metadata,
         }
     }
 

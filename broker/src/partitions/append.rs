@@ -146,6 +146,11 @@ impl PendingProduce {
         }
     }
 
+    /// Whether the producer learns the outcomes, which it does not with acks=0.
+    pub(crate) fn has_response(&self) -> bool {
+        self.acks != Acks::None
+    }
+
     /// Limits the wait for other replicas to the request's `timeout_ms`.
     pub(crate) fn set_timeout(&mut self, timeout_ms: i32) {
         let request = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));

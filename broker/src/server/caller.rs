@@ -7,6 +7,7 @@ use runtime::Nanos;
 
 use crate::server::authorizer::DecisionCache;
 use crate::server::connection::stats::ConnectionStats;
+use crate::server::renamed_topics::RenamedTopics;
 use crate::shard::listener::ListenerState;
 
 /// A Kafka principal: a type and a name, written `User:alice`.
@@ -50,6 +51,7 @@ pub(crate) struct Caller {
     pub(crate) decisions: DecisionCache,
     /// The statistics of the connection.
     pub(crate) stats: Rc<ConnectionStats>,
+    pub(crate) renamed_topics: RenamedTopics,
 }
 
 impl Caller {
@@ -60,6 +62,7 @@ impl Caller {
         listener: Rc<ListenerState>,
         stats: Rc<ConnectionStats>,
     ) -> Self {
-        Self { principal, peer, connected, listener, decisions: DecisionCache::default(), stats }
+        let (decisions, renamed_topics) = (DecisionCache::default(), RenamedTopics::default());
+        Self { principal, peer, connected, listener, decisions, stats, renamed_topics }
     }
 }

@@ -179,7 +179,11 @@ async fn first_timestamps(
             }
             Ok(None) => break,
             // These errors affect only one partition, so keep reading the others.
-            Err(ConsumeError::Damaged { .. } | ConsumeError::OutOfRange { .. }) => {}
+            Err(
+                ConsumeError::Damaged { .. }
+                | ConsumeError::OutOfRange { .. }
+                | ConsumeError::TopicRecreated { .. },
+            ) => {}
             Err(error) => return Err(error),
         }
     }

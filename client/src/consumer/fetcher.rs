@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use protocol::TopicId;
 use protocol::error_code::ErrorCode;
 use runtime::{Nanos, TaskClass};
 
@@ -58,6 +59,9 @@ impl Shared {
         let turn = self.turn.get();
         self.turn.set(turn.wrapping_add(1));
         for id in (0..count).map(|step| PartId((turn + step) % count)) {
+            if self.positions.borrow().is_halted(id) {
+                continue;
+            }
             let part = self.parts.borrow()[id.0].clone();
             let view = views
                 .entry(Rc::clone(&part.topic))
@@ -67,7 +71,17 @@ impl Shared {
                 self.refresh(&part.topic);
                 continue;
             };
-            let Some(leader) = view.partition(part.partition).and_then(|known| known.leader) else {
+            // Old brokers report no topic ids.
+            let is_other_topic =
+                view.id() != part.topic_id && !view.id().is_zero() && !part.topic_id.is_zero();
+            if is_other_topic && !part.is_from_group {
+                if !self.positions.borrow().is_drained(id) {
+                    continue;
+                }
+                self.change_topic(id, view.id());
+            }
+            let leader = view.partition(part.partition).and_then(|known| known.leader);
+            let Some(leader) = leader.filter(|_| !(is_other_topic && part.is_from_group)) else {
                 // Every response wakes this task, so the backoff needs a time of its own.
                 if is_lookup_due {
                     let pause = (Nanos::ZERO + self.cluster.config().retry_backoff).get();
@@ -104,6 +118,30 @@ impl Shared {
             });
         }
         retry_at
+    }
+
+    /// Continues a drained partition in the topic that now has its name.
+    fn change_topic(&self, id: PartId, topic_id: TopicId) {
+        let (part, mut positions) =
+            (&mut self.parts.borrow_mut()[id.0], self.positions.borrow_mut());
+        let old_id = std::mem::replace(&mut part.topic_id, topic_id);
+        let resumed = part.previous.take_if(|it| it.0 == topic_id);
+        let position = positions.consumed(id);
+        part.previous = position.map(|offset| (old_id, offset)).or(part.previous);
+        let (topic, partition) = (part.topic.to_string(), part.partition);
+        let seek = match (resumed, position, self.config.out_of_range) {
+            (Some((_, offset)), ..) => Seek::Offset(offset),
+            // The pending lookup applies to any topic.
+            (None, None, _) => return,
+            (None, _, OutOfRange::Earliest) => Seek::Earliest,
+            (None, _, OutOfRange::Latest) => Seek::Latest,
+            (None, _, OutOfRange::Fail) => {
+                positions.unassign(id);
+                return self.report_error(ConsumeError::TopicRecreated { topic, partition });
+            }
+        };
+        tracing::warn!(topic, partition, ?seek, "the topic was recreated; resetting the position");
+        positions.seek(id, seek);
     }
 
     /// Refreshes a topic's metadata in the background, unless a refresh is already running.

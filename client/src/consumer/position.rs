@@ -21,7 +21,8 @@ pub enum Seek {
     Timestamp(i64),
 }
 
-/// What a consumer does when its fetch offset is out of range, like Kafka's `auto.offset.reset`.
+/// What a consumer does when its fetch offset is out of range or its topic was recreated, like
+/// Kafka's `auto.offset.reset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OutOfRange {
     /// Reset to the log start offset.
@@ -29,8 +30,8 @@ pub enum OutOfRange {
     Earliest,
     /// Reset to the end of the partition.
     Latest,
-    /// Report [`crate::ConsumeError::OutOfRange`] and stop fetching the partition until the next
-    /// seek.
+    /// Report [`crate::ConsumeError::OutOfRange`] or [`crate::ConsumeError::TopicRecreated`], and
+    /// stop fetching the partition until the next seek.
     Fail,
 }
 
@@ -202,6 +203,16 @@ impl<T> Positions<T> {
         Some(need)
     }
 
+    /// Whether the partition is not fetched until the next seek.
+    pub(crate) fn is_halted(&self, id: PartId) -> bool {
+        self.parts[id.0].state == FetchState::Halted
+    }
+
+    /// Whether the partition has neither buffered data nor a request in flight.
+    pub(crate) fn is_drained(&self, id: PartId) -> bool {
+        !self.parts[id.0].is_in_flight && self.parts[id.0].buffered.is_empty()
+    }
+
     /// Returns when the partition's retry backoff ends, or `None` if it is not backing off.
     pub(crate) fn retry_at(&self, id: PartId, now: Nanos) -> Option<Nanos> {
         let part = &self.parts[id.0];
@@ -260,7 +271,9 @@ impl<T> Positions<T> {
         let part = self.current(id, generation)?;
         part.not_before = now.saturating_add(backoff);
         let FetchState::Fetching(offset) = part.state else { return None };
-        if failure == FetchFailure::Retriable {
+        // A reset now would move the position past records that the application has yet to take.
+        let must_wait = policy != OutOfRange::Fail && !part.buffered.is_empty();
+        if failure == FetchFailure::Retriable || must_wait {
             return None;
         }
         part.state = match policy {

@@ -38,6 +38,16 @@ impl Image {
         names.find_map(|(_, it)| it.leader_epochs.get(index).copied())
     }
 
+    /// When a topic was last deleted under a former name, in Unix milliseconds, if it had one.
+    #[inline]
+    pub fn former_name_ended_ms(&self, id: TopicId) -> Option<i64> {
+        if self.renamed.is_empty() {
+            return None;
+        }
+        let names = self.renamed.range((id, String::new())..);
+        names.take_while(|((topic, _), _)| *topic == id).map(|(_, it)| it.deleted_ms).max()
+    }
+
     /// The markers that were deferred for a partition, in order for each producer.
     pub fn deferred_markers(&self, id: TopicPartition) -> impl Iterator<Item = &DeferredMarker> {
         self.markers_from(id, i64::MIN).take_while(move |it| it.partition == id)

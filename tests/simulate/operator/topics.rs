@@ -1,6 +1,11 @@
 //! Actions on a topic's records, settings and existence.
 
-use client::{ClientError, ConfigChange, ErrorCode, OffsetQuery};
+use std::time::Duration;
+
+use client::{
+    ClientError, ConfigChange, ConsumeError, Consumer, ConsumerConfig, ErrorCode, OffsetQuery,
+    OutOfRange, Seek,
+};
 
 use super::Operator;
 use crate::coverage::Feature;
@@ -101,7 +106,7 @@ impl Operator<'_> {
     }
 
     pub(super) async fn add_partitions(&mut self) {
-        if self.injector.load.mix().has_lagging_broker {
+        if self.injector.load.mix().has_stale_metadata {
             self.injector.mark("", "a broker's metadata lacks the newest partitions");
             self.injector.note_fault();
             coordinators().for_each(|it| self.injector.cut(it, ClusterNode::broker(self.broker)));
@@ -189,6 +194,7 @@ impl Operator<'_> {
         self.injector.recover_fully().await;
         let (load, broker) = (self.injector.load.clone(), ClusterNode::broker(self.broker));
         load.stop(Role::ALL).await;
+        let consumer = self.consumer_of_old_topic().await;
         self.injector.note_fault();
         self.injector.machines.sim.set_paused(broker.machine(), true);
         self.delete().await;
@@ -207,5 +213,22 @@ impl Operator<'_> {
         self.injector.recover_fully().await;
         self.note_deletion();
         load.start(Role::ALL);
+        let Some(consumer) = consumer else { return };
+        let notices = async || match consumer.poll(Duration::ZERO).await {
+            Err(ConsumeError::TopicRecreated { .. } | ConsumeError::OutOfRange { .. }) => Ok(()),
+            other => Err(other.map(drop)),
+        };
+        eventually(&self.world, "a consumer notices that its topic is new", notices).await;
+    }
+
+    /// In some schedules, starts a consumer at the end of one of the action's topics.
+    async fn consumer_of_old_topic(&self) -> Option<Consumer> {
+        let load = &self.injector.load;
+        let topic = self.topics.first().filter(|_| load.mix().has_stale_metadata)?;
+        let config = ConsumerConfig { out_of_range: OutOfRange::Fail, ..ConsumerConfig::default() };
+        let consumer = Consumer::new(&connect(&self.world, false).await, config);
+        let end = load.model().acknowledged_end(&topic.partition(0));
+        consumer.assign(&topic.name, 0, Seek::Offset(end)).await.ok()?;
+        Some(consumer)
     }
 }

@@ -30,6 +30,7 @@ use crate::server::authorizer::Authorizer;
 use crate::server::connection::RequestOutcome;
 use crate::server::endpoints::{BrokerEndpoint, LeaderHints};
 use crate::server::pending::{AppendReply, PendingResponse};
+use crate::server::renamed_topics;
 use crate::server::schema_validation::{self, ProducedBatch};
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
@@ -266,6 +267,12 @@ fn append(
     })
 }
 
+fn may_use_former_name(request: &Request, image: &Image, topic: &TopicWalk<'_>) -> bool {
+    image.former_name_ended_ms(topic.topic_id).is_some_and(|ended_ms| {
+        request.caller.renamed_topics.must_reject(&request.shard.world, topic.topic_id, ended_ms)
+    })
+}
+
 fn append_topic(
     request: &Request,
     authorizer: &Authorizer,
@@ -283,6 +290,9 @@ fn append_topic(
 
     let request_error = match authorizer.authorize_topic_name(Operation::Write, topic.name, known) {
         false => request_error.or(Some(ErrorCode::TopicAuthorizationFailed)),
+        true if by_id && produce.has_response() && may_use_former_name(request, &image, topic) => {
+            request_error.or(Some(renamed_topics::ERROR))
+        }
         true => request_error,
     };
 

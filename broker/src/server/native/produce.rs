@@ -21,6 +21,7 @@ use crate::server::connection::RequestOutcome;
 use crate::server::connection::stats::ConnectionStats;
 use crate::server::kafka::produce::{verify_partitions, with_message};
 use crate::server::pending::{AppendReply, PendingResponse};
+use crate::server::renamed_topics;
 use crate::server::schema_validation::{self, ProducedBatch};
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
@@ -61,6 +62,14 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
     produce.set_timeout(body.timeout_ms());
     let mut partitions = Vec::with_capacity(body.len());
     let image = shard.view.image();
+    let may_use_former_name = |topic| {
+        image.former_name_ended_ms(topic).is_some_and(|ended_ms| {
+            let caller = request.connection.caller();
+            acks != Some(Acks::None)
+                && author != BatchOrigin::Broker
+                && caller.renamed_topics.must_reject(&shard.world, topic, ended_ms)
+        })
+    };
     for (partition, batch) in body.batches() {
         partitions.push(partition);
         let allowed =
@@ -69,6 +78,9 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
         match (rejected, errors.get(partitions.len() - 1)) {
             (Some(code), _) => produce.reject(with_message(code)),
             (None, Some(Some(error))) => produce.reject(error.clone()),
+            (None, _) if may_use_former_name(partition.topic) => {
+                produce.reject(renamed_topics::ERROR.into());
+            }
             (None, _) => {
                 request.connection.stats().on_produced(partition.topic, batch.len());
                 produce.append(shard, partition, request.bytes, batch);

@@ -124,6 +124,18 @@ fn an_offset_out_of_range_follows_the_policy() {
 }
 
 #[test]
+fn a_reset_waits_until_the_buffered_records_are_taken() {
+    let mut positions = positions(OutOfRange::Latest);
+    let part = positions.assign(Seek::Offset(3));
+    let (_, generation) = fetch_of(positions.next_request(part, 0));
+    positions.fetched(part, generation, outcome("buffered", 1, 5));
+    assert_eq!(positions.failed(part, generation, (0, FetchFailure::OutOfRange)), None);
+    assert_eq!(fetch_of(positions.next_request(part, 10 * MS)).0, 5);
+    assert_eq!(positions.take(), Some((part, "buffered")));
+    assert_eq!(positions.failed(part, generation, (0, FetchFailure::OutOfRange)), Some(5));
+}
+
+#[test]
 fn partitions_are_served_round_robin_skipping_paused_ones() {
     let mut positions = positions(OutOfRange::Earliest);
     let parts: Vec<PartId> = (0..3).map(|_| positions.assign(Seek::Offset(0))).collect();

@@ -1,7 +1,8 @@
 //! Requests from a consumer group member to its group coordinator (KIP-848).
 
+use std::collections::BTreeMap;
+
 use protocol::ids::TopicId;
-use protocol::kafka::Api;
 use protocol::kafka::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, HeartbeatTopicPartitions,
 };
@@ -9,7 +10,7 @@ use protocol::kafka::offset_commit::OffsetCommitRequest;
 
 use super::super::ClientError;
 use super::groups::commit_topics;
-use super::{KafkaConnection, Reply, check_error_code, version_of};
+use super::{KafkaConnection, Reply, check_error_code};
 use crate::admin::groups::GroupOffset;
 use crate::group::member::{HeartbeatRequest, HeartbeatResponse, PartitionSet};
 
@@ -52,22 +53,26 @@ impl KafkaConnection {
         })
     }
 
-    /// Commits offsets as a group member.
+    /// Commits offsets as a group member. From version 10, the topic ids keep the offsets of a
+    /// deleted topic from applying to its successor.
     pub(crate) async fn commit(
         &self,
         (group, member_id, epoch): (&str, &str, i32),
         offsets: &[GroupOffset],
+        topic_ids: &BTreeMap<String, TopicId>,
     ) -> Result<(), ClientError> {
+        let mut topics = commit_topics(offsets);
+        for topic in &mut topics {
+            topic.topic_id = topic_ids.get(topic.name).copied().unwrap_or(TopicId::ZERO);
+        }
         let request = OffsetCommitRequest {
             group_id: group,
             generation_id_or_member_epoch: epoch,
             member_id,
-            topics: commit_topics(offsets),
+            topics,
             ..Default::default()
         };
-        // Version 9 is the first with member epochs and the last that identifies topics by name.
-        let reply =
-            self.shared.call_with_version(&request, version_of(Api::OffsetCommit, 9)).await?;
+        let reply = self.shared.call(&request).await?;
         let body = self.shared.read(&reply, Reply::body)?;
         for partition in body.topics.iter().flat_map(|topic| &topic.partitions) {
             check_error_code(partition.error_code, None)?;
