@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use protocol::error_code::ErrorCode;
 use runtime::sync::Notify;
@@ -174,6 +175,13 @@ impl Cluster {
     /// Returns a topic's cached metadata, regardless of age.
     pub(crate) fn cached_topic(&self, name: &str) -> Option<Rc<TopicView>> {
         self.0.topics.borrow().get(name).map(|known| Rc::clone(&known.view))
+    }
+
+    /// Returns a topic's cached metadata if it was fetched within `age_max`, even if it is stale.
+    pub(crate) fn recent_topic(&self, name: &str, age_max: Duration) -> Option<Rc<TopicView>> {
+        let topics = self.0.topics.borrow();
+        let known = topics.get(name)?;
+        (self.0.world.now().since(known.fetched_at) < age_max).then(|| Rc::clone(&known.view))
     }
 
     /// Marks a topic's cached metadata as stale.

@@ -135,7 +135,7 @@ impl GroupConsumer {
             is_closed: Cell::new(false),
         });
         for topic in topics {
-            shared.find_id(topic).await?;
+            cluster.topic(topic).await?;
         }
         let admin = Admin::new(cluster);
         admin.retry_on_coordinator_errors(async || shared.heartbeat().await.map(drop)).await?;
@@ -191,7 +191,7 @@ impl GroupConsumer {
     }
 
     /// Marks a partition's records below `offset` as processed, so that the next commit includes
-    /// them. Does nothing if the partition is no longer assigned to this member.
+    /// them. Call this before the next `poll`; it does nothing for an unassigned partition.
     pub fn mark_processed_until(&self, topic: &str, partition: i32, offset: i64) {
         if self.owns(topic, partition) {
             self.shared.member.borrow_mut().mark_processed(topic, partition, offset);
@@ -230,6 +230,7 @@ impl GroupConsumer {
             group: self.shared.group.clone(),
             member_id: member.id.clone(),
             epoch: member.epoch_to_commit(),
+            topic_ids: self.shared.owned_topic_ids(),
         }
     }
 
@@ -279,27 +280,44 @@ impl GroupConsumer {
     }
 
     fn release(&self, parts: &PartitionSet) {
-        let names = self.shared.names.borrow();
+        let mut names = self.shared.names.borrow_mut();
         for (topic, partition) in parts {
             if let Some(name) = names.get(topic) {
                 self.consumer.unassign(name, *partition);
             }
         }
-        self.shared.member.borrow_mut().on_released(parts, &names);
+        let mut member = self.shared.member.borrow_mut();
+        member.on_released(parts, &names);
+        // A deleted topic can be restored under another name.
+        names.retain(|id, _| member.owned_of(*id).next().is_some());
+    }
+
+    /// Loads the names of the subscribed topics. Partitions whose topic has another name by now are
+    /// released, and the next `poll` assigns them again.
+    async fn find_names(&self) -> Result<(), ClientError> {
+        let shared = &self.shared;
+        let mut found = BTreeMap::new();
+        for topic in &shared.topics {
+            shared.cluster.invalidate_topic(topic);
+            match shared.cluster.topic(topic).await {
+                Err(ClientError::NoSuchTopic(_)) => {}
+                view => drop(found.insert(view?.id(), topic.clone())),
+            }
+        }
+        let mut renamed = shared.member.borrow().owned().clone();
+        renamed.retain(|(id, _)| {
+            found.get(id).is_some_and(|name| shared.names.borrow().get(id) != Some(name))
+        });
+        self.release(&renamed);
+        shared.names.borrow_mut().extend(found);
+        Ok(())
     }
 
     /// Starts consuming `parts` at their committed offsets.
     async fn assign(&self, parts: &PartitionSet) -> Result<(), ClientError> {
         let shared = &self.shared;
         if parts.iter().any(|(topic, _)| !shared.names.borrow().contains_key(topic)) {
-            // An unknown topic id means that the topic was recreated.
-            for topic in &shared.topics {
-                shared.cluster.invalidate_topic(topic);
-                match shared.find_id(topic).await {
-                    Err(ClientError::NoSuchTopic(_)) => {}
-                    found => found?,
-                }
-            }
+            self.find_names().await?;
         }
         let named: BTreeSet<(String, i32)> = {
             let names = shared.names.borrow();
@@ -331,10 +349,10 @@ impl GroupConsumer {
 }
 
 impl Shared {
-    async fn find_id(&self, topic: &str) -> Result<(), ClientError> {
-        let view = self.cluster.topic(topic).await?;
-        self.names.borrow_mut().insert(view.id(), topic.to_owned());
-        Ok(())
+    fn owned_topic_ids(&self) -> BTreeMap<String, TopicId> {
+        let (member, names) = (self.member.borrow(), self.names.borrow());
+        let owned = names.iter().filter(|(id, _)| member.owned_of(**id).next().is_some());
+        owned.map(|(id, name)| (name.clone(), *id)).collect()
     }
 
     /// Sends periodic heartbeats and commits processed offsets after each one.
@@ -401,13 +419,11 @@ impl Shared {
     }
 
     async fn commit(&self) -> Result<(), ClientError> {
-        let (id, epoch, offsets, topic_ids) = {
-            let (member, names) = (self.member.borrow(), self.names.borrow());
-            let owned = member.owned().iter();
-            let topic_ids: BTreeMap<_, _> =
-                owned.filter_map(|(id, _)| Some((names.get(id)?.clone(), *id))).collect();
-            (member.id.clone(), member.epoch(), member.uncommitted(), topic_ids)
+        let (id, epoch, offsets) = {
+            let member = self.member.borrow();
+            (member.id.clone(), member.epoch(), member.uncommitted())
         };
+        let topic_ids = self.owned_topic_ids();
         if offsets.is_empty() {
             return Ok(());
         }

@@ -2,10 +2,11 @@
 //! partitions and offsets, and ends transactions, with retries. It does not track records.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use protocol::TopicId;
 use protocol::error_code::ErrorCode;
 
 use crate::accumulator::ProducerIdAndEpoch;
@@ -31,13 +32,20 @@ pub struct GroupMetadata {
     /// The member epoch, or -1 for a consumer that is not a group member. A commit with a stale
     /// epoch is rejected.
     pub epoch: i32,
+    /// The ids of the member's topics by name, so that offsets do not apply to a recreated topic.
+    pub topic_ids: BTreeMap<String, TopicId>,
 }
 
 impl GroupMetadata {
     /// Returns the metadata for a consumer with manually assigned partitions. Such commits are not
     /// fenced against other consumers.
     pub fn without_member(group: &str) -> Self {
-        Self { group: group.to_owned(), member_id: String::new(), epoch: -1 }
+        Self {
+            group: group.to_owned(),
+            member_id: String::new(),
+            epoch: -1,
+            topic_ids: BTreeMap::new(),
+        }
     }
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use client::{
     Admin, ClientError, Cluster, ClusterConfig, ConsumeError, Consumer, ConsumerConfig, Fetched,
-    GroupConfig, GroupConsumer, NewTopic, OffsetQuery, OutOfRange, Producer, ProducerConfig,
-    Record, Seek,
+    GroupConfig, GroupConsumer, GroupOffset, NewTopic, OffsetQuery, OutOfRange, Producer,
+    ProducerConfig, Record, Seek,
 };
 use runtime::World;
 
@@ -77,6 +77,7 @@ fn consumer_without_a_reset_policy_reports_the_new_topic() {
         let config = ConsumerConfig { out_of_range: OutOfRange::Fail, ..ConsumerConfig::default() };
         let consumer = Consumer::new(&connect(&world).await?, config);
         consumer.assign("t", 0, Seek::Offset(2)).await?;
+        world.sleep(IDLE).await;
         // The consumer queues many errors while the topic does not exist.
         let admin = Admin::new(&connect(&world).await?);
         admin.delete_topic("t").await?;
@@ -100,6 +101,14 @@ fn group_reads_the_whole_new_topic_although_another_stays_deleted() {
         assert_eq!(read(async || member.poll(IDLE).await).await?, OLD);
         recreate(&world).await?.delete_topic("deleted").await?;
         member.mark_processed_until("t", 0, 2);
+        let transactional_id = Some("x".to_owned());
+        let config = ProducerConfig { transactional_id, ..ProducerConfig::default() };
+        let producer = Producer::new(&cluster, config)?;
+        producer.begin().await?;
+        let offsets = [GroupOffset { topic: "t".into(), partition: 0, offset: 2 }];
+        let error = producer.send_offsets(&member.membership(), &offsets).await.unwrap_err();
+        assert!(error.to_string().contains("UNKNOWN_TOPIC_ID"), "{error}");
+        producer.abort().await?;
         assert_eq!(read(async || member.poll(IDLE).await).await?, NEW);
         member.mark_processed_until("t", 0, 3);
         member.leave().await?;
@@ -109,14 +118,50 @@ fn group_reads_the_whole_new_topic_although_another_stays_deleted() {
 }
 
 #[test]
+fn seek_applies_to_the_new_topic_if_the_cached_id_was_outdated() {
+    client_doctests::run(&[("t", OLD)], async |world| {
+        let cluster = connect(&world).await?;
+        cluster.topic("t").await?;
+        recreate(&world).await?;
+        let consumer = Consumer::new(&cluster, ConsumerConfig::default());
+        consumer.assign("t", 0, Seek::Offset(1)).await?;
+        assert_eq!(read(async || consumer.poll(IDLE).await).await?, NEW[1..]);
+        Ok(())
+    });
+}
+
+#[test]
+fn group_reads_a_topic_that_moves_to_another_subscribed_name() {
+    for is_revoked_between in [true, false] {
+        client_doctests::run(&[("t", OLD), ("u", &[])], async |world| {
+            let (cluster, config) = (connect(&world).await?, GroupConfig::default());
+            let member = GroupConsumer::join(&cluster, "g", &["t", "u"], config).await?;
+            assert_eq!(read(async || member.poll(IDLE).await).await?, OLD);
+            let (admin, mut values) = (recreate(&world).await?, Vec::new());
+            if is_revoked_between {
+                values = read(async || member.poll(IDLE).await).await?;
+            }
+            admin.delete_topic("u").await?;
+            admin.restore_topic("t", None, Some("u")).await?;
+            values.extend(read(async || member.poll(IDLE).await).await?);
+            values.sort();
+            assert_eq!(values, [NEW, OLD].concat());
+            Ok(())
+        });
+    }
+}
+
+#[test]
 fn idle_producer_does_not_follow_a_topic_to_its_new_name() {
-    for config in [ClusterConfig::default(), ClusterConfig::native("127.0.0.1:9192")] {
+    let (kafka, native) = (ClusterConfig::default(), ClusterConfig::native("127.0.0.1:9192"));
+    for (config, idle_seconds) in [(kafka.clone(), 0), (native, 0), (kafka, 601)] {
         client_doctests::run(&[("t", OLD)], async |world| {
             let cluster = Cluster::connect(&world, config).await?;
             let producer = Producer::new(&cluster, ProducerConfig::default())?;
             producer.prepare("t").await?;
             let admin = recreate(&world).await?;
             admin.restore_topic("t", None, Some("old")).await?;
+            world.sleep(Duration::from_secs(idle_seconds)).await;
             for (topic, before) in [("t", 3), ("old", 2)] {
                 producer.send(Record::to(topic).value("last")).await?.await?;
                 let end = admin.list_offset(topic, 0, OffsetQuery::Latest).await?.offset;

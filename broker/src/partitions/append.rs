@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::batch::{BatchHeader, legacy};
 use protocol::{BrokerId, ErrorCode, TopicPartition};
 use runtime::{Nanos, ShardId};
 use storage::Ticket;
@@ -125,6 +126,31 @@ pub(crate) struct PendingProduce {
     times: WriteTimes,
     settled: bool,
     decompression: DecompressionBudget,
+}
+
+impl Shard {
+    /// Records that a batch got the retriable error `code` before it reached its partition, which
+    /// must not accept the producer's later batches before the retry of this one.
+    pub(crate) fn record_rejection(
+        self: &Rc<Self>,
+        id: TopicPartition,
+        records: &[u8],
+        code: ErrorCode,
+    ) {
+        let header = BatchHeader::peek(records).filter(|_| !legacy::is_message_set(records));
+        let stamp = header.map(|it| (it.producer_id(), it.base_sequence()));
+        let record = move |shard: &Shard| {
+            if let Some(partition) = shard.partition(id) {
+                partition.record_rejection(shard.world.now(), code, stamp);
+            }
+        };
+        match self.view.owner(id) {
+            Some(owner) if owner != self.id => {
+                drop(self.send(owner, move |it: Rc<Shard>| it.append_in_order(record)));
+            }
+            _ => record(self),
+        }
+    }
 }
 
 impl PendingProduce {

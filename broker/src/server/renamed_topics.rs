@@ -7,24 +7,35 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::{ErrorCode, TopicId};
+use protocol::{ErrorCode, TopicId, TopicPartition};
 use runtime::{Nanos, World};
 
+use crate::partitions::partition::ProduceError;
+use crate::shard::Shard;
+
 /// Unlike NOT_LEADER_OR_FOLLOWER, this has no leader hint that would replace the refresh (KIP-951).
-pub(super) const ERROR: ErrorCode = ErrorCode::LeaderNotAvailable;
+const ERROR: ErrorCode = ErrorCode::LeaderNotAvailable;
 /// How long clients may use a former name: twice Kafka's default `metadata.max.age.ms`.
 const CACHED_FOR_MS: i64 = 600_000;
 /// Clients may retry before their metadata request has completed.
 const REJECTED_FOR: Duration = Duration::from_secs(1);
+
+/// Returns the error for a batch that may be meant for its topic's former name.
+#[cold]
+pub(super) fn reject(shard: &Rc<Shard>, id: TopicPartition, records: &[u8]) -> ProduceError {
+    shard.record_rejection(id, records, ERROR);
+    ProduceError::new(ERROR, "the topic was restored under another name; refresh the metadata")
+}
 
 /// When a connection first wrote to each recently renamed topic, by the end of its former name.
 #[derive(Default)]
 pub(crate) struct RenamedTopics(RefCell<BTreeMap<(i64, TopicId), Nanos>>);
 
 impl RenamedTopics {
-    /// Whether a write by id must get [`ERROR`], if the topic lost a name at `ended_ms`.
+    /// Whether a write by id must be [rejected](reject), if the topic lost a name at `ended_ms`.
     #[cold]
     pub(super) fn must_reject(&self, world: &World, topic: TopicId, ended_ms: i64) -> bool {
         let (now, oldest_ms) = (world.now(), world.wall_ms().saturating_sub(CACHED_FOR_MS));

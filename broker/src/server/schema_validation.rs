@@ -249,22 +249,7 @@ fn unavailable(shard: &Rc<Shard>, batch: &ProducedBatch<'_>, cause: ErrorCode) -
     // Every producer retries this code on the same broker.
     const CODE: ErrorCode = ErrorCode::NotEnoughReplicas;
     shard.metrics.add(Count::SchemaUnavailable, 1);
-    // The partition must not accept the producer's later batches before the retry of this one.
-    let id = batch.partition;
-    let header =
-        BatchHeader::peek(batch.records).filter(|_| !legacy::is_message_set(batch.records));
-    let stamp = header.map(|it| (it.producer_id(), it.base_sequence()));
-    let record = move |shard: &Shard| {
-        if let Some(partition) = shard.partition(id) {
-            partition.record_rejection(shard.world.now(), CODE, stamp);
-        }
-    };
-    match shard.view.owner(id) {
-        Some(owner) if owner != shard.id => {
-            drop(shard.send(owner, move |it: Rc<Shard>| it.append_in_order(record)));
-        }
-        _ => record(shard),
-    }
+    shard.record_rejection(batch.partition, batch.records, CODE);
     let message = format!("schema ids cannot be validated now ({cause}); retry the batch");
     ProduceError::new(CODE, message)
 }

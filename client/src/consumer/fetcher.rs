@@ -126,6 +126,10 @@ impl Shared {
             (&mut self.parts.borrow_mut()[id.0], self.positions.borrow_mut());
         let old_id = std::mem::replace(&mut part.topic_id, topic_id);
         let resumed = part.previous.take_if(|it| it.0 == topic_id);
+        // The application named no topic id, and the cached one may have been outdated already.
+        if let Some(seek) = positions.pending_seek(id) {
+            return positions.seek(id, seek);
+        }
         let position = positions.consumed(id);
         part.previous = position.map(|offset| (old_id, offset)).or(part.previous);
         let (topic, partition) = (part.topic.to_string(), part.partition);
@@ -141,7 +145,7 @@ impl Shared {
             }
         };
         tracing::warn!(topic, partition, ?seek, "the topic was recreated; resetting the position");
-        positions.seek(id, seek);
+        positions.reset(id, seek);
     }
 
     /// Refreshes a topic's metadata in the background, unless a refresh is already running.

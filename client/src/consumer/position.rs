@@ -83,6 +83,8 @@ struct Position<T> {
     buffered_bytes: usize,
     /// The next offset to return to the application; `None` until it is known.
     consumed: Option<i64>,
+    /// The application's last seek, until a fetch succeeds after it.
+    pending_seek: Option<Seek>,
     high_watermark: Option<i64>,
 }
 
@@ -148,6 +150,7 @@ impl<T> Positions<T> {
             buffered: VecDeque::new(),
             buffered_bytes: 0,
             consumed: None,
+            pending_seek: None,
             high_watermark: None,
         });
         self.seek(id, seek);
@@ -156,6 +159,17 @@ impl<T> Positions<T> {
 
     /// Discards the partition's buffered data and moves it to `seek`.
     pub(crate) fn seek(&mut self, id: PartId, seek: Seek) {
+        self.reset(id, seek);
+        self.parts[id.0].pending_seek = Some(seek);
+    }
+
+    /// Returns the last seek if no fetch has succeeded since.
+    pub(crate) fn pending_seek(&self, id: PartId) -> Option<Seek> {
+        self.parts[id.0].pending_seek
+    }
+
+    /// Like [`Self::seek`], for a position that the application did not choose.
+    pub(crate) fn reset(&mut self, id: PartId, seek: Seek) {
         let part = &mut self.parts[id.0];
         self.buffered_bytes -= part.buffered_bytes;
         part.buffered_bytes = 0;
@@ -191,6 +205,8 @@ impl<T> Positions<T> {
         }
         let generation = Generation(part.generation);
         let need = match part.state {
+            // A reset now would move the position past records that are still buffered.
+            FetchState::Unknown(_) if !part.buffered.is_empty() => return None,
             FetchState::Unknown(seek) => NextRequest::Lookup { seek, generation },
             // A partition with an empty buffer may always fetch, so that other partitions cannot
             // starve it.
@@ -248,6 +264,7 @@ impl<T> Positions<T> {
     /// Records the result of a successful fetch.
     pub(crate) fn fetched(&mut self, id: PartId, generation: Generation, outcome: FetchOutcome<T>) {
         let Some(part) = self.current(id, generation) else { return };
+        part.pending_seek = None;
         part.high_watermark = Some(outcome.high_watermark);
         part.state = FetchState::Fetching(outcome.next);
         if let Some((data, bytes)) = outcome.data {
@@ -271,9 +288,7 @@ impl<T> Positions<T> {
         let part = self.current(id, generation)?;
         part.not_before = now.saturating_add(backoff);
         let FetchState::Fetching(offset) = part.state else { return None };
-        // A reset now would move the position past records that the application has yet to take.
-        let must_wait = policy != OutOfRange::Fail && !part.buffered.is_empty();
-        if failure == FetchFailure::Retriable || must_wait {
+        if failure == FetchFailure::Retriable {
             return None;
         }
         part.state = match policy {

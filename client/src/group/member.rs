@@ -115,6 +115,11 @@ impl Member {
         &self.owned
     }
 
+    /// Returns the owned partitions of one topic.
+    pub(crate) fn owned_of(&self, topic: TopicId) -> impl Iterator<Item = (TopicId, i32)> {
+        self.owned.range((topic, i32::MIN)..=(topic, i32::MAX)).copied()
+    }
+
     /// Applies a heartbeat response.
     pub(crate) fn on_heartbeat(&mut self, on_heartbeat: HeartbeatResponse) {
         if let Some(id) = on_heartbeat.member_id {

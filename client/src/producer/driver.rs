@@ -1,6 +1,7 @@
 //! The producer's background task: performs the accumulator's actions and feeds the results back.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use runtime::{Nanos, TaskClass};
 
@@ -10,6 +11,9 @@ use super::send_queue::{QueuedBatch, SendQueue};
 use crate::accumulator::{Action, BatchId, BatchResponse, SlotId};
 use crate::cluster::MissingTopic;
 use crate::error::{ClientError, SendError};
+
+/// An older topic id may have another name by now. Brokers detect that only for this long.
+const TOPIC_ID_AGE_MAX: Duration = Duration::from_secs(600);
 
 impl Shared {
     /// Drives the accumulator until the producer is closed and all records are complete.
@@ -80,7 +84,7 @@ impl Shared {
             transactions.mark_sent();
         }
         let partition = self.partitions.borrow()[slot.index()].clone();
-        let view = self.cluster.cached_topic(&partition.topic);
+        let view = self.cluster.recent_topic(&partition.topic, TOPIC_ID_AGE_MAX);
         if self.cluster.fresh_topic(&partition.topic).is_none() {
             self.refresh(slot);
         }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use protocol::epoch::ProducerEpoch;
 use protocol::error_code::ErrorCode;
-use protocol::ids::ProducerId;
+use protocol::ids::{ProducerId, TopicId};
 use protocol::kafka::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use protocol::kafka::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
@@ -168,6 +168,7 @@ pub(super) async fn commit_offsets(
         };
         topics.entry(&one.topic).or_default().push(partition);
     }
+    let has_ids = topics.keys().all(|name| member.topic_ids.contains_key(*name));
     let topics = topics.into_iter();
     let request = TxnOffsetCommitRequest {
         transactional_id: &writer.id,
@@ -179,14 +180,15 @@ pub(super) async fn commit_offsets(
         topics: topics
             .map(|(name, partitions)| TxnOffsetCommitRequestTopic {
                 name,
+                topic_id: member.topic_ids.get(name).copied().unwrap_or(TopicId::ZERO),
                 partitions,
-                ..Default::default()
             })
             .collect(),
         ..Default::default()
     };
     let newest = match writer.version {
         TransactionVersion::V1 => COMMIT_BY_NAME - 1,
+        TransactionVersion::V2 if has_ids => COMMIT_BY_NAME + 1,
         TransactionVersion::V2 => COMMIT_BY_NAME,
     };
     let (reply, version) = transport.send_kafka(&request, newest).await?;

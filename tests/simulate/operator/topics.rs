@@ -229,6 +229,8 @@ impl Operator<'_> {
         let consumer = Consumer::new(&connect(&self.world, false).await, config);
         let end = load.model().acknowledged_end(&topic.partition(0));
         consumer.assign(&topic.name, 0, Seek::Offset(end)).await.ok()?;
-        Some(consumer)
+        // The position belongs to a topic id once a fetch has succeeded.
+        self.world.sleep(Duration::from_secs(1)).await;
+        consumer.high_watermark(&topic.name, 0).map(|_| consumer)
     }
 }

@@ -267,9 +267,9 @@ fn append(
     })
 }
 
-fn may_use_former_name(request: &Request, image: &Image, topic: &TopicWalk<'_>) -> bool {
-    image.former_name_ended_ms(topic.topic_id).is_some_and(|ended_ms| {
-        request.caller.renamed_topics.must_reject(&request.shard.world, topic.topic_id, ended_ms)
+fn may_use_former_name(request: &Request, image: &Image, topic: &Topic) -> bool {
+    image.former_name_ended_ms(topic.id).is_some_and(|ended_ms| {
+        request.caller.renamed_topics.must_reject(&request.shard.world, topic.id, ended_ms)
     })
 }
 
@@ -290,9 +290,6 @@ fn append_topic(
 
     let request_error = match authorizer.authorize_topic_name(Operation::Write, topic.name, known) {
         false => request_error.or(Some(ErrorCode::TopicAuthorizationFailed)),
-        true if by_id && produce.has_response() && may_use_former_name(request, &image, topic) => {
-            request_error.or(Some(renamed_topics::ERROR))
-        }
         true => request_error,
     };
 
@@ -319,6 +316,10 @@ fn append_topic(
             }
             (Some((topic, index)), Some(records)) => {
                 let id = TopicPartition { topic: topic.id, index };
+                if by_id && may_use_former_name(request, &image, topic) && produce.has_response() {
+                    produce.reject(renamed_topics::reject(shard, id, records));
+                    continue;
+                }
                 request.caller.stats.on_produced(topic.id, records.len());
                 if request.version.number < RECORD_BATCH_VERSION && legacy::is_message_set(records)
                 {

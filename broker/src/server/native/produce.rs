@@ -79,7 +79,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
             (Some(code), _) => produce.reject(with_message(code)),
             (None, Some(Some(error))) => produce.reject(error.clone()),
             (None, _) if may_use_former_name(partition.topic) => {
-                produce.reject(renamed_topics::ERROR.into());
+                produce.reject(renamed_topics::reject(shard, partition, batch));
             }
             (None, _) => {
                 request.connection.stats().on_produced(partition.topic, batch.len());

@@ -129,10 +129,11 @@ fn a_reset_waits_until_the_buffered_records_are_taken() {
     let part = positions.assign(Seek::Offset(3));
     let (_, generation) = fetch_of(positions.next_request(part, 0));
     positions.fetched(part, generation, outcome("buffered", 1, 5));
-    assert_eq!(positions.failed(part, generation, (0, FetchFailure::OutOfRange)), None);
-    assert_eq!(fetch_of(positions.next_request(part, 10 * MS)).0, 5);
-    assert_eq!(positions.take(), Some((part, "buffered")));
     assert_eq!(positions.failed(part, generation, (0, FetchFailure::OutOfRange)), Some(5));
+    assert_eq!(positions.next_request(part, 10 * MS), None);
+    assert_eq!(positions.take(), Some((part, "buffered")));
+    let lookup = NextRequest::Lookup { seek: Seek::Latest, generation };
+    assert_eq!(positions.next_request(part, 10 * MS), Some(lookup));
 }
 
 #[test]
