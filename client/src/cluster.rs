@@ -191,6 +191,16 @@ impl Cluster {
         }
     }
 
+    /// Removes a topic's cached metadata, so that nothing uses its id until it is fetched again.
+    pub(crate) fn forget_topic(&self, name: &str) {
+        self.0.topics.borrow_mut().remove(name);
+    }
+
+    /// Fetches the metadata of several topics in one request.
+    pub(crate) async fn named_topics(&self, names: &[&str]) -> Result<Metadata, ClientError> {
+        self.fetch_metadata(TopicSelection::Named { names, auto_create: false }).await
+    }
+
     /// Fetches the current list of brokers.
     pub(crate) async fn refresh_view(&self) -> Result<ClusterView, ClientError> {
         let none = TopicSelection::Named { names: &[], auto_create: false };

@@ -134,6 +134,8 @@ impl GroupConsumer {
             failure: RefCell::default(),
             is_closed: Cell::new(false),
         });
+        // One request fills the cache. The loop retries and reports whatever failed.
+        drop(cluster.named_topics(topics).await);
         for topic in topics {
             cluster.topic(topic).await?;
         }
@@ -296,14 +298,14 @@ impl GroupConsumer {
     /// released, and the next `poll` assigns them again.
     async fn find_names(&self) -> Result<(), ClientError> {
         let shared = &self.shared;
-        let mut found = BTreeMap::new();
-        for topic in &shared.topics {
-            shared.cluster.invalidate_topic(topic);
-            match shared.cluster.topic(topic).await {
-                Err(ClientError::NoSuchTopic(_)) => {}
-                view => drop(found.insert(view?.id(), topic.clone())),
-            }
-        }
+        let subscribed: Vec<&str> = shared.topics.iter().map(String::as_str).collect();
+        let topics = match shared.cluster.named_topics(&subscribed).await {
+            // Partitions without a name stay unassigned, so the next `poll` tries again.
+            Err(error) if is_transient(&error) => return Ok(()),
+            metadata => metadata?.topics,
+        };
+        let views = topics.iter().filter_map(|it| it.outcome.as_ref().ok());
+        let found: BTreeMap<_, _> = views.map(|it| (it.id(), it.topic.name.to_string())).collect();
         let mut renamed = shared.member.borrow().owned().clone();
         renamed.retain(|(id, _)| {
             found.get(id).is_some_and(|name| shared.names.borrow().get(id) != Some(name))

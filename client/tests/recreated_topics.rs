@@ -4,9 +4,9 @@ use std::error::Error;
 use std::time::Duration;
 
 use client::{
-    Admin, ClientError, Cluster, ClusterConfig, ConsumeError, Consumer, ConsumerConfig, Fetched,
-    GroupConfig, GroupConsumer, GroupOffset, NewTopic, OffsetQuery, OutOfRange, Producer,
-    ProducerConfig, Record, Seek,
+    Admin, ClientError, Cluster, ClusterConfig, ConfigChange, ConsumeError, Consumer,
+    ConsumerConfig, Fetched, GroupConfig, GroupConsumer, GroupOffset, NewTopic, OffsetQuery,
+    OutOfRange, Producer, ProducerConfig, Record, Seek, ShareConfig, ShareConsumer,
 };
 use runtime::World;
 
@@ -152,16 +152,39 @@ fn group_reads_a_topic_that_moves_to_another_subscribed_name() {
 }
 
 #[test]
+fn idle_share_consumer_does_not_follow_a_topic_to_its_new_name() {
+    client_doctests::run(&[("t", &[])], async |world| {
+        let cluster = connect(&world).await?;
+        let member = ShareConsumer::join(&cluster, "g", &["t"], ShareConfig::default()).await?;
+        assert!(member.poll(IDLE).await?.is_none());
+        world.sleep(IDLE).await;
+        let admin = Admin::new(&connect(&world).await?);
+        let change = ConfigChange::Set("share.auto.offset.reset".into(), "earliest".into());
+        admin.alter_group_configs("g", &[change]).await?;
+        let producer = Producer::new(&connect(&world).await?, ProducerConfig::default())?;
+        producer.send(Record::to("t").value("old")).await?.await?;
+        admin.delete_topic("t").await?;
+        admin.restore_topic("t", None, Some("old")).await?;
+        assert!(member.poll(IDLE).await?.is_none());
+        Ok(())
+    });
+}
+
+#[test]
 fn idle_producer_does_not_follow_a_topic_to_its_new_name() {
     let (kafka, native) = (ClusterConfig::default(), ClusterConfig::native("127.0.0.1:9192"));
-    for (config, idle_seconds) in [(kafka.clone(), 0), (native, 0), (kafka, 601)] {
-        client_doctests::run(&[("t", OLD)], async |world| {
+    for (config, idle_minutes) in [(kafka.clone(), 0), (native, 0), (kafka, 11)] {
+        client_doctests::run(&[("t", OLD), ("busy", &[])], async |world| {
             let cluster = Cluster::connect(&world, config).await?;
             let producer = Producer::new(&cluster, ProducerConfig::default())?;
             producer.prepare("t").await?;
             let admin = recreate(&world).await?;
             admin.restore_topic("t", None, Some("old")).await?;
-            world.sleep(Duration::from_secs(idle_seconds)).await;
+            for _ in 0..idle_minutes {
+                // A closed connection would make the producer refresh its metadata.
+                producer.send(Record::to("busy").value("")).await?.await?;
+                world.sleep(Duration::from_secs(60)).await;
+            }
             for (topic, before) in [("t", 3), ("old", 2)] {
                 producer.send(Record::to(topic).value("last")).await?.await?;
                 let end = admin.list_offset(topic, 0, OffsetQuery::Latest).await?.offset;

@@ -146,6 +146,14 @@ pub(crate) enum RequestError {
 }
 
 impl Request {
+    /// Whether the client may have `topic` cached under a former name; see `renamed_topics.rs`.
+    #[inline]
+    fn may_use_former_name(&self, image: &::metadata::Image, topic: protocol::TopicId) -> bool {
+        image.former_name_ended_ms(topic).is_some_and(|ended_ms| {
+            self.caller.renamed_topics.must_reject(&self.shard.world, topic, ended_ms)
+        })
+    }
+
     /// Decodes the body, borrowing from this request.
     pub(crate) fn decode<'a, T: Wire<'a>>(&'a self) -> Result<T, DecodeError> {
         let mut reader = self.body();

@@ -3,7 +3,7 @@
 //! Newer Produce requests carry only a topic id (KIP-516), which in Kafka never gets another name.
 //! After `topic restore --as`, a producer that has been idle since the deletion still maps the
 //! former name to that id. A request does not show this, so each connection gets a retriable error
-//! for a moment, which makes its client load the metadata again.
+//! for a moment, which makes its client load the metadata again. The same goes for ShareFetch.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,20 +30,20 @@ pub(super) fn reject(shard: &Rc<Shard>, id: TopicPartition, records: &[u8]) -> P
     ProduceError::new(ERROR, "the topic was restored under another name; refresh the metadata")
 }
 
-/// When a connection first wrote to each recently renamed topic, by the end of its former name.
+/// When a connection first used each recently renamed topic, by the end of its former name.
 #[derive(Default)]
 pub(crate) struct RenamedTopics(RefCell<BTreeMap<(i64, TopicId), Nanos>>);
 
 impl RenamedTopics {
-    /// Whether a write by id must be [rejected](reject), if the topic lost a name at `ended_ms`.
+    /// Whether a request by id must be rejected, if the topic lost a name at `ended_ms`.
     #[cold]
     pub(super) fn must_reject(&self, world: &World, topic: TopicId, ended_ms: i64) -> bool {
         let (now, oldest_ms) = (world.now(), world.wall_ms().saturating_sub(CACHED_FOR_MS));
-        let mut first_writes = self.0.borrow_mut();
-        while first_writes.first_key_value().is_some_and(|(key, _)| key.0 < oldest_ms) {
-            first_writes.pop_first();
+        let mut first_uses = self.0.borrow_mut();
+        while first_uses.first_key_value().is_some_and(|(key, _)| key.0 < oldest_ms) {
+            first_uses.pop_first();
         }
         ended_ms >= oldest_ms
-            && now.since(*first_writes.entry((ended_ms, topic)).or_insert(now)) < REJECTED_FOR
+            && now.since(*first_uses.entry((ended_ms, topic)).or_insert(now)) < REJECTED_FOR
     }
 }

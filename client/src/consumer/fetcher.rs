@@ -157,8 +157,14 @@ impl Shared {
         let topic = Rc::clone(topic);
         self.world().spawn(TaskClass::Serve, async move {
             if let Err(error) = shared.cluster.find_topic(&topic, MissingTopic::Fail).await {
-                if matches!(error, ClientError::NoSuchTopic(_) | ClientError::Rejected { .. }) {
-                    shared.report_error(error.into());
+                let is_from_group = shared.parts.borrow().iter().any(|it| it.is_from_group);
+                match error {
+                    // The group revokes the partitions, and assigns those of a new topic.
+                    ClientError::NoSuchTopic(_) if is_from_group => {}
+                    ClientError::NoSuchTopic(_) | ClientError::Rejected { .. } => {
+                        shared.report_error(error.into());
+                    }
+                    _ => {}
                 }
                 shared.world().sleep(shared.cluster.config().retry_backoff).await;
             }

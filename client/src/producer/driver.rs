@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use protocol::ErrorCode;
 use runtime::{Nanos, TaskClass};
 
 use super::Shared;
@@ -117,6 +118,10 @@ impl Shared {
         batch: BatchId,
         on_response: BatchResponse,
     ) {
+        if matches!(on_response, BatchResponse::Rejected(ErrorCode::LeaderNotAvailable, _)) {
+            // The id may have another name now, and the broker rejects it only for a second.
+            self.cluster.forget_topic(&self.partitions.borrow()[slot.index()].topic);
+        }
         let mut actions = Vec::new();
         let now = self.world().now().get();
         self.accumulator.borrow_mut().on_response(now, slot, (batch, on_response), &mut actions);

@@ -267,12 +267,6 @@ fn append(
     })
 }
 
-fn may_use_former_name(request: &Request, image: &Image, topic: &Topic) -> bool {
-    image.former_name_ended_ms(topic.id).is_some_and(|ended_ms| {
-        request.caller.renamed_topics.must_reject(&request.shard.world, topic.id, ended_ms)
-    })
-}
-
 fn append_topic(
     request: &Request,
     authorizer: &Authorizer,
@@ -316,7 +310,8 @@ fn append_topic(
             }
             (Some((topic, index)), Some(records)) => {
                 let id = TopicPartition { topic: topic.id, index };
-                if by_id && may_use_former_name(request, &image, topic) && produce.has_response() {
+                if by_id && request.may_use_former_name(&image, id.topic) && produce.has_response()
+                {
                     produce.reject(renamed_topics::reject(shard, id, records));
                     continue;
                 }

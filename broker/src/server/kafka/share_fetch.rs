@@ -124,18 +124,11 @@ async fn serve(
         return Ok((member_key, result));
     }
     shares::release_acquired(shard, &member_key, to_release).await;
-    if authorizer.is_enabled() {
-        // ACLs may have changed since a partition was added to the session.
-        let image = shard.view.image();
-        partitions.retain(|id| {
-            let allowed = authorizer.authorize_topic_id(Operation::Read, &image, id.topic);
-            if !allowed {
-                let code = ErrorCode::TopicAuthorizationFailed;
-                result.unknown.push((id.topic, id.index.get(), code));
-            }
-            allowed
-        });
-    }
+    partitions.retain(|id| {
+        let error = session_error(request, authorizer, id.topic);
+        result.unknown.extend(error.map(|code| (id.topic, id.index.get(), code)));
+        error.is_none()
+    });
     // Acknowledgements are applied even if the client is throttled.
     let now = shard.world.now();
     let quota_bytes = request.client_quotas.as_ref().map_or(u32::MAX, |it| it.fetch_bytes_max(now));
@@ -161,6 +154,15 @@ async fn serve(
         result.parts = partitions.into_iter().zip(parts).collect();
     }
     Ok((member_key, result))
+}
+
+/// Checks a topic's ACLs and name, which may have changed since it was added to the session.
+fn session_error(request: &Request, authorizer: &Authorizer, topic: TopicId) -> Option<ErrorCode> {
+    let image = request.shard.view.image();
+    if authorizer.is_enabled() && !authorizer.authorize_topic_id(Operation::Read, &image, topic) {
+        return Some(ErrorCode::TopicAuthorizationFailed);
+    }
+    request.may_use_former_name(&image, topic).then_some(ErrorCode::UnknownTopicId)
 }
 
 /// The key of the disconnect callback that closes this member's share session.
