@@ -5,6 +5,7 @@
 
 pub(crate) mod blocking;
 pub(crate) mod clock;
+mod cross_thread;
 pub(crate) mod descriptors;
 pub(crate) mod disk;
 pub(crate) mod engine;
@@ -20,7 +21,6 @@ mod models;
 pub(crate) mod net;
 mod observer;
 pub(crate) mod port;
-mod remote;
 pub(crate) mod resource_limits;
 pub(crate) mod sampler;
 pub(crate) mod shard;
@@ -57,7 +57,7 @@ pub(crate) struct Inner {
     pub(crate) recorder: Recorder,
     observer: observer::Observer,
     wall_offset: clock::WallOffset,
-    registration: remote::Registration,
+    registration: cross_thread::Registration,
     tasks: Rc<task::Tasks>,
     timers: timer::Timers,
     kernel: Rc<kernel::Kernel>,
@@ -75,8 +75,8 @@ pub(crate) struct Stop {
 }
 
 impl Inner {
-    fn remote(&self) -> &remote::Remote {
-        &self.registration.remote
+    fn loop_waker(&self) -> &cross_thread::LoopWaker {
+        &self.registration.loop_waker
     }
 }
 
@@ -92,7 +92,7 @@ impl World {
     }
 
     fn with(setup: kernel::Setup, shard: ShardId, config: &ShardsConfig) -> io::Result<Self> {
-        let registration = remote::Registration::register()?;
+        let registration = cross_thread::Registration::register()?;
         let blocking = Rc::new(blocking::BlockingPool::new(shard::cpus()));
         Ok(Self(Rc::new(Inner {
             shard,
@@ -102,7 +102,7 @@ impl World {
             observer: observer::Observer::default(),
             wall_offset: clock::WallOffset::default(),
             tasks: task::Tasks::new(registration.engine),
-            kernel: kernel::Kernel::new(config, setup, &registration.remote, &blocking)?,
+            kernel: kernel::Kernel::new(config, setup, &registration.loop_waker, &blocking)?,
             registration,
             timers: timer::Timers::default(),
             loop_state: engine::LoopState::default(),

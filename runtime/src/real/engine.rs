@@ -61,7 +61,7 @@ pub(crate) struct LoopState {
     /// overrun.
     pub(super) credit: Cell<i64>,
     /// Tasks woken by other threads.
-    remote_wakeups: RefCell<Vec<TaskId>>,
+    cross_thread_wakeups: RefCell<Vec<TaskId>>,
     pub(super) lag: Lag,
 }
 
@@ -227,7 +227,7 @@ impl World {
     fn poll_io(&self, mut now: Nanos) {
         let inner = &*self.0;
         let rounds = &inner.loop_state;
-        self.drain_remote_wakeups();
+        self.drain_cross_thread_wakeups();
         let mut wait = self.wait(now);
         if inner.recorder.is_enabled() {
             inner.observer.end_round(&inner.recorder, now);
@@ -243,9 +243,9 @@ impl World {
             inner.kernel.reap();
         } else {
             rounds.lag.record(now, now.since(rounds.polled_at.get()));
-            let sleeps = may_sleep && !self.spin(wait, now) && inner.remote().sleep();
+            let sleeps = may_sleep && !self.spin(wait, now) && inner.loop_waker().sleep();
             if sleeps {
-                inner.kernel.poll_wakeups(inner.remote().event());
+                inner.kernel.poll_wakeups(inner.loop_waker().event());
             }
             inner.kernel.enter(if sleeps { wait } else { Wait::No });
             let mut sleep_start = now;
@@ -256,7 +256,7 @@ impl World {
                 sleep_start = blocked.end;
             }
             if may_sleep {
-                inner.remote().awake();
+                inner.loop_waker().awake();
                 let deadline =
                     if let Wait::AtMost(time) = wait { sleep_start + time } else { Nanos::MAX };
                 now = clock::now();
@@ -267,7 +267,7 @@ impl World {
                 now = self.account(EVENT_LOOP, 0);
             }
             rounds.polled_at.set(now);
-            self.drain_remote_wakeups();
+            self.drain_cross_thread_wakeups();
         }
         inner.kernel.dispatch();
         if let Some(late) = inner.timers.expire(now) {
@@ -316,7 +316,7 @@ impl World {
             Wait::No => Duration::ZERO,
         };
         while !most.is_zero() {
-            if self.0.kernel.has_events() || self.0.remote().is_notified() {
+            if self.0.kernel.has_events() || self.0.loop_waker().is_notified() {
                 return true;
             }
             if clock::now().since(started_at) >= most {
@@ -328,16 +328,16 @@ impl World {
     }
 
     #[inline]
-    fn drain_remote_wakeups(&self) {
-        if self.0.remote().is_notified() {
-            self.take_remote_wakeups();
+    fn drain_cross_thread_wakeups(&self) {
+        if self.0.loop_waker().is_notified() {
+            self.take_cross_thread_wakeups();
         }
     }
 
     #[inline(never)]
-    fn take_remote_wakeups(&self) {
-        let mut called = self.0.loop_state.remote_wakeups.borrow_mut();
-        self.0.remote().take(&mut called);
+    fn take_cross_thread_wakeups(&self) {
+        let mut called = self.0.loop_state.cross_thread_wakeups.borrow_mut();
+        self.0.loop_waker().take(&mut called);
         called.drain(..).for_each(|id| self.0.tasks.wake(id));
     }
 

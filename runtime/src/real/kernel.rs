@@ -38,9 +38,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::blocking::BlockingPool;
+use super::cross_thread::LoopWaker;
 use super::disk::Descriptor;
 use super::machine::UringUnavailable;
-use super::remote::Remote;
 use super::source::{Direction, Source};
 use crate::{Chunk, IoBackend, ShardsConfig};
 use epoll::Epoll;
@@ -94,10 +94,10 @@ impl Kernel {
     pub(super) fn new(
         config: &ShardsConfig,
         setup: Setup,
-        remote: &Arc<Remote>,
+        loop_waker: &Arc<LoopWaker>,
         blocking: &Rc<BlockingPool>,
     ) -> io::Result<Rc<Self>> {
-        let epoll = || Epoll::new(Files::new(setup.aio, remote, blocking)).map(Backend::Epoll);
+        let epoll = || Epoll::new(Files::new(setup.aio, loop_waker, blocking)).map(Backend::Epoll);
         let (backend, unavailable) = match config.io {
             Some(IoBackend::Epoll) => (epoll()?, None),
             Some(IoBackend::Uring) => (Backend::Uring(Uring::new(setup)?), None),

@@ -21,7 +21,7 @@ mod sound {
         pub(super) use loom::sync::Mutex;
         pub(super) use loom::sync::atomic::{AtomicBool, Ordering, fence};
     }
-    #[path = "remote/calls.rs"]
+    #[path = "cross_thread/calls.rs"]
     pub(super) mod calls;
     #[path = "mesh/notifier.rs"]
     pub(super) mod notifier;
@@ -35,7 +35,7 @@ mod unfenced {
 
         pub(super) fn fence(_order: Ordering) {}
     }
-    #[path = "remote/calls.rs"]
+    #[path = "cross_thread/calls.rs"]
     pub(super) mod calls;
     #[path = "mesh/notifier.rs"]
     pub(super) mod notifier;
@@ -133,12 +133,12 @@ fn notifier_without_fences_loses_a_wakeup() {
 }
 
 #[test]
-fn remote_wakeup_is_never_lost_while_falling_asleep() {
+fn cross_thread_wakeup_is_never_lost_while_falling_asleep() {
     wakeups_are_received!(sound::calls::WakeupQueue<u8>);
 }
 
 #[test]
 #[should_panic(expected = "deadlock")]
-fn remote_wakeup_without_fences_is_lost() {
+fn cross_thread_wakeup_without_fences_is_lost() {
     wakeups_are_received!(unfenced::calls::WakeupQueue<u8>);
 }

@@ -12,7 +12,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, RawWaker, RawWakerVTable, Waker};
 
-use super::remote;
+use super::cross_thread;
 use crate::TaskClass;
 use crate::recorder::{Purpose, Recorder, TaskTag};
 
@@ -56,7 +56,7 @@ impl TaskId {
             _ => false,
         });
         if here != Ok(true) {
-            remote::wake(self);
+            cross_thread::wake(self);
         }
     }
 

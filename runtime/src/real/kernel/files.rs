@@ -22,7 +22,7 @@ use super::transfer::{Operation, OperationKind};
 use crate::Map;
 use crate::real::blocking::BlockingPool;
 use crate::real::clock;
-use crate::real::remote::Remote;
+use crate::real::cross_thread::LoopWaker;
 use crate::recorder::{STALL_MIN, Span};
 
 /// Maximum AIO operations in flight; the rest are queued. The limit for all processes of a host
@@ -45,11 +45,11 @@ pub(super) struct Files {
 
 impl Files {
     /// If `aio` is false, all operations run on the blocking pool.
-    pub(super) fn new(aio: bool, remote: &Arc<Remote>, blocking: &Rc<BlockingPool>) -> Self {
+    pub(super) fn new(aio: bool, loop_waker: &Arc<LoopWaker>, blocking: &Rc<BlockingPool>) -> Self {
         let finished = Arc::new(Finished {
             completions: Mutex::default(),
             any: AtomicBool::new(false),
-            remote: remote.clone(),
+            loop_waker: loop_waker.clone(),
         });
         Self {
             aio: OnceCell::new(),
@@ -176,7 +176,7 @@ struct Threads {
 struct Finished {
     completions: Mutex<Vec<Completion>>,
     any: AtomicBool,
-    remote: Arc<Remote>,
+    loop_waker: Arc<LoopWaker>,
 }
 
 impl Threads {
@@ -193,7 +193,7 @@ impl Finished {
         let completion = Completion { slot: slot.into(), result, more: false };
         self.completions.lock().unwrap_or_else(PoisonError::into_inner).push(completion);
         self.any.store(true, Ordering::SeqCst);
-        self.remote.notify();
+        self.loop_waker.notify();
     }
 
     fn take(&self, into: &mut Vec<Completion>) {

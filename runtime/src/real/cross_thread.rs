@@ -18,7 +18,7 @@ use super::task::TaskId;
 use super::threads;
 
 /// The handle through which other threads wake an event loop.
-pub(crate) struct Remote {
+pub(crate) struct LoopWaker {
     woken: WakeupQueue<TaskId>,
     event: OwnedFd,
     /// Cleared before the engine number can be reused.
@@ -26,39 +26,40 @@ pub(crate) struct Remote {
 }
 
 /// All event loops of this process, indexed by engine number.
-static ENGINES: RwLock<Vec<Option<Arc<Remote>>>> = RwLock::new(Vec::new());
+static ENGINES: RwLock<Vec<Option<Arc<LoopWaker>>>> = RwLock::new(Vec::new());
 
 thread_local! {
     /// The entries of `ENGINES` that this thread has used. Even a read lock is a write to one cache
     /// line, for which all shards would compete on every cross-shard message.
-    static KNOWN: RefCell<Vec<Weak<Remote>>> = const { RefCell::new(Vec::new()) };
+    static KNOWN: RefCell<Vec<Weak<LoopWaker>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// An event loop's entry in `ENGINES`. Removed on drop.
 pub(super) struct Registration {
     pub(super) engine: u16,
-    pub(super) remote: Arc<Remote>,
+    pub(super) loop_waker: Arc<LoopWaker>,
 }
 
 impl Registration {
     pub(super) fn register() -> io::Result<Self> {
         let is_registered = AtomicBool::new(true);
-        let remote = Arc::new(Remote { woken: WakeupQueue::new(), event: event()?, is_registered });
+        let loop_waker =
+            Arc::new(LoopWaker { woken: WakeupQueue::new(), event: event()?, is_registered });
         let mut engines = ENGINES.write().unwrap_or_else(PoisonError::into_inner);
         let at = engines.iter().position(Option::is_none).unwrap_or(engines.len());
         let engine = u16::try_from(at).map_err(|_too_large| io::Error::other("too many shards"))?;
         if at == engines.len() {
             engines.push(None);
         }
-        engines[at] = Some(remote.clone());
-        Ok(Self { engine, remote })
+        engines[at] = Some(loop_waker.clone());
+        Ok(Self { engine, loop_waker })
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
         let mut engines = ENGINES.write().unwrap_or_else(PoisonError::into_inner);
-        self.remote.is_registered.store(false, Ordering::Release);
+        self.loop_waker.is_registered.store(false, Ordering::Release);
         engines[usize::from(self.engine)] = None;
     }
 }
@@ -68,27 +69,27 @@ impl Drop for Registration {
 pub(super) fn wake(task: TaskId) {
     let engine = usize::from(task.engine());
     let known = KNOWN.try_with(|known| known.borrow().get(engine)?.upgrade()).ok().flatten();
-    let known = known.filter(|remote| remote.is_registered.load(Ordering::Acquire));
-    if let Some(remote) = known.or_else(|| look_up(engine)) {
-        remote.wake(task);
+    let known = known.filter(|loop_waker| loop_waker.is_registered.load(Ordering::Acquire));
+    if let Some(loop_waker) = known.or_else(|| look_up(engine)) {
+        loop_waker.wake(task);
     }
 }
 
 #[cold]
-fn look_up(engine: usize) -> Option<Arc<Remote>> {
-    let remote = ENGINES.read().unwrap_or_else(PoisonError::into_inner).get(engine)?.clone()?;
+fn look_up(engine: usize) -> Option<Arc<LoopWaker>> {
+    let loop_waker = ENGINES.read().unwrap_or_else(PoisonError::into_inner).get(engine)?.clone()?;
     // Fails only while the thread exits.
     let _cached = KNOWN.try_with(|known| {
         let mut known = known.borrow_mut();
         if known.len() <= engine {
             known.resize_with(engine + 1, Weak::new);
         }
-        known[engine] = Arc::downgrade(&remote);
+        known[engine] = Arc::downgrade(&loop_waker);
     });
-    Some(remote)
+    Some(loop_waker)
 }
 
-impl Remote {
+impl LoopWaker {
     fn wake(&self, task: TaskId) {
         if self.woken.put(task) {
             raise(&self.event);
@@ -108,7 +109,7 @@ impl Remote {
         &self.event
     }
 
-    /// Whether a wake-up arrived since the last [`Remote::take`].
+    /// Whether a wake-up arrived since the last [`LoopWaker::take`].
     #[inline]
     pub(super) fn is_notified(&self) -> bool {
         self.woken.any()
