@@ -18,13 +18,13 @@ use storage::AbortedTransaction;
 use super::partition::SharePartition;
 use super::records;
 use super::sessions::ShareMemberKey;
+use super::settings::GroupSettings;
 use super::states::SharePartitionKey;
 use super::wakeup::{ObservedState, PendingAcks, wakeups};
 use super::window::{AcquireRequest, AcquiredRecords, Batch, Window};
-use crate::partitions::read::Tier;
 use crate::partitions::read::cancellation::CancellationToken;
-use crate::partitions::read::wait_for_any;
 use crate::partitions::read::walk::{BatchIter, BatchPosition};
+use crate::partitions::read::{PartitionFetchResult, Tier, wait_for_any};
 use crate::partitions::response::RecordSlice;
 use crate::partitions::tiered;
 use crate::shard::Shard;
@@ -416,30 +416,14 @@ async fn acquire_from_partition(
             seen.available_bytes = if is_all { found.bytes } else { usize::MAX };
             break;
         }
-        let now = shard.world.now();
-        if now < params.deadline {
-            let gather_deadline =
-                |it: &Window| it.gathers_until(now, budget.records, end, &settings.window_config);
-            let may_gather = settings.in_key_order && now < params.gathers_until;
-            let gather_deadline =
-                if may_gather { share.inspect(gather_deadline).flatten() } else { None };
-            let yields = || share.readers.borrow_mut().yields_until(now, &request.member);
-            if let Some(until) = gather_deadline.or_else(yields) {
-                return Ok(FetchedSharePartition::empty(ObservedState {
-                    end: None,
-                    retry_at: Some(until),
-                    ..seen
-                }));
-            }
+        if let Some(until) = delayed_until(shard, share, params, &settings, budget.records, end) {
+            (seen.end, seen.retry_at) = (None, Some(until));
+            break;
         }
-        let reach = |it: &Window| it.read_span(from, budget.records, &settings.window_config);
-        let reach = if settings.inspects_records() { share.inspect(reach) } else { None };
-        let records = usize::try_from(reach.unwrap_or(budget.records)).unwrap_or(usize::MAX);
-        let bytes = records.saturating_mul(share.record_bytes.get()).saturating_mul(5) / 4;
-        let bytes = bytes.clamp(READ_BYTES.start, READ_BYTES.end).min(budget.bytes);
+        let bytes = estimate_read_bytes(share, &settings, from, budget);
         // The size estimate must not be the reason why a batch does not fit.
         let bytes = if params.at_least_one { bytes } else { budget.bytes };
-        let mut found =
+        let found =
             partition.visible(committed).read(shard, from, bytes, params.at_least_one).await;
         if found.error == ErrorCode::OffsetOutOfRange {
             // The log's start or end has moved in the meantime.
@@ -459,59 +443,103 @@ async fn acquire_from_partition(
         if !share.readers.borrow().has(&request.member) {
             return Ok(FetchedSharePartition::session_ended());
         }
-        found.aborted.sort_unstable();
-        let mut positions = Vec::new();
-        let mut filter = TransactionFilter { aborted: &found.aborted, open: Vec::new() };
-        let walk = BatchIter::new(&found.pieces);
-        let (now, config) = (shard.now(), &settings.window_config);
-        let mut opened = Vec::new();
-        let acquired = if settings.inspects_records() {
-            positions.extend(walk);
-            share.update(shard, |it| {
-                let batches = positions.iter().map(|one| {
-                    let free = it.available_ranges(one.first, one.last);
-                    let (is_deliverable, seen) =
-                        (filter.is_deliverable(one), it.record_locations(&free));
-                    records::FetchedBatch { position: one.clone(), is_deliverable, free, seen }
-                });
-                let batches = batches.collect();
-                let single = records::split_into_records(
-                    &found.pieces,
-                    batches,
-                    (&settings, now),
-                    &mut opened,
-                );
-                it.acquire(now.at, &request, (from, single), config)
-            })?
-        } else {
-            let batches = walk.map(|one| {
-                let batch = Batch::whole(one.first, one.last, filter.is_deliverable(&one));
-                positions.push(one);
-                batch
-            });
-            share.update(shard, |it| it.acquire(now.at, &request, (from, batches), config))?
-        };
-        if acquired.is_empty() {
-            // If this is the last round, records may follow immediately, so retry soon.
-            seen.retry_at = Some(now.at + EMPTY_READ_BACKOFF);
-            continue;
+        if let Some(part) = acquire_batches(shard, share, &settings, &request, from, found)? {
+            seen.is_drained = share.is_drained(&settings);
+            return Ok(FetchedSharePartition { seen, ..part });
         }
-        share.readers.borrow_mut().served(&request.member);
-        seen.is_drained = share.is_drained(&settings);
-        let pieces = records::select_acquired(&found.pieces, &positions, &acquired, &opened);
-        let bytes = pieces.iter().map(|piece| piece.as_slice().len()).sum();
-        let read =
-            positions.iter().map(|one| usize::try_from(one.last - one.first + 1).unwrap_or(0));
-        let record_bytes =
-            positions.last().map_or(0, |one| one.bytes.end) / read.sum::<usize>().max(1);
-        let part = FetchedSharePartition { error: ErrorCode::None, pieces, bytes, acquired, seen };
-        share.record_bytes.set(record_bytes + 1);
-        share.partition.traffic.read(bytes);
-        shard.metrics.topics.sent(share.partition.id.topic, bytes);
-        shard.metrics.add(Count::ShareRecords, u64::try_from(part.records()).unwrap_or(0));
-        return Ok(part);
+        // If this is the last round, records may follow immediately, so retry soon.
+        seen.retry_at = Some(shard.world.now() + EMPTY_READ_BACKOFF);
     }
     Ok(FetchedSharePartition::empty(seen))
+}
+
+/// Returns until when the member waits although records are available: for more records to gather,
+/// or for another member to be served first.
+fn delayed_until(
+    shard: &Shard,
+    share: &SharePartition,
+    params: &ShareFetchParams,
+    settings: &GroupSettings,
+    records: i64,
+    end: i64,
+) -> Option<Nanos> {
+    let now = shard.world.now();
+    if now >= params.deadline {
+        return None;
+    }
+    let gathers_until = |it: &Window| it.gathers_until(now, records, end, &settings.window_config);
+    let may_gather = settings.in_key_order && now < params.gathers_until;
+    let until = if may_gather { share.inspect(gathers_until).flatten() } else { None };
+    until.or_else(|| share.readers.borrow_mut().yields_until(now, &params.member.member))
+}
+
+/// Estimates how many bytes at offset `from` contain the records that `budget` allows.
+fn estimate_read_bytes(
+    share: &SharePartition,
+    settings: &GroupSettings,
+    from: i64,
+    budget: AcquireBudget,
+) -> usize {
+    let reach = |it: &Window| it.read_span(from, budget.records, &settings.window_config);
+    let reach = if settings.inspects_records() { share.inspect(reach) } else { None };
+    let records = usize::try_from(reach.unwrap_or(budget.records)).unwrap_or(usize::MAX);
+    let bytes = records.saturating_mul(share.record_bytes.get()).saturating_mul(5) / 4;
+    bytes.clamp(READ_BYTES.start, READ_BYTES.end).min(budget.bytes)
+}
+
+/// Acquires the available records among the batches read at offset `from`, or returns `None` if
+/// there are none. The caller sets the result's `seen`.
+fn acquire_batches(
+    shard: &Rc<Shard>,
+    share: &Rc<SharePartition>,
+    settings: &GroupSettings,
+    request: &AcquireRequest,
+    from: i64,
+    mut found: PartitionFetchResult,
+) -> Result<Option<FetchedSharePartition>, ErrorCode> {
+    found.aborted.sort_unstable();
+    let mut positions = Vec::new();
+    let mut filter = TransactionFilter { aborted: &found.aborted, open: Vec::new() };
+    let walk = BatchIter::new(&found.pieces);
+    let (now, config) = (shard.now(), &settings.window_config);
+    let mut opened = Vec::new();
+    let acquired = if settings.inspects_records() {
+        positions.extend(walk);
+        share.update(shard, |it| {
+            let batches = positions.iter().map(|one| {
+                let free = it.available_ranges(one.first, one.last);
+                let (is_deliverable, seen) =
+                    (filter.is_deliverable(one), it.record_locations(&free));
+                records::FetchedBatch { position: one.clone(), is_deliverable, free, seen }
+            });
+            let batches = batches.collect();
+            let single =
+                records::split_into_records(&found.pieces, batches, (settings, now), &mut opened);
+            it.acquire(now.at, request, (from, single), config)
+        })?
+    } else {
+        let batches = walk.map(|one| {
+            let batch = Batch::whole(one.first, one.last, filter.is_deliverable(&one));
+            positions.push(one);
+            batch
+        });
+        share.update(shard, |it| it.acquire(now.at, request, (from, batches), config))?
+    };
+    if acquired.is_empty() {
+        return Ok(None);
+    }
+    share.readers.borrow_mut().served(&request.member);
+    let pieces = records::select_acquired(&found.pieces, &positions, &acquired, &opened);
+    let bytes = pieces.iter().map(|piece| piece.as_slice().len()).sum();
+    let read = positions.iter().map(|one| usize::try_from(one.last - one.first + 1).unwrap_or(0));
+    let record_bytes = positions.last().map_or(0, |one| one.bytes.end) / read.sum::<usize>().max(1);
+    let seen = ObservedState::default();
+    let part = FetchedSharePartition { error: ErrorCode::None, pieces, bytes, acquired, seen };
+    share.record_bytes.set(record_bytes + 1);
+    share.partition.traffic.read(bytes);
+    shard.metrics.topics.sent(share.partition.id.topic, bytes);
+    shard.metrics.add(Count::ShareRecords, u64::try_from(part.records()).unwrap_or(0));
+    Ok(Some(part))
 }
 
 /// Identifies the batches to skip: transaction markers and batches of aborted transactions.
