@@ -10,7 +10,7 @@ use tests::layout::Partition;
 use tests::load::{Load, LoadSpec};
 use tests::seeded::SeededRng;
 
-use crate::cuts::Dropped;
+use crate::network::Dropped;
 use crate::{FAULTS, Fault, WITHIN, damage, print_line, recreate_dir, replicas, sockets};
 
 /// A fault is injected at a random time up to this long after every partition has accepted a

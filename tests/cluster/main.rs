@@ -4,15 +4,15 @@
 //! Producers with `acks=all` and consumers from several client libraries run through every fault,
 //! and each partition must accept records while a node is down. Finally a fresh consumer reads
 //! everything: no acknowledged record may be lost, duplicated (with idempotence) or reordered, and
-//! all replicas must be identical. With `--grow` there are no faults; one broker joins and another
-//! leaves. With `--begin` the cluster starts as a single broker.
+//! all replicas must be identical. With `--expand` there are no faults; one broker joins and
+//! another leaves. With `--convert` the cluster starts as a single broker.
 
-mod begin;
-mod cuts;
+mod conversion;
 mod damage;
+mod expansion;
 mod fault;
 mod fault_injector;
-mod grow;
+mod network;
 mod replicas;
 mod sockets;
 mod upgrade;
@@ -67,12 +67,12 @@ struct Options {
     faults: Vec<Fault>,
     /// Inject no faults: add a fourth broker, then drain and stop an old one.
     #[arg(long, conflicts_with_all = ["rounds", "faults"])]
-    grow: bool,
+    expand: bool,
     /// Start with one broker, grow it into a cluster, and kill the original broker.
-    #[arg(long, conflicts_with_all = ["rounds", "faults", "grow", "hosts"])]
-    begin: bool,
+    #[arg(long, conflicts_with_all = ["rounds", "faults", "expand", "hosts"])]
+    convert: bool,
     /// Start with this older binary, do a rolling upgrade, roll back, upgrade again and finalize.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["rounds", "faults", "grow", "begin", "hosts"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["rounds", "faults", "expand", "convert", "hosts"])]
     older: Option<PathBuf>,
     /// Give each node its own host and also inject network partitions. Requires network namespaces.
     #[arg(long)]
@@ -104,7 +104,7 @@ fn main() -> ExitCode {
 
 fn run(options: &Options) -> io::Result<bool> {
     let seed = options.seed.unwrap_or_else(|| u64::from(std::process::id()));
-    let what = match (options.grow, options.begin, &options.older) {
+    let what = match (options.expand, options.convert, &options.older) {
         (true, ..) => "growing".into(),
         (_, true, _) => "beginning with one broker".into(),
         (.., Some(_)) => "upgrading".into(),
@@ -116,7 +116,7 @@ fn run(options: &Options) -> io::Result<bool> {
     let arguments = vec!["--shards".into(), options.shards.to_string()];
     let needs_hosts = options.hosts || options.faults.iter().any(|fault| fault.needs_hosts());
     let network = needs_hosts.then(Network::new).transpose()?;
-    let cluster = if options.begin {
+    let cluster = if options.convert {
         Cluster::start_standalone(&dir, arguments, &mut seeded)?
     } else {
         let program = options.older.clone();
@@ -132,7 +132,7 @@ fn run(options: &Options) -> io::Result<bool> {
     };
     // Includes brokers that have not been started yet.
     let bootstrap: Vec<String> = cluster.brokers.iter().map(|it| it.plan.bootstrap()).collect();
-    let (replicas, in_sync_min) = if options.begin { (1, 1) } else { (3, 2) };
+    let (replicas, in_sync_min) = if options.convert { (1, 1) } else { (3, 2) };
     let spec =
         LoadSpec::mixed(bootstrap.join(","), &dir).acks_all().replicated(replicas, in_sync_min);
     let mut spec = spec.sized(SIZE, SEGMENT_BYTES);
@@ -143,12 +143,12 @@ fn run(options: &Options) -> io::Result<bool> {
 
     // Keyed by the length of the fault number first, so that F2 sorts before F10.
     let mut marks: BTreeMap<(usize, &str, &str), u64> = BTreeMap::new();
-    if options.grow {
-        grow::grow_and_shrink(&mut injector)?;
-        marks.extend(grow::MARKS.map(|name| ((0, "", name), 1)));
-    } else if options.begin {
-        begin::become_a_cluster(&mut injector)?;
-        marks.extend(begin::MARKS.map(|name| ((0, "", name), 1)));
+    if options.expand {
+        expansion::grow_and_shrink(&mut injector)?;
+        marks.extend(expansion::MARKS.map(|name| ((0, "", name), 1)));
+    } else if options.convert {
+        conversion::become_a_cluster(&mut injector)?;
+        marks.extend(conversion::MARKS.map(|name| ((0, "", name), 1)));
     } else if let Some(older) = &options.older {
         upgrade::upgrade_rollback_and_finalize(&mut injector, older)?;
     } else {
@@ -183,7 +183,7 @@ fn verify(injector: FaultInjector, options: &Options) -> io::Result<bool> {
         member.stop()?;
     }
 
-    let least = if options.grow || options.begin || options.older.is_some() {
+    let least = if options.expand || options.convert || options.older.is_some() {
         PROGRESS
     } else {
         options.rounds * PROGRESS
@@ -198,7 +198,7 @@ fn verify(injector: FaultInjector, options: &Options) -> io::Result<bool> {
     if options.gap_max.is_some_and(|limit| longest > limit.into()) {
         complaints.push(format!("a partition had no acknowledgement for {longest} ms"));
     }
-    complaints.extend(unexpected_failures(&history, options.grow));
+    complaints.extend(unexpected_failures(&history, options.expand));
     complaints.iter().for_each(|complaint| print_line(complaint));
     Ok(report.passed() && complaints.is_empty())
 }
