@@ -38,7 +38,7 @@ pub use objects::{
 pub use real::descriptors::{DescriptorShares, descriptor_waits};
 pub use real::machine::raise_open_files;
 pub use real::resource_limits::ResourceLimits;
-pub use real::signal::{block_stop_signals, send_stop_signal};
+pub use real::signal::{block_stop_signals, has_received_stop_signal, send_stop_signal};
 pub use real::usage::ProcessUsage;
 pub use shard::{
     IoBackend, RunningShards, ShardContext, ShardsConfig, StopHandle, UnknownIoBackend, block_on,

@@ -128,7 +128,7 @@ impl Shared {
 }
 
 /// Runs a broker until it receives SIGTERM or SIGINT. `on_ready` is called once, when clients can
-/// connect.
+/// connect. Both signals remain blocked in the calling thread.
 ///
 /// # Errors
 /// Fails if the broker cannot start (see [`StartError`]) or a shard fails. A failed start leaves
@@ -156,11 +156,14 @@ fn run_inner(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErr
     [config.kafka, config.native, config.admin] = claims.each_ref().map(PortClaim::addr);
     let _others = listeners::claim(&mut config)?;
     let machine = |error: io::Error| StartError::Machine(error.to_string());
+    // A blocked signal stays pending until the shards run. In a container, where the broker is
+    // process 1, the kernel would otherwise discard it.
+    runtime::block_stop_signals().map_err(machine)?;
     let cluster = match config.cluster_id.take() {
         Some(known) => known,
         None => match fetch_cluster_id(&config.membership, config.io)? {
-            Some(cluster_id) => cluster_id,
-            None => return Ok(()),
+            Some(cluster_id) if !runtime::has_received_stop_signal() => cluster_id,
+            Some(_) | None => return Ok(()),
         },
     };
     // Raise the limit first: resharding opens all the old journals at once, and there may be more

@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
 
@@ -105,6 +106,15 @@ pub fn send_stop_signal() {
     unsafe { libc::kill(libc::getpid(), libc::SIGTERM) };
 }
 
+static HAS_RECEIVED: AtomicBool = AtomicBool::new(false);
+
+/// Whether any [`crate::run_shards`] call in this process has received SIGTERM or SIGINT. That call
+/// consumes the signal even if its shards finish without noticing it, so check this before starting
+/// further shards.
+pub fn has_received_stop_signal() -> bool {
+    HAS_RECEIVED.load(Ordering::Acquire)
+}
+
 impl Signals {
     /// Blocks the stop signals in this thread and in threads it spawns, and starts a thread that
     /// receives them.
@@ -122,6 +132,7 @@ impl Signals {
         let end = quit.clone();
         let thread = std::thread::Builder::new().name("signals".into()).spawn(move || {
             while wait_for_signal(&signals, &end) {
+                HAS_RECEIVED.store(true, Ordering::Release);
                 stop.stop();
             }
         })?;
