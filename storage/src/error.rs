@@ -36,6 +36,9 @@ pub enum AppendError {
         /// The batch's first sequence.
         got: i32,
     },
+    /// A transactional batch has the sequence numbers of a batch whose transaction has ended.
+    #[error("the batch repeats sequence numbers of an ended transaction; abort this transaction")]
+    SequenceReused,
     /// A newer epoch of the producer exists.
     #[error("the producer is fenced by the newer producer epoch {current}")]
     ProducerFenced {

@@ -41,6 +41,7 @@ mod markers;
 mod members;
 mod random;
 mod restored_topics;
+mod reused_sequences;
 mod tools;
 
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -37,6 +37,7 @@ pub(crate) mod boundaries;
 mod lookup;
 mod rejections;
 mod replicas;
+mod sequence_reuse;
 mod transactions;
 
 pub(crate) use transactions::TransactionalProducer;
@@ -330,7 +331,7 @@ impl Partition {
         let (mut batch, mut max_timestamp) =
             validate_batch(request.records, RecordChecks::of(shard, &config), budget)?;
         if batch.is_transactional() {
-            self.check_transaction(shard.world.now(), &batch, request.origin)?;
+            self.check_transaction(shard, &batch, request.origin)?;
         }
         if let Some((codec, level)) = settings::codec(&config)
             && codec != batch.compression()
@@ -369,6 +370,7 @@ impl Partition {
                 AppendError::OutOfOrderSequence { .. } => {
                     self.sequence_gap_error(shard.world.now(), &error)
                 }
+                AppendError::SequenceReused => self.reject_reused_sequence(shard, batch),
                 AppendError::Full => {
                     let code = ErrorCode::KafkaStorageError;
                     let message = disk::capacity_message(shard).or(Some(error.to_string()));
@@ -516,6 +518,9 @@ fn batch_error(error: &BatchError) -> ProduceError {
 fn append_error(error: &AppendError) -> ProduceError {
     let code = match error {
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
+        // Clients with KIP-360 then abort and bump their epoch. OUT_OF_ORDER_SEQUENCE_NUMBER would
+        // be fatal in librdkafka.
+        AppendError::SequenceReused => ErrorCode::UnknownProducerId,
         AppendError::ProducerFenced { .. } => ErrorCode::InvalidProducerEpoch,
         AppendError::InTransaction => ErrorCode::InvalidTxnState,
         AppendError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,

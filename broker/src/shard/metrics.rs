@@ -122,6 +122,8 @@ counters! {
         "Failures to read or write the broker's copy of the transaction markers of deleted topics.";
     StaleEndTxn "corelog_transactions_stale_end_total"
         "Connections closed because EndTxn arrived on an older connection than its transaction used.";
+    ReusedSequences "corelog_transactions_reused_sequences_total"
+        "Batches rejected because they repeat sequence numbers of a transaction that has ended.";
     TransactionsTimedOut "corelog_transactions_timed_out_total"
         "Transactions aborted because they took too long.";
     ShareRecords "corelog_share_records_total"

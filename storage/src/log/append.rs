@@ -243,6 +243,12 @@ impl Log {
                 _ => Ok(None),
             },
             Ok(SequenceCheck::Duplicate(known)) => {
+                // librdkafka reuses the sequence numbers of batches that awaited a retry when it
+                // aborted. Acknowledging the new batch as a duplicate would lose its records.
+                let open = state.transactions.open(id);
+                if batch.is_transactional() && open.is_none_or(|it| known.base < it.first) {
+                    return Err(AppendError::SequenceReused);
+                }
                 let append_time = self.0.config.borrow().timestamp_type == TimestampType::LogAppend;
                 Ok(Some(AppendInfo {
                     base_offset: offset(known.base),
@@ -254,6 +260,14 @@ impl Log {
                 }))
             }
             Err(SequenceError::Fenced { current }) => Err(AppendError::ProducerFenced { current }),
+            // The same reuse, by a batch with another number of records.
+            Err(SequenceError::OutOfOrder { expected })
+                if crate::sequence_precedes(first_sequence, expected)
+                    && batch.is_transactional()
+                    && state.transactions.open(id).is_none() =>
+            {
+                Err(AppendError::SequenceReused)
+            }
             Err(SequenceError::OutOfOrder { expected }) => {
                 Err(AppendError::OutOfOrderSequence { expected, got: first_sequence })
             }

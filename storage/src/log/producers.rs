@@ -319,6 +319,33 @@ impl Log {
         })
     }
 
+    /// The base offset of the producer's last batch, or -1 if that offset is unknown. `None` unless
+    /// the log requires `sequence` of the next batch in `epoch` because of that batch, and that
+    /// batch was aborted or its outcome is no longer known.
+    pub fn preceding_aborted_batch(
+        &self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        sequence: i32,
+    ) -> Option<i64> {
+        self.with_state(|state| {
+            let producer = state.producers.0.get(&id.get())?;
+            let last = producer.batches().last()?;
+            let counts =
+                producer.epoch == epoch.get() && !producer.ends_below(self.0.sequences_from.get());
+            let may_be_aborted = || {
+                last.base < state.log_start.max(state.cleaned)
+                    || state
+                        .transactions
+                        .aborted(last.base..last.base + 1)
+                        .iter()
+                        .any(|it| it.producer == id.get())
+            };
+            (counts && next_sequence(last.last_sequence) == sequence && may_be_aborted())
+                .then_some(last.base)
+        })
+    }
+
     /// Makes appends ignore the sequence numbers of the batches below `offset`. Producer epochs and
     /// open transactions still count. The setting is not persisted.
     pub fn ignore_sequences_below(&self, offset: Offset) {
@@ -333,6 +360,12 @@ impl Log {
             codec::encode_snapshot(&state.producers.before(start.get(), PRODUCERS_COPIED_BYTES))
         })
     }
+}
+
+/// Whether the sequence number `earlier` is 1 to 2^30 - 1 records before `later`. Sequence numbers
+/// wrap from `i32::MAX` to 0, so this is serial number arithmetic (RFC 1982).
+pub fn sequence_precedes(earlier: i32, later: i32) -> bool {
+    (1..1 << 30).contains(&(later.wrapping_sub(earlier) & i32::MAX))
 }
 
 /// The sequence after `last`: it wraps from `i32::MAX` to 0.

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use protocol::ErrorCode;
 use runtime::Nanos;
+use storage::sequence_precedes;
 
 /// How long after a rejection the requests that the client sent before receiving it may still
 /// arrive.
@@ -34,6 +35,8 @@ pub(super) struct RecentRejections {
     last: Cell<Option<(Nanos, ErrorCode)>>,
     /// By producer id: the lowest rejected sequence number, and when it was rejected.
     lowest: RefCell<BTreeMap<i64, (i32, Nanos)>>,
+    /// Set when `lowest` is full and loses a rejection. Its reader clears it.
+    pub(super) has_overflowed: Cell<bool>,
 }
 
 impl RecentRejections {
@@ -64,6 +67,23 @@ impl RecentRejections {
         is_retry
     }
 
+    /// Whether a batch with a sequence number below `sequence` may await its retry. If so, the
+    /// caller must reject this batch and record that; its retry then passes. `is_complete` is
+    /// whether all rejections since the producer's last appended batch were recorded here.
+    pub(super) fn take_earlier_rejection(
+        &self,
+        producer: i64,
+        sequence: i32,
+        is_complete: bool,
+    ) -> bool {
+        let lowest = self.lowest.borrow().get(&producer).map(|it| it.0);
+        let may_exist = lowest.map_or(!is_complete, |it| sequence_precedes(it, sequence));
+        if may_exist {
+            self.forget(producer);
+        }
+        may_exist
+    }
+
     /// Stops waiting for a retry of `producer`, one of whose batches was appended. From now on the
     /// log detects its sequence gaps.
     pub(super) fn forget(&self, producer: i64) {
@@ -75,6 +95,7 @@ impl RecentRejections {
     fn await_retry(&self, now: Nanos, producer: i64, sequence: i32) {
         let mut lowest = self.lowest.borrow_mut();
         if lowest.len() >= PRODUCERS_MAX && !lowest.contains_key(&producer) {
+            self.has_overflowed.set(true);
             let oldest = lowest.iter().map(|(id, (_, at))| (*at, *id)).min();
             match oldest.filter(|(at, _)| now.since(*at) >= RETRY_TIMEOUT) {
                 Some((_, id)) => lowest.remove(&id),
@@ -82,7 +103,7 @@ impl RecentRejections {
             };
         }
         let entry = lowest.entry(producer).or_insert((sequence, now));
-        if sequence <= entry.0 || now.since(entry.1) >= RETRY_TIMEOUT {
+        if !sequence_precedes(entry.0, sequence) || now.since(entry.1) >= RETRY_TIMEOUT {
             *entry = (sequence, now);
         }
     }
@@ -121,6 +142,20 @@ mod tests {
     }
 
     #[test]
+    fn earlier_or_unrecorded_rejection_delays_a_batch_once() {
+        let rejections = RecentRejections::default();
+        assert!(!rejections.take_earlier_rejection(1, 5, true));
+        assert!(rejections.take_earlier_rejection(1, 5, false));
+        rejections.record(at(0), CODE, Some((1, 4)));
+        assert!(rejections.take_earlier_rejection(1, 5, true));
+        rejections.record(at(1), CODE, Some((1, 5)));
+        assert!(!rejections.take_earlier_rejection(1, 5, false));
+        rejections.record(at(2), CODE, Some((2, i32::MAX)));
+        rejections.record(at(2), CODE, Some((2, 0)));
+        assert!(rejections.take_earlier_rejection(2, 0, true), "sequence numbers wrap");
+    }
+
+    #[test]
     fn unknown_producer_resumes_at_lowest_retried_sequence() {
         let rejections = RecentRejections::default();
         for sequence in [25, 20, 30] {
@@ -138,7 +173,9 @@ mod tests {
             [(); 2].map(|()| rejections.accepts_first_batch(at(millis), producer, 7))
         };
         (0..1_000).for_each(|producer| rejections.record(at(0), CODE, Some((producer, 7))));
+        assert!(!rejections.has_overflowed.get());
         assert_eq!(twice(10, 1_000), [false, false]);
+        assert!(rejections.has_overflowed.get());
         assert!(rejections.accepts_first_batch(at(20), 99, 7));
         assert_eq!(twice(30, 1_000), [false, true]);
         rejections.record(at(40), CODE, Some((1_001, 7)));

@@ -41,6 +41,7 @@ pub(super) struct Verifications {
     has_deferred_markers: Cell<bool>,
     /// The highest leader epoch that may have been in use before the last quorum recovery.
     before_recovery: Cell<Option<LeaderEpoch>>,
+    pub(super) sequence_reuse: super::sequence_reuse::SequenceReuse,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +53,8 @@ struct Entry {
     /// The producer bumps its epoch for every transaction, so its first sequence number here must
     /// be 0.
     bumps_epoch: bool,
+    /// See [`Partition::check_first_batch`].
+    was_delayed: bool,
     at: Nanos,
 }
 
@@ -95,8 +98,10 @@ impl Partition {
         }
         let guard = self.verifications.next_guard.get();
         self.verifications.next_guard.set(guard + 1);
-        producers
-            .insert(id.get(), Entry { epoch, guard, is_verified: false, bumps_epoch, at: now });
+        producers.insert(
+            id.get(),
+            Entry { epoch, guard, is_verified: false, bumps_epoch, was_delayed: false, at: now },
+        );
         Some(guard)
     }
 
@@ -142,10 +147,11 @@ impl Partition {
     /// Checks that a transactional batch may be appended.
     pub(super) fn check_transaction(
         &self,
-        now: Nanos,
+        shard: &Shard,
         batch: &CheckedBatch<'_>,
         origin: BatchOrigin,
     ) -> Result<(), ProduceError> {
+        let now = shard.world.now();
         if origin == BatchOrigin::Client {
             let text = "a transactional batch in a request without a transactional id";
             return Err(ProduceError::new(ErrorCode::TransactionalIdAuthorizationFailed, text));
@@ -167,15 +173,15 @@ impl Partition {
             return Err(ProduceError::new(ErrorCode::InvalidTxnState, text));
         }
         if self.log.open_transaction(id) == Some(epoch) {
-            return Ok(());
+            return self.check_later_batch(shard, batch);
         }
-        let producers = self.verifications.producers.borrow();
-        let entry = producers.get(&id.get());
+        let mut producers = self.verifications.producers.borrow_mut();
+        let entry = producers.get_mut(&id.get());
         match entry.filter(|entry| entry.is_verified && entry.epoch == epoch) {
             Some(entry) if entry.bumps_epoch && base_sequence.is_some_and(|first| first > 0) => {
                 Err(ErrorCode::OutOfOrderSequenceNumber.into())
             }
-            Some(_) => Ok(()),
+            Some(entry) => self.check_first_batch(now, batch, &mut entry.was_delayed),
             None => {
                 // The transaction was verified, but a marker or a leader change has invalidated
                 // that. The retry is verified with the transaction coordinator again.
@@ -220,6 +226,7 @@ impl Partition {
         );
         // Any later verification for this producer belongs to a new transaction.
         self.verifications.producers.borrow_mut().remove(&end.producer.get());
+        self.verifications.sequence_reuse.on_marker(shard.world.now(), end);
         let info = LogAppendInfo {
             base_offset: appended.base_offset.get(),
             log_append_time_ms: -1,
@@ -242,6 +249,7 @@ impl Partition {
     pub(crate) fn resume_producers(self: &Rc<Self>, shard: &Rc<Shard>) {
         let image = shard.view.image();
         self.restart_sequences(shard);
+        self.verifications.sequence_reuse.recorded_from.set(self.log.log_end_offset().get());
         self.verifications.before_recovery.set(epoch_before_recovery(&image, self.epoch()));
         self.write_deferred_markers(shard);
     }
