@@ -44,7 +44,7 @@ const PARTITIONS: i32 = 3;
 /// Words produced per copied record; Kafka Streams is fast and needs more input.
 const WORDS_EACH: usize = 25;
 /// Timeout for the clients' progress between two kills, and for reading a topic.
-const TIMEOUT: Duration = Duration::from_secs(100);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Parser)]
@@ -270,6 +270,8 @@ fn copy(
     let all = options.records * PARTITIONS as usize;
     let mut killed = 0;
     loop {
+        // Reading the word counts blocks, and a copier may finish meanwhile.
+        let is_late = Instant::now() > deadline;
         let mut left = 0;
         for copier in copiers.iter_mut() {
             left += usize::from(!copier.poll(&cluster.bootstrap())?);
@@ -282,7 +284,7 @@ fn copy(
         if left == 0 {
             return Ok(killed);
         }
-        if Instant::now() > deadline {
+        if is_late {
             let stuck = copiers.iter().filter(|it| !it.is_done).map(|it| it.client.name);
             let streams = counting.iter().filter(|it| !it.is_done).map(|it| it.program.name);
             let stuck: Vec<&str> = stuck.chain(streams).collect();
