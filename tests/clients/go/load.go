@@ -280,6 +280,9 @@ func loadOptions(spec loadSpec, more ...kgo.Opt) []kgo.Opt {
 		kgo.MetadataMinAge(100 * time.Millisecond),
 		kgo.MetadataMaxAge(10 * time.Second),
 		kgo.DialTimeout(2 * time.Second),
+		// A killed or isolated broker can close a connection before its first response. By default,
+		// franz-go takes that for missing SASL credentials and fails its buffered records.
+		kgo.AlwaysRetryEOF(),
 	}, more...)
 }
 
