@@ -270,7 +270,8 @@ fn copy(
     let all = options.records * PARTITIONS as usize;
     let mut killed = 0;
     loop {
-        // Reading the word counts blocks, and a copier may finish meanwhile.
+        // Check the deadline before polling: reading Kafka Streams' output can block past it, and
+        // a client that finished during that read must not be reported as late.
         let is_late = Instant::now() > deadline;
         let mut left = 0;
         for copier in copiers.iter_mut() {

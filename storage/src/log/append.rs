@@ -260,7 +260,8 @@ impl Log {
                 }))
             }
             Err(SequenceError::Fenced { current }) => Err(AppendError::ProducerFenced { current }),
-            // The same reuse, by a batch with another number of records.
+            // A batch that reuses an ended transaction's sequence numbers matches no stored batch
+            // if its record count differs, so it appears to be out of order.
             Err(SequenceError::OutOfOrder { expected })
                 if crate::sequence_precedes(first_sequence, expected)
                     && batch.is_transactional()

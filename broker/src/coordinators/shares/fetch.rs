@@ -447,7 +447,8 @@ async fn acquire_from_partition(
             seen.is_drained = share.is_drained(&settings);
             return Ok(FetchedSharePartition { seen, ..part });
         }
-        // If this is the last round, records may follow immediately, so retry soon.
+        // This read had no record to acquire, but later batches may. If the loop ends here at
+        // `ROUNDS_MAX`, the fetch must read again soon instead of waiting for an append.
         seen.retry_at = Some(shard.world.now() + EMPTY_READ_BACKOFF);
     }
     Ok(FetchedSharePartition::empty(seen))

@@ -35,7 +35,8 @@ pub(super) struct RecentRejections {
     last: Cell<Option<(Nanos, ErrorCode)>>,
     /// By producer id: the lowest rejected sequence number, and when it was rejected.
     lowest: RefCell<BTreeMap<i64, (i32, Nanos)>>,
-    /// Set when `lowest` is full and loses a rejection. Its reader clears it.
+    /// Whether a rejection was dropped because `PRODUCERS_MAX` producers were already tracked.
+    /// `Partition::check_first_batch` reads and resets it.
     pub(super) has_overflowed: Cell<bool>,
 }
 

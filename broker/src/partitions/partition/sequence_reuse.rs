@@ -27,7 +27,9 @@ const DELAY_MAX: Duration = Duration::from_mins(20);
 /// A leader's state for these checks. It is not replicated.
 #[derive(Debug, Default)]
 pub(super) struct SequenceReuse {
-    /// The log end offset since which this leader has recorded every retriable rejection.
+    /// The log end offset when this leader epoch began, or when the table of rejections was last
+    /// found to have overflowed. A producer whose last batch is below it may have received a
+    /// retriable error that is not in the table.
     pub(super) recorded_from: Cell<i64>,
     /// The producers whose last marker was an abort in transaction version 1.
     aborts: RefCell<BTreeMap<i64, Abort>>,

@@ -53,7 +53,7 @@ struct Entry {
     /// The producer bumps its epoch for every transaction, so its first sequence number here must
     /// be 0.
     bumps_epoch: bool,
-    /// See [`Partition::check_first_batch`].
+    /// Whether [`Partition::check_first_batch`] has made the producer retry in this transaction.
     was_delayed: bool,
     at: Nanos,
 }
