@@ -118,6 +118,7 @@ impl Partition {
 
     fn demand_retry(&self, now: Nanos, producer: i64, sequence: i32) -> ProduceError {
         let code = ErrorCode::NotEnoughReplicas;
+        tracing::debug!(partition = %self.id, producer, sequence, "an earlier batch must be retried");
         self.record_rejection(now, code, Some((producer, sequence)));
         ProduceError::new(code, "retry the transaction's earliest batch first")
     }
