@@ -432,6 +432,9 @@ impl Shared {
             Ok(parts) => parts,
             Err(error) => {
                 tracing::debug!(broker, %error, "share fetch failed");
+                if matches!(error, ClientError::Rejected { code, .. } if !code.retriable()) {
+                    *self.failure.borrow_mut() = Some(error.into());
+                }
                 leader.session.borrow_mut().reset();
                 self.invalidate_topics();
                 return false;

@@ -341,6 +341,7 @@ impl Shard {
         if self.view.remove_owner(id) == Some(self.id) {
             self.resign(topic, id);
             self.unfollow(id);
+            self.shares.remove_partition(id);
             self.delete_log(id);
         }
     }

@@ -57,11 +57,12 @@ mod wakeup;
 pub(crate) use fetch::{FetchedSharePartition, ShareFetchParams};
 pub(crate) use persister::{delete_local_state, read_local_state, write_local_state};
 pub(crate) use requests::{
-    AckOutcome, PartitionAcks, acknowledge, advance_session, close_disconnected_session,
+    AckOutcome, PartitionAcks, acknowledge, advance_session, close_session_on_disconnect,
     release_acquired, verify_local_state,
 };
 pub(crate) use sessions::{
-    FINAL_SESSION_EPOCH, INITIAL_SESSION_EPOCH, SessionChanges, SessionUpdate, ShareMemberKey,
+    FINAL_SESSION_EPOCH, INITIAL_SESSION_EPOCH, SessionChanges, SessionRequest, SessionUpdate,
+    ShareMemberKey,
 };
 pub(crate) use share_fetch::{ShareFetchResult, share_fetch};
 pub(crate) use states::{SharePartitionKey, StateWrite, TOPIC};
@@ -75,6 +76,8 @@ pub(crate) const ADMIN_CONCURRENCY: usize = 32;
 
 /// Maximum number of groups whose settings are cached.
 const CACHED_GROUPS_MAX: usize = 10_000;
+/// Maximum length in bytes of a group ID whose settings are cached.
+const CACHED_GROUP_ID_MAX: usize = 1_024;
 
 /// A metadata version, and the settings of groups at that version, by group ID.
 type SettingsCache = (Offset, BTreeMap<Arc<str>, Rc<GroupSettings>>);
@@ -170,6 +173,18 @@ impl Shares {
         }
     }
 
+    /// Removes all members from the share-partitions of a replica that has left this broker, since
+    /// the end of a session is no longer routed to them. Each is dropped once it is idle.
+    pub(crate) fn remove_partition(&self, id: TopicPartition) {
+        self.partitions.borrow_mut().retain(|key, share| {
+            if key.partition != id {
+                return true;
+            }
+            share.readers.take();
+            !share.is_idle()
+        });
+    }
+
     /// Returns the current settings of a group.
     pub(crate) fn settings_of(&self, shard: &Shard, group: &Arc<str>) -> Rc<GroupSettings> {
         let image = shard.view.image();
@@ -181,7 +196,9 @@ impl Shares {
             return Rc::clone(settings);
         }
         let settings = Rc::new(GroupSettings::of(shard, &image, group));
-        cache.1.insert(Arc::clone(group), Rc::clone(&settings));
+        if group.len() <= CACHED_GROUP_ID_MAX {
+            cache.1.insert(Arc::clone(group), Rc::clone(&settings));
+        }
         settings
     }
 

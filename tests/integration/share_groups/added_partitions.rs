@@ -17,13 +17,18 @@ fn with_added_partition() -> (Server, Client) {
     let mut first = Member::join(&server, "first");
     assert_eq!(first.fetch(1), []);
     leave(&mut first);
+    add_partition(&mut client);
+    (server, client)
+}
+
+/// Adds partition 1 and writes 3 records to it.
+fn add_partition(client: &mut Client) {
     let topics = vec![CreatePartitionsTopic { name: "t", count: 2, assignments: None }];
     let request = CreatePartitionsRequest { topics, timeout_ms: 10_000, validate_only: false };
     let response = client.call(Api::CreatePartitions, 3, &request);
     let code = response.read::<CreatePartitionsResponse<'_>>().results[0].error_code;
     assert_eq!(code, ErrorCode::None);
-    write_to(&mut client, 1, &batch(&[now_ms(); 3]));
-    (server, client)
+    write_to(client, 1, &batch(&[now_ms(); 3]));
 }
 
 fn reader_of_added_partition(server: &Server) -> Member {
@@ -92,4 +97,18 @@ fn window_of_a_deleted_group_does_not_overwrite_the_state_of_its_successor() {
     assert_eq!(delete(&mut client), ErrorCode::None);
     assert_eq!(alter_start_offset(&mut client, 0), ErrorCode::None);
     assert_eq!(reader_of_added_partition(&server).wait_for_some(10), [(0, 2, 1)]);
+}
+
+#[test]
+fn partition_requested_before_the_broker_knew_it_stays_in_the_session() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (server, mut client) = begin(&[]);
+    let mut reader = reader_of_added_partition(&server);
+    for _ in 0..2 {
+        assert_eq!(reader.fetch_and(10, &[]), Err(ErrorCode::UnknownTopicOrPartition));
+    }
+    add_partition(&mut client);
+    assert_eq!(reader.wait_for_some(10), [(0, 2, 1)]);
 }

@@ -258,6 +258,20 @@ fn pending_dead_letters_are_taken_over_by_the_new_leader() {
 }
 
 #[test]
+fn share_partition_with_a_member_is_dropped_when_its_replica_moves_away() {
+    let Some((cluster, [mut client, _])) = two_brokers("share-moved", "dlq.t") else { return };
+    let _member = with_three_records(&cluster, &mut client, &[]);
+    let open = || cluster.brokers[0].plan.metric("corelog_share_partitions").unwrap();
+    assert_eq!(open(), 1.0);
+    let plan = cluster.dir.join("move.json");
+    let moved = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[2]}]}"#;
+    std::fs::write(&plan, moved).unwrap();
+    cluster.command(&["reassign", "--plan", &plan.to_string_lossy()]).unwrap();
+    crate::wait::until("the former leader drops the share-partition", || open() == 0.0);
+    end_cluster(cluster);
+}
+
+#[test]
 fn queued_fetch_reports_failure_to_persist_its_acknowledgement() {
     let Some((mut cluster, [mut client, _])) = two_brokers("line-unwritten", STATES) else {
         return;

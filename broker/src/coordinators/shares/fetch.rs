@@ -152,6 +152,10 @@ pub(super) async fn fetch(
         if std::mem::take(&mut must_load) {
             loaded =
                 Some(acquire_all(shard, params, partitions, (Pass::Load, is_registered)).await);
+            if !is_registered {
+                super::requests::release_untracked(shard, &params.member, partitions.to_vec())
+                    .await;
+            }
             is_registered = true;
         }
         let may_wait = shard.reads.waiting_fetches.get() < shard.config.limits.waiting_fetches_max;

@@ -124,7 +124,11 @@ impl SharePartition {
             let loaded = this.load(&task_shard).await;
             *this.phase.borrow_mut() = match loaded {
                 Ok(window) => Phase::Serving(window),
-                Err(code) => Phase::Failed(code),
+                Err(code) => {
+                    // Members hold no records yet, and must not keep a failed load in memory.
+                    this.readers.take();
+                    Phase::Failed(code)
+                }
             };
             this.changed.notify_all();
             // A previous leader may have left records that still need archiving.

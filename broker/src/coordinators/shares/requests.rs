@@ -3,18 +3,23 @@
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use protocol::kafka::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, ShareOffsetsGroup, ShareOffsetsTopic,
 };
 use protocol::kafka::share_fetch::AcknowledgementBatch;
 use protocol::{ErrorCode, TopicPartition};
+use runtime::TaskClass;
 
-use super::sessions::{SessionChanges, SessionUpdate, ShareMemberKey};
+use super::fetch::group_by_shard;
+use super::sessions::{ConnectionId, SessionRequest, SessionUpdate, ShareMemberKey};
 use super::states::SharePartitionKey;
 use super::window::{AcknowledgeError, Window};
 use super::{persister, session_shard};
 use crate::coordinators::engine;
+use crate::partitions::read::cancellation::CancellationToken;
 use crate::shard::limits::{self, Limit};
 use crate::shard::{Shard, ShardGone};
 
@@ -32,60 +37,93 @@ pub(crate) struct PartitionAcks {
 pub(crate) async fn advance_session(
     shard: &Rc<Shard>,
     member: &ShareMemberKey,
-    epoch: i32,
-    changes: Option<SessionChanges>,
+    request: SessionRequest,
 ) -> Result<SessionUpdate, ErrorCode> {
     let (shard_id, member) = (session_shard(shard, &member.member), member.clone());
     let turn = shard.on(shard_id, move |owner_shard: Rc<Shard>| {
         let sessions_max = owner_shard.shares.settings.sessions_max;
+        let now = owner_shard.world.now();
         let turn =
-            owner_shard.shares.sessions.borrow_mut().advance(&member, epoch, changes, sessions_max);
+            owner_shard.shares.sessions.borrow_mut().advance(now, &member, request, sessions_max);
         if turn == Err(ErrorCode::ShareSessionLimitReached) {
             limits::reached(&owner_shard, Limit::ShareSessions);
+        }
+        if turn.as_ref().is_ok_and(|it| it.overflowed)
+            && owner_shard.network.connections.may_log("share session", now, Duration::from_mins(1))
+        {
+            tracing::warn!(
+                group = &*member.group,
+                "share session will expire: too many unknown, unauthorized or former partitions"
+            );
         }
         async move { turn }
     });
     turn.await.map_err(ShardGone::code)?
 }
 
-/// Closes a session whose connection was lost, and releases the member's acquired records.
-pub(crate) async fn close_disconnected_session(
+/// Arranges that the member's session is closed, and its records released, when `client`
+/// disconnects. A connection has one callback per shard, however many sessions it opens.
+pub(crate) fn close_session_on_disconnect(
     shard: &Rc<Shard>,
-    member: ShareMemberKey,
-    session_id: u64,
+    member: &ShareMemberKey,
+    client: &CancellationToken,
+    connection: ConnectionId,
 ) {
-    let (shard_id, lost) = (session_shard(shard, &member.member), member.clone());
-    let left = shard.on(shard_id, move |owner_shard: Rc<Shard>| {
-        let left = owner_shard.shares.sessions.borrow_mut().close_on_disconnect(&lost, session_id);
-        async move { left }
+    let (shard_id, shard) = (session_shard(shard, &member.member), Rc::clone(shard));
+    let close = move |owner: Rc<Shard>| async move {
+        owner.shares.sessions.borrow_mut().close_on_disconnect(connection)
+    };
+    client.on_cancel(format!("share sessions {}", shard_id.index()), move || {
+        shard.world.clone().spawn(TaskClass::Serve, async move {
+            // A shard that has stopped has no sessions.
+            let closed = shard.on(shard_id, close).await.unwrap_or_default();
+            let release = async |(member, ids)| release_acquired(&shard, &member, ids).await;
+            join_all(closed.into_iter().map(release)).await;
+        });
     });
-    // A shard that has stopped holds no records to release.
-    release_acquired(shard, &member, left.await.unwrap_or_default()).await;
 }
 
-/// Releases the member's acquired records in `partitions` after its session has ended. Does not
-/// wait for the state to be written.
+/// Undoes a fetch's registration in `partitions` if the member's session ended just before it.
+/// Nothing else would remove the member from those share-partitions.
+pub(super) async fn release_untracked(
+    shard: &Rc<Shard>,
+    member: &ShareMemberKey,
+    partitions: Vec<TopicPartition>,
+) {
+    let (shard_id, key) = (session_shard(shard, &member.member), member.clone());
+    let untracked = shard.on(shard_id, move |owner: Rc<Shard>| async move {
+        owner.shares.sessions.borrow().untracked(&key, partitions)
+    });
+    release_acquired(shard, member, untracked.await.unwrap_or_default()).await;
+}
+
+/// Releases the records that a member has acquired in `partitions`. All shards do so concurrently,
+/// because a late release would affect the records of the member's next session.
 pub(crate) async fn release_acquired(
     shard: &Rc<Shard>,
     member: &ShareMemberKey,
     partitions: Vec<TopicPartition>,
 ) {
-    for id in partitions {
-        let Some(shard_id) = shard.view.owner(id) else { continue };
-        let member = member.clone();
+    if partitions.is_empty() {
+        return;
+    }
+    let releases = group_by_shard(shard, &partitions).into_iter().map(|(shard_id, slots)| {
+        let owned: Vec<_> = slots.into_iter().map(|slot| partitions[slot]).collect();
+        let ShareMemberKey { group, member } = member.clone();
         // Run inside the future: the member's last acknowledgements are in a task that may not have
         // started yet.
-        let left = shard.on(shard_id, move |owner_shard: Rc<Shard>| async move {
-            let known =
-                owner_shard.shares.get(&SharePartitionKey { group: member.group, partition: id });
-            if let Some(share) = known {
-                share.leave(&owner_shard, &member.member);
-                owner_shard.shares.evict_if_idle(&share);
+        shard.on(shard_id, move |owner: Rc<Shard>| async move {
+            for partition in owned {
+                let key = SharePartitionKey { group: Arc::clone(&group), partition };
+                if let Some(share) = owner.shares.get(&key) {
+                    share.leave(&owner, &member);
+                    owner.shares.evict_if_idle(&share);
+                }
             }
-        });
-        // A shard that has stopped holds no records to release.
-        let _gone = left.await;
-    }
+        })
+    });
+    // A shard that has stopped holds no records to release.
+    let _gone = join_all(releases).await;
 }
 
 /// Has the partition leader check its state after the stored one was reset or deleted. A member

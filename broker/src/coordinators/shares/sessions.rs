@@ -3,26 +3,69 @@
 //! new session.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use protocol::{ErrorCode, TopicPartition};
+use runtime::{Nanos, ShardId};
 
 /// The session epochs that open and close a session.
 pub(crate) const INITIAL_SESSION_EPOCH: i32 = 0;
 pub(crate) const FINAL_SESSION_EPOCH: i32 = -1;
+/// Maximum number of [`SessionChanges::unresolved`] partitions that a session stores over its life.
+const UNRESOLVED_MAX: usize = 1_000;
+/// Maximum number of partitions that a session remembers after they have left it.
+const FORGOTTEN_MAX: usize = 10_000;
+/// How long a session stays usable after it has exceeded one of these limits. The client must then
+/// open a new one, in which it lists all its partitions again.
+const OVERFLOW_LIFETIME: Duration = Duration::from_secs(30);
 
 /// A group ID and a member ID.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ShareMemberKey {
     pub(crate) group: Arc<str>,
+    /// The member ID, qualified with the identity that ACLs apply to.
     pub(crate) member: Arc<str>,
+}
+
+impl ShareMemberKey {
+    /// Member IDs are not secret. `identity`, the user and host if ACLs are enabled, keeps others
+    /// from closing the member's session. That needs no topic ACL, and uses up a delivery attempt
+    /// of each acquired record.
+    pub(crate) fn new(group: &str, member: &str, identity: Option<(&str, IpAddr)>) -> Self {
+        let member = match identity {
+            Some((user, host)) => format!("{host} {} {member}{user}", member.len()).into(),
+            None => member.into(),
+        };
+        Self { group: group.into(), member }
+    }
+}
+
+/// A connection's shard, and its number on that shard.
+pub(crate) type ConnectionId = (ShardId, u64);
+
+/// What a ShareFetch or ShareAcknowledge request says about its session.
+#[derive(Debug, Clone)]
+pub(crate) struct SessionRequest {
+    pub(crate) epoch: i32,
+    /// `None` for ShareAcknowledge.
+    pub(crate) changes: Option<SessionChanges>,
+    pub(crate) connection: ConnectionId,
 }
 
 /// The partitions that a request adds to and removes from its session.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SessionChanges {
     pub(crate) added: Vec<TopicPartition>,
+    /// Added partitions that this broker does not know, or that the client may not read. They join
+    /// the session too: the metadata may be lagging, and clients add a partition only once.
+    pub(crate) unresolved: Vec<TopicPartition>,
+    /// Removed after the additions, because the request that forgets a partition also lists it if
+    /// it carries that partition's last acknowledgements.
     pub(crate) forgotten: Vec<TopicPartition>,
+    /// Whether the request also acknowledges records.
+    pub(crate) has_acks: bool,
 }
 
 /// The result of applying a request to its session.
@@ -30,8 +73,8 @@ pub(crate) struct SessionChanges {
 pub(crate) struct SessionUpdate {
     /// The partitions to fetch, rotated with each request.
     pub(crate) partitions: Vec<TopicPartition>,
-    /// The ID of the session that this request opened, if any.
-    pub(crate) opened: Option<u64>,
+    /// Whether this request made the session exceed a limit; see [`OVERFLOW_LIFETIME`].
+    pub(crate) overflowed: bool,
     /// If a session was closed or replaced, the partitions in which the member may still hold
     /// records.
     pub(crate) to_release: Vec<TopicPartition>,
@@ -39,35 +82,62 @@ pub(crate) struct SessionUpdate {
 
 #[derive(Debug)]
 struct Session {
-    /// Distinguishes this session from the member's earlier ones.
-    id: u64,
+    /// The connection that opened the session.
+    connection: ConnectionId,
     next_epoch: i32,
     partitions: Vec<TopicPartition>,
     /// Every partition that has ever been in the session.
     touched: BTreeSet<TopicPartition>,
+    /// The number of partitions in `touched` that were unresolved when they were added.
+    unresolved: usize,
+    /// Set once the session has exceeded a limit.
+    expires_at: Option<Nanos>,
+}
+
+impl Session {
+    /// Adds and removes partitions. Returns whether that exceeded a limit.
+    fn apply(&mut self, changes: SessionChanges) -> bool {
+        let SessionChanges { mut added, unresolved, forgotten, .. } = changes;
+        let mut is_incomplete = false;
+        for id in unresolved {
+            if self.unresolved < UNRESOLVED_MAX || self.touched.contains(&id) {
+                self.unresolved += usize::from(self.touched.insert(id));
+                added.push(id);
+            } else {
+                is_incomplete = true;
+            }
+        }
+        if !added.is_empty() {
+            let mut known: BTreeSet<_> = self.partitions.iter().copied().collect();
+            self.touched.extend(&added);
+            self.partitions.extend(added.into_iter().filter(|id| known.insert(*id)));
+        }
+        let forgotten = BTreeSet::from_iter(forgotten);
+        self.partitions.retain(|id| !forgotten.contains(id));
+        is_incomplete || self.touched.len() - self.partitions.len() > FORGOTTEN_MAX
+    }
 }
 
 /// The share sessions stored on one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     sessions: BTreeMap<ShareMemberKey, Session>,
-    next_id: u64,
 }
 
 impl Sessions {
-    /// Applies a request to the member's session. `changes` is `None` for a ShareAcknowledge
-    /// request.
+    /// Applies a request to the member's session.
     ///
     /// # Errors
-    /// The session does not exist, `epoch` is not the expected one, or there are already
-    /// `sessions_max` sessions.
+    /// The session does not exist or has expired, the epoch is not the expected one, or there are
+    /// already `sessions_max` sessions.
     pub(crate) fn advance(
         &mut self,
+        now: Nanos,
         member: &ShareMemberKey,
-        epoch: i32,
-        changes: Option<SessionChanges>,
+        request: SessionRequest,
         sessions_max: usize,
     ) -> Result<SessionUpdate, ErrorCode> {
+        let SessionRequest { epoch, changes, connection } = request;
         let mut to_release = Vec::new();
         if epoch == INITIAL_SESSION_EPOCH {
             // Clients never acknowledge records from an abandoned session, so those would stay
@@ -76,12 +146,13 @@ impl Sessions {
             if self.sessions.len() >= sessions_max {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
-            self.next_id += 1;
             let session = Session {
-                id: self.next_id,
+                connection,
                 next_epoch: 1,
                 partitions: Vec::new(),
                 touched: BTreeSet::new(),
+                unresolved: 0,
+                expires_at: None,
             };
             self.sessions.insert(member.clone(), session);
         }
@@ -102,37 +173,45 @@ impl Sessions {
         let Some(changes) = changes else {
             return Ok(SessionUpdate { to_release, ..SessionUpdate::default() });
         };
-        let forgotten = BTreeSet::from_iter(changes.forgotten);
-        session.partitions.retain(|id| !forgotten.contains(id));
-        if !changes.added.is_empty() {
-            let mut known: BTreeSet<_> = session.partitions.iter().copied().collect();
-            session.touched.extend(&changes.added);
-            session.partitions.extend(changes.added.into_iter().filter(|id| known.insert(*id)));
+        if session.expires_at.is_some_and(|at| now >= at) {
+            // An expired session stays stored, so that replacing it releases its records.
+            if !changes.has_acks {
+                return Err(ErrorCode::ShareSessionNotFound);
+            }
+            // An error would discard the acknowledgements. Fetch nothing, so that they end.
+            return Ok(SessionUpdate::default());
+        }
+        let overflowed = session.apply(changes) && session.expires_at.is_none();
+        if overflowed {
+            session.expires_at = Some(now + OVERFLOW_LIFETIME);
         }
         let partitions = session.partitions.clone();
         if !partitions.is_empty() {
             session.partitions.rotate_left(1);
         }
-        let opened = (epoch == INITIAL_SESSION_EPOCH).then_some(session.id);
-        Ok(SessionUpdate { partitions, opened, to_release })
+        Ok(SessionUpdate { partitions, overflowed, to_release })
     }
 
-    /// Closes session `id` because its connection was lost. Returns the partitions in which the
-    /// member may still hold records.
+    /// Closes the sessions that a lost connection had opened. Returns their members, each with the
+    /// partitions in which it may still hold records.
     pub(crate) fn close_on_disconnect(
         &mut self,
+        connection: ConnectionId,
+    ) -> Vec<(ShareMemberKey, Vec<TopicPartition>)> {
+        let closed = self.sessions.extract_if(.., |_, session| session.connection == connection);
+        closed.map(|(member, session)| (member, session.touched.into_iter().collect())).collect()
+    }
+
+    /// Returns those of `partitions` that no session of the member will release when it ends.
+    pub(super) fn untracked(
+        &self,
         member: &ShareMemberKey,
-        id: u64,
+        mut partitions: Vec<TopicPartition>,
     ) -> Vec<TopicPartition> {
-        match self.sessions.get(member) {
-            Some(session) if session.id == id => {
-                let to_release = session.touched.iter().copied().collect();
-                self.sessions.remove(member);
-                to_release
-            }
-            // The member has opened another session since.
-            _ => Vec::new(),
+        if let Some(session) = self.sessions.get(member) {
+            partitions.retain(|id| !session.touched.contains(id));
         }
+        partitions
     }
 
     /// Returns the number of sessions.
@@ -154,15 +233,22 @@ mod tests {
 
     fn changes(added: &[i32], forgotten: &[i32]) -> Option<SessionChanges> {
         let all = |list: &[i32]| list.iter().copied().map(at).collect();
-        Some(SessionChanges { added: all(added), forgotten: all(forgotten) })
+        Some(SessionChanges { added: all(added), forgotten: all(forgotten), ..Default::default() })
+    }
+
+    fn member(name: &str) -> ShareMemberKey {
+        ShareMemberKey::new("g", name, None)
+    }
+
+    fn request(epoch: i32, changes: Option<SessionChanges>) -> SessionRequest {
+        SessionRequest { epoch, changes, connection: (ShardId(0), 1) }
     }
 
     #[test]
     fn session_tracks_epoch_and_partitions() {
         let mut sessions = Sessions::default();
-        let member = |name: &str| ShareMemberKey { group: Arc::from("g"), member: Arc::from(name) };
         let mut turn = |name: &str, epoch, changes| {
-            let turn = sessions.advance(&member(name), epoch, changes, 2);
+            let turn = sessions.advance(Nanos::ZERO, &member(name), request(epoch, changes), 2);
             turn.map(|turn| {
                 let indexes = |all: Vec<TopicPartition>| -> Vec<i32> {
                     all.into_iter().map(|id| id.index.get()).collect()
@@ -186,18 +272,56 @@ mod tests {
     }
 
     #[test]
-    fn disconnect_closes_only_the_session_it_opened() {
+    fn disconnect_closes_only_the_sessions_it_opened() {
         let mut sessions = Sessions::default();
-        let member = ShareMemberKey { group: Arc::from("g"), member: Arc::from("m") };
-        let mut begin = || {
-            let turn = sessions
-                .advance(&member, INITIAL_SESSION_EPOCH, changes(&[4], &[]), 9)
-                .expect("below the session limit");
-            turn.opened.expect("a session was opened")
-        };
-        let (first, second) = (begin(), begin());
-        assert_eq!(sessions.close_on_disconnect(&member, first), []);
-        assert_eq!(sessions.close_on_disconnect(&member, second), [at(4)]);
+        let [first, second] = [1, 2].map(|number| (ShardId(0), number));
+        for (name, connection) in [("a", first), ("b", first), ("c", first), ("a", second)] {
+            let request = SessionRequest { connection, ..request(0, changes(&[4], &[])) };
+            sessions.advance(Nanos::ZERO, &member(name), request, 9).expect("below the limit");
+        }
+        let closed = |name| (member(name), vec![at(4)]);
+        assert_eq!(sessions.close_on_disconnect(first), [closed("b"), closed("c")]);
+        assert_eq!(sessions.untracked(&member("a"), vec![at(4), at(5)]), [at(5)]);
+        assert_eq!(sessions.untracked(&member("b"), vec![at(4)]), [at(4)]);
+        assert_eq!(sessions.close_on_disconnect(second), [closed("a")]);
         assert_eq!(sessions.len(), 0);
+    }
+
+    #[test]
+    fn members_of_different_users_differ() {
+        let key =
+            |member, user| ShareMemberKey::new("g", member, Some((user, [127, 0, 0, 1].into())));
+        assert_ne!(key("a", "b"), key("a", "c"));
+        assert_ne!(key("ab", "c"), key("a", "bc"));
+    }
+
+    #[test]
+    fn session_beyond_a_limit_serves_until_it_expires_and_drops_no_acknowledgement() {
+        let all = |count| (1..=count).map(at).collect::<Vec<_>>();
+        let unresolved = |count| SessionChanges { unresolved: all(count), ..Default::default() };
+        let forgotten = |count| SessionChanges {
+            added: all(count),
+            forgotten: all(count),
+            ..Default::default()
+        };
+        for (within, beyond, stored) in [
+            (unresolved(1_000), unresolved(1_001), 1_000),
+            (forgotten(10_000), forgotten(10_001), 0),
+        ] {
+            let mut sessions = Sessions::default();
+            let mut send = |seconds, epoch, changes| {
+                let now = Nanos::ZERO + Duration::from_secs(seconds);
+                let update = sessions.advance(now, &member("a"), request(epoch, changes), 1);
+                update.map(|it| (it.partitions.len(), it.overflowed))
+            };
+            assert_eq!(send(0, 0, Some(within.clone())), Ok((stored, false)));
+            assert_eq!(send(0, 1, Some(within)), Ok((stored, false)));
+            assert_eq!(send(100, 2, Some(beyond)), Ok((stored, true)));
+            assert_eq!(send(129, 3, changes(&[0], &[])), Ok((stored + 1, false)));
+            let with_acks = SessionChanges { has_acks: true, ..Default::default() };
+            assert_eq!(send(130, 4, Some(with_acks)), Ok((0, false)));
+            assert_eq!(send(130, 5, changes(&[], &[])), Err(ErrorCode::ShareSessionNotFound));
+            assert_eq!(send(130, 0, changes(&[0], &[])), Ok((1, false)));
+        }
     }
 }

@@ -42,11 +42,6 @@ impl CancellationToken {
         self.callbacks.borrow_mut().insert(key, Box::new(callback));
     }
 
-    /// Removes the callback registered under `key`.
-    pub(crate) fn remove_callback(&self, key: &str) {
-        self.callbacks.borrow_mut().remove(key);
-    }
-
     /// Returns true if [`Self::cancel`] was called.
     pub(crate) fn is_cancelled(&self) -> bool {
         self.cancelled.get()

@@ -15,7 +15,7 @@ use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use super::{Request, RequestError};
 use crate::coordinators::shares::{
     self, AckOutcome, FINAL_SESSION_EPOCH, INITIAL_SESSION_EPOCH, PartitionAcks, SessionChanges,
-    ShareMemberKey,
+    SessionRequest, SessionUpdate, ShareMemberKey,
 };
 use crate::partitions::response::EncodedResponse;
 use crate::server::authorizer::Authorizer;
@@ -85,10 +85,9 @@ async fn serve(
     }
     let requested = requested_partitions(&shard.view.image(), authorizer, body);
     check_renewals(&requested.acks, body.is_renew_ack)?;
-    let turn = shares::advance_session(shard, &member_key, epoch, None).await?;
+    let turn = advance_session(request, &member_key, epoch, None).await?;
     let outcomes = shares::acknowledge(shard, &member_key, requested.acks).await;
     if epoch == FINAL_SESSION_EPOCH {
-        request.client.remove_callback(&super::share_fetch::session_key(&member_key));
         shares::release_acquired(shard, &member_key, turn.to_release).await;
     }
     let unknown = requested.unknown.into_iter().filter_map(|(topic, index, code)| {
@@ -174,7 +173,25 @@ pub(super) fn validate_member(
     let is_valid = |member: &&str| !member.is_empty() && member.len() <= MEMBER_BYTES_MAX;
     let member =
         member.filter(is_valid).ok_or(ShareRequestError::invalid("MemberId is invalid."))?;
-    Ok(ShareMemberKey { group: group.into(), member: member.into() })
+    let identity = (request.caller.principal.name.as_str(), request.caller.peer.ip());
+    Ok(ShareMemberKey::new(group, member, authorizer.is_enabled().then_some(identity)))
+}
+
+/// Applies the request to its session. A session that it opens ends with its connection.
+pub(super) async fn advance_session(
+    request: &Request,
+    member: &ShareMemberKey,
+    epoch: i32,
+    changes: Option<SessionChanges>,
+) -> Result<SessionUpdate, ErrorCode> {
+    let (shard, caller) = (&request.shard, &request.caller);
+    let connection = (shard.id, caller.stats.id);
+    let session = SessionRequest { epoch, changes, connection };
+    let update = shares::advance_session(shard, member, session).await?;
+    if epoch == INITIAL_SESSION_EPOCH {
+        shares::close_session_on_disconnect(shard, member, &request.client, connection);
+    }
+    Ok(update)
 }
 
 /// Rejects renewals in a request that does not set `is_renew_ack`.

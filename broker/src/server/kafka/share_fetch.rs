@@ -4,16 +4,16 @@
 //! Version 2 adds a strict record limit and lock renewal.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::time::Duration;
 
 use metadata::Image;
 use metadata::acl::Operation;
 use protocol::kafka::share_fetch::head::{self, ShareFetchHead, TopicParts};
-use protocol::kafka::share_fetch::{AcquiredRecords, ShareFetchRequest, SharePartitionData};
+use protocol::kafka::share_fetch::{
+    AcquiredRecords, ShareFetchRequest, ShareLeader, SharePartitionData,
+};
 use protocol::wire::Wire;
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
-use runtime::TaskClass;
 use runtime::sync::Permit;
 
 use super::share_acknowledge::{self, RequestedPartitions, ShareRequestError};
@@ -36,6 +36,9 @@ const RECORD_LIMIT: i8 = 1;
 /// Maximum time to wait for more records to fill a response. Other members with smaller requests
 /// may keep acquiring records as soon as they are available.
 const GATHER_MAX: Duration = Duration::from_millis(50);
+/// Maximum wait for records while a partition that an earlier request added has an error. Not zero,
+/// because a client without a backoff would repeat its request in a tight loop.
+const ERROR_WAIT_MAX: Duration = Duration::from_millis(100);
 /// Maximum throttle time per request, unless the locks expire sooner, so that the client does not
 /// consider the broker dead.
 const THROTTLE_MAX: Duration = Duration::from_secs(10);
@@ -47,7 +50,7 @@ struct PartitionResults {
     /// The result of each partition's acknowledgements.
     acks: Vec<AckOutcome>,
     /// Unknown or unauthorized partitions, each with its error code.
-    unknown: Vec<(TopicId, i32, ErrorCode)>,
+    unknown: BTreeMap<(TopicId, i32), ErrorCode>,
     /// The partitions that had acknowledgements; filled only if `unknown` is not empty.
     with_acks: BTreeSet<(TopicId, i32)>,
     permit: Option<Permit>,
@@ -102,37 +105,35 @@ async fn serve(
     share_acknowledge::check_renewals(&requested.acks, body.is_renew_ack)?;
     let wait = Duration::from_millis(u64::try_from(body.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
     let deadline = shard.world.now() + wait;
-    let turn = shares::advance_session(shard, &member_key, epoch, Some(requested.changes)).await;
+    let turn =
+        share_acknowledge::advance_session(request, &member_key, epoch, Some(requested.changes))
+            .await;
     if turn == Err(ErrorCode::ShareSessionLimitReached) {
         // Delay the error, or clients would retry in a tight loop while the session limit is
         // reached.
         let _either_way = shard.world.timeout(wait, shard.until_stopping()).await;
     }
-    let SessionUpdate { mut partitions, opened, to_release } = turn?;
-    if let Some(number) = opened {
-        end_with_connection(request, &member_key, number);
-    }
-    let mut result = PartitionResults { unknown: requested.unknown, ..PartitionResults::default() };
+    let SessionUpdate { mut partitions, to_release, .. } = turn?;
+    let unknown = requested.unknown.into_iter().map(|(topic, index, code)| ((topic, index), code));
+    let mut result = PartitionResults { unknown: unknown.collect(), ..PartitionResults::default() };
     for topic in body.topics.iter().filter(|_| !result.unknown.is_empty()) {
         let with_acks = topic.partitions.iter().filter(|it| !it.acknowledgement_batches.is_empty());
         result.with_acks.extend(with_acks.map(|it| (topic.topic_id, it.partition_index)));
     }
     if epoch == FINAL_SESSION_EPOCH {
-        request.client.remove_callback(&session_key(&member_key));
         result.acks = shares::acknowledge(shard, &member_key, requested.acks).await;
         shares::release_acquired(shard, &member_key, to_release).await;
         return Ok((member_key, result));
     }
     shares::release_acquired(shard, &member_key, to_release).await;
-    partitions.retain(|id| {
-        let error = session_error(request, authorizer, id.topic);
-        result.unknown.extend(error.map(|code| (id.topic, id.index.get(), code)));
-        error.is_none()
-    });
+    let lists_unknown = !result.unknown.is_empty();
+    remove_unreadable(request, authorizer, &mut partitions, &mut result.unknown);
     // Acknowledgements are applied even if the client is throttled.
     let now = shard.world.now();
     let quota_bytes = request.client_quotas.as_ref().map_or(u32::MAX, |it| it.fetch_bytes_max(now));
-    if body.is_renew_ack || quota_bytes == 0 {
+    // An empty request on an empty session does wait, so that its client does not spin.
+    let has_changes = !requested.acks.is_empty() || !body.forgotten_topics_data.is_empty();
+    if body.is_renew_ack || quota_bytes == 0 || partitions.is_empty() && has_changes {
         result.acks = shares::acknowledge(shard, &member_key, requested.acks).await;
     } else {
         let demand = ShareFetchParams {
@@ -140,8 +141,11 @@ async fn serve(
             records: body.max_records.into(),
             strict_limit: body.share_acquire_mode == RECORD_LIMIT,
             gathers_until: now + GATHER_MAX,
-            // Report partition errors without waiting.
-            deadline: if result.unknown.is_empty() { deadline } else { now },
+            deadline: match (lists_unknown, result.unknown.is_empty()) {
+                (true, _) => now,
+                (false, false) => deadline.min(now + ERROR_WAIT_MAX),
+                (false, true) => deadline,
+            },
             at_least_one: true,
             min_bytes: usize::try_from(body.min_bytes.min(body.max_bytes)).unwrap_or(0),
             max_bytes: usize::try_from(body.max_bytes)
@@ -156,28 +160,31 @@ async fn serve(
     Ok((member_key, result))
 }
 
-/// Checks a topic's ACLs and name, which may have changed since it was added to the session.
-fn session_error(request: &Request, authorizer: &Authorizer, topic: TopicId) -> Option<ErrorCode> {
+/// Moves the session's partitions that cannot be read now to `errors`. Their existence, ACLs and
+/// topic names may have changed since they were added.
+fn remove_unreadable(
+    request: &Request,
+    authorizer: &Authorizer,
+    partitions: &mut Vec<TopicPartition>,
+    errors: &mut BTreeMap<(TopicId, i32), ErrorCode>,
+) {
     let image = request.shard.view.image();
-    if authorizer.is_enabled() && !authorizer.authorize_topic_id(Operation::Read, &image, topic) {
-        return Some(ErrorCode::TopicAuthorizationFailed);
-    }
-    request.may_use_former_name(&image, topic).then_some(ErrorCode::UnknownTopicId)
-}
-
-/// The key of the disconnect callback that closes this member's share session.
-pub(super) fn session_key(member_key: &ShareMemberKey) -> String {
-    format!("share session {} {}", member_key.group, member_key.member)
-}
-
-/// Closes the share session when the connection closes.
-fn end_with_connection(request: &Request, member_key: &ShareMemberKey, number: u64) {
-    let (shard, lost) = (Rc::clone(&request.shard), member_key.clone());
-    request.client.on_cancel(session_key(member_key), move || {
-        let target_shard = Rc::clone(&shard);
-        shard.world.spawn(TaskClass::Serve, async move {
-            shares::close_disconnected_session(&target_shard, lost, number).await;
-        });
+    // Each denial is audited, so check a denied topic only once.
+    let mut denied = BTreeSet::new();
+    partitions.retain(|id| {
+        let (topic, index) = (id.topic, id.index.get());
+        let error = if denied.contains(&topic)
+            || !authorizer.authorize_topic_id(Operation::Read, &image, topic)
+        {
+            denied.insert(topic);
+            Some(ErrorCode::TopicAuthorizationFailed)
+        } else if request.may_use_former_name(&image, topic) {
+            Some(ErrorCode::UnknownTopicId)
+        } else {
+            share_acknowledge::find(&image, topic, index).err()
+        };
+        errors.extend(error.map(|code| ((topic, index), code)));
+        !errors.contains_key(&(topic, index))
     });
 }
 
@@ -202,7 +209,11 @@ fn requested_partitions(
                     }
                 }
                 Err(code) => {
-                    requested.unknown.push((topic.topic_id, partition.partition_index, code));
+                    requested.unknown.push((topic.topic_id, index, code));
+                    if let Some(index) = PartitionIndex::new(index) {
+                        let id = TopicPartition { topic: topic.topic_id, index };
+                        requested.changes.unresolved.push(id);
+                    }
                 }
             }
         }
@@ -213,6 +224,7 @@ fn requested_partitions(
     });
     let changes: &mut SessionChanges = &mut requested.changes;
     changes.forgotten = forgotten.collect();
+    changes.has_acks = !requested.acks.is_empty();
     requested
 }
 
@@ -259,6 +271,10 @@ fn respond(
         let (ack_code, ack_message) = ack_error(Some(outcome));
         let data = SharePartitionData {
             partition_index: id.index.get(),
+            error_code: result
+                .unknown
+                .remove(&(id.topic, id.index.get()))
+                .unwrap_or(ErrorCode::None),
             acknowledge_error_code: ack_code,
             acknowledge_error_message: ack_message,
             current_leader: share_acknowledge::leader(shard, &mut hints, id, ack_code),
@@ -266,7 +282,7 @@ fn respond(
         };
         topics.entry(id.topic).or_default().push((data, 0));
     }
-    for (topic, partition_index, error_code) in result.unknown {
+    for ((topic, partition_index), error_code) in result.unknown {
         request.caller.stats.on_result(error_code);
         let has_acks = result.with_acks.contains(&(topic, partition_index));
         let acknowledge_error_code = if has_acks { error_code } else { ErrorCode::None };
@@ -274,6 +290,7 @@ fn respond(
             partition_index,
             error_code,
             acknowledge_error_code,
+            current_leader: ShareLeader { leader_id: -1, leader_epoch: -1 },
             ..SharePartitionData::default()
         };
         topics.entry(topic).or_default().push((data, 0));
