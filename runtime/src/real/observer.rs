@@ -82,7 +82,8 @@ impl Observer {
         let (run_delay, throttled) = (rest.run_delay.min(off_cpu), rest.throttled.min(off_cpu));
         let share = cpu as f64 / rest.cpu.max(1) as f64;
         let minor_faults = (rest.minor_faults as f64 * share) as u64;
-        let usage = Usage { cpu, run_delay, throttled, minor_faults, ..rest };
+        let system = (rest.system as f64 * share) as u64;
+        let usage = Usage { cpu, system, run_delay, throttled, minor_faults, ..rest };
         rest.run_delay -= run_delay;
         rest.throttled -= throttled;
         self.check_sleep(recorder, rest);

@@ -53,6 +53,8 @@ impl UsageSampler {
         };
         let now = Usage {
             cpu: time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64,
+            system: usage.ru_stime.tv_sec as u64 * 1_000_000_000
+                + usage.ru_stime.tv_usec as u64 * 1_000,
             run_delay,
             throttled,
             minor_faults: usage.ru_minflt as u64,
@@ -61,6 +63,7 @@ impl UsageSampler {
         let last = std::mem::replace(&mut self.last, now);
         Usage {
             cpu: now.cpu.saturating_sub(last.cpu),
+            system: now.system.saturating_sub(last.system),
             run_delay: now.run_delay.saturating_sub(last.run_delay),
             throttled: now.throttled.saturating_sub(last.throttled),
             minor_faults: now.minor_faults.saturating_sub(last.minor_faults),

@@ -42,6 +42,8 @@ impl Span {
 pub struct Usage {
     /// Time on a CPU.
     pub cpu: u64,
+    /// The part of `cpu` that was spent in the kernel. It is accurate only to a scheduler tick.
+    pub system: u64,
     /// Time for which the thread was runnable, but had no CPU.
     pub run_delay: u64,
     /// Time for which the process's cgroup had used up its CPU quota.

@@ -25,6 +25,9 @@ const DECISIVE_WITHIN: u64 = 20_000_000;
 /// A long poll is due to page faults if it had one per this many nanoseconds of CPU time. A fault
 /// costs a few microseconds, together with the first use of the page.
 const NANOS_PER_FAULT: u64 = 10_000;
+/// The same for a poll that ran mostly in the kernel. A fault takes tens of microseconds if a
+/// hypervisor must first provide the page.
+const NANOS_PER_SLOW_FAULT: u64 = 100_000;
 /// Other I/O counts as overlapping if it was in flight for one part in this many of a wait.
 const OVERLAP_PARTS: u64 = 4;
 /// A journal write waits for the core before its submission, after its completion, and once more
@@ -486,7 +489,8 @@ pub(crate) fn stall_causes(stall: &Stall) -> [(Cause, u64); 4] {
     // Most kernels also count throttled time as run-queue delay.
     let preempted = usage.run_delay.saturating_sub(throttled).min(length - cpu - throttled);
     let asleep = length - cpu - throttled - preempted;
-    let has_faulted = usage.minor_faults.saturating_mul(NANOS_PER_FAULT) >= cpu;
+    let per_fault = if usage.system > cpu / 2 { NANOS_PER_SLOW_FAULT } else { NANOS_PER_FAULT };
+    let has_faulted = usage.minor_faults.saturating_mul(per_fault) >= cpu;
     let asleep_cause = match stall.task {
         Some(DISK_SUBMIT) => Cause::Device,
         Some(_) if usage.major_faults > 0 => Cause::PageFaults,

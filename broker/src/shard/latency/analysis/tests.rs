@@ -150,6 +150,7 @@ fn record(evidence: &mut ShardEvidence, command: &str, span: Span, words: &[&'st
             let time = |name| option(words, name).map_or(0, nanos);
             let usage = Usage {
                 cpu: time("cpu"),
+                system: time("system"),
                 run_delay: time("delay"),
                 throttled: time("throttled"),
                 minor_faults: number(words, "faults").into(),
