@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
 use crate::error::{Error, Result, invalid, invalid_data};
-use crate::limits::{MAX_JSON_DEPTH, at_most};
+use crate::limits::{MAX_JSON_DEPTH, MAX_JSON_VALUES, at_most};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Json {
@@ -23,7 +23,7 @@ pub(crate) type Members = Vec<(String, Json)>;
 
 /// Parses a schema. Java's Avro parser allows comments.
 pub(crate) fn parse(text: &str, allow_comments: bool) -> Result<Json> {
-    let mut parser = Parser { text, rest: text, allow_comments };
+    let mut parser = Parser { text, rest: text, allow_comments, values: 0 };
     let value = parser.value(0)?;
     if parser.rest.trim_ascii().is_empty() {
         Ok(value)
@@ -226,6 +226,7 @@ struct Parser<'a> {
     text: &'a str,
     rest: &'a str,
     allow_comments: bool,
+    values: usize,
 }
 
 impl Parser<'_> {
@@ -259,6 +260,8 @@ impl Parser<'_> {
 
     fn value(&mut self, depth: usize) -> Result<Json> {
         at_most(depth, MAX_JSON_DEPTH, "levels of JSON nesting")?;
+        self.values += 1;
+        at_most(self.values, MAX_JSON_VALUES, "values in a JSON document")?;
         if self.eat("[") {
             let mut items = Vec::new();
             while self.has_next("]", items.is_empty())? {

@@ -81,6 +81,8 @@ pub struct Reference<'a> {
 pub struct Schema {
     text: String,
     parsed: Parsed,
+    /// The bytes in the schema and its references.
+    source_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -106,14 +108,16 @@ impl Schema {
         if schema.text.trim().is_empty() {
             return Err(invalid("the schema is empty"));
         }
-        if let Parsed::Avro(avro) = &schema.parsed {
-            avro.validate()?;
+        match &schema.parsed {
+            Parsed::Avro(avro) => avro.validate()?,
+            Parsed::Protobuf(protobuf) => protobuf.validate_extensions()?,
+            Parsed::Json(_) => {}
         }
         Ok(schema)
     }
 
-    /// Like [`Schema::parse`], but accepts the invalid Avro names and defaults that older
-    /// registries stored. Use it for text read from `_schemas` or from a registry.
+    /// Like [`Schema::parse`], but accepts the invalid Avro names and defaults and the Protobuf
+    /// extensions that older registries stored. Use it for text from `_schemas` or a registry.
     ///
     /// # Errors
     /// The schema or a reference is malformed, uses an undefined name or exceeds a limit.
@@ -124,7 +128,7 @@ impl Schema {
     ) -> Result<Self> {
         at_most(text.len(), MAX_SCHEMA_BYTES, "bytes in a schema")?;
         at_most(references.len(), MAX_REFERENCES, "references")?;
-        let referenced = references.iter().map(|it| it.name.len() + it.text.len()).sum();
+        let referenced: usize = references.iter().map(|it| it.name.len() + it.text.len()).sum();
         at_most(referenced, MAX_REFERENCE_BYTES, "bytes in referenced schemas")?;
         if text.trim().is_empty() {
             return Err(invalid("the schema is empty"));
@@ -136,7 +140,17 @@ impl Schema {
             }
             SchemaType::Json => Parsed::Json(json_schema::JsonSchema::parse(text, references)?),
         };
-        Ok(Self { text: parsed.print(false)?, parsed })
+        Ok(Self { text: parsed.print(false)?, parsed, source_bytes: text.len() + referenced })
+    }
+
+    /// Builds now what the first call of [`Schema::decode`] would otherwise build. Returns an
+    /// estimate of the schema's memory in bytes, without what [`Schema::encode`] adds.
+    pub fn prepare(&self) -> usize {
+        let descriptors = match &self.parsed {
+            Parsed::Protobuf(schema) => schema.pool_bytes(),
+            Parsed::Avro(_) | Parsed::Json(_) => 0,
+        };
+        32 * self.source_bytes + descriptors
     }
 
     /// The language of this schema.
@@ -196,10 +210,21 @@ impl Schema {
     /// # Errors
     /// The body is truncated, malformed, followed by other bytes or exceeds a limit.
     pub fn decode(&self, body: &[u8]) -> Result<String> {
+        self.decode_within(body, limits::MAX_RECORD_STEPS)
+    }
+
+    /// Like [`Schema::decode`], with a limit of `steps` in place of
+    /// [`MAX_RECORD_STEPS`](limits::MAX_RECORD_STEPS). It excludes the work of [`Schema::prepare`].
+    ///
+    /// # Errors
+    /// As [`Schema::decode`].
+    pub fn decode_within(&self, body: &[u8], steps: usize) -> Result<String> {
         at_most(body.len(), MAX_PAYLOAD_BYTES, "bytes in a record")?;
+        let budget = limits::WorkBudget::with_limit(steps);
+        budget.spend(body.len() / 4)?;
         match &self.parsed {
-            Parsed::Avro(schema) => schema.decode(body),
-            Parsed::Protobuf(schema) => schema.decode(body),
+            Parsed::Avro(schema) => schema.decode(body, &budget),
+            Parsed::Protobuf(schema) => schema.decode(body, &budget),
             Parsed::Json(_) => {
                 let text = str::from_utf8(body).map_err(|error| invalid_data("", error))?;
                 Ok(json::parse_data(text)?.to_string())
@@ -223,7 +248,7 @@ impl Schema {
         payload.extend(id.to_be_bytes());
         match &self.parsed {
             Parsed::Avro(schema) => schema.encode(&value, &mut payload)?,
-            Parsed::Protobuf(schema) => schema.encode(json, message, &mut payload)?,
+            Parsed::Protobuf(schema) => schema.encode(&value, message, &mut payload)?,
             Parsed::Json(schema) => schema.encode(&value, &mut payload)?,
         }
         at_most(payload.len(), MAX_PAYLOAD_BYTES, "bytes in a record")?;

@@ -14,6 +14,12 @@ pub const MAX_REFERENCE_BYTES: usize = 4 << 20;
 pub const MAX_PAYLOAD_BYTES: usize = 8 << 20;
 /// Bytes of JSON that decoding one record may produce.
 pub const MAX_DECODED_BYTES: usize = 64 << 20;
+/// Estimated bytes in the descriptors of a Protobuf schema; about 60,000 declarations.
+pub const MAX_DESCRIPTOR_BYTES: usize = 64 << 20;
+/// Values in one JSON document, including nested ones.
+pub const MAX_JSON_VALUES: usize = 500_000;
+/// Steps in converting one record. For Protobuf, this allows about 80,000 nested messages.
+pub const MAX_RECORD_STEPS: usize = 4 * MAX_STEPS;
 /// Nesting of JSON arrays and objects, in schemas and in records.
 pub const MAX_JSON_DEPTH: usize = 120;
 /// Nesting of Protobuf declarations and option values.
@@ -51,10 +57,10 @@ impl WorkBudget {
 
     /// Records may be larger than schemas, so their conversion has a higher limit.
     pub(crate) fn for_record() -> Self {
-        Self::with_limit(4 * MAX_STEPS)
+        Self::with_limit(MAX_RECORD_STEPS)
     }
 
-    fn with_limit(limit: usize) -> Self {
+    pub(crate) fn with_limit(limit: usize) -> Self {
         Self { limit, steps: Cell::new(0), depth: Cell::new(0) }
     }
 

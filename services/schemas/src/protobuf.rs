@@ -8,6 +8,7 @@ mod builtin;
 mod compare;
 mod data;
 mod from_descriptor;
+mod measure;
 mod parse;
 mod print;
 mod symbols;
@@ -22,7 +23,7 @@ use prost_reflect::DescriptorPool;
 
 use crate::Reference;
 use crate::error::{Result, invalid, quote};
-use crate::limits::{MAX_NAME_BYTES, WorkBudget, at_most};
+use crate::limits::{MAX_DESCRIPTOR_BYTES, MAX_NAME_BYTES, WorkBudget, at_most};
 use ast::File;
 use symbols::Symbols;
 
@@ -60,6 +61,16 @@ impl ProtobufSchema {
         Ok(STANDARD.encode(to_descriptor::for_client(&symbols, &pool)?))
     }
 
+    pub(crate) fn validate_extensions(&self) -> Result<()> {
+        Symbols::new(&self.files, &WorkBudget::new())?.validate_extensions()
+    }
+
+    /// Builds the pool and estimates its size.
+    pub(crate) fn pool_bytes(&self) -> usize {
+        let budget = WorkBudget::new();
+        self.pool().and(Symbols::new(&self.files, &budget)).map_or(0, |it| it.pool_bytes())
+    }
+
     fn pool(&self) -> Result<&DescriptorPool> {
         let pool = self.pool.get_or_init(|| build_pool(&self.files, &WorkBudget::new()));
         pool.as_ref().map_err(Clone::clone)
@@ -70,6 +81,9 @@ fn build_pool(files: &[File], budget: &WorkBudget) -> Result<DescriptorPool> {
     let symbols = Symbols::new(files, budget)?;
     // `prost-reflect` assumes well-formed descriptors.
     symbols.validate()?;
+    symbols.validate_extensions()?;
+    symbols.check_well_known_types()?;
+    at_most(symbols.pool_bytes(), MAX_DESCRIPTOR_BYTES, "bytes of descriptors")?;
     DescriptorPool::decode(&to_descriptor::for_pool(&symbols)?[..]).map_err(invalid)
 }
 

@@ -1,5 +1,4 @@
-//! Fuzzes the registry's schemas: parsing, printing, compatibility checks and records. The registry
-//! can run inside a broker, which a panic would abort.
+//! Fuzzes the registry's schemas: parsing, printing, compatibility checks and records.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -10,10 +10,8 @@ use crate::limits::{MAX_DECODED_BYTES, MAX_PAYLOAD_BYTES, WorkBudget, at_most};
 use crate::{read_zigzag, write_zigzag};
 
 impl AvroSchema {
-    pub(crate) fn decode(&self, body: &[u8]) -> Result<String> {
-        let budget = WorkBudget::for_record();
-        let mut decoder =
-            Decoder { schema: self, input: body, out: String::new(), budget: &budget };
+    pub(crate) fn decode(&self, body: &[u8], budget: &WorkBudget) -> Result<String> {
+        let mut decoder = Decoder { schema: self, input: body, out: String::new(), budget };
         decoder.value(self.root)?;
         match decoder.input.len() {
             0 => Ok(decoder.out),
@@ -40,7 +38,9 @@ struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     fn emit(&mut self, text: impl Display) -> Result<()> {
-        self.out.push_str(&text.to_string());
+        let text = text.to_string();
+        self.budget.spend(text.len() / 16)?;
+        self.out.push_str(&text);
         at_most(self.out.len(), MAX_DECODED_BYTES, "bytes of decoded JSON")
     }
 

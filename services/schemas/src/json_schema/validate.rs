@@ -11,6 +11,8 @@ use crate::json::Json;
 use crate::limits::{MAX_NAME_BYTES, MAX_VALIDATOR_DEPTH, WorkBudget, at_most};
 
 const MAX_REGEX_BYTES: usize = 1 << 20;
+/// The limit for all compiled patterns of a schema together.
+const MAX_TOTAL_REGEX_BYTES: usize = 16 << 20;
 const REGEX_COMPILE_STEPS: usize = 10_000;
 /// A detailed error holds the failure of every alternative, so its memory grows with the work.
 const MAX_EXPLAINED_STEPS: usize = 100_000;
@@ -48,11 +50,16 @@ impl JsonSchema {
         for (id, node) in self.nodes.iter().enumerate() {
             definitions.insert(id.to_string(), node.definition(&budget)?);
         }
+        let count = |it: &Node| it.map("patternProperties").len() + usize::from(it.has("pattern"));
+        let patterns: usize = self.nodes.iter().map(count).sum();
+        let bytes = MAX_REGEX_BYTES.min(MAX_TOTAL_REGEX_BYTES / patterns.max(1));
         jsonschema::options()
             .with_draft(jsonschema::Draft::Draft202012)
             .offline()
             // This engine runs in linear time; it rejects look-around and backreferences.
-            .with_pattern_options(jsonschema::PatternOptions::regex().size_limit(MAX_REGEX_BYTES))
+            .with_pattern_options(
+                jsonschema::PatternOptions::regex().size_limit(bytes).dfa_size_limit(bytes),
+            )
             .build(&json!({"$ref": "#/$defs/0", "$defs": definitions}))
             .map_err(|error| {
                 invalid(format!("the schema cannot be used to validate records: {error}"))

@@ -4,37 +4,40 @@ use std::io;
 
 use prost_reflect::prost::Message as _;
 use prost_reflect::{
-    Cardinality, DynamicMessage, MessageDescriptor, ReflectMessage, SerializeOptions, Value,
+    Cardinality, DescriptorPool, DynamicMessage, MessageDescriptor, ReflectMessage,
+    SerializeOptions, Value,
 };
 
-use super::ProtobufSchema;
 use super::ast::{File, qualify};
+use super::{ProtobufSchema, measure};
 use crate::error::{Error, Result, invalid, invalid_data, quote};
+use crate::json::Json;
 use crate::limits::{MAX_DECODED_BYTES, MAX_PROTOBUF_DEPTH, WorkBudget, at_most};
 use crate::{read_zigzag, write_zigzag};
 
 impl ProtobufSchema {
-    pub(crate) fn decode(&self, mut body: &[u8]) -> Result<String> {
+    pub(crate) fn decode(&self, mut body: &[u8], budget: &WorkBudget) -> Result<String> {
         let indexes = read_indexes(&mut body)
             .ok_or_else(|| invalid_data("", "the message indexes are malformed"))?;
-        let message = DynamicMessage::decode(self.message_at(&indexes)?, body)
-            .map_err(|error| invalid_data("", error))?;
-        check(&message, 0, &WorkBudget::for_record())?;
+        let message = measure::decode(self.message_at(&indexes)?, body, budget)?;
+        check(&message, 0, budget)?;
         let options = SerializeOptions::new()
             .stringify_64_bit_integers(false)
             .use_proto_field_name(true)
             .skip_default_fields(false);
-        let mut out = BoundedOutput(Vec::new());
+        let mut out = BoundedOutput(Vec::new(), budget);
         let result =
             message.serialize_with_options(&mut serde_json::Serializer::new(&mut out), &options);
         at_most(out.0.len(), MAX_DECODED_BYTES, "bytes of decoded JSON")?;
+        // Reports a budget that the output has exceeded.
+        budget.spend(0)?;
         result.map_err(|error| invalid_data("", error))?;
         String::from_utf8(out.0).map_err(|error| invalid_data("", error))
     }
 
     pub(crate) fn encode(
         &self,
-        json: &str,
+        value: &Json,
         message: Option<&str>,
         out: &mut Vec<u8>,
     ) -> Result<()> {
@@ -44,7 +47,10 @@ impl ProtobufSchema {
                 .ok_or_else(|| Error::Undefined(format!("message {}", quote(name))))?,
             None => vec![0],
         };
-        let mut deserializer = serde_json::Deserializer::from_str(json);
+        let has_wrappers = self.files.iter().any(|it| it.package == "google.protobuf");
+        measure::charge_json(value, has_wrappers, &WorkBudget::for_record())?;
+        let json = value.to_string();
+        let mut deserializer = serde_json::Deserializer::from_str(&json);
         let message = DynamicMessage::deserialize(self.message_at(&indexes)?, &mut deserializer)
             .map_err(|error| invalid_data("", error))?;
         check(&message, 0, &WorkBudget::for_record())?;
@@ -67,6 +73,10 @@ impl ProtobufSchema {
         for &index in indexes {
             let message = declared.messages.get(index).ok_or_else(missing)?;
             (name, declared) = (qualify(&name, &message.name), &message.declarations);
+        }
+        // Serializers register a copy of the file if a record is of a well-known type.
+        if let Some(built_in) = DescriptorPool::global().get_message_by_name(&name) {
+            return Ok(built_in);
         }
         self.pool()?.get_message_by_name(&name).ok_or_else(missing)
     }
@@ -99,7 +109,8 @@ fn read_indexes(input: &mut &[u8]) -> Option<Vec<usize>> {
 fn check(message: &DynamicMessage, depth: usize, budget: &WorkBudget) -> Result<()> {
     at_most(depth, MAX_PROTOBUF_DEPTH, "levels of Protobuf nesting")?;
     let descriptor = message.descriptor();
-    budget.spend(1 + descriptor.fields().len())?;
+    // The JSON mapping visits every declared field, whether it is set or not.
+    budget.spend(1 + 8 * descriptor.fields().len())?;
     let mut required = descriptor.fields().filter(|it| it.cardinality() == Cardinality::Required);
     if let Some(missing) = required.find(|field| !message.has_field(field)) {
         return Err(invalid_data("", "the required field is missing").inside(missing.name()));
@@ -109,10 +120,7 @@ fn check(message: &DynamicMessage, depth: usize, budget: &WorkBudget) -> Result<
         && let Some(name) = any.type_url.rsplit('/').next()
         && let Some(packed) = descriptor.parent_pool().get_message_by_name(name)
     {
-        budget.spend(any.value.len() / 16)?;
-        let packed = DynamicMessage::decode(packed, &any.value[..])
-            .map_err(|error| invalid_data("", error))?;
-        check(&packed, depth + 1, budget)?;
+        check(&measure::decode(packed, &any.value, budget)?, depth + 1, budget)?;
     }
     let fields = message.fields().map(|(field, value)| (field.name().to_owned(), value));
     let extensions = message.extensions().map(|(field, value)| (field.name().to_owned(), value));
@@ -130,12 +138,12 @@ fn check(message: &DynamicMessage, depth: usize, budget: &WorkBudget) -> Result<
     Ok(())
 }
 
-/// Fails once the output exceeds `MAX_DECODED_BYTES`. Defaults make it much larger than the input.
-struct BoundedOutput(Vec<u8>);
+/// Fails once the output exceeds its limit or budget. Defaults make it much larger than the input.
+struct BoundedOutput<'a>(Vec<u8>, &'a WorkBudget);
 
-impl io::Write for BoundedOutput {
+impl io::Write for BoundedOutput<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0.len() > MAX_DECODED_BYTES {
+        if self.0.len() > MAX_DECODED_BYTES || self.1.spend(bytes.len() / 16).is_err() {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         self.0.write(bytes)

@@ -12,7 +12,7 @@ use super::ast::{
 };
 use crate::error::{Result, invalid};
 use crate::json::java_double;
-use crate::limits::{MAX_PROTOBUF_DEPTH, at_most};
+use crate::limits::{MAX_PROTOBUF_DEPTH, WorkBudget, at_most};
 
 /// The standard options in the order in which Confluent's registry prints them. Others follow.
 const OPTION_ORDER: &str = "java_package java_outer_classname java_multiple_files \
@@ -27,7 +27,7 @@ pub(super) fn read(bytes: &[u8], pool: &DescriptorPool) -> Result<(File, bool)> 
         .get_message_by_name(name)
         .or_else(|| DescriptorPool::global().get_message_by_name(name));
     let descriptor = descriptor.ok_or_else(|| invalid("descriptor.proto is unavailable"))?;
-    let proto = DynamicMessage::decode(descriptor, bytes)
+    let proto = super::measure::decode(descriptor, bytes, &WorkBudget::for_record())
         .map_err(|error| invalid(format!("neither .proto text nor a descriptor: {error}")))?;
     let mut reader =
         Reader { is_proto3: text(&proto, "syntax") == "proto3", has_unknown_options: false };

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use prost_reflect::DescriptorPool;
+
 use super::ast::{
     Declarations, Enum, Field, File, Label, MAX_FIELD_NUMBER, Message, Range, qualify, scalar_code,
 };
@@ -170,6 +172,63 @@ impl<'a> Symbols<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Checks the numbers and labels of extensions, as `protoc` does.
+    pub(super) fn validate_extensions(&self) -> Result<()> {
+        let mut used = BTreeSet::new();
+        for (name, symbol) in &self.table {
+            let Definition::Extension { field, extendee } = symbol.definition else { continue };
+            let (extendee, target) = self.resolve(parent(name), extendee)?;
+            let Definition::Message(message) = target.definition else { continue };
+            let number = field.number;
+            let contains = |range: &Range| match *range {
+                Range::Numbers(first, last) => (first..=last.unwrap_or(first)).contains(&number),
+                Range::Name(_) => false,
+            };
+            self.budget.spend(message.all_fields().count() / 16)?;
+            let problem = if field.label == Some(Label::Required) {
+                "an extension cannot be required".to_owned()
+            } else if !message.extension_ranges.iter().flatten().any(contains) {
+                format!("{extendee} has no extension range with the number {number}")
+            } else if !used.insert((target.id, number))
+                || message.all_fields().any(|it| it.number == number)
+            {
+                format!("{extendee} uses field number {number} twice")
+            } else {
+                continue;
+            };
+            return Err(invalid(format!("extension {name}: {problem}")));
+        }
+        Ok(())
+    }
+
+    /// Fails if a registered file defines a type that is built in. `prost-reflect` finds those
+    /// types by name and relies on their exact fields.
+    pub(super) fn check_well_known_types(&self) -> Result<()> {
+        let built_in = DescriptorPool::global();
+        for (name, symbol) in &self.table {
+            let file = built_in.get_message_by_name(name).map(|it| it.parent_file());
+            let file = file.or_else(|| built_in.get_enum_by_name(name).map(|it| it.parent_file()));
+            if let Some(file) = file.filter(|it| it.name() != symbol.file.name) {
+                return Err(invalid(format!("{name} is built in; import {:?}", file.name())));
+            }
+        }
+        Ok(())
+    }
+
+    /// Estimates the memory of a descriptor pool, which stores each full name several times.
+    pub(super) fn pool_bytes(&self) -> usize {
+        let members = |symbol: &Symbol<'_>| match symbol.definition {
+            // A map also declares a message with two fields.
+            Definition::Message(it) => {
+                it.all_fields().map(|it| if it.map_key.is_some() { 4 } else { 1 }).sum::<usize>()
+                    + it.oneofs.len()
+            }
+            Definition::Enum(it) => it.values.len(),
+            Definition::Extension { .. } => 0,
+        };
+        self.table.iter().map(|(name, it)| (1 + members(it)) * (1024 + 3 * name.len())).sum()
     }
 
     fn message_type(&self, scope: &str, name: &str) -> Result<()> {

@@ -279,3 +279,49 @@ fn mutated_schemas_and_records_cause_no_panic() {
         assert!(accepted > rounds / 20, "only {accepted} mutated schemas were valid");
     });
 }
+
+#[test]
+fn records_are_measured_before_a_tree_is_built() {
+    let text = "syntax = 'proto3'; message M { repeated M a = 1; repeated int32 b = 2; }";
+    let schema = parse(Protobuf, text);
+    let body = |field: &[u8], count| [vec![0], field.repeat(count)].concat();
+    // A nested message, packed numbers and an unknown group.
+    for field in [&[0x0a, 2, 0x10, 1][..], &[0x12, 6, 1, 1, 1, 1, 1, 1], &[0x1b, 0x08, 1, 0x1c]] {
+        assert!(schema.decode(&body(field, 1_000)).is_ok());
+        assert_limited(schema.decode_within(&body(field, 1_000), 50_000));
+        assert_limited(schema.decode(&body(field, 200_000)));
+    }
+    let list = |item, count| format!("{{\"a\":[{}]}}", vec![item; count].join(","));
+    assert_limited(schema.encode(1, &list("{}", 200_000), None));
+    assert_limited(parse(Json, "true").decode(list("0", MAX_JSON_VALUES).as_bytes()));
+}
+
+#[test]
+fn extensions_are_validated_as_by_protoc() {
+    for (second, problem) in [
+        ("optional int32 b = 11", None),
+        ("optional int32 b = 10", Some("uses field number 10 twice")),
+        ("optional int32 b = 21", Some("no extension range")),
+        ("required int32 b = 11", Some("cannot be required")),
+    ] {
+        let text = format!(
+            "message M {{ extensions 10 to 20; }} extend M {{ optional int32 a = 10; {second}; }}"
+        );
+        // A stored schema can still be loaded, so that its subject can get a new version.
+        let stored = Schema::parse_stored(Protobuf, &text, &[]).unwrap();
+        for error in [Schema::parse(Protobuf, &text, &[]).err(), stored.decode(&[0]).err()] {
+            assert_eq!(error.is_some(), problem.is_some(), "{second}");
+            assert!(error.zip(problem).is_none_or(|(it, text)| it.to_string().contains(text)));
+        }
+    }
+}
+
+#[test]
+fn a_registered_copy_never_replaces_a_well_known_type() {
+    let text = "syntax = 'proto3'; package google.protobuf; message BoolValue { bool value = 1; } \
+                message Own { BoolValue flag = 1; }";
+    let schema = parse(Protobuf, text);
+    assert_eq!(round_trip(&schema, "true", None).1, "true");
+    let error = schema.encode(1, "{}", Some("Own")).unwrap_err().to_string();
+    assert!(error.contains("google.protobuf.BoolValue is built in"), "{error}");
+}
