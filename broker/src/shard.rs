@@ -155,6 +155,8 @@ pub(crate) struct Network {
     pub(crate) connections: ConnectionRegistry,
     /// Limits TLS handshake computation to one step at a time, interleaved with other work.
     pub(crate) handshakes: Semaphore,
+    /// Limits the conversions of old message formats, which share the blocking pool with the disk.
+    pub(crate) conversions: Semaphore,
     /// Tracks failed authentications and limits concurrent password hashing.
     pub(crate) auth_throttle: AuthThrottle,
     /// The security settings of each open listener.
@@ -256,6 +258,7 @@ impl Shard {
             network: Network {
                 connections: parts.connections,
                 handshakes: Semaphore::new(1),
+                conversions: Semaphore::new(1),
                 auth_throttle: AuthThrottle::new(),
                 listener_states: RefCell::default(),
                 listeners: RefCell::default(),

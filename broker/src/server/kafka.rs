@@ -364,9 +364,9 @@ pub(crate) async fn handle(
                 let authorizer = request.authorizer();
                 return Box::pin(produce::handle_transactional(request, authorizer)).await;
             }
-            if api == Api::Produce && produce::needs_validation(&request) {
+            if api == Api::Produce && produce::needs_preparation(&request) {
                 let authorizer = request.authorizer();
-                return Box::pin(produce::handle_validated(request, authorizer)).await;
+                return Box::pin(produce::prepare_and_handle(request, authorizer)).await;
             }
             serve(request).await
         }

@@ -9,9 +9,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::batch::compress::output_limit;
 use protocol::batch::records::Records;
-use protocol::batch::{Attributes, BatchHeader, Compression, HEADER_BYTES, RawBatch, legacy};
+use protocol::batch::{Attributes, BatchHeader, Compression, HEADER_BYTES, RawBatch};
 use protocol::schema_id::{RecordPart, SchemaId};
 use protocol::{ErrorCode, TopicPartition};
 use runtime::Nanos;
@@ -54,7 +53,7 @@ impl From<ProduceError> for Failure {
     }
 }
 
-/// Validates a request of `request_bytes`, and sets the slot of each rejected batch in `errors`
+/// Validates a request's batches, and sets the slot of each rejected batch in `errors`
 /// unless it already has an error.
 ///
 /// `batches` lists the authorized batches for topics with validation. It is called again after a
@@ -62,7 +61,6 @@ impl From<ProduceError> for Failure {
 pub(crate) async fn validate<'a>(
     shard: &Rc<Shard>,
     caller: &Caller,
-    request_bytes: usize,
     batches: impl Fn() -> Vec<ProducedBatch<'a>>,
     errors: &mut Vec<Option<ProduceError>>,
 ) {
@@ -78,7 +76,7 @@ pub(crate) async fn validate<'a>(
             return;
         }
         if refreshed.is_some() || refresh::keep_recent(shard) {
-            let failures = check_all(shard, batches, request_bytes);
+            let failures = check_all(shard, batches);
             if refreshed.is_some() || !failures.iter().any(|(_, it)| it.is_unknown_id) {
                 break failures;
             }
@@ -101,21 +99,13 @@ pub(crate) async fn validate<'a>(
 fn check_all<'a>(
     shard: &Shard,
     batches: Vec<ProducedBatch<'a>>,
-    request_bytes: usize,
 ) -> Vec<(ProducedBatch<'a>, Failure)> {
     let state = &shard.view.schema_ids;
     let (topics, subjects) = (state.topics.borrow(), state.subjects.borrow());
-    let mut conversion_budget = output_limit(request_bytes);
     let mut budget = DecompressionBudget::default();
     let failure = |batch: ProducedBatch<'a>| {
         let rules = topics.get(&batch.partition.topic)?;
-        let checked = if legacy::is_message_set(batch.records) {
-            legacy::convert(batch.records, &mut conversion_budget)
-                .map_err(|error| ProduceError::new(error.code(), error.to_string()).into())
-                .and_then(|converted| check_batch(&converted, rules, &subjects, &mut budget))
-        } else {
-            check_batch(batch.records, rules, &subjects, &mut budget)
-        };
+        let checked = check_batch(batch.records, rules, &subjects, &mut budget);
         checked.err().map(|failure| (batch, failure))
     };
     batches.into_iter().filter_map(failure).collect()

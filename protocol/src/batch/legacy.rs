@@ -43,6 +43,9 @@ pub enum MessageSetError {
     /// A compressed message is corrupt or exceeds the decompression budget.
     #[error(transparent)]
     Decompress(#[from] DecompressError),
+    /// A message, or the converted batch, exceeds the caller's limit.
+    #[error("the records have {bytes} bytes, but max.message.bytes is {bytes_max}")]
+    TooLarge { bytes: usize, bytes_max: usize },
     /// The batch would exceed 2 GiB.
     #[error(transparent)]
     Build(#[from] BuildError),
@@ -60,7 +63,7 @@ impl MessageSetError {
             Self::Codec { .. } => ErrorCode::UnsupportedCompressionType,
             Self::AppendTimeFromClient => ErrorCode::InvalidTimestamp,
             Self::Decompress(error) => error.code(),
-            Self::Build(_) => ErrorCode::MessageTooLarge,
+            Self::TooLarge { .. } | Self::Build(_) => ErrorCode::MessageTooLarge,
         }
     }
 }
@@ -74,6 +77,40 @@ impl From<DecodeError> for MessageSetError {
 /// Whether the records of a Produce request begin with a message of format 0 or 1.
 pub fn is_message_set(records: &[u8]) -> bool {
     matches!(records.get(MAGIC_AT), Some(0 | 1))
+}
+
+/// Whether [`convert`] would decompress any message of `message_set`.
+pub fn is_compressed(message_set: &[u8]) -> bool {
+    const ATTRIBUTES_AT: usize = 5;
+    let mut attributes = unparsed_messages(message_set).filter_map(|it| it.get(ATTRIBUTES_AT));
+    attributes.any(|it| i16::from(*it) & Attributes::COMPRESSION != 0)
+}
+
+/// Like [`convert`], with a limit of `bytes_max` on each message as it was sent and on the batch.
+///
+/// # Errors
+/// As [`convert`], or the limit is exceeded. Nothing is decompressed if a message exceeds it.
+pub fn convert_within(
+    message_set: &[u8],
+    bytes_max: usize,
+    budget_bytes: &mut usize,
+) -> Result<Vec<u8>, MessageSetError> {
+    let check = |bytes: usize| match bytes > bytes_max {
+        true => Err(MessageSetError::TooLarge { bytes, bytes_max }),
+        false => Ok(()),
+    };
+    unparsed_messages(message_set).try_for_each(|it| check(it.len()))?;
+    let batch = convert(message_set, budget_bytes)?;
+    check(batch.len()).map(|()| batch)
+}
+
+/// The messages up to the first one with an invalid length.
+fn unparsed_messages(message_set: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut from = Reader::request(message_set);
+    std::iter::from_fn(move || {
+        let _offset: [u8; 8] = from.array().ok()?;
+        nullable_bytes(&mut from).ok()?
+    })
 }
 
 /// Converts a whole message set into one record batch, compressed with the codec of its last

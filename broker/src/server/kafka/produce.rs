@@ -7,11 +7,9 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use bytes::Bytes;
 use metadata::acl::{Operation, ResourceType};
 use metadata::{Image, Topic};
-use protocol::batch::compress::output_limit;
-use protocol::batch::{Attributes, BatchHeader, legacy};
+use protocol::batch::{Attributes, BatchHeader};
 use protocol::kafka::produce::walk::{ProduceWalk, TopicWalk};
 use protocol::kafka::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
@@ -34,6 +32,8 @@ use crate::server::renamed_topics;
 use crate::server::schema_validation::{self, ProducedBatch};
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
+
+mod conversion;
 
 /// The first version with a transactional id and without message sets (KIP-98).
 const RECORD_BATCH_VERSION: i16 = 3;
@@ -68,8 +68,12 @@ pub(super) async fn handle_transactional(
     append(request, &authorizer, BatchOrigin::Transaction, &errors)
 }
 
-/// Returns true if the request writes to a topic with schema validation.
-pub(super) fn needs_validation(request: &Request) -> bool {
+/// Returns true if the request may have message sets, or writes to a topic with schema validation.
+pub(super) fn needs_preparation(request: &Request) -> bool {
+    request.version.number < RECORD_BATCH_VERSION || needs_validation(request)
+}
+
+fn needs_validation(request: &Request) -> bool {
     let view = &request.shard.view;
     view.schema_ids.is_used()
         && ProduceWalk::new(&mut request.body(), request.version).is_ok_and(|body| {
@@ -79,9 +83,21 @@ pub(super) fn needs_validation(request: &Request) -> bool {
         })
 }
 
-/// Like [`handle`], for a request that [`needs_validation`].
-pub(super) async fn handle_validated(request: Request, authorizer: Authorizer) -> RequestOutcome {
+/// Like [`handle`], for a request that [`needs_preparation`].
+pub(super) async fn prepare_and_handle(
+    mut request: Request,
+    authorizer: Authorizer,
+) -> RequestOutcome {
     let mut errors = Vec::new();
+    if request.version.number < RECORD_BATCH_VERSION {
+        let received_bytes = request.frame.len();
+        errors = conversion::convert_request(&mut request, &authorizer).await;
+        // The append charges the quota only for the converted frame, which can be much smaller.
+        let saved_bytes = received_bytes.saturating_sub(request.frame.len());
+        if let Some(client_quotas) = &request.client_quotas {
+            client_quotas.produced(request.shard.world.now(), saved_bytes);
+        }
+    }
     validate_schemas(&request, &authorizer, &mut errors).await;
     append(request, &authorizer, BatchOrigin::Client, &errors)
 }
@@ -111,7 +127,7 @@ async fn validate_schemas(
         }
         batches
     };
-    schema_validation::validate(shard, &request.caller, request.frame.len(), batches, errors).await;
+    schema_validation::validate(shard, &request.caller, batches, errors).await;
 }
 
 fn find_topic<'i>(
@@ -223,7 +239,7 @@ pub(in crate::server) fn with_message(code: ErrorCode) -> ProduceError {
 }
 
 /// Appends the request's batches. `errors` holds each partition's error from transaction
-/// verification or schema validation, if any.
+/// verification, conversion or schema validation, if any.
 fn append(
     request: Request,
     authorizer: &Authorizer,
@@ -240,16 +256,13 @@ fn append(
     let mut produce = PendingProduce::new(acks.unwrap_or(Acks::Leader), author);
     produce.set_timeout(body.timeout_ms);
     let mut topics = Vec::with_capacity(body.topic_count);
-    let mut decompress_budget = None;
     for topic in body.topics() {
-        let budget = &mut decompress_budget;
         topics.push(append_topic(
             &request,
             authorizer,
             &topic,
             (request_error, errors),
             &mut produce,
-            budget,
         ));
     }
     produce.dispatch(&shard);
@@ -273,7 +286,6 @@ fn append_topic(
     topic: &TopicWalk<'_>,
     (request_error, errors): (Option<ErrorCode>, &[Option<ProduceError>]),
     produce: &mut PendingProduce,
-    decompress_budget: &mut Option<usize>,
 ) -> TopicReply {
     let shard = &request.shard;
     let image = shard.view.image();
@@ -316,38 +328,12 @@ fn append_topic(
                     continue;
                 }
                 request.caller.stats.on_produced(topic.id, records.len());
-                if request.version.number < RECORD_BATCH_VERSION && legacy::is_message_set(records)
-                {
-                    append_message_set(request, id, records, produce, decompress_budget);
-                } else {
-                    produce.append(shard, id, &request.frame, records);
-                }
+                produce.append(shard, id, &request.frame, records);
             }
         }
     }
     let name = known.map_or_else(|| Rc::from(topic.name), |known| Rc::clone(&known.name));
     TopicReply { name, id: topic.topic_id, indexes }
-}
-
-/// `decompress_budget` is how many bytes the rest of the request may decompress to. Sharing it
-/// keeps a small request with many partitions from blocking the shard.
-#[cold]
-fn append_message_set(
-    request: &Request,
-    partition: TopicPartition,
-    message_set: &[u8],
-    produce: &mut PendingProduce,
-    decompress_budget: &mut Option<usize>,
-) {
-    let budget = decompress_budget.get_or_insert_with(|| output_limit(request.frame.len()));
-    match legacy::convert(message_set, budget) {
-        Ok(batch) => {
-            request.shard.metrics.add(Count::ProduceConversions, 1);
-            let batch = Bytes::from(batch.into_boxed_slice());
-            produce.append(&request.shard, partition, &batch, &batch);
-        }
-        Err(error) => produce.reject(ProduceError::new(error.code(), error.to_string())),
-    }
 }
 
 /// A topic of the response and its requested partitions, in the same order as the results.

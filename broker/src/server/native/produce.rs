@@ -123,7 +123,7 @@ async fn validate_schemas(
             .collect()
     };
     let caller = request.connection.caller();
-    schema_validation::validate(shard, &caller, request.bytes.len(), batches, errors).await;
+    schema_validation::validate(shard, &caller, batches, errors).await;
 }
 
 /// Verifies each entry against the transaction of `id` and returns its error, if any.

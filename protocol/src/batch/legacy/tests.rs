@@ -177,3 +177,16 @@ proptest! {
         let _result = converted(&message(magic, attributes, &(0, None, Some(bytes))));
     }
 }
+
+#[test]
+fn an_oversized_message_is_rejected_before_anything_is_decompressed() {
+    let gzip = wrapper(1, Compression::Gzip, compressed(Compression::Gzip, &plain(1)));
+    let large = message(1, 0, &(5, None, Some(vec![0; 200])));
+    assert!(!is_compressed(&large) && is_compressed(&[&large[..], &gzip].concat()));
+    let mut budget = BUDGET;
+    for message_set in [[&gzip[..], &large].concat(), plain(1).repeat(20)] {
+        let error = convert_within(&message_set, 200, &mut budget).unwrap_err();
+        assert_eq!((error.code(), budget), (ErrorCode::MessageTooLarge, BUDGET));
+    }
+    assert!(convert_within(&gzip, 200, &mut budget).is_ok() && budget < BUDGET);
+}
