@@ -26,16 +26,15 @@ use crate::shard::acl_subject::AclSubject;
 /// Maximum number of cached topic decisions per connection; the cache is cleared when it is full.
 const CACHED_DECISIONS_MAX: usize = 4_096;
 
-/// Authorizes one caller's operations, using the ACLs in effect when the request arrived.
+/// Authorizes one caller's operations, with the ACLs in effect at the time of each check.
 #[derive(Clone)]
 pub(crate) struct Authorizer(Option<AclContext>);
 
-/// The caller and the ACLs to check against.
+/// The caller, and the shard that has the ACLs.
 #[derive(Clone)]
 struct AclContext {
     shard: Rc<Shard>,
     caller: Rc<Caller>,
-    acls: Rc<Acls>,
 }
 
 /// Per-caller cache of authorization decisions.
@@ -44,17 +43,24 @@ pub(crate) struct DecisionCache {
     subject: OnceCell<Arc<AclSubject>>,
     /// The ACLs that `topics` was computed from. The cache is cleared when they change.
     acls: RefCell<Option<Rc<Acls>>>,
-    topics: RefCell<Map<(TopicId, Operation), bool>>,
+    topics: RefCell<Map<(TopicId, Operation), TopicDecision>>,
+}
+
+#[derive(Debug)]
+struct TopicDecision {
+    /// The name that was checked. A topic keeps its id when it is restored under another name.
+    name: Rc<str>,
+    is_allowed: bool,
 }
 
 impl Authorizer {
-    /// Creates an authorizer for `caller` with the current ACLs.
+    /// Creates an authorizer for `caller`.
     pub(crate) fn of(shard: &Rc<Shard>, caller: &Rc<Caller>) -> Self {
-        let checked = shard.config.authorization.as_ref().map(|_| AclContext {
-            shard: Rc::clone(shard),
-            caller: Rc::clone(caller),
-            acls: shard.view.acls(),
-        });
+        let checked = shard
+            .config
+            .authorization
+            .as_ref()
+            .map(|_| AclContext { shard: Rc::clone(shard), caller: Rc::clone(caller) });
         Self(checked)
     }
 
@@ -180,7 +186,7 @@ impl Authorizer {
         let allowed = checked.decide(Operation::IdempotentWrite, ResourceType::Cluster, CLUSTER)
             // Probe with a dummy topic name, as Kafka does, to match wildcard ACLs.
             || checked.decide(Operation::Write, ResourceType::Topic, "hardcode")
-            || checked.acls.allow_any(subject.subject(), Operation::Write, ResourceType::Topic);
+            || checked.shard.view.acls().allow_any(subject.subject(), Operation::Write, ResourceType::Topic);
         if !allowed {
             checked.deny(Operation::IdempotentWrite, ResourceType::Cluster, CLUSTER);
         }
@@ -215,25 +221,30 @@ impl AclContext {
 
     fn topic(&self, operation: Operation, topic: &Topic) -> bool {
         let DecisionCache { acls, topics, .. } = &self.caller.decisions;
-        let are_same = acls.borrow().as_ref().is_some_and(|acls| Rc::ptr_eq(acls, &self.acls));
+        let current = self.shard.view.acls();
+        let are_same = acls.borrow().as_ref().is_some_and(|acls| Rc::ptr_eq(acls, &current));
         if !are_same {
             topics.borrow_mut().clear();
-            acls.replace(Some(Rc::clone(&self.acls)));
+            acls.replace(Some(current));
         }
-        let known = topics.borrow().get(&(topic.id, operation)).copied();
+        let known = topics
+            .borrow()
+            .get(&(topic.id, operation))
+            .and_then(|it| (it.name == topic.name).then_some(it.is_allowed));
         known.unwrap_or_else(|| {
             let allowed = self.decide(operation, ResourceType::Topic, &topic.name);
             let mut topics = topics.borrow_mut();
             if topics.len() >= CACHED_DECISIONS_MAX {
                 topics.clear();
             }
-            topics.insert((topic.id, operation), allowed);
+            let decision = TopicDecision { name: Rc::clone(&topic.name), is_allowed: allowed };
+            topics.insert((topic.id, operation), decision);
             allowed
         })
     }
 
     fn decide(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
-        self.subject().is_allowed(&self.acls, operation, resource, name)
+        self.subject().is_allowed(&self.shard.view.acls(), operation, resource, name)
     }
 
     #[cold]

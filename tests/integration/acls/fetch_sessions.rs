@@ -1,6 +1,8 @@
-//! A fetch session does not outlast the permission to read.
+//! Neither a fetch session nor a waiting fetch outlasts the permission to read.
 
 use protocol::ErrorCode;
+use protocol::kafka::Api;
+use protocol::kafka::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use tests::wire::Wire;
 
 use super::{ADMIN, READER, TOPIC, add, connect, number, start};
@@ -29,4 +31,32 @@ fn an_acl_applies_to_the_idle_partitions_of_an_open_session() {
     let mut wire = Wire::connect(server.plan.kafka).unwrap();
     assert_eq!(wire.produce(TOPIC, 0, &batch(&[now_ms()])).unwrap().0, 0);
     assert!(is_denied());
+}
+
+#[test]
+fn a_waiting_fetch_gets_no_records_after_its_permission_is_revoked() {
+    // Kafka authorizes a fetch only when it arrives.
+    if crate::fixture::is_apache_kafka() {
+        return;
+    }
+    let server = start();
+    assert_eq!(connect(&server, ADMIN).create(TOPIC, 1, &[]), ErrorCode::None);
+    let rule =
+        |permission| (permission, READER, number::READ, number::TOPIC, TOPIC, number::LITERAL);
+    add(&server, &[rule(number::ALLOW)]);
+    let partitions = vec![FetchPartition { partition_max_bytes: 9_999, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: TOPIC, partitions, ..Default::default() }];
+    let request = FetchRequest { max_wait_ms: 60_000, min_bytes: 1, topics, ..Default::default() };
+    let mut reader = connect(&server, READER);
+    let pending = reader.send(Api::Fetch, 12, &request);
+    let fetches = || server.plan.metric("corelog_fetch_requests_total").unwrap();
+    until("the fetch has arrived", || fetches() > 0.0);
+
+    add(&server, &[rule(number::DENY)]);
+    let mut wire = Wire::connect(server.plan.kafka).unwrap();
+    assert_eq!(wire.produce(TOPIC, 0, &batch(&[now_ms()])).unwrap().0, 0);
+    let response = reader.receive(pending);
+    let partition = &response.read::<FetchResponse<'_>>().responses[0].partitions[0];
+    assert_eq!(partition.error_code, ErrorCode::TopicAuthorizationFailed);
+    assert!(partition.records.is_none_or(<[u8]>::is_empty));
 }

@@ -194,3 +194,34 @@ fn a_share_fetch_waits_for_min_bytes_until_its_deadline() {
         assert!(started_at.elapsed() >= Duration::from_millis(200));
     }
 }
+
+#[test]
+fn waiting_member_acquires_nothing_after_its_permission_is_revoked() {
+    if is_apache_kafka() {
+        return;
+    }
+    let config = "authorization = \"acl\"\nallow-everyone-if-no-acl-found = true\n";
+    let server = Server::start_either(&[], config, "");
+    let mut client = server.connect();
+    assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
+    set(&mut client, &[("share.auto.offset.reset", "earliest")]);
+    let allow = |operation| {
+        let rule = ["acl", "add", "--allow", "User:*", "--operation", operation, "--topic", "t"];
+        crate::cli::stdout(&mut crate::cli::command(&server.plan, &rule), "");
+    };
+    produce(&mut client, 1);
+    let mut member = Member::join(&server, "one");
+    assert_eq!(member.wait_for_some(10), [(0, 0, 1)]);
+    let waits = || server.plan.metric("corelog_fetch_waits_total").unwrap();
+    let before = waits();
+    member.wait_ms = 60_000;
+    let pending = member.send_fetch(10, &[(0, 0, ACCEPT)]);
+    until("the fetch waits", || waits() > before);
+
+    // The topic's first ACL ends the access that every client had.
+    allow("write");
+    produce(&mut client, 1);
+    assert_eq!(member.receive_fetch(pending), Err(ErrorCode::TopicAuthorizationFailed));
+    allow("read");
+    assert_eq!(member.wait_for_some(10), [(1, 1, 1)], "no delivery attempt was used");
+}

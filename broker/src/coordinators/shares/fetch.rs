@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use metadata::acl::{Operation, ResourceType};
 use protocol::{ErrorCode, TopicPartition};
 use runtime::sync::Permit;
 use runtime::{Map, Nanos, ShardId};
@@ -28,6 +29,7 @@ use crate::partitions::read::{PartitionFetchResult, Tier, wait_for_any};
 use crate::partitions::response::RecordSlice;
 use crate::partitions::tiered;
 use crate::shard::Shard;
+use crate::shard::acl_subject::AclSubject;
 use crate::shard::metrics::Count;
 
 /// The minimum and maximum size of one read from a partition.
@@ -43,6 +45,8 @@ const EMPTY_READ_BACKOFF: Duration = Duration::from_millis(1);
 #[derive(Debug, Clone)]
 pub(crate) struct ShareFetchParams {
     pub(crate) member: ShareMemberKey,
+    /// The client, if ACLs apply to it.
+    pub(crate) subject: Option<Arc<AclSubject>>,
     pub(crate) records: i64,
     /// Treat `records` as a strict limit, even if that splits a batch.
     pub(crate) strict_limit: bool,
@@ -56,6 +60,18 @@ pub(crate) struct ShareFetchParams {
     /// At this time, the request takes any available records without yielding to other members, or
     /// returns empty.
     pub(crate) deadline: Nanos,
+}
+
+impl ShareFetchParams {
+    /// Whether the client may still read, which can change while its request waits. Call it before
+    /// acquiring records, because releasing them would use up their delivery attempts.
+    fn may_read(&self, shard: &Shard, partition: TopicPartition) -> bool {
+        let Some(subject) = &self.subject else { return true };
+        let image = shard.view.image();
+        image.topic(partition.topic).is_none_or(|topic| {
+            subject.is_allowed(image.acls(), Operation::Read, ResourceType::Topic, &topic.name)
+        })
+    }
 }
 
 /// The per-request state that accompanies [`ShareFetchParams`].
@@ -309,10 +325,14 @@ async fn acquire_local(
     }
     let member = &params.member.member;
     let mut parts = Vec::with_capacity(partitions.len());
+    let mut readable_topic = None;
     for id in partitions {
+        let may_read = readable_topic == Some(id.topic) || params.may_read(shard, *id);
+        readable_topic = may_read.then_some(id.topic);
         let key = SharePartitionKey { group: Arc::clone(&params.member.group), partition: *id };
         let part = match shard.shares.get(&key).filter(|it| it.readers.borrow().has(member)) {
             None if is_registered => FetchedSharePartition::session_ended(),
+            _ if !may_read => FetchedSharePartition::error(ErrorCode::TopicAuthorizationFailed),
             Some(share) if share.is_loaded() => {
                 share.register(shard, member);
                 acquire_from_partition(shard, &share, params, budget, pass)

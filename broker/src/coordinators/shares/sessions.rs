@@ -178,7 +178,8 @@ impl Sessions {
             if !changes.has_acks {
                 return Err(ErrorCode::ShareSessionNotFound);
             }
-            // An error would discard the acknowledgements. Fetch nothing, so that they end.
+            // An error would discard the acknowledgements. Deliver no new records instead, so that
+            // a later request has no acknowledgements and can be rejected.
             return Ok(SessionUpdate::default());
         }
         let overflowed = session.apply(changes) && session.expires_at.is_none();

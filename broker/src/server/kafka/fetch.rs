@@ -190,6 +190,15 @@ impl Fetch<'_> {
         plan
     }
 
+    /// Removes the records of one topic if the client lost access to it while the fetch waited.
+    fn authorize_again(&self, image: &Image, partitions: &mut [PartitionResponse<'_>]) {
+        if partitions.iter().any(|it| it.result.bytes > 0)
+            && let Err(code) = self.resolve(image, partitions[0].topic)
+        {
+            partitions.iter_mut().for_each(|it| it.result = PartitionFetchResult::error(code));
+        }
+    }
+
     /// Encodes the response. `head` has its error code and session id, and `permit` covers the
     /// memory of the records.
     fn respond(
@@ -213,6 +222,9 @@ impl Fetch<'_> {
         let mut hints = LeaderHints::new(&image, &request.caller.listener.name);
         for topic in partitions.chunk_by_mut(same_topic) {
             let key = topic[0].topic;
+            if self.authorizer.is_enabled() {
+                self.authorize_again(&image, topic);
+            }
             match key {
                 TopicKey::Name(name) => writer.topic(name, TopicId::ZERO, topic.len())?,
                 TopicKey::Id(id) => writer.topic("", id, topic.len())?,

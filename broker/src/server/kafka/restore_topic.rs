@@ -40,9 +40,10 @@ async fn restore(
     if !authorizer.is_allowed(Operation::Create, ResourceType::Cluster, CLUSTER) {
         authorizer.check(Operation::Create, ResourceType::Topic, name)?;
     }
-    // ACLs follow the name, so a new name could expose the records to the caller.
+    // ACLs follow the name, so a new name needs the permissions that copying the records needs.
     if name != body.name {
         authorizer.check(Operation::Read, ResourceType::Topic, body.name)?;
+        authorizer.check(Operation::Write, ResourceType::Topic, name)?;
     }
     metadata::topic_name::check(name)
         .map_err(|why| CommandError::new(ErrorCode::InvalidTopicException, why.to_string()))?;

@@ -138,6 +138,7 @@ async fn serve(
     } else {
         let demand = ShareFetchParams {
             member: member_key.clone(),
+            subject: authorizer.subject(),
             records: body.max_records.into(),
             strict_limit: body.share_acquire_mode == RECORD_LIMIT,
             gathers_until: now + GATHER_MAX,

@@ -63,6 +63,15 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, Nat
     } else {
         read::read(shard, &fetches, bounds, client).await
     };
+    if request.authorizer.is_enabled() {
+        // The client may have lost access while the fetch waited.
+        let (authorizer, image) = (&request.authorizer, shard.view.image());
+        for (fetch, result) in fetches.iter().zip(&mut fetched).filter(|(_, it)| it.bytes > 0) {
+            if !authorizer.authorize_topic_id(Operation::Read, &image, fetch.partition.topic) {
+                *result = PartitionFetchResult::error(ErrorCode::TopicAuthorizationFailed);
+            }
+        }
+    }
     if let Some(client_quotas) = &request.client_quotas {
         client_quotas.charge_fetch(shard.world.now(), &mut fetched);
     }
