@@ -154,6 +154,25 @@ fn s6_failed_authentication_backs_off_and_reveals_nothing() {
 }
 
 #[test]
+fn parallel_guesses_are_rate_limited() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (fixture, port) = start("parallel-guesses", "");
+    let gets_result = move || {
+        let mut wire = Wire::connect(port).unwrap();
+        sasl_handshake(&mut wire, "PLAIN");
+        wire.call(SASL_AUTHENTICATE, 1, &Bytes::default().block(&plain("alice", "a guess"))).is_ok()
+    };
+    let started_at = Instant::now();
+    let guesses: Vec<_> = (0..60).map(|_| std::thread::spawn(gets_result)).collect();
+    let results: u64 = guesses.into_iter().map(|it| u64::from(it.join().unwrap())).sum();
+    assert!((1..=22 + 2 * started_at.elapsed().as_secs()).contains(&results), "{results}");
+    connect_as_alice(port).ping().unwrap();
+    fixture.finish();
+}
+
+#[test]
 fn scram_authenticates_client_and_server() {
     if is_apache_kafka() {
         return;

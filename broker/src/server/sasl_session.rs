@@ -34,6 +34,7 @@ use crate::server::caller::{Caller, Principal};
 use crate::server::connection::{Connection, RequestOutcome};
 use crate::server::pending::PendingResponse;
 use crate::shard::Shard;
+use crate::shard::auth_throttle::PasswordAttempt;
 use crate::shard::listener::{ListenerState, WireProtocol};
 use crate::shard::metrics::Count;
 
@@ -43,6 +44,7 @@ pub(crate) const UNAUTHENTICATED_BYTES_MAX: u32 = 64 * 1024 - 4;
 
 /// The only failure message that a client receives.
 const FAILED: &str = "Authentication failed: Invalid username or password";
+const THROTTLED: &str = "too many wrong passwords for this user";
 
 /// The SASL authentication state of one connection.
 pub(crate) struct SaslSession {
@@ -179,17 +181,27 @@ impl SaslResponse {
     }
 }
 
-/// A SASL request that cannot be decoded, or a response that cannot be encoded.
+/// Why a token was not accepted.
+enum ExchangeError {
+    /// The error code and the message for the client.
+    Rejected(ErrorCode, &'static str),
+    /// The connection is closed without a result, so a client with the correct password retries.
+    Throttled,
+}
+
+/// Why a SASL request gets no response.
 #[derive(Debug, thiserror::Error)]
-enum CodecError {
+enum SaslError {
     #[error(transparent)]
     Decode(#[from] DecodeError),
     #[error(transparent)]
     Encode(#[from] EncodeError),
+    #[error("{THROTTLED}")]
+    Throttled,
 }
 
 impl<'a> SaslRequest<'a> {
-    fn decode<T: Wire<'a>>(&self) -> Result<T, CodecError> {
+    fn decode<T: Wire<'a>>(&self) -> Result<T, SaslError> {
         Ok(T::decode(&mut Reader::request(self.body), self.version)?)
     }
 
@@ -197,7 +209,7 @@ impl<'a> SaslRequest<'a> {
         &self,
         response: &T,
         is_last: bool,
-    ) -> Result<SaslResponse, CodecError> {
+    ) -> Result<SaslResponse, SaslError> {
         let mut body = Vec::new();
         response.encode(&mut body, self.version)?;
         Ok(SaslResponse { body, is_last })
@@ -219,6 +231,9 @@ pub(crate) async fn handle(
         _ => return Err(sasl_session.close_reason()),
     };
     result.map_err(|error| {
+        if matches!(error, SaslError::Throttled) {
+            return THROTTLED;
+        }
         tracing::info!(peer = %message.connection.peer, %error, "malformed SASL request");
         "malformed SASL request"
     })
@@ -228,7 +243,7 @@ pub(crate) async fn handle(
 fn handshake(
     sasl_session: &SaslSession,
     message: &SaslRequest<'_>,
-) -> Result<SaslResponse, CodecError> {
+) -> Result<SaslResponse, SaslError> {
     let body = message.decode::<SaslHandshakeRequest<'_>>()?;
     let listener = Rc::clone(&message.connection.caller().listener);
     let known = &listener.mechanisms;
@@ -263,7 +278,7 @@ fn handshake(
 async fn authenticate(
     sasl_session: &SaslSession,
     message: &SaslRequest<'_>,
-) -> Result<SaslResponse, CodecError> {
+) -> Result<SaslResponse, SaslError> {
     let body = message.decode::<SaslAuthenticateRequest<'_>>()?;
     match exchange(sasl_session, message.connection, body.auth_bytes).await {
         Ok((response, lifetime)) => {
@@ -275,7 +290,8 @@ async fn authenticate(
             };
             message.reply(&body, false)
         }
-        Err((error_code, reason)) => {
+        Err(ExchangeError::Throttled) => Err(SaslError::Throttled),
+        Err(ExchangeError::Rejected(error_code, reason)) => {
             let error_message = Some(reason);
             let body = SaslAuthenticateResponse { error_code, error_message, ..Default::default() };
             message.reply(&body, true)
@@ -303,30 +319,34 @@ pub(crate) async fn handle_raw(
 /// session lifetime.
 ///
 /// # Errors
-/// Returns the error code and message for the client if authentication fails or no handshake came
-/// first.
+/// Authentication fails or is throttled, or no handshake came first.
 async fn exchange(
     sasl_session: &SaslSession,
     connection: &Connection,
     token_bytes: &[u8],
-) -> Result<(Vec<u8>, Option<Duration>), (ErrorCode, &'static str)> {
+) -> Result<(Vec<u8>, Option<Duration>), ExchangeError> {
     let (shard, listener) = (&connection.shard, Rc::clone(&connection.caller().listener));
     let began = shard.world.now();
     let step = sasl_session.step.replace(Step::Handshake);
     let outcome = match step {
         Step::Handshake => {
             let reason = "SaslAuthenticate request received before SaslHandshake";
-            return Err((ErrorCode::IllegalSaslState, reason));
+            return Err(ExchangeError::Rejected(ErrorCode::IllegalSaslState, reason));
         }
         Step::Begin(Mechanism::Plain) => verify_password(shard, token_bytes).await,
         Step::Begin(Mechanism::OauthBearer) => {
             verify_token(shard, sasl_session, &listener, token_bytes)
         }
-        Step::AcknowledgeError => return Err((ErrorCode::SaslAuthenticationFailed, FAILED)),
+        Step::AcknowledgeError => {
+            return Err(ExchangeError::Rejected(ErrorCode::SaslAuthenticationFailed, FAILED));
+        }
         Step::Begin(mechanism) => begin_scram(shard, sasl_session, mechanism, token_bytes),
         Step::Prove(mechanism, server) => finish_scram(mechanism, *server, token_bytes),
     };
     let peer = connection.peer;
+    if !admit(shard, peer, &outcome, began).await {
+        return Err(ExchangeError::Throttled);
+    }
     if let Outcome::Done(identity, _) = &outcome
         && sasl_session.is_unauthenticated()
     {
@@ -366,7 +386,7 @@ async fn exchange(
             if matches!(*sasl_session.step.borrow(), Step::AcknowledgeError) {
                 return Ok((token::INVALID_TOKEN_CHALLENGE.to_vec(), None));
             }
-            Err((ErrorCode::SaslAuthenticationFailed, FAILED))
+            Err(ExchangeError::Rejected(ErrorCode::SaslAuthenticationFailed, FAILED))
         }
     }
 }
@@ -379,7 +399,11 @@ pub(crate) async fn authenticate_basic(
     plain: &[u8],
 ) -> Option<String> {
     let began = shard.world.now();
-    match verify_password(shard, plain).await {
+    let outcome = verify_password(shard, plain).await;
+    if !admit(shard, peer, &outcome, began).await {
+        return None;
+    }
+    match outcome {
         Outcome::Done(identity, _) => {
             delay_success(shard, (peer.ip(), &identity.user), began).await;
             Some(identity.user)
@@ -391,6 +415,30 @@ pub(crate) async fn authenticate_basic(
             None
         }
     }
+}
+
+/// Applies the user's limit on wrong passwords. Returns false, after the delay of a failure, if
+/// `outcome` must be withheld from the client.
+async fn admit(shard: &Rc<Shard>, peer: SocketAddr, outcome: &Outcome, began: Nanos) -> bool {
+    let (user, is_correct) = match outcome {
+        Outcome::Done(Authenticated { user, credential: Some(_), .. }, _) => (user, true),
+        Outcome::Failed(user, _) if !user.is_empty() => (user, false),
+        _ => return true,
+    };
+    let image = shard.view.image();
+    let credentials = ScramMechanism::ALL.into_iter().filter_map(|it| image.scram(user, it));
+    let salts = credentials.flat_map(|it| it.salt.iter().copied()).collect();
+    drop(image);
+    let attempt = PasswordAttempt { ip: peer.ip(), user: user.clone(), salts, is_correct };
+    let admitted = shard.on(ShardId(0), move |first: Rc<Shard>| {
+        ready(first.network.auth_throttle.admit(&attempt, first.world.now()))
+    });
+    let is_admitted = admitted.await.unwrap_or(false);
+    if !is_admitted {
+        audit::authentication_failed(shard, peer, user, THROTTLED);
+        delay_failure(shard, (peer.ip(), user), began).await;
+    }
+    is_admitted
 }
 
 /// Records a failed authentication and waits out its delay. The delay is measured from `began`,

@@ -1,8 +1,14 @@
 //! Tracks recent authentication failures and the resulting response delays. Shard 0 tracks them for
 //! the whole broker.
+//!
+//! Parallel connections can wait out a delay together, so wrong passwords also have a rate limit
+//! for each user. It has several parts, so that an attacker cannot lock the user out: one for each
+//! address that has sent the current password, one for all other addresses with few recent
+//! failures, and one for the rest.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -21,9 +27,51 @@ const NAME_BYTES_MAX: usize = 128;
 /// Maximum number of concurrent password hashes; each occupies a blocking thread for milliseconds.
 const PASSWORDS_AT_ONCE: u64 = 2;
 
+/// The rate limit allows one wrong password per interval, after a burst.
+const GUESS_INTERVAL: Duration = Duration::from_secs(1);
+const GUESS_BURST: u32 = 10;
+/// An address with fewer recent failures shares its limit only with other such addresses.
+const FEW_FAILURES: u32 = 3;
+
+/// A password that has been checked.
+pub(crate) struct PasswordAttempt {
+    pub(crate) ip: IpAddr,
+    pub(crate) user: String,
+    /// The salts of the user's credentials, which change with the password.
+    pub(crate) salts: Vec<u8>,
+    pub(crate) is_correct: bool,
+}
+
+/// An address that has sent the password with these `salts`.
+#[derive(Default)]
+struct TrustedAddress {
+    salts: Vec<u8>,
+    bucket: GuessBucket,
+}
+
+/// A token bucket of wrong passwords, stored as the time at which it is full again.
+#[derive(Clone, Copy, Default)]
+struct GuessBucket(Nanos);
+
+impl GuessBucket {
+    fn admit(&mut self, is_correct: bool, now: Nanos) -> bool {
+        let full_at = self.0.max(now) + GUESS_INTERVAL;
+        let has_token = full_at <= now + GUESS_BURST * GUESS_INTERVAL;
+        if has_token && !is_correct {
+            self.0 = full_at;
+        }
+        has_token
+    }
+}
+
 /// One shard's authentication failure table and password hashing limit.
 pub(crate) struct AuthThrottle {
     failures: RefCell<BTreeMap<(IpAddr, String), (Nanos, u32)>>,
+    /// The addresses from which a user has authenticated, with the time of the last success.
+    trusted: RefCell<BTreeMap<(IpAddr, String), (Nanos, TrustedAddress)>>,
+    /// The limits for all other addresses, by a hash of the user name and by whether the address
+    /// has failed repeatedly. The hash bounds the table, so made-up names evict nothing.
+    untrusted: RefCell<BTreeMap<(u16, bool), GuessBucket>>,
     /// Limits concurrent password hashing.
     pub(crate) passwords: Semaphore,
 }
@@ -31,19 +79,42 @@ pub(crate) struct AuthThrottle {
 impl AuthThrottle {
     /// Creates an empty table.
     pub(crate) fn new() -> Self {
-        Self { failures: RefCell::default(), passwords: Semaphore::new(PASSWORDS_AT_ONCE) }
+        Self {
+            failures: RefCell::default(),
+            trusted: RefCell::default(),
+            untrusted: RefCell::default(),
+            passwords: Semaphore::new(PASSWORDS_AT_ONCE),
+        }
+    }
+
+    /// Applies the rate limit to a checked password. If this returns false, the client must not
+    /// learn whether the password was correct.
+    pub(crate) fn admit(&self, attempt: &PasswordAttempt, now: Nanos) -> bool {
+        let &PasswordAttempt { ip, ref user, ref salts, is_correct } = attempt;
+        let (mut trusted, key) = (self.trusted.borrow_mut(), key(ip, user));
+        let is_admitted = match trusted.get_mut(&key).filter(|(_, it)| it.salts == *salts) {
+            Some((_, address)) => address.bucket.admit(is_correct, now),
+            None => {
+                let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(user) as u16;
+                let has_failed =
+                    self.current_delay(ip, user, now) >= Some(delay_after(FEW_FAILURES));
+                let mut untrusted = self.untrusted.borrow_mut();
+                untrusted.entry((hash, has_failed)).or_default().admit(is_correct, now)
+            }
+        };
+        if is_admitted && is_correct {
+            evict_for(&mut trusted, &key);
+            let (last, address) = trusted.entry(key).or_default();
+            (*last, address.salts) = (now, salts.clone());
+        }
+        is_admitted
     }
 
     /// Records a failed authentication of `user` from `ip` and returns how long to delay the
     /// response.
     pub(crate) fn failed(&self, ip: IpAddr, user: &str, now: Nanos) -> Duration {
         let (mut failures, key) = (self.failures.borrow_mut(), key(ip, user));
-        if failures.len() >= ENTRIES_MAX && !failures.contains_key(&key) {
-            let oldest = failures.iter().min_by_key(|(_, (last, _))| *last);
-            if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
-                failures.remove(&oldest);
-            }
-        }
+        evict_for(&mut failures, &key);
         let (last, count) = failures.entry(key).or_insert((now, 0));
         if now.since(*last) >= EXPIRE_AFTER {
             *count = 0;
@@ -66,6 +137,16 @@ impl AuthThrottle {
     }
 }
 
+/// Removes the oldest entry if `table` has no space for `key`.
+fn evict_for<T>(table: &mut BTreeMap<(IpAddr, String), (Nanos, T)>, key: &(IpAddr, String)) {
+    if table.len() >= ENTRIES_MAX && !table.contains_key(key) {
+        let oldest = table.iter().min_by_key(|(_, (last, _))| *last);
+        if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
+            table.remove(&oldest);
+        }
+    }
+}
+
 fn key(ip: IpAddr, user: &str) -> (IpAddr, String) {
     (ip, user[..user.floor_char_boundary(NAME_BYTES_MAX)].to_owned())
 }
@@ -77,6 +158,30 @@ fn delay_after(failures: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn guesses_are_limited_per_user_without_locking_the_user_out() {
+        let throttle = AuthThrottle::new();
+        let attempt = |host: u8, is_correct: bool, second: u64| {
+            let ip = IpAddr::from([10, 0, 0, host]);
+            let now = Nanos::default() + Duration::from_secs(second);
+            // The password changes at second 100.
+            let (user, salts) = ("alice".to_owned(), vec![u8::from(second >= 100)]);
+            let is_admitted = throttle.admit(&PasswordAttempt { ip, user, salts, is_correct }, now);
+            if !(is_admitted && is_correct) {
+                throttle.failed(ip, "alice", now);
+            }
+            is_admitted
+        };
+        let guesses = |host, second| (0..60).filter(|_| attempt(host, false, second)).count();
+        assert!(attempt(1, true, 0));
+        assert_eq!([guesses(2, 0), guesses(3, 0), guesses(2, 5), guesses(3, 5)], [13, 3, 5, 0]);
+        assert!(!attempt(2, true, 5), "a correct guess gets no result either");
+        assert!((0..100).all(|_| attempt(1, true, 5)), "the user's usual address");
+        assert!(attempt(4, false, 5) && attempt(4, true, 5), "a typing error at a new address");
+        assert_eq!(guesses(1, 5), 10);
+        assert_eq!((1..200).map(|host| guesses(host, 100)).sum::<usize>(), 20);
+    }
 
     #[test]
     fn full_table_does_not_shorten_delays() {
