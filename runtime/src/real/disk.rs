@@ -11,7 +11,7 @@ use std::io::{self, Read, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -49,11 +49,11 @@ impl Disk {
     }
 
     pub(crate) async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.blocking(path.to_owned(), |path| fs::create_dir_all(path)).await
+        self.blocking(path.to_owned(), |path| create_private_dir(path)).await
     }
     pub(crate) async fn create_dirs_all(&self, paths: Vec<PathBuf>) -> io::Result<()> {
         let first = paths.first().cloned().unwrap_or_default();
-        self.blocking(first, move |_| paths.iter().try_for_each(fs::create_dir_all)).await
+        self.blocking(first, move |_| paths.iter().try_for_each(create_private_dir)).await
     }
     pub(crate) async fn sync_dir(&self, path: &Path) -> io::Result<()> {
         confirm(self.blocking(path.to_owned(), sync_dir).await?).await
@@ -138,7 +138,7 @@ impl Disk {
         bytes: Vec<u8>,
     ) -> io::Result<()> {
         let write = self.blocking(temporary.to_owned(), move |temporary| {
-            let mut file = fs::File::create(temporary)?;
+            let mut file = private_file().truncate(true).open(temporary)?;
             file.write_all(&bytes)?;
             sync(&file, fs::File::sync_data)
         });
@@ -149,7 +149,7 @@ impl Disk {
     }
     pub(crate) async fn lock(&self, path: &Path) -> io::Result<fs::File> {
         self.blocking(path.to_owned(), |path| {
-            let file = fs::File::options().create(true).truncate(false).write(true).open(path)?;
+            let file = private_file().open(path)?;
             // SAFETY: `file` keeps the descriptor open for the duration of the call.
             if unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } != 0 {
                 return Err(io::Error::last_os_error());
@@ -175,6 +175,18 @@ impl Disk {
     }
 }
 
+/// Only the owner gets access, because a data directory holds records and password verifiers.
+fn create_private_dir(path: impl AsRef<Path>) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+/// Options that open a file for writing, and create it with access for its owner only.
+fn private_file() -> fs::OpenOptions {
+    let mut options = fs::File::options();
+    options.write(true).create(true).mode(0o600);
+    options
+}
+
 fn with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
@@ -182,7 +194,7 @@ fn with_path(path: &Path, error: &io::Error) -> io::Error {
 /// Opens a file with O_DIRECT if the file system supports it (tmpfs did not before Linux 6.6).
 fn open(path: &Path, options: OpenOptions) -> io::Result<(OwnedFd, Option<Arc<WriteCache>>)> {
     let mut open = fs::File::options();
-    open.read(true).write(options.write).create(options.create && options.write).mode(0o644);
+    open.read(true).write(options.write).create(options.create && options.write).mode(0o600);
     if options.synchronous {
         open.custom_flags(libc::O_DSYNC);
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -58,8 +59,17 @@ impl ObjectBackend for Directory {
     fn put(&self, key: String, pieces: Vec<Bytes>) -> ObjectFuture<()> {
         self.run(move |root| {
             let (path, temporary) = (root.join(&key), root.join(format!("{key}{TEMPORARY}")));
-            fs::create_dir_all(path.parent().unwrap_or(root))?;
-            let mut file = File::create(&temporary)?;
+            // Objects hold records and credentials. Brokers on other hosts may share a group.
+            fs::DirBuilder::new()
+                .recursive(true)
+                .mode(0o770)
+                .create(path.parent().unwrap_or(root))?;
+            let mut file = File::options()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o660)
+                .open(&temporary)?;
             pieces.iter().try_for_each(|piece| file.write_all(piece))?;
             file.sync_all()?;
             fs::rename(&temporary, &path)?;
